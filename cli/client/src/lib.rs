@@ -30,6 +30,8 @@
 //!
 //! This crate links no consensus and no database.
 
+#![warn(missing_docs)]
+
 pub mod accounts;
 pub mod client;
 pub mod deployment;

@@ -6,7 +6,6 @@
 //! writes that are lost, refusals.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
-#![allow(missing_docs, reason = "test support")]
 
 pub mod data;
 pub mod objects;

@@ -11,7 +11,6 @@
 //! contender runs once, to show that it works.
 #![allow(clippy::print_stdout, reason = "it is a report")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
-#![allow(missing_docs, reason = "not a library")]
 
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::seal::{Receiver, RecipientKey, Sender, ShareBinding, deal_info};

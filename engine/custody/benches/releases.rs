@@ -11,7 +11,6 @@
 #![allow(clippy::print_stdout, reason = "it is a report")]
 #![allow(clippy::unwrap_used, reason = "what it measures it made itself")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
-#![allow(missing_docs, reason = "not a library")]
 
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Action, Afresh, ChatRange, Claims, Grant, GrantHash, KnownGrants};

@@ -22,11 +22,6 @@
 //! Deliberately not here: consensus, sockets, clocks, memory locking; `node`
 //! does those. Nothing secret is ever in a [`command::Command`].
 #![forbid(unsafe_code)]
-#![expect(
-    missing_docs,
-    reason = "only home nodes use this crate: names and types say what most fields are"
-)]
-
 pub mod command;
 mod deletions;
 mod epochs;

@@ -15,11 +15,6 @@
 //!
 //! Deliberately not here: decisions. Who is asked, when an epoch is open, what
 //! a repetition means and which lease must go is `quorate_home` and `quorum`.
-#![expect(
-    missing_docs,
-    reason = "only nodes use this crate: names and types say what most fields are"
-)]
-
 mod access;
 mod admin;
 mod client_plane;

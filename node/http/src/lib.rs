@@ -19,11 +19,6 @@
 //!
 //! Deliberately not here: any decision, any state. Handlers parse, call a
 //! trait, and print.
-#![expect(
-    missing_docs,
-    reason = "only nodes use this crate: names and types say what most fields are"
-)]
-
 pub mod audit;
 pub mod client;
 mod console;

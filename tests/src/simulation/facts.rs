@@ -20,7 +20,6 @@ pub enum Subject {
 
 /// A grant, as whoever looks on reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Fields are what their names say.
 pub struct Shown {
     pub hash: [u8; 32],
     pub account: AccountId,
@@ -36,7 +35,6 @@ pub struct Shown {
 
 /// A deletion statement, as whoever looks on reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Fields are what their names say.
 pub struct Mandated {
     pub hash: [u8; 32],
     pub account: AccountId,
@@ -52,7 +50,6 @@ pub struct Mandated {
 
 /// What a signed paper of officers says of an order, in a custodian's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Fields are what their names say.
 pub enum Said {
     /// Somebody asks for it.
     Asked {
@@ -72,7 +69,6 @@ pub enum Said {
 
 /// One thing that happened. `cluster` numbers home shards first, then custodians.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)] // Fields are what their names say.
 pub enum Fact {
     /// A replica applied entry `index` and its whole state has this digest now.
     Applied { cluster: usize, replica: usize, index: usize, digest: [u8; 32] },

@@ -42,7 +42,6 @@ pub enum Ticket {
 }
 
 /// What waits for a custodian's answer.
-#[allow(missing_docs)] // Fields are what their names say.
 pub enum Call {
     /// A share on its way.
     Store { key: KeyRef, custodian: CustodianId, since: Mono },

@@ -34,7 +34,6 @@ pub fn home() -> HomeId {
 }
 
 /// Something on its way.
-#[allow(missing_docs)] // Fields are what their names say.
 pub enum Event {
     /// A proposal reaches its cluster; `by` is who leads if it is to commit.
     Commit { cluster: usize, by: u64, ticket: u64, bytes: Vec<u8> },

@@ -98,7 +98,6 @@ pub enum LoadError {
 
 /// One reason to refuse a policy file. `at` names the policy or bloc.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // The messages are the documentation; fields are what they name.
 pub enum Problem {
     #[error("{at}: no threshold; say how many members are needed, there is no default")]
     ThresholdOmitted { at: String },
