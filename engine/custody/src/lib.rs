@@ -22,32 +22,16 @@
 #![forbid(unsafe_code)]
 
 mod apply;
-mod audits;
-mod budget;
 mod command;
-mod departure;
-pub mod keys;
 mod leader;
-mod memberships;
-mod possession;
-mod register;
-mod reply;
-mod rows;
-mod standings;
-mod started;
-mod view;
-mod view_chains;
-mod waiting;
-mod witness;
+mod state;
+pub mod unlock;
 
 pub use apply::Custody;
-pub use audits::{
-    AUDIT_NOTE_BYTES_MAX, AuditSigned, AuditedRow, Audits, PRUNE_ENTRIES_MAX, Prune, PrunedRow,
-    RegisterHead, audited, due_for_pruning, kept_from, pruned, register_row,
-};
-pub use budget::{
-    ABANDON_BUDGET, ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, ORDER_BUDGET, OVERALL_BUDGET,
-    POSSESSION_BUDGET, Purse, REGISTER_BUDGET, SHRED_BUDGET, Spent,
+pub use command::register::{CUSTODIANS_MAX, RegisterAuthority, RegisterCustodians, RegisterHome};
+pub use command::reply::{
+    Applied, ApplyReply, Committed, Effect, Granted, ReleaseGranted, ReplyError, ShredOutcome,
+    committed,
 };
 pub use command::{
     Abandon, ApprovePolicy, AttestKey, COMMANDS_PER_PROPOSAL_MAX, Chained, Command, DropVersion,
@@ -56,46 +40,49 @@ pub use command::{
     Rewrap, RewrapItem, Shred, Stamped, StoreItem, StoreShares, Thaw, UseVersion, VOTERS_MAX,
     Voters, Wrapped,
 };
-pub use departure::{DEPARTURE_MS_MAX, Departure, Departures, Restricted, SETTLED_MS};
+pub use leader::departure::{DEPARTURE_MS_MAX, Departure, Departures, Restricted, SETTLED_MS};
+pub use leader::possession::{
+    CheckPossession, Found, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionAsked,
+    ShareFound, is_whole, look_for,
+};
 pub use leader::{
     LeaseSender, Place, PreparedStore, RequestError, StoreDecision, WrappingKeys, check_store,
     finish_release, open_session, prepare_abandon, prepare_mandate_release, prepare_order_release,
     prepare_release, prepare_store, wrap_anew, wrapping_fingerprint,
 };
-pub use memberships::{MEMBERSHIPS_READ_MAX, ORDER_CHATS_MAX};
-pub use possession::{
-    CheckPossession, Found, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionAsked,
-    ShareFound, is_whole, look_for,
-};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
-pub use register::{CUSTODIANS_MAX, RegisterAuthority, RegisterCustodians, RegisterHome};
-pub use reply::{
-    Applied, ApplyReply, Committed, Effect, Granted, ReleaseGranted, ReplyError, ShredOutcome,
-    committed,
+pub use state::audits::{
+    AUDIT_NOTE_BYTES_MAX, AuditSigned, AuditedRow, Audits, PRUNE_ENTRIES_MAX, Prune, PrunedRow,
+    RegisterHead, audited, due_for_pruning, kept_from, pruned, register_row,
 };
-pub use rows::{
+pub use state::budget::{
+    ABANDON_BUDGET, ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, ORDER_BUDGET, OVERALL_BUDGET,
+    POSSESSION_BUDGET, Purse, REGISTER_BUDGET, SHRED_BUDGET, Spent,
+};
+pub use state::chains::{
+    ChainHead, STATEMENTS_BYTES_MAX, account, authorities, chain_head, changed_since, chat,
+    custodians, device, forks, home_row, homes, member, statements,
+};
+pub use state::memberships::{MEMBERSHIPS_READ_MAX, ORDER_CHATS_MAX};
+pub use state::programs::{NodeStarted, programs};
+pub use state::rows::{
     AccountRow, ChatRow, CustodiansRow, ForkRow, FreezeRow, HomeRow, LinkRow, PolicyRow, ShareRow,
     TABLES, Tombstone, TombstoneCause, VersionRow, VersionState,
 };
-pub use standings::{Rows, Standings};
-pub use started::{NodeStarted, programs};
-pub use view::{
+pub use state::standings::{Rows, Standings};
+pub use state::view::{
     ChatEpochs, EPOCHS_LISTED_MAX, Held, HeldPage, Overview, SharePage, approved_policies,
     approved_policy, auditor, auditors, due, feed, freezes, key_version, order, order_chats,
     order_scope, order_told, orders, overview, proposal, proposals_open, roster, sealing_statement,
     share, stored_after, under_other_versions, version_in_use, versions, voters,
 };
-pub use view_chains::{
-    ChainHead, STATEMENTS_BYTES_MAX, account, authorities, chain_head, changed_since, chat,
-    custodians, device, forks, home_row, homes, member, statements,
-};
 
-pub use waiting::{
+pub use state::waiting::{
     REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, Witnesses, order_status,
     restricted_at, waiting, waits_for,
 };
-pub use witness::{
+pub use state::witness::{
     AcceptHead, COSIGNED_AGAIN_MS, Cosigned, CosignedBy, CosignedRow, LoseHead, LostRow, Witness,
     WitnessedRow, cosigned, has_head, lost, uncosigned_since, witnessed, witnessed_logs,
 };

@@ -8,7 +8,7 @@ use quorate_core::crypto::seal::ShareBinding;
 use quorate_core::crypto::{vault, wrap};
 use quorate_core::sharing::split;
 use quorate_core::types::{RootKey, Secret, WrappingKey, codec};
-use quorate_custody::keys::{Provider, SlotPublic, SlotTable};
+use quorate_custody::unlock::{Provider, SlotPublic, SlotTable};
 use quorate_custody::{KeyKind, Place};
 use rand_core::{TryCryptoRng, TryRng};
 use serde_json::{Value as Json, json};

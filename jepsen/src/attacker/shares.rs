@@ -10,7 +10,7 @@ use quorate_core::crypto::{vault, wrap};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, KeyId, PolicyId, RootKey, Secret, Share, WrappingKey, codec,
 };
-use quorate_custody::keys::{Provider, SlotTable};
+use quorate_custody::unlock::{Provider, SlotTable};
 use quorate_custody::{KeyKind, Place};
 use serde::Deserialize;
 use std::path::Path;

@@ -20,58 +20,36 @@
 //! Deliberately not here: TLS and who may connect (`peer`, `pki`), HTTP
 //! (`http::operator`), consensus (`raft`).
 
-mod audits;
-mod batch;
-mod cache;
-mod chains;
-mod clock;
+mod admin;
 mod consensus;
-mod cosigning;
-mod departure;
-mod exchange;
-mod figures;
-mod internal;
-mod keeper;
-mod locking;
-mod officers;
+mod key_versions;
+mod log;
+mod metrics;
 mod open;
-mod operator;
-mod pool;
-mod possession;
-mod provider;
-mod publish;
-mod restart;
-mod rewrap;
-mod ring;
-mod service;
-mod started;
-mod token;
-mod trusted;
-mod vault;
-mod waiting;
-mod webhook;
-mod witness;
+mod requests;
+mod statements;
+mod unlock;
 
-pub use clock::{CLOCK_OFF_MS_MAX, ClockState};
+pub use admin::officers::{OrderHere, Seen};
+pub use admin::operator::{CustodianStatus, OperatorProblem, Recorded};
+pub use admin::trusted::TrustedHome;
+pub use admin::webhook::{Webhook, WebhookProblem};
+pub use consensus::clock::{CLOCK_OFF_MS_MAX, ClockState};
+pub use consensus::internal::InternalService;
 pub use consensus::{ClusterPeers, Consensus, GroupConsensus, Lead, Peers, SubmitError};
-pub use cosigning::{COSIGN_EVERY, COSIGNING_LAG_WARN, WitnessLag};
-pub use exchange::{
+pub use key_versions::ring::Ring;
+pub use key_versions::vault::{Vault, VaultProblem};
+pub use log::cosigning::{COSIGN_EVERY, COSIGNING_LAG_WARN, WitnessLag};
+pub use log::publish::PUBLISH_EVERY;
+pub use log::started::running_binary;
+pub use log::waiting::{COSIGNED_WAIT_MAX, Waiting};
+pub use open::{GROUP, OpenProblem, log_key, machine, policies};
+pub use requests::service::HomeService;
+pub use statements::exchange::{
     EXCHANGE_EVERY, ExchangeAsk, ExchangeService, ExchangeTold, Neighbour, Neighbours,
 };
-pub use internal::InternalService;
-pub use officers::{OrderHere, Seen};
-pub use open::{GROUP, OpenProblem, log_key, machine, policies};
-pub use operator::{CustodianStatus, OperatorProblem, Recorded};
-pub use provider::{KeyFile, OwnProvider, own_provider};
-pub use publish::PUBLISH_EVERY;
-pub use ring::Ring;
-pub use service::HomeService;
-pub use started::running_binary;
-pub use token::Token;
-pub use trusted::TrustedHome;
-pub use vault::{Vault, VaultProblem};
-pub use waiting::{COSIGNED_WAIT_MAX, Waiting};
-pub use webhook::{Webhook, WebhookProblem};
+pub use unlock::provider::{KeyFile, OwnProvider, own_provider};
+pub use unlock::token::Token;
 
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{HomeId, WallMs};
@@ -162,8 +140,8 @@ struct Inner {
     peers: Arc<dyn Peers>,
     homes: KnownHomes,
     neighbours: Arc<dyn Neighbours>,
-    exchange: exchange::Exchange,
-    cosigning: cosigning::Cosigning,
+    exchange: statements::exchange::Exchange,
+    cosigning: log::cosigning::Cosigning,
     clock: WallClock,
     clock_state: RwLock<ClockState>,
     /// The term in which clocks were compared last.
@@ -173,20 +151,20 @@ struct Inner {
     /// Whether the vault is open.
     open: AtomicBool,
     provider: Option<Arc<dyn OwnProvider>>,
-    ceremonies: Mutex<locking::Ceremonies>,
-    restart: Mutex<restart::Restart>,
-    rewrapping: Mutex<rewrap::Progress>,
-    rounds: Mutex<possession::Rounds>,
+    ceremonies: Mutex<unlock::ceremonies::Ceremonies>,
+    restart: Mutex<unlock::handover::Restart>,
+    rewrapping: Mutex<key_versions::rewrap::Progress>,
+    rounds: Mutex<requests::possession::Rounds>,
     /// The term in which this node, as leader, was seen to hold every live key version; 0: none.
     ready_term: AtomicU64,
-    gate: departure::Gate,
-    batcher: batch::Batcher,
-    cache: cache::Cache,
+    gate: requests::departure::Gate,
+    batcher: consensus::batch::Batcher,
+    cache: requests::cache::Cache,
     /// Grants whose signature this node looked at.
     grants: GrantMemory,
-    pool: pool::Pool,
-    figures: figures::Figures,
-    publisher: publish::Publisher,
+    pool: requests::pool::Pool,
+    figures: metrics::Figures,
+    publisher: log::publish::Publisher,
     requests: tokio::sync::Semaphore,
     feeds_held: tokio::sync::Semaphore,
     /// Counts freezes and thaws that were committed through this node.
@@ -226,12 +204,16 @@ pub struct Parts {
 impl Custodian {
     /// Puts a custodian together and starts looking after its keys, until `stop`.
     pub fn start(parts: Parts, stop: CancellationToken) -> Self {
-        figures::describe();
+        metrics::describe();
         let ring = Arc::new(Ring::of(&parts.vault));
         let open = parts.vault.is_open();
         parts.consensus.may_lead(open);
-        let figures = figures::Figures::new(&parts.place.custodian, parts.consensus.node());
-        let batcher = batch::Batcher::start(parts.consensus.clone(), figures.clone(), stop.clone());
+        let figures = metrics::Figures::new(&parts.place.custodian, parts.consensus.node());
+        let batcher = consensus::batch::Batcher::start(
+            parts.consensus.clone(),
+            figures.clone(),
+            stop.clone(),
+        );
         let custodian = Self(Arc::new(Inner {
             place: parts.place,
             signing: parts.signing,
@@ -240,8 +222,8 @@ impl Custodian {
             peers: parts.peers,
             homes: parts.homes,
             neighbours: parts.neighbours,
-            exchange: exchange::Exchange::default(),
-            cosigning: cosigning::Cosigning::default(),
+            exchange: statements::exchange::Exchange::default(),
+            cosigning: log::cosigning::Cosigning::default(),
             clock: parts.clock,
             clock_state: RwLock::new(ClockState::default()),
             clock_term: AtomicU64::new(0),
@@ -250,29 +232,29 @@ impl Custodian {
             open: AtomicBool::new(open),
             provider: parts.provider,
             ceremonies: Mutex::default(),
-            restart: Mutex::new(restart::Restart::new(open)),
+            restart: Mutex::new(unlock::handover::Restart::new(open)),
             rewrapping: Mutex::default(),
             rounds: Mutex::default(),
             ready_term: AtomicU64::new(0),
-            gate: departure::Gate::new(),
+            gate: requests::departure::Gate::new(),
             batcher,
-            cache: cache::Cache::default(),
+            cache: requests::cache::Cache::default(),
             grants: GrantMemory::default(),
-            pool: pool::Pool::new(),
+            pool: requests::pool::Pool::new(),
             figures,
-            publisher: publish::Publisher::default(),
+            publisher: log::publish::Publisher::default(),
             requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),
         }));
-        tokio::spawn(keeper::run(custodian.clone(), stop.clone()));
-        tokio::spawn(exchange::run(custodian.clone(), stop.clone()));
-        tokio::spawn(publish::run(custodian.clone(), stop.clone()));
-        tokio::spawn(cosigning::run(custodian.clone(), stop.clone()));
+        tokio::spawn(key_versions::maintenance::run(custodian.clone(), stop.clone()));
+        tokio::spawn(statements::exchange::run(custodian.clone(), stop.clone()));
+        tokio::spawn(log::publish::run(custodian.clone(), stop.clone()));
+        tokio::spawn(log::cosigning::run(custodian.clone(), stop.clone()));
         if let Some(config) = parts.config {
-            tokio::spawn(started::run(custodian.clone(), config, stop.clone()));
+            tokio::spawn(log::started::run(custodian.clone(), config, stop.clone()));
         }
-        tokio::spawn(clock::run(custodian.clone(), stop));
+        tokio::spawn(consensus::clock::run(custodian.clone(), stop));
         custodian
     }
 

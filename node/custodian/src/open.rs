@@ -1,6 +1,6 @@
 //! A custodian from a node's configuration.
 
-use super::{
+use crate::{
     ClusterPeers, Custodian, CustodianOptions, EXCHANGE_EVERY, EXCHANGE_IN_FLIGHT_MAX,
     GroupConsensus, HOME_IN_FLIGHT_MAX, INTERNAL_IN_FLIGHT_MAX, Neighbour, Neighbours, Parts,
     SigningKeys, TrustedHome, Vault, VaultProblem, Webhook, WebhookProblem, own_provider, webhook,

@@ -17,7 +17,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
 };
-use quorate_custody::keys::Passphrase;
+use quorate_custody::unlock::Passphrase;
 use quorate_net::layout::Layout;
 use quorate_net::pki::Entity;
 use quorate_net::pki::files::{self, Access};

@@ -16,7 +16,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, HomeId, PublicKey, RootKey, Secret,
     StatementHash, WallMs,
 };
-use quorate_custody::keys::{Passphrase, PassphraseParams};
+use quorate_custody::unlock::{Passphrase, PassphraseParams};
 use quorate_net::pki::files::{self, Access, FileError};
 use quorate_protocol::api::registry::Statement;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

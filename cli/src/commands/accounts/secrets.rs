@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::output::remark;
 use crate::private_file;
-use quorate_custody::keys::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
+use quorate_custody::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use std::io::Read;
 use std::path::Path;
 use zeroize::Zeroizing;

@@ -10,7 +10,7 @@ use crate::commands::args::At;
 use crate::commands::operator::{Outcome, ask_each, show};
 use crate::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, Secret};
-use quorate_custody::keys::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
+use quorate_custody::unlock::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, KeysDone, KeysView, LockRequest, NamedRequest, OpenRequest,
     Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText,

@@ -1,14 +1,14 @@
 //! What is recorded for the sake of audits: signed ones, pruned entries, and
 //! the heads of homes' registers.
 
-use super::super::audits::{
+use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::state::audits::{
     self, AuditSigned, AuditedRow, Audits, PRUNE_ENTRIES_MAX, Prune, PrunedRow, RegisterHead,
 };
-use super::super::budget::REGISTER_BUDGET;
-use super::super::reply::Effect;
-use super::super::rows::{self, AUDITED, PRUNED};
-use super::super::{view, witness};
-use super::{Draft, Run};
+use crate::state::budget::REGISTER_BUDGET;
+use crate::state::rows::{self, AUDITED, PRUNED};
+use crate::state::{view, witness};
 use quorate_authz::auditor::Auditor;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{LogHead, LogRoot};

@@ -1,13 +1,13 @@
 //! What officers sign: the first roster, proposals, decisions, orders. Each is
 //! decided by `authz` on the rows of the moment; here it is kept and recorded.
 
-use super::super::budget::ORDER_BUDGET;
-use super::super::command::Officers;
-use super::super::memberships;
-use super::super::reply::Effect;
-use super::super::rows::{self, ROSTER};
-use super::super::view;
 use super::{Draft, Run};
+use crate::command::Officers;
+use crate::command::reply::Effect;
+use crate::state::budget::ORDER_BUDGET;
+use crate::state::memberships;
+use crate::state::rows::{self, ROSTER};
+use crate::state::view;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId, ProposalOutcome,

@@ -1,11 +1,11 @@
 //! `Abandon`, `Shred`, `ExpireShares`: three ways to a tombstone.
 
-use super::super::budget::{ABANDON_BUDGET, SHRED_BUDGET};
-use super::super::command::{Abandon, ExpireShares, Shred};
-use super::super::reply::{Effect, ShredOutcome};
-use super::super::rows::{self, EXPIRY, ShareRow, Tombstone, TombstoneCause};
-use super::super::{ABANDON_MS_MAX, EXPIRED_PER_SWEEP_MAX};
 use super::{Draft, Run};
+use crate::command::reply::{Effect, ShredOutcome};
+use crate::command::{Abandon, ExpireShares, Shred};
+use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
+use crate::state::rows::{self, EXPIRY, ShareRow, Tombstone, TombstoneCause};
+use crate::{ABANDON_MS_MAX, EXPIRED_PER_SWEEP_MAX};
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
 use quorate_log::KeyOutcome;

@@ -1,13 +1,13 @@
 //! `OrderRelease`: which shares go out under a disclosure order. The order was
 //! approved by officers; no account's grant, ceiling or budget has a part in it.
 
-use super::super::command::OrderRelease;
-use super::super::reply::{Effect, Granted};
-use super::super::rows::{self, ShareRow};
-use super::super::view;
-use super::super::waiting::order_status;
 use super::release::{binding, note, released};
 use super::{Draft, Frozen, Run};
+use crate::command::OrderRelease;
+use crate::command::reply::{Effect, Granted};
+use crate::state::rows::{self, ShareRow};
+use crate::state::view;
+use crate::state::waiting::order_status;
 use quorate_authz::orders::{Order, OrderState, StoredEpoch, in_scope};
 use quorate_core::types::kv::KvError;
 use quorate_log::HexBytes;

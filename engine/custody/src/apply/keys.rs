@@ -1,14 +1,14 @@
 //! Key versions: attested by nodes, put into use by a majority, dropped when
 //! nothing lives under them. And the nodes themselves.
 
-use super::super::command::{
+use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::command::{
     AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, Operator, UseVersion, Voters,
 };
-use super::super::reply::Effect;
-use super::super::rows::{self, VOTERS, VersionRow, VersionState};
-use super::super::started::NodeStarted;
-use super::super::{HANDOVER_MS_MIN, VOTERS_MAX, view};
-use super::{Draft, Run};
+use crate::state::programs::NodeStarted;
+use crate::state::rows::{self, VOTERS, VersionRow, VersionState};
+use crate::{HANDOVER_MS_MIN, VOTERS_MAX, state::view};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{NodeId, WallMs, codec};
 use quorate_log::HexBytes;

@@ -2,13 +2,13 @@
 //! deletion leaves. The person's device is not there any more: its signed
 //! statement is, and what it allows is counted here, epoch by epoch.
 
-use super::super::MANDATES_PRUNED_MAX;
-use super::super::budget::Purse;
-use super::super::command::MandateRelease;
-use super::super::reply::{Effect, Granted};
-use super::super::rows::{self, MANDATE, MANDATE_AGE, MandateRow};
 use super::release::{binding, note, pay, released};
 use super::{Draft, Frozen, Run};
+use crate::MANDATES_PRUNED_MAX;
+use crate::command::MandateRelease;
+use crate::command::reply::{Effect, Granted};
+use crate::state::budget::Purse;
+use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow};
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateRefusal, Shown};
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError};

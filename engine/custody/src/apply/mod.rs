@@ -2,7 +2,6 @@
 //! a command, refused ones included.
 
 mod audits;
-mod believed;
 mod decisions;
 mod destroy;
 mod disclose;
@@ -14,13 +13,14 @@ mod possession;
 mod release;
 mod statements;
 mod store;
+mod trust;
 mod witness;
 
-use super::command::{Command, Proposal, Stamped};
-use super::reply::{Applied, ApplyReply, Effect};
-use super::rows::{self, FREEZE, Tombstone, TombstoneCause};
-use super::standings::{Rows, Standings};
-use super::witness::lost;
+use crate::command::reply::{Applied, ApplyReply, Effect};
+use crate::command::{Command, Proposal, Stamped};
+use crate::state::rows::{self, FREEZE, Tombstone, TombstoneCause};
+use crate::state::standings::{Rows, Standings};
+use crate::state::witness::lost;
 use quorate_authz::grant::{Afresh, KnownGrants};
 use quorate_authz::identity::RECOVERY_WAIT_MS;
 use quorate_authz::officers::Floor;

@@ -2,14 +2,14 @@
 //! does (thaw, shred, approve a policy, change the roster). As long as a
 //! custodian has no officers, its operators do both.
 
-use super::super::FREEZES_MAX;
-use super::super::command::{ApprovePolicy, EraseOpenings, Freeze, Operator, Thaw};
-use super::super::reply::Effect;
-use super::super::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
-use super::super::view;
-use super::super::waiting::Forbids;
 use super::permit::thaw_scope;
 use super::{Draft, Run};
+use crate::FREEZES_MAX;
+use crate::command::reply::Effect;
+use crate::command::{ApprovePolicy, EraseOpenings, Freeze, Operator, Thaw};
+use crate::state::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
+use crate::state::view;
+use crate::state::waiting::Forbids;
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{Act, Dependence, Floor, ProposalId, Roster, ShredKey, ThawScope};
 use quorate_core::policy::Policy;

@@ -1,14 +1,14 @@
 //! Permissions: decided at commit, and carried out once enough other custodians have cosigned
-//! the entry that says so. Which acts those are, and why: [`waiting`](super::super::waiting).
+//! the entry that says so. Which acts those are, and why: [`waiting`](crate::waiting).
 
-use super::super::reply::Effect;
-use super::super::rows;
-use super::super::view;
-use super::super::waiting::{
-    Forbids, REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, lets_more, waiting, waits_for,
-};
 use super::officers::about;
 use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::state::rows;
+use crate::state::view;
+use crate::state::waiting::{
+    Forbids, REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, lets_more, waiting, waits_for,
+};
 use quorate_authz::officers::{Act, ProposalId, ProposalOutcome, ThawScope};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;

@@ -1,10 +1,10 @@
 //! `CheckPossession`: that an auditor has shares opened is recorded before they are.
 
-use super::super::budget::POSSESSION_BUDGET;
-use super::super::possession::CheckPossession;
-use super::super::reply::Effect;
-use super::super::view;
 use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::leader::possession::CheckPossession;
+use crate::state::budget::POSSESSION_BUDGET;
+use crate::state::view;
 use quorate_core::types::kv::KvError;
 use quorate_log::HexBytes;
 

@@ -1,12 +1,12 @@
 //! `Release`: which shares go out. Decided here and nowhere else, so that the
 //! decision and its record are one committed entry.
 
-use super::super::budget::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Purse};
-use super::super::command::Release;
-use super::super::reply::{Effect, Granted, ReleaseGranted};
-use super::super::rows::{self, GRANT, GRANT_AGE, GrantRow, REQUEST_AGE, RequestRow, ShareRow};
-use super::super::{GRANTS_PRUNED_MAX, REQUEST_KEEP_MS, REQUESTS_PRUNED_MAX};
 use super::{Draft, Frozen, Run};
+use crate::command::Release;
+use crate::command::reply::{Effect, Granted, ReleaseGranted};
+use crate::state::budget::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Purse};
+use crate::state::rows::{self, GRANT, GRANT_AGE, GrantRow, REQUEST_AGE, RequestRow, ShareRow};
+use crate::{GRANTS_PRUNED_MAX, REQUEST_KEEP_MS, REQUESTS_PRUNED_MAX};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::{self, Action, Grant, GrantHash, GrantRefusal, Shown};
 use quorate_authz::standing::MemberStanding;

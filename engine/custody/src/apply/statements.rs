@@ -1,13 +1,13 @@
 //! Signed statements about authorities, accounts and chats: checked by `authz`,
 //! kept as rows, recorded as commitments.
 
-use super::super::command::Chained;
-use super::super::memberships;
-use super::super::reply::Effect;
-use super::super::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
-use super::super::view;
-use super::believed::shares_a_key;
+use super::trust::shares_a_key;
 use super::{Draft, Run};
+use crate::command::Chained;
+use crate::command::reply::Effect;
+use crate::state::memberships;
+use crate::state::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
+use crate::state::view;
 use quorate_authz::chain::{ChainId, Misplaced, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{

@@ -1,10 +1,10 @@
 //! `StoreShares`: write-once per key id. `Rewrap`: the same share under the next version.
 
-use super::super::command::{Rewrap, StoreItem, StoreShares};
-use super::super::reply::Effect;
-use super::super::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
-use super::super::{KeyKind, view};
 use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::command::{Rewrap, StoreItem, StoreShares};
+use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
+use crate::{KeyKind, state::view};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{HomeId, PolicyId};
 use quorate_log::KeyOutcome;

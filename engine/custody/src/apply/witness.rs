@@ -1,13 +1,13 @@
 //! Heads of logs: recorded before they are cosigned, and what happens when this log lost one.
 
-use super::super::command::{Command, Stamped};
-use super::super::reply::{Applied, Effect};
-use super::super::rows::{self, COSIGNED, LOST};
-use super::super::witness::{
+use super::{Draft, Run};
+use crate::command::reply::{Applied, Effect};
+use crate::command::{Command, Stamped};
+use crate::state::rows::{self, COSIGNED, LOST};
+use crate::state::witness::{
     AcceptHead, COSIGNED_AGAIN_MS, Cosigned, CosignedBy, CosignedRow, LOST_MAX, LoseHead, Witness,
     WitnessedRow, cosigned, lost, witnessed,
 };
-use super::{Draft, Run};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{LogHead, LogRoot, WallMs};
 use quorate_log::publish::{Checkpoint, Note, SeenHead, WitnessRefusal, decide_checkpoint};

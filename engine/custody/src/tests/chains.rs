@@ -108,7 +108,7 @@ impl World {
     }
     /// The next statement of `chat`, by the first account's device.
     pub(super) fn next(&self, chat: ChatId, change: ChatChange) -> Envelope {
-        let head = super::super::chat(&self.b.kv, &chat).unwrap().unwrap().head;
+        let head = crate::chat(&self.b.kv, &chat).unwrap().unwrap().head;
         let s = ChatStatement {
             chat,
             number: head.number + 1,

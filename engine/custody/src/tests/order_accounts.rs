@@ -1,10 +1,10 @@
 //! Orders that name accounts: which chats they lead to, that these are fixed when
 //! the order is submitted, and that there is a limit to them.
 
-use super::super::memberships::{self, chats_of};
 use super::chains::{World, of_chat};
 use super::officers::{DAY, hand_in, order_release, refused, say};
 use super::*;
+use crate::state::memberships::{self, chats_of};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;

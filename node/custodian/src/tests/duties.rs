@@ -1,7 +1,8 @@
 //! What a custodian does for homes and operators, and how it looks after its keys.
 
 use super::*;
-use crate::cache::session_digest;
+use crate::consensus::internal;
+use crate::requests::cache::session_digest;
 use quorate_raft::storage::VAULT_FILE;
 
 #[tokio::test]

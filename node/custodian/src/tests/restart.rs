@@ -1,7 +1,7 @@
 //! A node that restarts without people, and the peer that decides whether it gets its keys.
 
 use super::*;
-use crate::internal::Told;
+use crate::consensus::internal::Told;
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::keys::{KeysStep, LockRequest};
 

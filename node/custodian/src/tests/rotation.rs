@@ -1,7 +1,7 @@
 //! Wrapping keys follow each other: shares go along, and nothing is lost on the way.
 
 use super::*;
-use crate::vault::draw;
+use crate::key_versions::vault::draw;
 use quorate_custody::{VersionState, WrappingKeys};
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::keys::{KeysStep, RotateRequest};

@@ -1,0 +1,12 @@
+//! The replicated state: tables, rows and queries.
+
+pub(crate) mod audits;
+pub(crate) mod budget;
+pub(crate) mod chains;
+pub(crate) mod memberships;
+pub(crate) mod programs;
+pub(crate) mod rows;
+pub(crate) mod standings;
+pub(crate) mod view;
+pub(crate) mod waiting;
+pub(crate) mod witness;

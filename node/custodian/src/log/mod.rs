@@ -1,0 +1,8 @@
+//! The custodian's log: publishing, cosigning, witnessing and pruning.
+
+pub(crate) mod audits;
+pub(crate) mod cosigning;
+pub(crate) mod publish;
+pub(crate) mod started;
+pub(crate) mod waiting;
+pub(crate) mod witness;

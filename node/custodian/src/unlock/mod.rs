@@ -1,0 +1,6 @@
+//! Unlocking a node's root key: by operators, a key file, a token or another node.
+
+pub(crate) mod ceremonies;
+pub(crate) mod handover;
+pub(crate) mod provider;
+pub(crate) mod token;
