@@ -3,7 +3,8 @@
 use crate::{
     ClusterPeers, Custodian, CustodianOptions, EXCHANGE_EVERY, EXCHANGE_IN_FLIGHT_MAX,
     GroupConsensus, HOME_IN_FLIGHT_MAX, INTERNAL_IN_FLIGHT_MAX, Neighbour, Neighbours, Parts,
-    SigningKeys, TrustedHome, Vault, VaultProblem, Webhook, WebhookProblem, own_provider, webhook,
+    SigningKeys, TrustedHome, Vault, VaultProblem, Webhook, WebhookProblem, admin::webhook,
+    own_provider,
 };
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;

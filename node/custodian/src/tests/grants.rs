@@ -27,7 +27,7 @@ struct Stage {
     c: Custodian,
     home: Home,
     counted: PrometheusHandle,
-    _recorder: metrics::LocalRecorderGuard<'static>,
+    _recorder: ::metrics::LocalRecorderGuard<'static>,
     requests: u8,
     seen: BTreeSet<GrantRefusal>,
 }
@@ -44,7 +44,7 @@ impl Stage {
     async fn set() -> Self {
         let recorder = Box::leak(Box::new(PrometheusBuilder::new().build_recorder()));
         let counted = recorder.handle();
-        let _recorder = metrics::set_default_local_recorder(recorder);
+        let _recorder = ::metrics::set_default_local_recorder(recorder);
         let bench = Bench::new(1).await;
         let c = bench.node(1);
         let home = Home::meet(&c).await;
