@@ -96,5 +96,5 @@ pub(crate) fn open_into(
 }
 
 #[cfg(test)]
-#[path = "aead_tests.rs"]
+#[path = "tests/aead.rs"]
 mod tests;

@@ -373,5 +373,5 @@ fn manifest_associated_data(blob: &BlobId) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "blob_tests.rs"]
+#[path = "tests/blob.rs"]
 mod tests;

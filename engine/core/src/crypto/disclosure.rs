@@ -188,5 +188,5 @@ pub fn hash(bytes: &[u8]) -> [u8; 32] {
 }
 
 #[cfg(test)]
-#[path = "disclosure_tests.rs"]
+#[path = "tests/disclosure.rs"]
 mod tests;

@@ -33,4 +33,5 @@ pub mod vault;
 pub mod wrap;
 
 #[cfg(test)]
+#[path = "tests/secrecy.rs"]
 mod secrecy_tests;

@@ -282,7 +282,7 @@ pub fn release_info(deployment: &DeploymentId, custodian: &CustodianId) -> Vec<u
 }
 
 #[cfg(test)]
-#[path = "seal_tests.rs"]
+#[path = "tests/seal.rs"]
 mod tests;
 
 #[cfg(test)]

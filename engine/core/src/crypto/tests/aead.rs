@@ -6,7 +6,7 @@ use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use chacha20poly1305::{ChaCha20Poly1305, XChaCha20Poly1305};
 use proptest::prelude::*;
 
-const WYCHEPROOF: &str = include_str!("../../testdata/wycheproof-aead.txt");
+const WYCHEPROOF: &str = include_str!("../../../testdata/wycheproof-aead.txt");
 /// Vectors in the file; a truncated file must not pass.
 const WYCHEPROOF_COUNT: usize = 573;
 
