@@ -4,12 +4,12 @@
 //! every opening is frozen; what counts is when the last read was served after the last of them
 //! had confirmed. Each case begins and ends with the control: reads that succeed.
 
-use crate::client::{Client, ClientError, ClientOptions};
 use crate::commands::new_chat;
-use crate::deployment::Deployment;
-use crate::exit::{Exit, Failure};
-use crate::people::{Known, account};
 use futures::future::try_join_all;
+use quorate_client::accounts::{TrustedCustodians, enrolment};
+use quorate_client::client::{Client, ClientError, ClientOptions};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{Exit, Failure};
 use quorate_home::FEED_GRACE_MS;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::operator::{FreezeRequest, OperatorDone};
@@ -192,7 +192,7 @@ fn through_each(deployment: &Deployment, client: &Client) -> Result<Vec<Client>,
     let one = |endpoint: &String| {
         let mut alone = deployment.clone();
         alone.file.endpoints = vec![endpoint.clone()];
-        let client = alone.client(client.person().cloned())?;
+        let client = alone.client(client.signer().cloned())?;
         Ok(client.with_options(options))
     };
     deployment.file.endpoints.iter().map(one).collect()
@@ -315,10 +315,10 @@ pub async fn prepare(embedded: &Embedded) -> Result<Drill, Failure> {
     embedded.wait_ready(LIGHT_WAIT).await.map_err(failed)?;
     let layout = &embedded.layout;
     let deployment = Deployment::find(Some(&layout.dir))?;
-    let custodians = Known::of_layout(layout)?.smallest_blocking();
-    let wallet = deployment.dir.join("wallets").join(PERSON);
-    let (wallet, _) = account::log_in(layout, &wallet, PERSON, None).await?;
-    let client = deployment.client(Some(deployment.person(&wallet)?))?;
+    let custodians = TrustedCustodians::of_layout(layout)?.smallest_blocking();
+    let keystore = deployment.dir.join("wallets").join(PERSON);
+    let (keystore, _) = enrolment::log_in(layout, &keystore, PERSON, None).await?;
+    let client = deployment.client(Some(deployment.signer(&keystore)?))?;
     let chat = new_chat(&client, "freeze drill", "readable until frozen").await?;
     Ok(Drill {
         deployment,

@@ -1,7 +1,7 @@
 //! Key files of officers, auditors and recipients: JSON with mode 0600.
 
-use crate::exit::Failure;
-use crate::private_file;
+use quorate_client::exit::Failure;
+use quorate_client::private_file;
 use quorate_core::types::Secret;
 use quorate_protocol::api::keys::SecretText;
 use serde::{Deserialize, Serialize};

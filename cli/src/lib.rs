@@ -32,10 +32,9 @@ pub mod sample;
 #[doc(hidden)]
 pub mod telegram;
 
-pub use quorate_client::{accounts, client, deployment, exit, objects, people, private_file};
-
 use clap::Parser;
 use commands::{Cli, Context};
+use quorate_client::exit;
 use std::io::Write;
 use std::process::ExitCode;
 

@@ -1,6 +1,6 @@
 //! Standard output: text for people, one JSON value a line for programs. Also dates and tables.
 
-use crate::exit::{Exit, Failure};
+use quorate_client::exit::{Exit, Failure};
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};

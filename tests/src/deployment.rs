@@ -4,8 +4,8 @@
 //! by pid. Output goes to `node-N/process.log`, which a failing test prints.
 
 use anyhow::{Context, bail};
-use quorate_cli::people::Wallet;
-use quorate_cli::people::account::log_in;
+use quorate_client::accounts::Keystore;
+use quorate_client::accounts::enrolment::log_in;
 use quorate_node::embedded::layout::{Layout, NodeLayout, lay_out};
 use quorate_node::embedded::topology::Topology;
 use std::collections::BTreeMap;
@@ -146,7 +146,7 @@ impl Deployment {
     ///
     /// # Errors
     /// When custodians do not take the account.
-    pub async fn log_in(&self, name: &str) -> anyhow::Result<Wallet> {
+    pub async fn log_in(&self, name: &str) -> anyhow::Result<Keystore> {
         let dir = self.layout.dir.join("wallets").join(name);
         let (wallet, _) = log_in(&self.layout, &dir, name, None).await?;
         Ok(wallet)

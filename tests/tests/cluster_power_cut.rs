@@ -17,8 +17,8 @@ mod world;
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
-use quorate_cli::client::{Client, NewChat};
-use quorate_cli::deployment::Deployment as Reach;
+use quorate_client::client::{Client, NewChat};
+use quorate_client::deployment::Deployment as Reach;
 use quorate_protocol::api::NewMessage;
 use quorate_protocol::api::operator::{
     FreezeRequest, OperatorDone, OperatorStatus, ShredKey, ShredRequest,

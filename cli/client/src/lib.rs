@@ -37,8 +37,6 @@ pub mod client;
 pub mod deployment;
 pub mod exit;
 pub mod objects;
-#[doc(hidden)]
-pub mod people;
 pub mod private_file;
 
 pub use accounts::location::{self, KeystoreChoice};

@@ -3,8 +3,8 @@
 
 use super::files::Given;
 use super::results;
-use crate::deployment::read_limited;
-use crate::exit::{Exit, Failure};
+use quorate_client::deployment::read_limited;
+use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};

@@ -3,13 +3,13 @@
 use super::key::AuditorKey;
 use super::logs::LogPlace;
 use super::shelf::Shelf;
-use crate::client::transport::{SendError, Wire};
-use crate::exit::{Exit, Failure};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
+use quorate_client::client::transport::{SendError, Transport};
+use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionAsked};
 use quorate_log::inclusion_proof;
@@ -39,7 +39,7 @@ pub fn is_pruned(e: &Failure) -> bool {
 
 /// A custodian's audit plane.
 pub struct LogClient {
-    wire: Wire,
+    wire: Transport,
     place: LogPlace,
     deployment: DeploymentId,
     key: Option<Arc<AuditorKey>>,
@@ -54,7 +54,7 @@ impl LogClient {
     ) -> Result<Self, Failure> {
         let name = &place.custodian;
         let ca = place.ca_pem.as_bytes();
-        let wire = Wire::new(&place.endpoints, ca, None, CONNECT_MS_MAX).map_err(|e| {
+        let wire = Transport::new(&place.endpoints, ca, None, CONNECT_MS_MAX).map_err(|e| {
             Failure::usage(
                 format!("audit plane of {name}: {e}"),
                 format!("name it in client.toml as audit.{name} = [\"https://HOST:PORT\"]"),

@@ -9,9 +9,9 @@ use super::files::Dir;
 use super::key::AuditorKey;
 use super::logs::{LogPlace, Logs};
 use super::shelf::Shelf;
-use crate::deployment::{Deployment, read_limited};
-use crate::exit::Failure;
-use crate::people::now_ms;
+use quorate_client::deployment::{Deployment, read_limited};
+use quorate_client::exit::Failure;
+use quorate_client::now_ms;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{TlogPolicy, TrustedHead, WIDTH};
 use quorate_net::config::ClusterRole;
@@ -58,7 +58,7 @@ pub struct Collector<'a> {
 fn json<T: Serialize>(dir: &Dir, name: &str, value: &T) -> Result<(), Failure> {
     let bytes = serde_json::to_vec(value).map_err(|e| {
         let next = "report it";
-        Failure::new(crate::exit::Exit::Failed, "internal", e.to_string(), next)
+        Failure::new(quorate_client::exit::Exit::Failed, "internal", e.to_string(), next)
     })?;
     dir.write(name, &bytes)
 }

@@ -1,6 +1,6 @@
 //! An audit's files on disk: a directory that is kept, or one bundle.
 
-use crate::exit::{Exit, Failure};
+use quorate_client::exit::{Exit, Failure};
 use quorate_review::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, Listed, Packer};
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};

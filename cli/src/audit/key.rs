@@ -1,9 +1,9 @@
 //! An auditor's key.
 
-use crate::exit::Failure;
 use crate::key_file;
-use crate::people::now_ms;
 use quorate_authz::auditor::{AuditorClaims, AuditorToken, auditor_id};
+use quorate_client::exit::Failure;
+use quorate_client::now_ms;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, PublicKey};
 use quorate_log::publish::{KeyName, Note, SignatureLine, auditor_name};

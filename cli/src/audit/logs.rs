@@ -1,8 +1,8 @@
 //! Which custodians publish logs where, and the keys that their words are verified with.
 
-use crate::deployment::{Deployment, read_limited};
-use crate::exit::Failure;
-use crate::people::known;
+use quorate_client::accounts::trust;
+use quorate_client::deployment::{Deployment, read_limited};
+use quorate_client::exit::Failure;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_log::publish::{TlogPolicy, VerifierKey, log_vkey, witness_vkey};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ impl Logs {
     /// What descriptors, compared by people, say of the custodians, and where `client.toml` says they publish.
     pub fn of(deployment: &Deployment, trust: Option<&Path>) -> Result<Self, Failure> {
         let store = deployment.trust(trust)?.ok_or_else(|| {
-            Failure::usage("the custodians' descriptors are not known here", known::TRUST_NEXT)
+            Failure::usage("the custodians' descriptors are not known here", trust::TRUST_NEXT)
         })?;
         let id = store.own().deployment;
         let mut places = BTreeMap::new();

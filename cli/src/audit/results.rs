@@ -2,9 +2,9 @@
 //! without the sealed records.
 
 use super::files::Dir;
-use crate::exit::{Exit, Failure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::CustodianId;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::{Attestation, attested_by};

@@ -1,7 +1,7 @@
 //! Tiles as files, under the very paths of the standard.
 
 use super::files::Dir;
-use crate::exit::Failure;
+use quorate_client::exit::Failure;
 use quorate_log::publish::{Published, Tile, TileSource, tiles_of};
 use quorate_review::Files;
 use std::path::Path;

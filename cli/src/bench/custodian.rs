@@ -11,14 +11,14 @@
 //! authority at that custodian, each with a chat and a grant of their own.
 
 use super::{Case, Done, WARM_UP, spread};
-use crate::client::ClientError;
-use crate::exit::{Exit, Failure};
 use crate::home_node::HomeNode;
-use crate::people::account::{Hands, found};
-use crate::people::{Person, Wants};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::identity::account_id;
+use quorate_client::accounts::Signer;
+use quorate_client::accounts::enrolment::{LocalAuthorities, found};
+use quorate_client::client::ClientError;
+use quorate_client::exit::{Exit, Failure};
 use quorate_core::crypto::seal::{Sender, deal_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::load;
@@ -27,6 +27,7 @@ use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, Session
 use quorate_net::config::Config;
 use quorate_net::layout::Layout;
 use quorate_net::pki::{TrustStore, facts};
+use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, Reason, SealSession,
     SealedItem, StatementRequest, StoreOutcome, StoreRequest,
@@ -213,14 +214,14 @@ impl Target {
     }
 
     /// Somebody with a chat at the custodian, and `count` keys in it.
-    async fn reader(&self, hands: &Hands, count: usize) -> Result<Reader, Failure> {
+    async fn reader(&self, hands: &LocalAuthorities, count: usize) -> Result<Reader, Failure> {
         let key = SigningKey::generate(&mut rand::rng());
         let authorities = hands.ids();
         let mut genesis = found(&self.home.deployment, authorities.clone(), &key)?;
         hands.sign(&mut genesis, &authorities, 1)?;
         let account = account_id(&genesis);
         hands.registry.found_at(&self.custodian, &genesis).await?;
-        let person = Person::new(account, key, self.home.deployment, self.home.home.clone());
+        let person = Signer::new(account, key, self.home.deployment, self.home.home.clone());
         let (chat, statement) = person.found_chat(false);
         let request = CustodianRequest::ChatStatement(StatementRequest {
             home: self.home.home.clone(),
@@ -231,7 +232,7 @@ impl Target {
             return Err(self.malformed("it did not accept a new chat").into());
         }
         let keys = self.store(chat, count).await?;
-        let grant = person.grant(&Wants::read(vec![chat]));
+        let grant = person.grant(&Access::read(vec![chat]));
         Ok(Reader { grant: grant.map_err(unusable)?, keys, left: AtomicI64::new(KEYS_PER_ACCOUNT) })
     }
 }
@@ -293,7 +294,7 @@ struct Reader {
 impl Releases {
     /// Makes the people and stores the shares that are to be released to them in `seconds`.
     pub async fn prepare(target: Arc<Target>, seconds: u64) -> Result<Self, Failure> {
-        let hands = Hands::of(&target.layout)?;
+        let hands = LocalAuthorities::of(&target.layout)?;
         let accounts = seconds.saturating_mul(ACCOUNTS_PER_SECOND);
         let accounts = accounts.clamp(ACCOUNTS.0, ACCOUNTS.1) as usize;
         let each = target.batch.max(RELEASED_KEYS / accounts).min(KEYS_PER_REQUEST_MAX);

@@ -1,10 +1,10 @@
 //! Large objects: written whole, durable at a majority of nodes, and read whole.
 
 use super::{Case, Done, spread};
-use crate::client::{Client, ClientError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::client::{Client, ClientError};
 use quorate_protocol::api::objects::{BeginUpload, Object};
 use std::sync::{Arc, Mutex, PoisonError};
 

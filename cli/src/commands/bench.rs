@@ -7,9 +7,9 @@ use crate::bench::objects::{ObjectReads, ObjectWrites, Shelf};
 use crate::bench::{
     CLIENTS_MAX, Case, ColdReads, Ground, Load, Measured, Pages, Reads, Writes, run as drive,
 };
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::remark;
 use quorate_authz::grant::GRANT_CHATS_MAX;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! `quorate completions SHELL`.
 
 use super::Cli;
-use crate::exit::{CommandResult, Exit};
 use clap::CommandFactory;
+use quorate_client::exit::{CommandResult, Exit};
 
 /// Prints completions for a shell.
 pub fn run(shell: clap_complete::Shell) -> CommandResult {

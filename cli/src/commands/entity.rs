@@ -2,7 +2,7 @@
 //! `new-node` are the same for a home and a custodian.
 
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId};
 use quorate_net::config::{
     ClusterRole, Config, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,

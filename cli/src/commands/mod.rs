@@ -4,35 +4,32 @@
 //! that takes its arguments and the [`Context`].
 
 mod accounts;
+mod admin;
 mod args;
 mod audit;
 mod bench;
 mod chats;
-mod cluster;
 mod completions;
 mod custodian;
 mod entity;
 mod home;
-mod identity;
 mod local;
 mod officers;
 mod operator;
-mod policy;
-mod status;
 mod transfer;
-mod trust;
 
-use crate::client::{Client, NewChat};
-use crate::deployment::Deployment;
-use crate::exit::{CommandResult, EXIT_CODES_HELP, Failure};
 use crate::output::Output;
-use crate::people::Wallet;
-use crate::people::person::GRANT_LIFE_S;
-use crate::people::place::{self, Asked};
 #[cfg(feature = "embedded")]
 pub(crate) use local::deploy::make as make_deployment;
+use quorate_client::accounts::Keystore;
+use quorate_client::accounts::location::{self, KeystoreChoice};
+use quorate_client::accounts::signer::GRANT_LIFE_S;
+use quorate_client::client::{Client, NewChat};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Failure};
 
 use accounts::{device, login, recover, secrets};
+use admin::{cluster, identity, policy, status, trust};
 use audit::{log, receipt};
 use chats::{chat, message};
 use clap::{Args, Parser, Subcommand};
@@ -239,27 +236,27 @@ impl Context {
     }
 
     /// Which keystore the command line names.
-    fn asked(&self) -> Asked {
+    fn asked(&self) -> KeystoreChoice {
         let Global { keystore, identity, .. } = self.global.clone();
         let old = || std::env::var_os("QUORATE_WALLET").filter(|_| identity.is_none());
-        Asked { dir: keystore.or_else(|| old().map(PathBuf::from)), name: identity }
+        KeystoreChoice { dir: keystore.or_else(|| old().map(PathBuf::from)), name: identity }
     }
 
     /// The keystore in use. Asks for its passphrase if it has one.
-    fn keystore(&self, deployment: &Deployment) -> Result<Wallet, Failure> {
-        let mut wallet = Wallet::load(&place::find(&self.asked(), Some(deployment))?)?;
-        if wallet.is_sealed() {
+    fn keystore(&self, deployment: &Deployment) -> Result<Keystore, Failure> {
+        let mut keystore = Keystore::load(&location::find(&self.asked(), Some(deployment))?)?;
+        if keystore.is_sealed() {
             let fd = self.global.keystore_passphrase_fd;
-            wallet.open(&secrets::keystore_passphrase(fd, false)?)?;
+            keystore.open(&secrets::keystore_passphrase(fd, false)?)?;
         }
-        Ok(wallet)
+        Ok(keystore)
     }
 
     /// A client of the home that acts for the keystore's account.
     fn client(&self) -> Result<Client, Failure> {
         let deployment = self.deployment()?;
-        let wallet = self.keystore(&deployment)?;
-        deployment.client(Some(deployment.person(&wallet)?))
+        let keystore = self.keystore(&deployment)?;
+        deployment.client(Some(deployment.signer(&keystore)?))
     }
 
     fn show<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
@@ -269,7 +266,7 @@ impl Context {
     /// Prints the result of a command that succeeded.
     fn done<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> CommandResult {
         self.output.show(value, text)?;
-        Ok(crate::exit::Exit::Ok)
+        Ok(quorate_client::exit::Exit::Ok)
     }
 }
 

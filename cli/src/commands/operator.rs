@@ -1,9 +1,9 @@
 //! Requests to the operator planes of a cluster's nodes, and what became of them.
 
 use super::Context;
-use crate::client::Client;
-use crate::exit::{CommandResult, Exit, Failure};
 use futures::future::join_all;
+use quorate_client::client::Client;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::operator::OperatorDone;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -3,8 +3,8 @@
 //! a thief or a superuser would write.
 
 use super::failed;
-use crate::exit::Failure;
 use crate::home_node::HomeNode;
+use quorate_client::exit::Failure;
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::policy::Policy;

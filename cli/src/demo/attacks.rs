@@ -4,14 +4,14 @@
 
 use super::attacker::{Dealing, Disk, Given, shares};
 use super::{Stage, failed, say};
-use crate::exit::Failure;
 use crate::home_node::HomeNode;
-use crate::people::{Person, Registry, Wants, now_ms};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
 use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
 };
+use quorate_client::accounts::{RegistryClient, Signer, now_ms};
+use quorate_client::exit::Failure;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
@@ -19,6 +19,7 @@ use quorate_core::types::{
 };
 use quorate_net::config::Config;
 use quorate_net::pki::Entity;
+use quorate_protocol::operation::Access;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ fn stretched(grant: &str, from: &ChatId, to: &ChatId) -> Result<String, Failure>
 
 impl Stage {
     /// Tries everything, prints the table, and fails if one row is not as it must be.
-    pub(super) async fn attacks(&mut self, person: &Arc<Person>) -> Result<(), Failure> {
+    pub(super) async fn attacks(&mut self, person: &Arc<Signer>) -> Result<(), Failure> {
         self.begin(
             "Attack the chats",
             "Each line says who tries what, and what they get. A control is an attempt that must succeed:\n   \
@@ -151,7 +152,7 @@ impl Stage {
 
     async fn try_all(
         &self,
-        person: &Arc<Person>,
+        person: &Arc<Signer>,
         disk: &Disk,
         root: &HomeNode,
     ) -> Result<Vec<Attack>, Failure> {
@@ -161,7 +162,7 @@ impl Stage {
             return Err(failed("the home's disk has fewer than two chats"));
         };
         let (chat, other) = (a.key.chat, b.key.chat);
-        let live = person.grant(&Wants::read(vec![chat])).map_err(failed)?;
+        let live = person.grant(&Access::read(vec![chat])).map_err(failed)?;
         let mut rows = vec![thief(disk)];
 
         rows.push(nobody_gave(
@@ -210,7 +211,7 @@ impl Stage {
     /// What one identity authority can do that is compelled or stolen.
     async fn authority(
         &self,
-        person: &Arc<Person>,
+        person: &Arc<Signer>,
         root: &HomeNode,
         dealing: &Dealing,
     ) -> Result<Vec<Attack>, Failure> {
@@ -220,7 +221,7 @@ impl Stage {
         let entity = Entity::open(&place.dir).map_err(failed)?;
         let mut seed = entity.statement_key().map_err(failed)?.to_bytes();
         let signing = SigningKey::from_seed(&Secret::take(&mut seed));
-        let registry = Registry::of_layout(layout, &place.dir)?;
+        let registry = RegistryClient::of_layout(layout, &place.dir)?;
         let name = AuthorityId::new(&place.name).map_err(failed)?;
         let deployment = root.deployment;
         let sign = |payload: &AccountPayload, device: &SigningKey| {

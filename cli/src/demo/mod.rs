@@ -9,15 +9,15 @@ pub mod attacker;
 mod attacks;
 mod disk;
 
-use crate::client::{Client, ClientError, ClientOptions, NewChat};
 use crate::commands::make_deployment;
-use crate::deployment::Deployment;
-use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use crate::people::{Wallet, account};
 use crate::progress::Progress;
 use crate::sample::sample_export;
 use crate::telegram::{export, import};
+use quorate_client::accounts::{Keystore, enrolment};
+use quorate_client::client::{Client, ClientError, ClientOptions, NewChat};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{Exit, Failure};
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::{Content, NewMessage, QuorumProblem, Status};
 use serde::Serialize;
@@ -153,18 +153,18 @@ impl Stage {
         let nodes: usize = self.embedded.layout.clusters.iter().map(|c| c.nodes.len()).sum();
         let text = format!("{nodes} nodes run; the policy is {}", ready.policy.text);
         self.end(ready.policy.margin == Some(2), text)?;
-        let wallet = self.log_in(deployment).await?;
-        let archive = self.store(file, deployment, &wallet).await?;
+        let keystore = self.log_in(deployment).await?;
+        let archive = self.store(file, deployment, &keystore).await?;
         self.read_all(file, &archive).await?;
         self.nothing_on_disk(file)?;
-        self.attacks(&deployment.person(&wallet)?).await?;
+        self.attacks(&deployment.signer(&keystore)?).await?;
         self.two_lost().await?;
         self.bloc_counts_once().await?;
         self.three_lost().await?;
         self.one_lies().await
     }
 
-    async fn log_in(&mut self, deployment: &Deployment) -> Result<Wallet, Failure> {
+    async fn log_in(&mut self, deployment: &Deployment) -> Result<Keystore, Failure> {
         self.begin(
             "Log in",
             "The user's device makes its own key. Custodians learn of it from identity authorities, not\n   \
@@ -172,25 +172,25 @@ impl Stage {
         )?;
         let dir = deployment.dir.join("wallets").join(PERSON);
         let layout = &self.embedded.layout;
-        let (wallet, judged) = account::log_in(layout, &dir, PERSON, None).await?;
+        let (keystore, judged) = enrolment::log_in(layout, &dir, PERSON, None).await?;
         let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
-        let person = deployment.person(&wallet)?;
+        let person = deployment.signer(&keystore)?;
         self.client = deployment.client(Some(person))?.with_options(options);
         let seen = format!(
             "account {}, confirmed by {}, registered at {}",
-            &wallet.account.to_string()[..16],
-            wallet.authorities.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
+            &keystore.account.to_string()[..16],
+            keystore.authorities.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
             judged.believed.join(" ")
         );
         self.end(judged.done && judged.sufficient, seen)?;
-        Ok(wallet)
+        Ok(keystore)
     }
 
     async fn store(
         &mut self,
         file: &Path,
         deployment: &Deployment,
-        wallet: &Wallet,
+        keystore: &Keystore,
     ) -> Result<String, Failure> {
         self.begin(
             "Store chats",
@@ -200,7 +200,7 @@ impl Stage {
         let secret = deployment.secret()?;
         let plan = import::Plan {
             file: file.to_owned(),
-            journals: deployment.imports_dir(&wallet.account)?,
+            journals: deployment.imports_dir(&keystore.account)?,
             part: import::Part::All,
             files: true,
             copy: 0,

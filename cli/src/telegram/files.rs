@@ -5,9 +5,9 @@
 //! `{"photo": OBJECT}`. An export writes the file to its path and leaves the key
 //! out, so that the message is what it was. Notices in place of a path stay.
 
-use crate::client::Client;
-use crate::exit::Failure;
-use crate::objects::{self, Source};
+use quorate_client::client::Client;
+use quorate_client::exit::Failure;
+use quorate_client::objects::{self, Source};
 use quorate_core::types::Secret;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 
 use super::import::{Observer, Plan};
 use super::survey::{self, Survey, SurveyError};
-use crate::exit::Failure;
+use quorate_client::exit::Failure;
 use quorate_core::types::Secret;
 use std::io::Read;
 use std::path::Path;

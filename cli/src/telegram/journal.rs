@@ -6,7 +6,7 @@
 //! The id is a keyed hash of the file: an unkeyed one would confirm guesses of
 //! content to whoever sees it (DESIGN 5), and idempotency keys are seen by the home.
 
-use crate::exit::{Exit, Failure};
+use quorate_client::exit::{Exit, Failure};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{Read, Write};

@@ -18,9 +18,9 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorate_authz::grant::{Action, Grant};
 use quorate_authz::membership::chat_id;
-use quorate_cli::deployment::ClientFile;
-use quorate_cli::people::wallet::Wallet;
-use quorate_cli::people::{account, now_ms};
+use quorate_client::accounts::keystore::Keystore;
+use quorate_client::accounts::{enrolment, now_ms};
+use quorate_client::deployment::ClientFile;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuthorityId, DeploymentId, Outcome, Secret};
@@ -135,7 +135,7 @@ impl FakeHome {
             operator: BTreeMap::new(),
         };
         file.write(dir).unwrap();
-        if !Wallet::exists(&wallet_in(dir)) {
+        if !Keystore::exists(&wallet_in(dir)) {
             wallet(&wallet_in(dir));
         }
     }
@@ -158,10 +158,10 @@ fn key() -> SigningKey {
 }
 
 /// Makes a wallet whose device every home in memory knows.
-pub fn wallet(dir: &Path) -> Wallet {
+pub fn wallet(dir: &Path) -> Keystore {
     let authorities = [AuthorityId::new("id-ee").unwrap()].into();
-    let genesis = account::found(&DeploymentId([0; 16]), authorities, &key()).unwrap();
-    let mut wallet = Wallet::new(dir, "anna", genesis, key()).unwrap();
+    let genesis = enrolment::found(&DeploymentId([0; 16]), authorities, &key()).unwrap();
+    let mut wallet = Keystore::new(dir, "anna", genesis, key()).unwrap();
     wallet.enrolled = true;
     wallet.save().unwrap();
     wallet

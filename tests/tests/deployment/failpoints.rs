@@ -9,7 +9,7 @@ use super::load::{Ledger, Load};
 use super::world::{
     CUSTODIANS, HOME, World, content, eventually, message, node, offline, topology,
 };
-use quorate_cli::client::{Client, NewChat};
+use quorate_client::client::{Client, NewChat};
 use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_home::read;
 use quorate_home::rows::LeafState;

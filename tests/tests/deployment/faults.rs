@@ -1,7 +1,7 @@
 //! Bad input and wrong set-ups: each gives a clear error, and what should go on goes on.
 
 use super::world::{HOME, Ran, World, content, message, node, run_node, topology};
-use quorate_cli::client::ClientError;
+use quorate_client::client::ClientError;
 use quorate_core::types::{Outcome, codec};
 use quorate_net::config::Config;
 use quorate_net::peer::client::PeerClientOptions;

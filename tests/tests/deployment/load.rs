@@ -2,7 +2,7 @@
 //! against which the chats are read afterwards.
 
 use super::world::{World, all, message};
-use quorate_cli::client::{Client, ClientError};
+use quorate_client::client::{Client, ClientError};
 use quorate_core::types::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::operations::join;
 use super::world::{HOME, World, eventually, node, topology};
-use quorate_cli::objects::{self, Source};
+use quorate_client::objects::{self, Source};
 use quorate_core::types::ChatId;
 use quorate_home_node::shard::shard_of;
 use quorate_protocol::api::objects::BeginUpload;

@@ -1,7 +1,7 @@
 //! People on real processes: who is logged in, who is let in, who is put out.
 
 use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
-use quorate_cli::people::Wallet;
+use quorate_client::accounts::Keystore;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -136,7 +136,7 @@ fn a_revoked_device_is_refused_and_the_other_goes_on() {
     let sent = with_phone(&["message", "send", chat, "from the phone"]);
     assert_eq!(sent.code, Some(0), "{sent:?}");
 
-    let device = Wallet::load(&phone).unwrap().device().unwrap().to_string();
+    let device = Keystore::load(&phone).unwrap().device().unwrap().to_string();
     let revoked = world.quorate_as("anna", &["--json", "device", "revoke", &device]);
     assert_eq!(json(&revoked)["done"], true);
     let refused = with_phone(&["--json", "message", "history", chat]);

@@ -12,8 +12,8 @@ use hyper_util::rt::TokioIo;
 use quorate_authz::grant::{Action, Claims, Grant};
 use quorate_authz::identity::device_id;
 use quorate_cli::audit::AuditorKey;
-use quorate_cli::people::service::ServiceFile;
-use quorate_cli::people::{Person, now_ms};
+use quorate_client::accounts::service::ServiceFile;
+use quorate_client::accounts::{Signer, now_ms};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, CustodianId, GrantId, HomeId, PublicKey, Secret};
 use quorate_net::config::Config;
@@ -241,7 +241,7 @@ async fn knock(at: SocketAddr, credential: &Credential) -> String {
 }
 
 /// Claims of a grant that names no chat and began so many seconds ago.
-fn claims(person: &Person, ago_s: u64) -> Claims {
+fn claims(person: &Signer, ago_s: u64) -> Claims {
     let not_before_s = now_ms() / 1000 - ago_s;
     Claims {
         account: person.account(),
@@ -258,7 +258,7 @@ fn claims(person: &Person, ago_s: u64) -> Claims {
 
 /// A token of a service that the home's operator enrolled for everybody; it names the chat that
 /// paths here name.
-fn service_token(world: &World, person: &Person) -> String {
+fn service_token(world: &World, person: &Signer) -> String {
     let out = world.scratch().join("service.json");
     let args = ["home", "service-credential", "issue", "--name", "planes", "--everybody"];
     let issued = [&args[..], &["--out", out.to_str().unwrap()]].concat();
@@ -291,7 +291,7 @@ fn session(world: &World, grant: String) -> String {
 }
 
 /// A grant in somebody's name by a device that nobody enrolled.
-fn grant_of_a_stranger(person: &Person) -> String {
+fn grant_of_a_stranger(person: &Signer) -> String {
     let key = SigningKey::from_seed(&Secret::take(&mut rand::random::<[u8; 32]>()));
     let device = device_id(&PublicKey(key.public()));
     let grant = Grant::sign(device, &key, claims(person, 60)).unwrap();

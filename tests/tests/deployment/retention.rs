@@ -61,7 +61,7 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     while log_of(&world, "ch")["size"].as_u64().unwrap() <= BUNDLE {
         for _ in 0..16 {
             let id = hex::encode(rand::random::<[u8; 16]>());
-            let chat = quorate_cli::client::NewChat::new(id, super::world::content("filler"));
+            let chat = quorate_client::client::NewChat::new(id, super::world::content("filler"));
             world.wait(client.create_chat(&chat)).unwrap();
         }
     }

@@ -1,10 +1,10 @@
 //! A program with a service credential: it imports, and reads nothing.
 
 use super::world::{CUSTODIANS, Ran, World, node, run, topology};
-use quorate_cli::client::ClientError;
-use quorate_cli::deployment::Deployment as Reach;
-use quorate_cli::people::service::ServiceFile;
 use quorate_cli::sample::sample_export;
+use quorate_client::accounts::service::ServiceFile;
+use quorate_client::client::ClientError;
+use quorate_client::deployment::Deployment as Reach;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -5,9 +5,9 @@
 //! file take turns.
 
 use anyhow::Context;
-use quorate_cli::client::{Client, ClientOptions, NewChat};
-use quorate_cli::deployment::Deployment as Reach;
-use quorate_cli::people::Person;
+use quorate_client::accounts::Signer;
+use quorate_client::client::{Client, ClientOptions, NewChat};
+use quorate_client::deployment::Deployment as Reach;
 use quorate_core::types::kv::KvRead;
 use quorate_net::config::Config;
 use quorate_net::pki::Descriptor;
@@ -108,7 +108,7 @@ pub struct World {
     pub d: Deployment,
     /// Where clients run.
     pub rt: Runtime,
-    person: OnceLock<Arc<Person>>,
+    person: OnceLock<Arc<Signer>>,
     dir: TempDir,
     _turn: MutexGuard<'static, ()>,
 }
@@ -151,13 +151,13 @@ impl World {
     }
 
     /// Whom the tests' clients act for; logged in when first asked for.
-    pub fn person(&self) -> Arc<Person> {
+    pub fn person(&self) -> Arc<Signer> {
         let log_in = || {
             let log_in = || self.rt.block_on(self.d.log_in(TESTER)).expect("the tester logs in");
             // On a thread of its own: the caller may be on the runtime already.
             let wallet = std::thread::scope(|s| s.spawn(log_in).join()).unwrap();
             let reach = Reach::find(Some(self.dir())).unwrap();
-            reach.person(&wallet).unwrap()
+            reach.signer(&wallet).unwrap()
         };
         self.person.get_or_init(log_in).clone()
     }

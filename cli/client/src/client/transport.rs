@@ -96,9 +96,6 @@ struct Node {
     idle: Mutex<Vec<Sender>>,
 }
 
-/// Former name of [`Transport`].
-pub use Transport as Wire;
-
 /// Connections to the nodes of one cluster.
 pub struct Transport {
     nodes: Vec<Node>,

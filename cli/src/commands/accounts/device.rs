@@ -3,11 +3,11 @@
 use super::session::{self, Sent, Session, request};
 use super::{NewDevice, show_request};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{table, time};
-use crate::people::account::{self, Request, record_ends_ms};
-use crate::people::{Card, Wallet};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
+use quorate_client::accounts::enrolment::{self, SigningRequest, record_ends_ms};
+use quorate_client::accounts::{AccountCard, Keystore};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeviceId, PublicKey};
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
         DeviceCommand::Fetch => {
             let mut session = open()?;
             let (new, judged) = session.fetch().await?;
-            let (number, account) = (session.wallet.head.0, session.wallet.account);
+            let (number, account) = (session.keystore.head.0, session.keystore.account);
             let value = json!({"account": account, "number": number, "new": new, "custodians": judged.believed});
             context.done(&value, || {
                 let by = judged.believed.join(", ");
@@ -82,7 +82,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
         DeviceCommand::Card { out } => card(&open()?, &out).await,
         DeviceCommand::Renew => {
             let mut session = open()?;
-            let (device, expires_ms) = (session.wallet.device()?, record_ends_ms());
+            let (device, expires_ms) = (session.keystore.device()?, record_ends_ms());
             let text = format!("Renewed device {device} until {}", time(expires_ms));
             let key = session.key()?;
             session.change(AccountChange::Renew { device, expires_ms }, &[&key], 1, &text).await
@@ -96,13 +96,13 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
 }
 
 async fn card(session: &Session<'_>, out: &Path) -> CommandResult {
-    let wallet = &session.wallet;
+    let keystore = &session.keystore;
     let card = match &session.authorities {
         Some(local) => {
-            let seen = local.registry.account(&wallet.account).await?;
-            Card::of_registry(wallet.account, wallet.deployment, &seen)?
+            let seen = local.registry.account(&keystore.account).await?;
+            AccountCard::of_registry(keystore.account, keystore.deployment, &seen)?
         }
-        None => Card::of_wallet(wallet),
+        None => AccountCard::of_keystore(keystore),
     };
     card.save(out)?;
     let next =
@@ -111,7 +111,12 @@ async fn card(session: &Session<'_>, out: &Path) -> CommandResult {
 }
 
 /// Prints where an account's card was written.
-pub(crate) fn show_card(card: &Card, out: &Path, next: &str, context: &Context) -> CommandResult {
+pub(crate) fn show_card(
+    card: &AccountCard,
+    out: &Path,
+    next: &str,
+    context: &Context,
+) -> CommandResult {
     let (account, number, shown) = (card.account, card.number, out.display());
     let value = json!({"account": account, "number": number, "card": out});
     context.done(&value, || {
@@ -120,29 +125,29 @@ pub(crate) fn show_card(card: &Card, out: &Path, next: &str, context: &Context) 
 }
 
 fn ask(card: &Path, name: &str, new: &NewDevice, context: &Context) -> CommandResult {
-    let card = Card::load(card)?;
+    let card = AccountCard::load(card)?;
     let key = SigningKey::generate(&mut rand::rng());
     let own = SigningKey::from_seed(&key.seed());
     let deployment = context.deployment().ok();
-    let mut wallet = new.keystore(name, deployment.as_ref(), context, |dir| {
-        Ok(Wallet::asking(dir, name, &card, key))
+    let mut keystore = new.keystore(name, deployment.as_ref(), context, |dir| {
+        Ok(Keystore::asking(dir, name, &card, key))
     })?;
     let public = PublicKey(own.public());
     let change = AccountChange::AddDevice { public, expires_ms: record_ends_ms() };
-    let statement = account::statement(&wallet, card.head(), change, &[&own]);
-    let path = new.request_path(&wallet);
-    request(&mut wallet, card.number + 1, &statement, &path)?;
-    let device = wallet.device()?;
+    let statement = enrolment::statement(&keystore, card.head(), change, &[&own]);
+    let path = new.request_path(&keystore);
+    request(&mut keystore, card.number + 1, &statement, &path)?;
+    let device = keystore.device()?;
     let next = format!(
         "Within the hour, on a device of the account: `quorate device add --request FILE --device {device}`.\n\
          Then run `quorate login --complete FILE` here, with the file that comes back."
     );
-    show_request(&wallet, &path, &next, context)
+    show_request(&keystore, &path, &next, context)
 }
 
 /// Signs the request of a device that made its own key on another machine.
 async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> CommandResult {
-    let mut request = Request::load(file)?;
+    let mut request = SigningRequest::load(file)?;
     let refuse = |what: String, next: &str| Err(Failure::new(Exit::Conflict, "device", what, next));
     let payload = request.payload()?;
     let AccountPayload::Statement(s) = &payload else {
@@ -153,8 +158,8 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
         let next = "ask for the file that `quorate device request` wrote";
         return refuse(format!("the request asks for {}", s.change.name()), next);
     };
-    let wallet = &session.wallet;
-    if (request.deployment, s.account) != (wallet.deployment, wallet.account) {
+    let keystore = &session.keystore;
+    if (request.deployment, s.account) != (keystore.deployment, keystore.account) {
         let next = "make it from this account's own card (`quorate device card`)";
         return refuse(format!("the request is about account {}", s.account), next);
     }
@@ -175,16 +180,16 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
             next,
         );
     }
-    request.sign(session.wallet.key()?);
+    request.sign(session.keystore.key()?);
     let mut statement = request.statement();
     let Some(local) = session.authorities.take() else {
         request.save(file)?;
-        session.wallet.await_back(tip.0 + 1, &statement);
-        session.wallet.save()?;
+        session.keystore.await_back(tip.0 + 1, &statement);
+        session.keystore.save()?;
         return session::show(&Sent::Requested(file.to_owned()), "", session.context);
     };
-    local.sign(&mut statement, &session.wallet.authorities, 1)?;
-    let acks = local.registry.tell(Some(&session.wallet.account), &statement).await;
+    local.sign(&mut statement, &session.keystore.authorities, 1)?;
+    let acks = local.registry.tell(Some(&session.keystore.account), &statement).await;
     request.answered(&statement, acks.acks.clone());
     request.save(file)?;
     let about = ("add_device", true);
@@ -196,21 +201,21 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
 }
 
 async fn list(session: &Session<'_>) -> CommandResult {
-    let wallet = &session.wallet;
-    let own = wallet.device()?.to_string();
+    let keystore = &session.keystore;
+    let own = keystore.device()?.to_string();
     let row = |id: String, expires_ms: u64, revoked: bool| json!({"this": id == own, "id": id, "expires_ms": expires_ms, "revoked": revoked});
     let rows: Vec<Value> = match &session.authorities {
         Some(local) => {
-            let seen = local.registry.account(&wallet.account).await?;
+            let seen = local.registry.account(&keystore.account).await?;
             let devices = seen.devices.into_iter();
             devices.map(|d| row(d.id, d.expires_ms, d.revoked_ms.is_some())).collect()
         }
         None => {
-            let devices = wallet.devices();
+            let devices = keystore.devices();
             devices.iter().map(|d| row(d.id.to_string(), d.expires_ms, d.revoked)).collect()
         }
     };
-    let value = json!({"account": wallet.account, "devices": rows});
+    let value = json!({"account": keystore.account, "devices": rows});
     session.context.done(&value, || {
         let rows = rows.iter().map(|r| {
             let state = match (r["revoked"] == true, r["this"] == true) {
@@ -221,18 +226,18 @@ async fn list(session: &Session<'_>) -> CommandResult {
             let id = r["id"].as_str().unwrap_or_default().to_owned();
             [id, time(r["expires_ms"].as_u64().unwrap_or(0)), state.to_owned()]
         });
-        format!("account {}\n{}", wallet.account, table(["device", "expires", ""], rows))
+        format!("account {}\n{}", keystore.account, table(["device", "expires", ""], rows))
     })
 }
 
 /// Adds a device whose keystore is made here.
 async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
-    if Wallet::exists(&to) {
+    if Keystore::exists(&to) {
         let what = format!("{} already has a keystore", to.display());
         return Err(Failure::usage(what, "name a new directory"));
     }
     let key = SigningKey::generate(&mut rand::rng());
-    let mut other = Wallet::beside(&session.wallet, &to, SigningKey::from_seed(&key.seed()));
+    let mut other = Keystore::beside(&session.keystore, &to, SigningKey::from_seed(&key.seed()));
     // Before custodians learn of it: a device whose key was lost again would only take up room.
     other.save()?;
     let change =
@@ -242,12 +247,12 @@ async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
     let device = other.device()?;
     match &sent {
         Sent::Done(_) => {
-            other = Wallet::beside(&session.wallet, &to, key);
+            other = Keystore::beside(&session.keystore, &to, key);
             other.enrolled = true;
         }
         Sent::Requested(_) => {
-            if let Some(hash) = session.wallet.awaits() {
-                other.awaited_like(session.wallet.awaited_number(), hash);
+            if let Some(hash) = session.keystore.awaits() {
+                other.awaited_like(session.keystore.awaited_number(), hash);
             }
         }
     }

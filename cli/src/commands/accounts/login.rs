@@ -2,11 +2,11 @@
 
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
-use crate::deployment::Deployment;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::account::{self, Request};
-use crate::people::{Judged, Known, Wallet, place};
 use quorate_authz::chain::ChainId;
+use quorate_client::accounts::enrolment::{self, SigningRequest};
+use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians, location};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuthorityId, DeploymentId, StatementHash};
 use serde_json::json;
@@ -48,21 +48,21 @@ pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
         let what = "a local deployment signs with its own identity authorities";
         return Err(Failure::usage(what, "leave --authority and --out out"));
     }
-    let dir = place::of_name(&context.asked(), deployment.as_ref(), &name)?;
-    let sealed = Wallet::exists(&dir) && Wallet::load(&dir)?.is_sealed();
+    let dir = location::of_name(&context.asked(), deployment.as_ref(), &name)?;
+    let sealed = Keystore::exists(&dir) && Keystore::load(&dir)?.is_sealed();
     let fd = context.global.keystore_passphrase_fd;
     let passphrase =
         (args.new.passphrase || sealed).then(|| secrets::keystore_passphrase(fd, !sealed));
     let passphrase = passphrase.transpose()?;
-    let (wallet, judged) = account::log_in(&layout, &dir, &name, passphrase.as_ref()).await?;
-    done(&wallet, Some(&judged), context)
+    let (keystore, judged) = enrolment::log_in(&layout, &dir, &name, passphrase.as_ref()).await?;
+    done(&keystore, Some(&judged), context)
 }
 
-fn done(wallet: &Wallet, judged: Option<&Judged>, context: &Context) -> CommandResult {
-    let (name, account, device) = (&wallet.name, wallet.account, wallet.device().ok());
+fn done(keystore: &Keystore, judged: Option<&Acceptance>, context: &Context) -> CommandResult {
+    let (name, account, device) = (&keystore.name, keystore.account, keystore.device().ok());
     let value = json!({
-        "name": name, "account": account, "device": device, "deployment": wallet.deployment,
-        "keystore": wallet.dir, "enrolled": wallet.enrolled, "custodians": judged.map(|j| &j.believed),
+        "name": name, "account": account, "device": device, "deployment": keystore.deployment,
+        "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": judged.map(|j| &j.believed),
     });
     context.done(&value, || {
         let by = match judged {
@@ -72,7 +72,7 @@ fn done(wallet: &Wallet, judged: Option<&Judged>, context: &Context) -> CommandR
         let device = device.map_or_else(String::new, |d| format!("device   {d}\n"));
         format!(
             "Logged in as {name}\naccount  {account}\n{device}keystore {}\n{by}\nThis device has access for 30 days; `quorate device renew` extends it.",
-            wallet.dir.display()
+            keystore.dir.display()
         )
     })
 }
@@ -90,15 +90,15 @@ fn request(
         Failure::usage("the deployment's id is not known here", next)
     })?;
     let key = SigningKey::generate(&mut rand::rng());
-    let genesis = account::found(&id, args.authority.iter().cloned().collect(), &key)?;
-    let wallet = args
-        .new
-        .keystore(name, deployment, context, |dir| Wallet::new(dir, name, genesis.clone(), key))?;
-    let path = args.new.request_path(&wallet);
-    Request::new(name, id, None, &genesis).save(&path)?;
+    let genesis = enrolment::found(&id, args.authority.iter().cloned().collect(), &key)?;
+    let keystore = args.new.keystore(name, deployment, context, |dir| {
+        Keystore::new(dir, name, genesis.clone(), key)
+    })?;
+    let path = args.new.request_path(&keystore);
+    SigningRequest::new(name, id, None, &genesis).save(&path)?;
     let next = "Within the hour, send it to an identity authority, and tell its staff the device's id by another way, such as a phone call.\n\
                 They run `quorate identity enrol`. Then run `quorate login --complete FILE` with the file that they send back.";
-    show_request(&wallet, &path, next, context)
+    show_request(&keystore, &path, next, context)
 }
 
 fn complete(
@@ -107,17 +107,17 @@ fn complete(
     deployment: Option<&Deployment>,
     context: &Context,
 ) -> CommandResult {
-    let request = Request::load(file)?;
+    let request = SigningRequest::load(file)?;
     let dir = match &args.name {
-        Some(name) => place::of_name(&context.asked(), deployment, name)?,
-        None => place::find(&context.asked(), deployment)?,
+        Some(name) => location::of_name(&context.asked(), deployment, name)?,
+        None => location::find(&context.asked(), deployment)?,
     };
-    let mut wallet = Wallet::load(&dir)?;
+    let mut keystore = Keystore::load(&dir)?;
     let statement = request.statement();
     let hash = StatementHash(statement.hash());
     let ours = match request.account {
-        None => wallet.genesis().is_some_and(|g| statement.payload == g.payload),
-        Some(account) => account == wallet.account && wallet.awaits() == Some(hash),
+        None => keystore.genesis().is_some_and(|g| statement.payload == g.payload),
+        Some(account) => account == keystore.account && keystore.awaits() == Some(hash),
     };
     if !ours {
         let what = format!("{} does not answer a request of this keystore", file.display());
@@ -126,10 +126,10 @@ fn complete(
             "name the keystore that made the request with --keystore DIR",
         ));
     }
-    let tip = (wallet.awaited_number(), hash);
+    let tip = (keystore.awaited_number(), hash);
     let judged = context
         .known(deployment)?
-        .map(|k| k.judge(ChainId::Account(wallet.account), tip, &request.said()));
+        .map(|k| k.judge(ChainId::Account(keystore.account), tip, &request.said()));
     match &judged {
         Some(judged) => judged.must_be_done("the enrolment", true)?,
         None if request.acks.is_empty() => {
@@ -139,17 +139,20 @@ fn complete(
         }
         None => {}
     }
-    wallet.finish(&statement);
-    wallet.save()?;
-    done(&wallet, judged.as_ref(), context)
+    keystore.finish(&statement);
+    keystore.save()?;
+    done(&keystore, judged.as_ref(), context)
 }
 
 impl Context {
     /// Whose signatures count: as the deployment says, or the directory given with --trust.
-    pub(crate) fn known(&self, deployment: Option<&Deployment>) -> Result<Option<Known>, Failure> {
+    pub(crate) fn known(
+        &self,
+        deployment: Option<&Deployment>,
+    ) -> Result<Option<TrustedCustodians>, Failure> {
         match (&self.global.trust, deployment) {
             (trust, Some(d)) => d.known(trust.as_deref()),
-            (Some(dir), None) => Known::of_dir(dir).map(Some),
+            (Some(dir), None) => TrustedCustodians::of_dir(dir).map(Some),
             (None, None) => Ok(None),
         }
     }

@@ -7,9 +7,9 @@ pub(crate) mod secrets;
 pub(crate) mod session;
 
 use crate::commands::Context;
-use crate::deployment::Deployment;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::{Wallet, place};
+use quorate_client::accounts::{Keystore, location};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -31,10 +31,10 @@ impl NewDevice {
         name: &str,
         deployment: Option<&Deployment>,
         context: &Context,
-        make: impl FnOnce(&Path) -> Result<Wallet, Failure>,
-    ) -> Result<Wallet, Failure> {
-        let dir = place::of_name(&context.asked(), deployment, name)?;
-        if Wallet::exists(&dir) {
+        make: impl FnOnce(&Path) -> Result<Keystore, Failure>,
+    ) -> Result<Keystore, Failure> {
+        let dir = location::of_name(&context.asked(), deployment, name)?;
+        if Keystore::exists(&dir) {
             return Err(Failure::new(
                 Exit::Conflict,
                 "already_logged_in",
@@ -42,25 +42,25 @@ impl NewDevice {
                 "finish its login with `quorate login --complete FILE`, or choose another --name or --keystore DIR",
             ));
         }
-        let mut wallet = make(&dir)?;
+        let mut keystore = make(&dir)?;
         if self.passphrase {
             let fd = context.global.keystore_passphrase_fd;
-            wallet.seal(&secrets::keystore_passphrase(fd, true)?)?;
+            keystore.seal(&secrets::keystore_passphrase(fd, true)?)?;
         }
-        wallet.save()?;
-        Ok(wallet)
+        keystore.save()?;
+        Ok(keystore)
     }
 
-    fn request_path(&self, wallet: &Wallet) -> PathBuf {
-        self.out.clone().unwrap_or_else(|| wallet.dir.join("request.json"))
+    fn request_path(&self, keystore: &Keystore) -> PathBuf {
+        self.out.clone().unwrap_or_else(|| keystore.dir.join("request.json"))
     }
 }
 
 /// Prints where the request of a new device is, and what to do with it.
-fn show_request(wallet: &Wallet, path: &Path, next: &str, context: &Context) -> CommandResult {
-    let (account, device, path) = (wallet.account, wallet.device()?, path.display());
+fn show_request(keystore: &Keystore, path: &Path, next: &str, context: &Context) -> CommandResult {
+    let (account, device, path) = (keystore.account, keystore.device()?, path.display());
     let value = json!({
-        "name": wallet.name, "account": account, "device": device, "keystore": wallet.dir,
+        "name": keystore.name, "account": account, "device": device, "keystore": keystore.dir,
         "request": path.to_string(), "enrolled": false, "done": false,
     });
     context.done(&value, || {

@@ -3,10 +3,10 @@
 use super::session::{Sent, Session, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::account::{self, Hands, record_ends_ms};
-use crate::people::{Card, Wallet};
 use quorate_authz::identity::AccountChange;
+use quorate_client::accounts::enrolment::{self, LocalAuthorities, record_ends_ms};
+use quorate_client::accounts::{AccountCard, Keystore};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::account_secret;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, PublicKey};
@@ -67,7 +67,7 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
         RecoverCommand::Finish { card } => {
             let mut session = Session::open(context)?;
             if let Some(path) = &card {
-                let (card, account) = (Card::load(path)?, session.wallet.account);
+                let (card, account) = (AccountCard::load(path)?, session.keystore.account);
                 if card.account != account {
                     let what = format!("{} is about account {}", path.display(), card.account);
                     return Err(Failure::usage(
@@ -75,15 +75,15 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
                         format!("ask for the card of account {account}"),
                     ));
                 }
-                session.wallet.follow(&card);
+                session.keystore.follow(&card);
             }
             let key = session.key()?;
             let public = PublicKey(key.public());
             let change = AccountChange::RecoverFinish { public, expires_ms: record_ends_ms() };
             let sent = session.send(change, &[&key], 1).await?;
             if matches!(sent, Sent::Done(_)) {
-                session.wallet.enrolled = true;
-                session.wallet.save()?;
+                session.keystore.enrolled = true;
+                session.keystore.save()?;
             }
             show(&sent, "Recovered the account: this device has access", context)
         }
@@ -108,10 +108,10 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
     };
     let layout = deployment.as_ref().map(|d| d.layout()).transpose()?.flatten();
     let card = match (&args.card, &layout, args.account) {
-        (Some(card), ..) => Card::load(card)?,
+        (Some(card), ..) => AccountCard::load(card)?,
         (None, Some(layout), Some(account)) => {
-            let seen = Hands::of(layout)?.registry.account(&account).await?;
-            Card::of_registry(account, layout.deployment, &seen)?
+            let seen = LocalAuthorities::of(layout)?.registry.account(&account).await?;
+            AccountCard::of_registry(account, layout.deployment, &seen)?
         }
         _ => {
             return Err(Failure::usage(
@@ -124,23 +124,23 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
         card.secret.then(|| secret_key(&card.account, args.secret_fd, false)).transpose()?;
     let key = SigningKey::generate(&mut rand::rng());
     let own = SigningKey::from_seed(&key.seed());
-    let mut wallet = args.new.keystore(&args.name, deployment.as_ref(), context, |dir| {
-        Ok(Wallet::asking(dir, &args.name, &card, key))
+    let mut keystore = args.new.keystore(&args.name, deployment.as_ref(), context, |dir| {
+        Ok(Keystore::asking(dir, &args.name, &card, key))
     })?;
     let change = AccountChange::RecoverBegin { public: PublicKey(own.public()) };
     let keys: Vec<_> = std::iter::once(&own).chain(&secret).collect();
     if let (None, Some(deployment)) = (&args.card, deployment) {
         let text = "Began the recovery. Seven days from now, unless the custodians' officers set another waiting period\n\
                     (`quorate officer list`), finish it with `quorate recover finish`.";
-        return Session::of(context, deployment, wallet)?.change(change, &keys, 2, text).await;
+        return Session::of(context, deployment, keystore)?.change(change, &keys, 2, text).await;
     }
-    let statement = account::statement(&wallet, wallet.head, change, &keys);
-    let path = args.new.request_path(&wallet);
-    request(&mut wallet, card.number + 1, &statement, &path)?;
+    let statement = enrolment::statement(&keystore, keystore.head, change, &keys);
+    let path = args.new.request_path(&keystore);
+    request(&mut keystore, card.number + 1, &statement, &path)?;
     let next = "Within the hour, have one identity authority of the account sign it (`quorate identity attest`), and another one, of another\n\
                 legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id by another way.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";
-    show_request(&wallet, &path, next, context)
+    show_request(&keystore, &path, next, context)
 }
 
 async fn set_secret(
@@ -150,10 +150,10 @@ async fn set_secret(
     context: &Context,
 ) -> CommandResult {
     let mut session = Session::open(context)?;
-    let account = session.wallet.account;
+    let account = session.keystore.account;
     let is_set = match &session.authorities {
         Some(local) => local.registry.account(&account).await?.secret,
-        None => session.wallet.has_secret() || old_secret_fd.is_some(),
+        None => session.keystore.has_secret() || old_secret_fd.is_some(),
     };
     let old = is_set.then(|| secret_key(&account, old_secret_fd, false)).transpose()?;
     let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;

@@ -1,8 +1,8 @@
 //! Reads passphrases and share files. Secrets never come from the command line.
 
-use crate::exit::Failure;
 use crate::output::remark;
-use crate::private_file;
+use quorate_client::exit::Failure;
+use quorate_client::private_file;
 use quorate_custody::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use std::io::Read;
 use std::path::Path;

@@ -1,15 +1,15 @@
 //! Changes to an account: signed here, sent to the custodians, confirmed by them.
 
-use crate::client::Client;
 use crate::commands::Context;
-use crate::deployment::Deployment;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::remark;
-use crate::people::account::{self, Hands, Request, head_of};
-use crate::people::{Judged, Known, Wallet};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountChange;
+use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest, head_of};
+use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians};
+use quorate_client::client::Client;
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::StatementHash;
 use quorate_protocol::api::StatementAcks;
@@ -23,15 +23,15 @@ type Tip = (u64, StatementHash);
 pub(crate) struct Session<'a> {
     pub(crate) context: &'a Context,
     pub(crate) deployment: Deployment,
-    pub(crate) wallet: Wallet,
+    pub(crate) keystore: Keystore,
     /// Identity authorities of a local deployment. Elsewhere they sign request files.
-    pub(crate) authorities: Option<Hands>,
+    pub(crate) authorities: Option<LocalAuthorities>,
 }
 
 /// What became of a change.
 pub(crate) enum Sent {
     /// Enough custodians signed that they know it.
-    Done(Judged),
+    Done(Acceptance),
     /// An identity authority has to sign the request in this file.
     Requested(PathBuf),
 }
@@ -44,72 +44,73 @@ pub(crate) fn unverified(what: impl Into<String>) -> Failure {
 
 /// Writes a request for an identity authority, and remembers which answer to expect.
 pub(crate) fn request(
-    wallet: &mut Wallet,
+    keystore: &mut Keystore,
     number: u64,
     statement: &Envelope,
     path: &Path,
 ) -> Result<(), Failure> {
-    Request::new(&wallet.name, wallet.deployment, Some(wallet.account), statement).save(path)?;
-    wallet.await_back(number, statement);
-    wallet.save()
+    SigningRequest::new(&keystore.name, keystore.deployment, Some(keystore.account), statement)
+        .save(path)?;
+    keystore.await_back(number, statement);
+    keystore.save()
 }
 
 impl<'a> Session<'a> {
     /// The account of the keystore in use.
     pub(crate) fn open(context: &'a Context) -> Result<Self, Failure> {
         let deployment = context.deployment()?;
-        let wallet = context.keystore(&deployment)?;
-        Self::of(context, deployment, wallet)
+        let keystore = context.keystore(&deployment)?;
+        Self::of(context, deployment, keystore)
     }
 
     pub(crate) fn of(
         context: &'a Context,
         deployment: Deployment,
-        wallet: Wallet,
+        keystore: Keystore,
     ) -> Result<Self, Failure> {
-        let authorities = deployment.layout()?.map(|l| Hands::of(&l)).transpose()?;
-        Ok(Self { context, deployment, wallet, authorities })
+        let authorities = deployment.layout()?.map(|l| LocalAuthorities::of(&l)).transpose()?;
+        Ok(Self { context, deployment, keystore, authorities })
     }
 
     /// This device's key.
     pub(crate) fn key(&self) -> Result<SigningKey, Failure> {
-        Ok(SigningKey::from_seed(&self.wallet.key()?.seed()))
+        Ok(SigningKey::from_seed(&self.keystore.key()?.seed()))
     }
 
     fn client(&self) -> Result<Client, Failure> {
-        self.deployment.client(Some(self.deployment.person(&self.wallet)?))
+        self.deployment.client(Some(self.deployment.signer(&self.keystore)?))
     }
 
-    fn known(&self) -> Result<Option<Known>, Failure> {
+    fn known(&self) -> Result<Option<TrustedCustodians>, Failure> {
         self.deployment.known(self.context.global.trust.as_deref())
     }
 
     /// The newest statement: as custodians know it in a local deployment, else as the keystore does.
     pub(crate) async fn tip(&self) -> Result<Tip, Failure> {
         match &self.authorities {
-            Some(local) => head_of(&local.registry.account(&self.wallet.account).await?),
-            None => Ok(self.wallet.head),
+            Some(local) => head_of(&local.registry.account(&self.keystore.account).await?),
+            None => Ok(self.keystore.head),
         }
     }
 
     /// Takes in statements that other devices made, through the home. It believes nothing that a
     /// blocking set of custodians did not sign.
-    pub(crate) async fn fetch(&mut self) -> Result<(usize, Judged), Failure> {
+    pub(crate) async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
         let known = self.known()?;
         let known = known.ok_or_else(|| unverified("cannot verify the custodians' signatures"))?;
-        let (client, account) = (self.client()?, self.wallet.account);
+        let (client, account) = (self.client()?, self.keystore.account);
         let mut found: Vec<Envelope> = Vec::new();
-        let mut tip = self.wallet.head;
+        let mut tip = self.keystore.head;
         // Each answer ends further on, or is the last.
         let (end, page) = loop {
             let page = client.account_chain(&account, tip.0 + 1).await?;
             let before = tip;
             for statement in page.statements.iter().map(Envelope::from) {
-                tip = account::follows(&self.wallet, tip, &statement)?;
+                tip = enrolment::follows(&self.keystore, tip, &statement)?;
                 found.push(statement);
             }
             let hash = page.hash.parse::<StatementHash>();
-            let hash = hash.map_err(|e| account::not_linked(e.to_string()))?;
+            let hash = hash.map_err(|e| enrolment::not_linked(e.to_string()))?;
             if page.number <= tip.0 || tip == before {
                 break ((page.number, hash), page);
             }
@@ -117,16 +118,16 @@ impl<'a> Session<'a> {
         if end != tip {
             let what =
                 format!("the home shows statements up to {}, and an end at {}", tip.0, end.0);
-            return Err(account::not_linked(what));
+            return Err(enrolment::not_linked(what));
         }
         let acks =
             StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
         let judged = known.judge(ChainId::Account(account), tip, &acks);
         judged.must_be_done("the account's newest statement", false)?;
-        for (statement, number) in found.iter().zip(self.wallet.head.0 + 1..) {
-            self.wallet.keep(number, statement);
+        for (statement, number) in found.iter().zip(self.keystore.head.0 + 1..) {
+            self.keystore.keep(number, statement);
         }
-        self.wallet.save()?;
+        self.keystore.save()?;
         Ok((found.len(), judged))
     }
 
@@ -140,23 +141,23 @@ impl<'a> Session<'a> {
     ) -> Result<Sent, Failure> {
         let name = change.name();
         let lets_in = !matches!(change, AccountChange::Revoke { .. } | AccountChange::Veto);
-        if self.authorities.is_none() && self.wallet.enrolled {
+        if self.authorities.is_none() && self.keystore.enrolled {
             // Another device may have changed the account since; if not, nothing is lost.
             if let Err(e) = self.fetch().await {
                 remark(format!("Could not look for newer statements of the account: {}", e.what));
             }
         }
         let tip = self.tip().await?;
-        let mut statement = account::statement(&self.wallet, tip, change, keys);
+        let mut statement = enrolment::statement(&self.keystore, tip, change, keys);
         let acks = match (&self.authorities, authorities) {
-            (_, 0) => self.client()?.account_statement(&self.wallet.account, &statement).await?,
+            (_, 0) => self.client()?.account_statement(&self.keystore.account, &statement).await?,
             (Some(local), count) => {
-                local.sign(&mut statement, &self.wallet.authorities, count)?;
-                local.registry.tell(Some(&self.wallet.account), &statement).await
+                local.sign(&mut statement, &self.keystore.authorities, count)?;
+                local.registry.tell(Some(&self.keystore.account), &statement).await
             }
             (None, _) => {
-                let path = self.wallet.dir.join("request.json");
-                request(&mut self.wallet, tip.0 + 1, &statement, &path)?;
+                let path = self.keystore.dir.join("request.json");
+                request(&mut self.keystore, tip.0 + 1, &statement, &path)?;
                 return Ok(Sent::Requested(path));
             }
         };
@@ -170,17 +171,17 @@ impl<'a> Session<'a> {
     /// Keeps a statement once enough custodians have signed that they know it.
     pub(crate) fn accept(
         &mut self,
-        known: &Known,
+        known: &TrustedCustodians,
         number: u64,
         statement: &Envelope,
         acks: &StatementAcks,
         (name, lets_in): (&str, bool),
-    ) -> Result<Judged, Failure> {
+    ) -> Result<Acceptance, Failure> {
         let tip = (number, StatementHash(statement.hash()));
-        let judged = known.judge(ChainId::Account(self.wallet.account), tip, acks);
+        let judged = known.judge(ChainId::Account(self.keystore.account), tip, acks);
         judged.must_be_done(name, lets_in)?;
-        self.wallet.keep(number, statement);
-        self.wallet.save()?;
+        self.keystore.keep(number, statement);
+        self.keystore.save()?;
         Ok(judged)
     }
 

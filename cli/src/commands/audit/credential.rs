@@ -6,11 +6,11 @@ use crate::commands::args::At;
 use crate::commands::officers::propose::{AuditorArgs, ProposalArgs, Proposer};
 use crate::commands::officers::statements::{officers, submit};
 use crate::commands::operator::{Outcome, show};
-use crate::exit::{CommandResult, Failure};
 use crate::output::time;
-use crate::people::now_ms;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Act, Statement};
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::now_ms;
 use quorate_protocol::api::officers::{AuditorView, OfficersView, ProposalView};
 use serde::Serialize;
 

@@ -3,12 +3,12 @@
 
 use super::to_json;
 use crate::audit::{Dir, words};
-use crate::client::Client;
 use crate::commands::{Context, new_chat};
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::now_ms;
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
+use quorate_client::client::Client;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::now_ms;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, PolicyId};
 use quorate_protocol::api::drills::{DrilledKey, PostDrill};

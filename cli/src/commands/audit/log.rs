@@ -3,9 +3,9 @@
 use crate::audit::collect::AHEAD_S_MAX;
 use crate::audit::{AuditorKey, LogClient, Logs, Shelf};
 use crate::commands::{Context, temporary_dir};
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{plain, remark, time};
-use crate::people::now_ms;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::now_ms;
 use quorate_log::publish::{
     Checkpoint, Found, LogRange, Note, Published, Tile, TileKind, TlogPolicy, TrustedHead,
     check_entries, check_growth, check_log, decode_bundle, tiles_of,

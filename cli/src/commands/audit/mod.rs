@@ -15,9 +15,9 @@ mod statement;
 
 use crate::audit::{AuditorKey, Case, collect};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::known::trust_of_dir;
-use crate::private_file;
+use quorate_client::accounts::trust::trust_of_dir;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::private_file;
 use quorate_review::{Examined, Finding, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -3,10 +3,10 @@
 use crate::audit::collect::{self, AHEAD_S_MAX};
 use crate::audit::{LogClient, Logs};
 use crate::commands::Context;
-use crate::deployment::read_limited;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::time;
-use crate::people::now_ms;
+use quorate_client::deployment::read_limited;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::now_ms;
 use quorate_log::publish::TlogPolicy;
 use quorate_review::{ReceiptLine, ReceiptProof, ReceiptView};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use super::{conclusion, examine, has_findings, to_json};
 use crate::audit::page;
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{moment, time};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_review::{Claim, Figure, Period, Report, report};
 use serde_json::json;
 use std::path::{Path, PathBuf};

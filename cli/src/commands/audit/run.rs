@@ -5,7 +5,7 @@ use super::{case, conclusion, examine, has_findings, to_json};
 use crate::audit::collect::{Journal, recall, remember};
 use crate::audit::{AuditorKey, Case, Collector, Dir, Logs, files, results, words};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_review::{Examined, Files, Kept, Period, renew};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -6,10 +6,10 @@
 use super::{conclusion, examine, has_findings};
 use crate::audit::{AuditorKey, Case, LogClient, Logs};
 use crate::commands::Context;
-use crate::deployment::read_limited;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::time;
 use quorate_authz::auditor::auditor_id;
+use quorate_client::deployment::read_limited;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, PublicKey};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
 use quorate_review::{Examined, Finding, Period, log_file};

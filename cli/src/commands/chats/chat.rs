@@ -1,10 +1,10 @@
 //! `quorate chat create|list|show`. Members are in [`super::members`].
 
 use super::members::{self, MembersCommand};
-use crate::client::{CHATS_PER_PAGE, NewChat};
 use crate::commands::{Context, content, idempotency_key};
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{more, table, time};
+use quorate_client::client::{CHATS_PER_PAGE, NewChat};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::Value;

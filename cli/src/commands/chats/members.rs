@@ -3,18 +3,18 @@
 //! The device signs each change, and the home passes it on to every custodian. A change is done once
 //! a blocking set of custodians has signed that they know it.
 
-use crate::client::{Client, ClientError};
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
-use crate::deployment::{Deployment, read_limited};
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{remark, table};
-use crate::people::place::{self, wallets};
-use crate::people::{Judged, Known, Wallet, now_ms};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite};
 use quorate_authz::standing::Role;
+use quorate_client::accounts::location::{self, keystores};
+use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians, now_ms};
+use quorate_client::client::{Client, ClientError};
+use quorate_client::deployment::{Deployment, read_limited};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, Secret, StatementHash};
 use quorate_net::pki::files::{self, Access};
@@ -106,11 +106,11 @@ pub enum RoleArg {
 
 pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
-    let wallet = context.keystore(&deployment)?;
+    let keystore = context.keystore(&deployment)?;
     let session = Session {
         known: deployment.known(context.global.trust.as_deref())?,
-        pending: wallet.dir.join("pending"),
-        client: deployment.client(Some(deployment.person(&wallet)?))?,
+        pending: keystore.dir.join("pending"),
+        client: deployment.client(Some(deployment.signer(&keystore)?))?,
         context,
     };
     let account = |member: &Member| account(&member.account, &deployment);
@@ -164,16 +164,16 @@ fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
         return Ok(id);
     }
     let next = "give the 64 hex characters that `quorate login` showed them";
-    let Some(all) = wallets(deployment) else {
+    let Some(all) = keystores(deployment) else {
         let text: String = text.chars().take(80).collect();
         return Err(Failure::usage(format!("\"{text}\" is not an account id"), next));
     };
-    place::check_name(text)?;
-    if !Wallet::exists(&all.join(text)) {
+    location::check_name(text)?;
+    if !Keystore::exists(&all.join(text)) {
         let what = format!("nobody called {text} is logged in to this deployment");
         return Err(Failure::usage(what, next));
     }
-    Ok(Wallet::load(&all.join(text))?.account)
+    Ok(Keystore::load(&all.join(text))?.account)
 }
 
 async fn everyone(client: &Client, chat: &ChatId) -> Result<Members, Failure> {
@@ -221,13 +221,13 @@ struct Joins<'a> {
 
 struct Posted {
     tip: (u64, StatementHash),
-    judged: Option<Judged>,
+    judged: Option<Acceptance>,
     refused: Vec<(String, String, String)>,
 }
 
 struct Session<'a> {
     client: Client,
-    known: Option<Known>,
+    known: Option<TrustedCustodians>,
     /// Directory of statements that were posted and are not confirmed yet.
     pending: PathBuf,
     context: &'a Context,
@@ -296,7 +296,7 @@ impl Session<'_> {
             }
             self.forget(&chat);
         }
-        let person = self.client.person().cloned().ok_or(ClientError::NoWallet)?;
+        let person = self.client.signer().cloned().ok_or(ClientError::NoKeystore)?;
         let invite = joins.as_ref().and_then(|j| j.invite);
         let mut races = 0;
         loop {

@@ -4,11 +4,11 @@ use super::chat::with_key;
 use super::watch::watch;
 use crate::commands::transfer::object;
 use crate::commands::{Context, content, idempotency_key};
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::objects::Source;
 use crate::output::time;
 use crate::telegram::files;
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, Whose};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::objects::Source;
 use quorate_core::types::ChatId;
 use quorate_core::types::content::ContentView;
 use quorate_protocol::api::{Content, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written};
@@ -195,7 +195,7 @@ async fn sign_deletion(
         return Err(Failure::usage(what, next));
     }
     let deployment = context.deployment()?;
-    let person = deployment.person(&context.keystore(&deployment)?)?;
+    let person = deployment.signer(&context.keystore(&deployment)?)?;
     let client = deployment.client(Some(person.clone()))?;
     let mut epochs = BTreeSet::new();
     let mut next = first;

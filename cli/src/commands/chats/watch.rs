@@ -1,10 +1,10 @@
 //! `quorate message watch`: prints messages as they arrive.
 
 use super::message::line;
-use crate::client::{Client, ClientError};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::remark;
+use quorate_client::client::{Client, ClientError};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::MESSAGES_PER_CALL_MAX;
 use quorate_protocol::api::events::Event;
@@ -17,7 +17,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
     let (client, id) = (context.client()?, chat.to_string());
     let shown = client.chat(&id, false).await?.messages;
-    let mut events = client.follow(vec![chat]);
+    let mut events = client.watch(vec![chat]);
     let mut reader = Reader { client, chat: id, shown, behind: false, context };
     loop {
         // Opening the stream is not given up for a message that cannot be read.

@@ -3,12 +3,12 @@
 //! This machine derives a slot's unlock key from the passphrase, which never leaves it. Share files
 //! are read and written with mode 0600.
 
-use crate::client::Client;
 use crate::commands::Context;
 use crate::commands::accounts::secrets::{PassphraseSource, passphrase, read_share, wrong};
 use crate::commands::args::At;
 use crate::commands::operator::{Outcome, ask_each, show};
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::client::Client;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
 use quorate_protocol::api::keys::{

@@ -2,8 +2,8 @@
 
 use crate::commands::Context;
 use crate::commands::operator::ask_each;
-use crate::exit::{CommandResult, Exit};
 use crate::output::time;
+use quorate_client::exit::{CommandResult, Exit};
 use quorate_protocol::api::operator::{
     GroupStatus, LogStatus, OperatorStatus, VersionsStatus, WitnessStatus,
 };

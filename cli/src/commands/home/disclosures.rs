@@ -3,8 +3,8 @@
 use crate::audit::collect;
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
-use crate::exit::{CommandResult, Failure};
 use crate::output::{moment, table, time};
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::register::{DisclosedMetadata, RegisterPage};
 use serde_json::json;
 use std::path::PathBuf;

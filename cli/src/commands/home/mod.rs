@@ -5,8 +5,8 @@ pub(crate) mod services;
 
 use super::entity::{self, EntityCommand};
 use crate::commands::Context;
-use crate::exit::CommandResult;
 use disclosures::DisclosureCommand;
+use quorate_client::exit::CommandResult;
 use quorate_net::config::ClusterRole;
 use services::ServiceCommand;
 

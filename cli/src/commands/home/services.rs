@@ -2,10 +2,10 @@
 
 use crate::commands::Context;
 use crate::commands::operator::operate;
-use crate::exit::{CommandResult, Failure};
 use crate::output::table;
-use crate::people::now_ms;
-use crate::people::service::ServiceFile;
+use quorate_client::accounts::service::ServiceFile;
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::now_ms;
 use quorate_core::types::{AccountId, DeploymentId, HomeId, ServiceId};
 use quorate_protocol::api::operator::OperatorDone;
 use quorate_protocol::api::services::{EnrolService, ServiceView, ServicesView};

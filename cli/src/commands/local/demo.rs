@@ -2,7 +2,7 @@
 
 use crate::commands::{Context, temporary_dir};
 use crate::demo::{self, Plan};
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]

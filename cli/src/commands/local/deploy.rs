@@ -1,7 +1,7 @@
 //! `quorate deploy`: a whole deployment from one topology file, for tests.
 
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_net::topology::{DEFAULT_TOPOLOGY, Topology};
 use quorate_node::embedded::layout::{Layout, LayoutError, lay_out};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use super::deploy::{TESTS_ONLY, make};
 use crate::commands::Context;
-use crate::deployment::default_dir;
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::deployment::default_dir;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_node::embedded::Embedded;
 use quorate_node::embedded::layout::Layout;
 use std::path::PathBuf;

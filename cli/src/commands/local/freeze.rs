@@ -3,7 +3,7 @@
 use super::deploy::make;
 use crate::commands::{Context, temporary_dir};
 use crate::drill::{self, Case, Drill, Measured};
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
 use std::path::PathBuf;
@@ -49,9 +49,9 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     let FreezeCommand::Drill(args) = command;
     if let Some(chat) = args.chat {
         let deployment = context.deployment()?;
-        let wallet = context.keystore(&deployment)?;
+        let keystore = context.keystore(&deployment)?;
         let drill = Drill {
-            client: deployment.client(Some(deployment.person(&wallet)?))?,
+            client: deployment.client(Some(deployment.signer(&keystore)?))?,
             deployment,
             chat: chat.to_string(),
             message: args.message,

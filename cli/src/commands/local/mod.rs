@@ -11,7 +11,7 @@ mod dev;
 mod freeze;
 
 use super::Context;
-use crate::exit::CommandResult;
+use quorate_client::exit::CommandResult;
 
 #[cfg(feature = "embedded")]
 #[derive(Debug, clap::Subcommand)]
@@ -69,5 +69,5 @@ pub struct Anything {
 pub async fn run(_command: LocalCommand, _context: &Context) -> CommandResult {
     let what = "this build of quorate cannot run nodes, so it does not have this command";
     let next = "build it with the Cargo feature `embedded`, which is on by default";
-    Err(crate::exit::Failure::usage(what, next))
+    Err(quorate_client::exit::Failure::usage(what, next))
 }

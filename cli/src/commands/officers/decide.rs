@@ -8,9 +8,9 @@ use super::text::{describe, names_of, verdict as verb};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::operator::newest;
-use crate::exit::{CommandResult, Failure};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Decision, ProposalId, Statement, Subject, Verdict};
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::officers::ProposalView;
 
 #[derive(Debug, clap::Args)]

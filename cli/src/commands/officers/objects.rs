@@ -5,10 +5,7 @@
 
 use super::result::{PARTS_MAX, altered, read_parts};
 use super::statements::wrong;
-use crate::client::Client;
 use crate::commands::Context;
-use crate::exit::Failure;
-use crate::private_file;
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
 use base64::Engine as _;
@@ -16,6 +13,9 @@ use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::orders::Order;
+use quorate_client::client::Client;
+use quorate_client::exit::Failure;
+use quorate_client::private_file;
 use quorate_core::crypto::blob::{Layout, sealed_chunk_len};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{BlobId, ChatId, HomeId, OrderId, WallMs};

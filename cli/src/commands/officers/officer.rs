@@ -8,11 +8,11 @@ use super::statements::{
 use super::text::{describe, names_of};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
-use crate::exit::{CommandResult, Failure};
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Bootstrap, Floor, Officer, Statement};
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_protocol::api::officers::{OfficersView, TrustedRole, TrustedState, TrustedView};
 use serde_json::json;

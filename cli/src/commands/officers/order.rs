@@ -7,12 +7,12 @@ use super::text;
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::operator::{Outcome, exit_of, newest};
-use crate::exit::{CommandResult, Failure};
 use crate::output::{moment, time};
-use crate::people::now_ms;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{DocumentHash, OfficerKey, Statement, Subject, Verdict};
 use quorate_authz::orders::{Order, OrderScope, OrderStatus, order_id};
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::now_ms;
 use quorate_core::types::{AccountId, ChatId, OrderId};
 use quorate_protocol::api::officers::{
     ChatScope, OfficersView, OrderDetail, OrderView, OrdersView,

@@ -3,14 +3,14 @@
 use super::statements::{custodian_id, deployment_id, officer_of, read_key, signed, wrong};
 use crate::commands::args::{At, pair};
 use crate::commands::{Context, policy};
-use crate::exit::Failure;
-use crate::people::now_ms;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Act, ApprovedCustodian, Dependence, Floor, KeyHash, Officer, OfficerKey, Proposal, ShredKey,
     Statement, ThawScope, Waits,
 };
+use quorate_client::exit::Failure;
+use quorate_client::now_ms;
 use quorate_core::types::{
     AuthorityId, ChatId, CustodianId, HomeId, LogHead, LogRoot, OfficerId, PublicKey,
 };

@@ -6,12 +6,12 @@
 use super::text::describe;
 use crate::commands::Context;
 use crate::commands::operator::{newest, with_entry};
-use crate::deployment::read_limited;
-use crate::exit::{CommandResult, Failure};
 use crate::key_file;
 use crate::output::remark;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{OfficerKey, Statement};
+use quorate_client::deployment::read_limited;
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};

@@ -1,11 +1,11 @@
 //! Statements of officers in words, to be read before they are signed.
 
 use super::statements::wrong;
-use crate::exit::Failure;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Act, Floor, Statement, Subject, ThawScope, Verdict, Waits};
 use quorate_authz::orders::Order;
+use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
 use quorate_core::types::{OfficerId, Structure};
 use quorate_protocol::api::officers::OfficersView;

@@ -1,12 +1,12 @@
 //! `quorate export telegram ARCHIVE|CHAT --out FILE`.
 
-use crate::client::{Client, ClientOptions};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
 use crate::progress::Progress;
 use crate::telegram::export::{Summary, export};
 use crate::telegram::files::Writer;
 use crate::telegram::import::Observer;
+use quorate_client::client::{Client, ClientOptions};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
 //! `quorate import telegram FILE`.
 
-use crate::client::ClientOptions;
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::people::service::ServiceFile;
 use crate::progress::Progress;
 use crate::telegram::import::{Part, Plan, Summary, import};
+use quorate_client::accounts::service::ServiceFile;
+use quorate_client::client::ClientOptions;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::AccountId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,8 +55,8 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
             (deployment.client_of_service(file, account)?, account)
         }
         None => {
-            let wallet = context.keystore(&deployment)?;
-            (deployment.client(Some(deployment.person(&wallet)?))?, wallet.account)
+            let keystore = context.keystore(&deployment)?;
+            (deployment.client(Some(deployment.signer(&keystore)?))?, keystore.account)
         }
     };
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };

@@ -1,11 +1,11 @@
 //! `quorate object`: photos, videos and documents of a chat.
 
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
-use crate::objects::{self, Source};
 use crate::output::{more, plain, table, time};
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::objects::{self, Source};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_protocol::api::objects::{OBJECTS_PER_PAGE_MAX, Object, ObjectList};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! `quorate trust`: other entities' descriptors and their fingerprints.
 
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::entity::Entity;
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! `quorate cluster`: the nodes of a cluster and who leads them.
 
-use super::custodian::status::group;
-use super::operator::operate;
 use crate::commands::Context;
-use crate::exit::{CommandResult, Failure};
+use crate::commands::custodian::status::group;
+use crate::commands::operator::operate;
 use crate::output::remark;
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::operator::{
     AddNode, ClusterView, OperatorDone, RemoveNode, TransferLeader,
 };
@@ -130,7 +130,7 @@ async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResul
     }
     let done = quorate_node::server::recover_alone(&config).await.map_err(|e| {
         let next = "stop the node first; repeating is safe";
-        Failure::new(crate::exit::Exit::Failed, "recover", e.to_string(), next)
+        Failure::new(quorate_client::exit::Exit::Failed, "recover", e.to_string(), next)
     })?;
     context.done(&done, || {
         let lost: Vec<_> = done.given_up.iter().map(u64::to_string).collect();

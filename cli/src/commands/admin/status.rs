@@ -1,9 +1,9 @@
 //! `quorate status [--watch]`.
 
-use super::Context;
-use crate::exit::{CommandResult, Exit};
+use crate::commands::Context;
 use crate::output::{remark, table};
-use crate::people::now_ms;
+use quorate_client::exit::{CommandResult, Exit};
+use quorate_client::now_ms;
 use quorate_protocol::api::{ClusterStatus, NodeStatus, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 //! What a policy means depends on who runs which custodian, and in which jurisdiction. This comes
 //! from descriptors or from a topology file. Without them, all custodians count as independent.
 
-use super::Context;
-use crate::deployment::read_limited;
-use crate::exit::{CommandResult, Exit, Failure};
+use crate::commands::Context;
 use crate::output::remark;
+use quorate_client::deployment::read_limited;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::{
     Chance, CustodianFacts, Facts, LoadError, PolicyFile, Report, analyse, load,
 };

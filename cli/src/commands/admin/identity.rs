@@ -1,18 +1,18 @@
 //! `quorate identity`: an identity authority. It runs no node. On its own machine it signs
 //! statements about people's accounts, and sends them to each custodian's registry plane.
 
-use super::accounts::device::show_card;
-use super::entity::{SEND_DESCRIPTOR, failed, open};
 use crate::commands::Context;
-use crate::exit::{CommandResult, Exit, Failure};
+use crate::commands::accounts::device::show_card;
+use crate::commands::entity::{SEND_DESCRIPTOR, failed, open};
 use crate::output::time;
-use crate::people::account::{Request, head_of, statement_key};
-use crate::people::{Card, Known, Registry, now_ms};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AccountChange, AccountPayload, AccountStatement, account_id, device_id,
 };
+use quorate_client::accounts::enrolment::{SigningRequest, head_of, statement_key};
+use quorate_client::accounts::{AccountCard, RegistryClient, TrustedCustodians, now_ms};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{
     AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, StatementHash,
@@ -139,7 +139,8 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
         IdentityCommand::Card { authority: dir, registry, account, out } => {
             let deployment = authority(&dir.authority)?.descriptor.deployment;
             let (registry, _) = registry.open(&dir, context)?;
-            let card = Card::of_registry(account, deployment, &registry.account(&account).await?)?;
+            let card =
+                AccountCard::of_registry(account, deployment, &registry.account(&account).await?)?;
             card.save(&out)?;
             let next = "The person gives it to `quorate recover begin --card`";
             show_card(&card, &out, next, context)
@@ -193,7 +194,7 @@ impl RegistryArgs {
         &self,
         authority: &Authority,
         context: &Context,
-    ) -> Result<(Registry, Option<Known>), Failure> {
+    ) -> Result<(RegistryClient, Option<TrustedCustodians>), Failure> {
         let deployment = match self.registry.is_empty() {
             true => Some(context.deployment()?),
             false => context.deployment().ok(),
@@ -203,7 +204,7 @@ impl RegistryArgs {
             let next = "give each as --registry NAME=HOST:PORT,HOST:PORT";
             let none = || Failure::usage("no custodian's registry plane is known", next);
             let layout = d.layout()?.ok_or_else(none)?;
-            return Ok((Registry::of_layout(&layout, &authority.authority)?, known));
+            return Ok((RegistryClient::of_layout(&layout, &authority.authority)?, known));
         }
         let mut addresses = BTreeMap::new();
         for text in &self.registry {
@@ -218,13 +219,13 @@ impl RegistryArgs {
             })?;
             addresses.insert(name, list);
         }
-        Ok((Registry::of(&authority.authority, &addresses)?, known))
+        Ok((RegistryClient::of(&authority.authority, &addresses)?, known))
     }
 }
 
 impl Sign {
     /// Signs the request if it is about the device that the person named. Returns its name.
-    fn sign(&self, request: &mut Request) -> Result<&'static str, Failure> {
+    fn sign(&self, request: &mut SigningRequest) -> Result<&'static str, Failure> {
         let authority = open(ClusterRole::Authority, &self.authority.authority)?;
         if request.deployment != authority.descriptor.deployment {
             let what = format!("the request is for deployment {}", request.deployment);
@@ -251,7 +252,7 @@ impl Sign {
 }
 
 async fn enrol(args: &Sign, registry: &RegistryArgs, context: &Context) -> CommandResult {
-    let mut request = Request::load(&args.request)?;
+    let mut request = SigningRequest::load(&args.request)?;
     let change = args.sign(&mut request)?;
     let statement = request.statement();
     let account = request.account.unwrap_or_else(|| account_id(&statement));
@@ -277,7 +278,7 @@ async fn enrol(args: &Sign, registry: &RegistryArgs, context: &Context) -> Comma
 }
 
 fn attest(args: &Sign, context: &Context) -> CommandResult {
-    let mut request = Request::load(&args.request)?;
+    let mut request = SigningRequest::load(&args.request)?;
     let recovers = matches!(request.payload()?, AccountPayload::Statement(s)
         if matches!(s.change, AccountChange::RecoverBegin { .. }));
     if !recovers {
@@ -299,7 +300,7 @@ fn attest(args: &Sign, context: &Context) -> CommandResult {
 
 /// The custodians that accepted a statement. If nobody's keys are known here, one is enough.
 fn confirmed(
-    known: Option<Known>,
+    known: Option<TrustedCustodians>,
     account: AccountId,
     tip: (u64, StatementHash),
     acks: &StatementAcks,
@@ -307,7 +308,11 @@ fn confirmed(
 ) -> Result<Vec<String>, Failure> {
     if known.is_some() || acks.acks.is_empty() {
         let lets_in = known.is_some() && change != "revoke";
-        let judged = known.unwrap_or_else(Known::none).judge(ChainId::Account(account), tip, acks);
+        let judged = known.unwrap_or_else(TrustedCustodians::none).judge(
+            ChainId::Account(account),
+            tip,
+            acks,
+        );
         judged.must_be_done(change, lets_in)?;
     }
     Ok(acks.acks.iter().map(|a| a.custodian.clone()).collect())
@@ -315,7 +320,7 @@ fn confirmed(
 
 async fn revoke(
     authority: &Entity,
-    (registry, known): (Registry, Option<Known>),
+    (registry, known): (RegistryClient, Option<TrustedCustodians>),
     account: AccountId,
     device: DeviceId,
     context: &Context,

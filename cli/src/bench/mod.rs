@@ -11,9 +11,9 @@
 pub mod custodian;
 pub mod objects;
 
-use crate::client::{Client, ClientError, NewChat};
-use crate::exit::Failure;
 use futures::future::BoxFuture;
+use quorate_client::client::{Client, ClientError, NewChat};
+use quorate_client::exit::Failure;
 use quorate_protocol::api::{Content, MESSAGES_PER_CALL_MAX, NewMessage};
 use serde::Serialize;
 use serde_json::{Value, json};
