@@ -205,7 +205,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     std::fs::copy(file("anna"), &altered).unwrap();
     std::fs::write(&altered, mine.replace("holder anna", "holder bo")).unwrap();
     let ran = unlock(&altered);
-    assert!(ran.code != Some(0) && ran.err.contains("check does not hold"), "{ran:?}");
+    assert!(ran.code != Some(0) && ran.err.contains("checksum does not match"), "{ran:?}");
     wait_locked(&world, &ch[0]);
     let second = unlock(&file("cy"));
     assert_eq!(second.out.matches("this node is unlocked").count(), 3, "{second:?}");

@@ -1,12 +1,10 @@
-//! What is recorded for the sake of audits: signed ones, pruned entries, and
-//! the heads of homes' registers.
+//! Signed audits, log pruning, possession checks and the homes' disclosure registers.
 
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::audits::{
-    self, AuditSigned, AuditedRow, Audits, PRUNE_ENTRIES_MAX, Prune, PrunedRow, RegisterHead,
-};
-use crate::state::budget::REGISTER_BUDGET;
+use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterHead};
+use crate::state::audits::{self, AuditedRow, PRUNE_ENTRIES_MAX, PrunedRow};
+use crate::state::budget::{POSSESSION_BUDGET, REGISTER_BUDGET};
 use crate::state::rows::{self, AUDITED, PRUNED};
 use crate::state::{view, witness};
 use quorate_authz::auditor::Auditor;
@@ -23,24 +21,37 @@ impl Run<'_> {
         match c {
             Audits::Signed(c) => self.audit_signed(draft, c),
             Audits::Prune(c) => self.prune(draft, *c),
-            Audits::Register(c) => self.register_grew(draft, c),
+            Audits::Register(c) => self.extend_register(draft, c),
         }
     }
 
-    /// An auditor whom the officers admitted answers for the beginning of this log.
+    pub(super) fn check_possession(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: CheckPossession,
+    ) -> Result<Effect, KvError> {
+        draft.entry.authority = Some(HexBytes(c.auditor.0));
+        draft.entry.statement = Some(HexBytes(c.asked));
+        if view::auditor(self.kv, &c.auditor)?.is_none_or(|a| a.expires_ms <= draft.time_ms()) {
+            return Ok(draft.refuse("the auditor is not admitted"));
+        }
+        if let Some(refused) = self.spend(draft, POSSESSION_BUDGET, 1)? {
+            return Ok(refused);
+        }
+        draft.entry.checked = Some(c.keys);
+        Ok(Effect::Done)
+    }
+
     fn audit_signed(&mut self, draft: &mut Draft<'_>, c: &AuditSigned) -> Result<Effect, KvError> {
-        let read = Note::parse(c.note.as_bytes()).and_then(|note| {
-            let head = Checkpoint::parse(note.text())?;
-            Ok((note, head))
-        });
-        let (note, head) = match read {
+        let note = Note::parse(c.note.as_bytes());
+        let (head, note) = match note.and_then(|note| Ok((Checkpoint::parse(note.text())?, note))) {
             Ok(read) => read,
             Err(e) => return Ok(draft.refuse(e.to_string())),
         };
         let own = self.custody.custodian.clone();
         let deployment = self.custody.deployment.as_ref();
         if deployment.is_none_or(|d| head.origin != log_name(d, &own).as_str()) {
-            return Ok(draft.refuse("the checkpoint is of another log"));
+            return Ok(draft.refuse("the checkpoint belongs to another log"));
         }
         let now_ms = draft.time_ms();
         let mut admitted: Vec<Auditor> = view::auditors(self.kv)?;
@@ -48,14 +59,14 @@ impl Run<'_> {
         let keys: Vec<_> = (admitted.iter()).map(|a| auditor_vkey(&a.id(), a.public.0)).collect();
         let signed = note.verify(&keys).unwrap_or_default();
         let Some(by) = signed.first().map(|s| &admitted[s.key]) else {
-            return Ok(draft.refuse("no auditor whom the officers admitted signed it"));
+            return Ok(draft.refuse("no auditor admitted by the officers signed it"));
         };
         let head = LogHead { log: own, size: head.size, root: LogRoot(head.root) };
         draft.entry.auditor = Some(by.id());
         draft.entry.reason = Some(by.name.clone());
         draft.entry.head = Some(head.clone());
         if head.size == 0 || !witness::has_head(self.kv, head.size, &head.root.0)? {
-            return Ok(draft.refuse("this log has no such head"));
+            return Ok(draft.refuse("this log has no such checkpoint"));
         }
         if audits::audited(self.kv)?.is_some_and(|a| a.head.size >= head.size) {
             return Ok(Effect::Unchanged);
@@ -65,7 +76,7 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    /// Never past what an auditor signed for, whatever the leader thinks.
+    /// Prunes only entries that an auditor signed for, whatever the leader proposes.
     fn prune(&mut self, draft: &mut Draft<'_>, c: Prune) -> Result<Effect, KvError> {
         draft.entry.number = Some(c.kept_from);
         draft.entry.reason = Some(format!("kept for {} days", c.keep_ms / DAY_MS));
@@ -77,14 +88,14 @@ impl Run<'_> {
         let whole = c.kept_from.is_multiple_of(u64::from(WIDTH));
         let count = c.kept_from.saturating_sub(first);
         if !whole || !(1..=PRUNE_ENTRIES_MAX).contains(&count) {
-            return Ok(draft.refuse("whole bundles go, the oldest first, four at once"));
+            return Ok(draft.refuse("only the oldest one to four whole bundles can be pruned"));
         }
         if c.kept_from > audit.head.size {
-            return Ok(draft.refuse("it goes beyond what an auditor signed for"));
+            return Ok(draft.refuse("the entries go beyond the last signed audit"));
         }
         let newest_ms = audits::entry_time(self.kv, c.kept_from - 1)?;
         if newest_ms.saturating_add(c.keep_ms) > draft.time_ms() {
-            return Ok(draft.refuse("its newest entry is younger than entries are kept"));
+            return Ok(draft.refuse("the newest entry is younger than the retention period"));
         }
         for index in first..c.kept_from {
             prune(self.kv, index)?;
@@ -94,8 +105,8 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    /// What a home entered stands here for ever: its register can only go on from it.
-    fn register_grew(
+    /// Records the register's new tip. The home can then only extend the register from there.
+    fn extend_register(
         &mut self,
         draft: &mut Draft<'_>,
         c: &RegisterHead,
@@ -113,12 +124,10 @@ impl Run<'_> {
             return Ok(Effect::Unchanged);
         }
         if number.checked_add(1) != Some(c.head.number) || c.head.previous != hash {
-            return Ok(draft.refuse("it does not follow what the home entered before"));
+            return Ok(draft.refuse("the entry does not follow the tip of the home's register"));
         }
-        let spent = REGISTER_BUDGET.spend(self.kv, draft.time_ms(), 1)?;
-        if let Err(retry_ms) = spent {
-            draft.refuse("the budget for entries of registers is spent");
-            return Ok(Effect::OverBudget { retry_ms });
+        if let Some(refused) = self.spend(draft, REGISTER_BUDGET, 1)? {
+            return Ok(refused);
         }
         let row =
             DisclosureSeen { number: c.head.number, hash: c.head.hash, entry: draft.entry.index };

@@ -212,11 +212,6 @@ impl Run<'_> {
         if scope.accounts.is_empty() {
             return Ok(Ok(BTreeSet::new()));
         }
-        if !memberships::index(self.kv)? {
-            return Ok(Err(
-                "names accounts, whose former chats are being gathered here; submit it again, until it is taken".into(),
-            ));
-        }
         memberships::chats_of(self.kv, scope)
     }
 

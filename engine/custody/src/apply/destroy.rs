@@ -1,43 +1,26 @@
-//! `Abandon`, `Shred`, `ExpireShares`: three ways to a tombstone.
+//! Abandoning, shredding and expiring shares. Each leaves a tombstone.
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};
 use crate::command::{Abandon, ExpireShares, Shred};
 use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
-use crate::state::rows::{self, EXPIRY, ShareRow, Tombstone, TombstoneCause};
-use crate::{ABANDON_MS_MAX, EXPIRED_PER_SWEEP_MAX};
+use crate::state::rows::{self, EXPIRY, ShareRow, TombstoneCause};
+use crate::state::view::{self, Held};
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
 use quorate_log::KeyOutcome;
 use quorate_protocol::peer::{AbandonOutcome, KeyRef};
 use std::collections::BTreeSet;
 
-enum Found {
-    Stone,
-    Share(Box<ShareRow>),
-    Nothing,
-}
+/// How long after storing a share a home may abandon it.
+pub const ABANDON_MS_MAX: u64 = 60 * 60 * 1000;
+const EXPIRED_PER_SWEEP_MAX: usize = 256;
 
 impl Run<'_> {
-    fn find(&self, id: &KeyId) -> Result<Found, KvError> {
-        if let Some(row) = rows::get(self.kv, &rows::share_key(id))? {
-            return Ok(Found::Share(row));
-        }
-        let stone: Option<Tombstone> = rows::get(self.kv, &rows::tombstone_key(id))?;
-        Ok(stone.map_or(Found::Nothing, |_| Found::Stone))
-    }
-
-    /// How many of `keys` have no tombstone yet: what a destruction costs.
-    fn without_stone(&self, keys: &[KeyRef]) -> Result<u64, KvError> {
-        let mut seen = BTreeSet::new();
-        let mut n = 0;
-        for key in keys {
-            let stone = rows::tombstone_key(&key.key_id);
-            if seen.insert(key.key_id) && self.kv.get(&stone)?.is_none() {
-                n += 1;
-            }
-        }
-        Ok(n)
+    /// Counts the distinct keys that have no tombstone yet. Only these use up the budget.
+    fn destruction_cost(&self, keys: &[KeyRef]) -> Result<u64, KvError> {
+        let ids: BTreeSet<_> = keys.iter().map(|key| key.key_id).collect();
+        ids.iter().map(|id| Ok(u64::from(self.kv.get(&rows::tombstone_key(id))?.is_none()))).sum()
     }
 
     pub(super) fn abandon(
@@ -47,33 +30,26 @@ impl Run<'_> {
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
         if self.turned_away(draft, (&c.home, &c.ca))? {
-            for key in &c.keys {
-                draft.key(&key.chat, key.key_id, KeyOutcome::HomeNotApproved, None);
-            }
+            draft.refuse_keys(&c.keys, KeyOutcome::HomeNotApproved);
             return Ok(Effect::Abandoned(vec![AbandonOutcome::Refused; c.keys.len()]));
         }
-        let cost = self.without_stone(&c.keys)?;
-        let spent = ABANDON_BUDGET.spend(self.kv, draft.time_ms(), cost)?;
-        if let Err(retry_ms) = spent {
-            for key in &c.keys {
-                draft.key(&key.chat, key.key_id, KeyOutcome::Refused, None);
-            }
-            draft.refuse("the budget for abandoned keys is spent");
-            return Ok(Effect::OverBudget { retry_ms });
+        if let Some(refused) = self.spend(draft, ABANDON_BUDGET, self.destruction_cost(&c.keys)?)? {
+            draft.refuse_keys(&c.keys, KeyOutcome::Refused);
+            return Ok(refused);
         }
         let mut outcomes = Vec::with_capacity(c.keys.len());
         for key in &c.keys {
-            let (outcome, line) = match self.find(&key.key_id)? {
-                Found::Stone => (AbandonOutcome::Tombstoned, KeyOutcome::Tombstoned),
-                Found::Share(row) if !may_abandon(&row, c, key, draft.time_ms()) => {
+            let (outcome, line) = match view::share(self.kv, &key.key_id)? {
+                Held::Tombstone(_) => (AbandonOutcome::Tombstoned, KeyOutcome::Tombstoned),
+                Held::Share(row) if !may_abandon(&row, c, key, draft.time_ms()) => {
                     (AbandonOutcome::Refused, KeyOutcome::Refused)
                 }
-                Found::Share(row) => {
+                Held::Share(row) => {
                     self.destroy(draft, &key.key_id, Some(&row), TombstoneCause::Abandoned)?;
                     (AbandonOutcome::Tombstoned, KeyOutcome::Destroyed)
                 }
-                // Never arrived: the tombstone refuses it when it comes late.
-                Found::Nothing => {
+                // The tombstone refuses the share if it arrives late.
+                Held::Nothing => {
                     self.destroy(draft, &key.key_id, None, TombstoneCause::Abandoned)?;
                     (AbandonOutcome::Tombstoned, KeyOutcome::NotHeld)
                 }
@@ -96,33 +72,28 @@ impl Run<'_> {
         self.shred_keys(draft, &c.keys)
     }
 
-    /// Destroys shares; who may ask was decided before.
+    /// Destroys shares. The caller has checked the permission.
     pub(super) fn shred_keys(
         &mut self,
         draft: &mut Draft<'_>,
         keys: &[KeyRef],
     ) -> Result<Effect, KvError> {
-        let cost = self.without_stone(keys)?;
-        let spent = SHRED_BUDGET.spend(self.kv, draft.time_ms(), cost)?;
-        if let Err(retry_ms) = spent {
-            for key in keys {
-                draft.key(&key.chat, key.key_id, KeyOutcome::Refused, None);
-            }
-            draft.refuse("the budget for shredded keys is spent");
-            return Ok(Effect::OverBudget { retry_ms });
+        if let Some(refused) = self.spend(draft, SHRED_BUDGET, self.destruction_cost(keys)?)? {
+            draft.refuse_keys(keys, KeyOutcome::Refused);
+            return Ok(refused);
         }
         let mut outcomes = Vec::with_capacity(keys.len());
         for key in keys {
-            let (outcome, line) = match self.find(&key.key_id)? {
-                Found::Stone => (ShredOutcome::AlreadyTombstoned, KeyOutcome::Tombstoned),
-                Found::Share(row) if row.chat != key.chat => {
+            let (outcome, line) = match view::share(self.kv, &key.key_id)? {
+                Held::Tombstone(_) => (ShredOutcome::AlreadyTombstoned, KeyOutcome::Tombstoned),
+                Held::Share(row) if row.chat != key.chat => {
                     (ShredOutcome::WrongChat, KeyOutcome::WrongChat)
                 }
-                Found::Share(row) => {
+                Held::Share(row) => {
                     self.destroy(draft, &key.key_id, Some(&row), TombstoneCause::Shredded)?;
                     (ShredOutcome::Destroyed, KeyOutcome::Destroyed)
                 }
-                Found::Nothing => {
+                Held::Nothing => {
                     self.destroy(draft, &key.key_id, None, TombstoneCause::Shredded)?;
                     (ShredOutcome::NotHeld, KeyOutcome::NotHeld)
                 }
@@ -144,10 +115,8 @@ impl Run<'_> {
         let more = due.len() > EXPIRED_PER_SWEEP_MAX;
         due.truncate(EXPIRED_PER_SWEEP_MAX);
         for (row_key, _) in &due {
-            let id = <[u8; 16]>::try_from(&row_key[9..])
-                .map(KeyId)
-                .map_err(|_| KvError("expiry row with a key of another shape".into()))?;
-            let Found::Share(row) = self.find(&id)? else {
+            let id = KeyId(rows::suffix(row_key, 9)?);
+            let Held::Share(row) = view::share(self.kv, &id)? else {
                 return Err(KvError(format!("an expiry row names key {id}, which is not held")));
             };
             self.destroy(draft, &id, Some(&row), TombstoneCause::Expired)?;

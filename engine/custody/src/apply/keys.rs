@@ -1,30 +1,32 @@
-//! Key versions: attested by nodes, put into use by a majority, dropped when
-//! nothing lives under them. And the nodes themselves.
+//! Key versions and nodes. A version becomes active once a majority of voters has attested it, and
+//! is dropped when nothing needs it.
 
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{
-    AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, Operator, UseVersion, Voters,
+    AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, NodeStarted, Operator, UseVersion,
+    VOTERS_MAX, Voters,
 };
-use crate::state::programs::NodeStarted;
 use crate::state::rows::{self, VOTERS, VersionRow, VersionState};
-use crate::{HANDOVER_MS_MIN, VOTERS_MAX, state::view};
+use crate::state::view;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{NodeId, WallMs, codec};
 use quorate_log::HexBytes;
-use quorate_protocol::peer::SealingKeyStatement;
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-fn about(draft: &mut Draft<'_>, kind: KeyKind, version: u32) {
+/// The minimum interval between two key handovers to the same restarted node.
+pub const HANDOVER_MS_MIN: u64 = 15 * 60 * 1000;
+
+fn record_version(draft: &mut Draft<'_>, kind: KeyKind, version: u32) {
     draft.entry.key_kind = Some(kind.as_str().to_owned());
     draft.entry.version = Some(version);
 }
 
 impl Run<'_> {
-    /// Records what happened to a node's keys, and decides on a handover: it is recorded first.
+    /// Records the event. A handover is decided here, so it is logged before any key is sent.
     pub(super) fn key_event(
         &mut self,
         draft: &mut Draft<'_>,
@@ -40,9 +42,7 @@ impl Run<'_> {
         let last: Option<WallMs> = rows::get(self.kv, &key)?;
         let now = draft.time_ms();
         if last.is_some_and(|at| at.saturating_add(HANDOVER_MS_MIN) > now) {
-            return Ok(draft.refuse(
-                "keys were handed to this node a short while ago; its people must unlock it",
-            ));
+            return Ok(draft.refuse("this node had a key handover recently; unlock it manually"));
         }
         rows::put(self.kv, &key, &now)?;
         Ok(Effect::Done)
@@ -53,21 +53,18 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: &AttestKey,
     ) -> Result<Effect, KvError> {
-        about(draft, c.kind, c.version);
+        record_version(draft, c.kind, c.version);
         draft.entry.node = Some(c.node);
         let key = rows::version_key(c.kind, c.version);
-        let mut row = match rows::get::<VersionRow, _>(self.kv, &key)? {
-            Some(row) => row,
-            None => VersionRow {
-                fingerprint: c.fingerprint,
-                state: VersionState::Attesting,
-                attested: BTreeSet::new(),
-                since_ms: draft.time_ms(),
-                statement: None,
-            },
-        };
+        let mut row = rows::get(self.kv, &key)?.unwrap_or_else(|| VersionRow {
+            fingerprint: c.fingerprint,
+            state: VersionState::Attesting,
+            attested: BTreeSet::new(),
+            since_ms: draft.time_ms(),
+            statement: None,
+        });
         if row.fingerprint != c.fingerprint {
-            return Ok(draft.refuse("another key stands under this version; draw the next one"));
+            return Ok(draft.refuse("another key has this version number; use the next one"));
         }
         if row.state == VersionState::Dropped {
             return Ok(draft.refuse("the version was dropped"));
@@ -87,17 +84,17 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: &UseVersion,
     ) -> Result<Effect, KvError> {
-        about(draft, c.kind, c.version);
+        record_version(draft, c.kind, c.version);
         if let Some(statement) = &c.statement {
             let bytes = codec::encode(1, statement);
             draft.entry.statement = Some(HexBytes(Sha256::digest(bytes).into()));
         }
         let key = rows::version_key(c.kind, c.version);
-        let Some(mut row) = rows::get::<VersionRow, _>(self.kv, &key)? else {
+        let Some(mut row) = rows::get::<VersionRow>(self.kv, &key)? else {
             return Ok(draft.refuse("no node attested this version"));
         };
         if row.fingerprint != c.fingerprint {
-            return Ok(draft.refuse("another key stands under this version"));
+            return Ok(draft.refuse("another key has this version number"));
         }
         match row.state {
             VersionState::InUse => return Ok(Effect::Unchanged),
@@ -127,26 +124,22 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    fn check_statement(&self, draft: &Draft<'_>, c: &UseVersion) -> Result<(), String> {
-        let statement: &SealingKeyStatement = match (c.kind, &c.statement) {
+    fn check_statement(&self, draft: &Draft<'_>, c: &UseVersion) -> Result<(), &'static str> {
+        let statement = match (c.kind, &c.statement) {
             (KeyKind::Wrapping, None) => return Ok(()),
-            (KeyKind::Wrapping, Some(_)) => {
-                return Err("a wrapping version has no public statement".into());
-            }
-            (KeyKind::Sealing, None) => {
-                return Err("a sealing version needs its signed statement".into());
-            }
+            (KeyKind::Wrapping, Some(_)) => return Err("a wrapping key has no public statement"),
+            (KeyKind::Sealing, None) => return Err("a sealing version needs its signed statement"),
             (KeyKind::Sealing, Some(statement)) => statement,
         };
         if statement.custodian != self.custody.custodian || statement.version != c.version {
-            return Err("the statement speaks for another custodian or version".into());
+            return Err("the statement is for another custodian or version");
         }
         if statement.public.hash() != c.fingerprint {
-            return Err("the statement names another key than was attested".into());
+            return Err("the statement names another key than was attested");
         }
         let left = statement.expires_ms.saturating_sub(draft.time_ms());
         if left == 0 || left > SEALING_LIFE_MS_MAX {
-            return Err("the statement must expire within the next seven days".into());
+            return Err("the statement must expire within the next seven days");
         }
         Ok(())
     }
@@ -156,9 +149,9 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: DropVersion,
     ) -> Result<Effect, KvError> {
-        about(draft, c.kind, c.version);
+        record_version(draft, c.kind, c.version);
         let key = rows::version_key(c.kind, c.version);
-        let Some(mut row) = rows::get::<VersionRow, _>(self.kv, &key)? else {
+        let Some(mut row) = rows::get::<VersionRow>(self.kv, &key)? else {
             return Ok(draft.refuse("no such version"));
         };
         if row.state == VersionState::Dropped {
@@ -192,7 +185,7 @@ impl Run<'_> {
             KeyKind::Wrapping => {
                 let live: u64 = rows::get(self.kv, &rows::live_key(c.version))?.unwrap_or(0);
                 if live > 0 {
-                    Some(format!("{live} shares live under it"))
+                    Some(format!("{live} shares are wrapped under it"))
                 } else if current == Some(c.version) {
                     Some("it is the version in use; put its successor into use first".into())
                 } else {
@@ -207,7 +200,7 @@ impl Run<'_> {
         })
     }
 
-    /// The old key may go only when no voter would be left without the new one.
+    /// The old key must stay until every voter has the new one.
     fn lacking_successor(&self, current: Option<u32>) -> Result<Option<String>, KvError> {
         let lacking = view::lacking(self.kv, KeyKind::Wrapping, current)?;
         let names: Vec<_> = lacking.iter().map(NodeId::to_string).collect();
@@ -215,7 +208,6 @@ impl Run<'_> {
             .then(|| format!("voters {} have not attested its successor yet", names.join(", "))))
     }
 
-    /// Records what a node says that it runs.
     pub(super) fn node_started(
         &mut self,
         draft: &mut Draft<'_>,

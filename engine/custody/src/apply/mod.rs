@@ -1,36 +1,36 @@
-//! `apply`: what a committed command does. Deterministic, total, one log entry
-//! a command, refused ones included.
+//! Applies committed commands deterministically. Refused commands also get a log entry.
 
 mod audits;
 mod decisions;
 mod destroy;
 mod disclose;
+mod grant;
 mod keys;
 mod mandate;
 mod officers;
 mod permit;
-mod possession;
 mod release;
 mod statements;
 mod store;
 mod trust;
 mod witness;
 
+pub use {destroy::ABANDON_MS_MAX, keys::HANDOVER_MS_MIN, release::REQUEST_KEEP_MS};
+
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
-use crate::state::rows::{self, FREEZE, Tombstone, TombstoneCause};
+use crate::state::budget::Budget;
+use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
-use crate::state::witness::lost;
 use quorate_authz::grant::{Afresh, KnownGrants};
-use quorate_authz::identity::RECOVERY_WAIT_MS;
 use quorate_authz::officers::Floor;
 use quorate_authz::orders::COOL_OFF_MS_MIN;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
 use quorate_log::{Blinds, Entry, HexBytes, KeyLine, KeyOutcome, Log, Opening, OpeningKind};
-use quorate_protocol::peer::FreezeScope;
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A custodian's replicated state machine.
@@ -39,7 +39,6 @@ pub struct Custody {
     custodian: CustodianId,
     identity: [u8; 32],
     deployment: Option<DeploymentId>,
-    recovery_wait_ms: u64,
     floor: Floor,
     cool_off_ms: u64,
     standings: Arc<dyn Standings>,
@@ -47,14 +46,14 @@ pub struct Custody {
 }
 
 impl Custody {
-    /// The machine of `custodian`, whose identity key hashes to `identity` as
-    /// policies name it. Both must be equal on all nodes of the cluster.
+    /// Creates the state machine. `identity` is the identity key's hash, as policies name it.
+    ///
+    /// The arguments, and the one of [`Self::serving`], must be equal on all nodes.
     pub fn new(custodian: CustodianId, identity: [u8; 32]) -> Self {
         Self {
             custodian,
             identity,
             deployment: None,
-            recovery_wait_ms: RECOVERY_WAIT_MS,
             floor: Floor::default(),
             cool_off_ms: COOL_OFF_MS_MIN,
             standings: Arc::new(Rows),
@@ -62,54 +61,24 @@ impl Custody {
         }
     }
 
-    /// For statements and grants signed in `deployment`; without it, all are refused.
-    /// Must be equal on all nodes of the cluster.
+    /// Sets the deployment. Without one, all statements and grants are refused.
     #[must_use]
     pub fn serving(mut self, deployment: DeploymentId) -> Self {
         self.deployment = Some(deployment);
         self
     }
 
-    /// With a stricter local floor and a longer cool-off of orders; numbers
-    /// below the defaults change nothing. Must be equal on all nodes of the cluster.
-    #[must_use]
-    pub fn with_floor(mut self, floor: Floor, cool_off_ms: u64) -> Self {
-        self.floor = self.floor.higher(&floor);
-        self.cool_off_ms = self.cool_off_ms.max(cool_off_ms);
-        self
-    }
-
-    /// The floor it was built with; officers can raise it further.
-    pub fn floor(&self) -> Floor {
-        self.floor
-    }
-
-    /// How long an approved order waits at least, in milliseconds.
-    pub fn cool_off_ms(&self) -> u64 {
-        self.cool_off_ms
-    }
-
-    /// With a memory of grants that were read before. It spares reading them again and changes
-    /// nothing that is decided, so nodes need not remember alike.
+    /// Sets a cache of parsed grants. It affects no decision, so it may differ between nodes.
     #[must_use]
     pub fn with_known_grants(mut self, known: Arc<dyn KnownGrants>) -> Self {
         self.known = known;
         self
     }
 
-    /// With standings read from elsewhere than the rows of accounts and chats.
     #[cfg(test)]
     #[must_use]
     pub fn with_standings(mut self, standings: Arc<dyn Standings>) -> Self {
         self.standings = standings;
-        self
-    }
-
-    /// With another wait before a recovery ends; its floor holds whatever is
-    /// set. Must be equal on all nodes of the cluster.
-    #[must_use]
-    pub fn with_recovery_wait(mut self, wait_ms: u64) -> Self {
-        self.recovery_wait_ms = wait_ms;
         self
     }
 }
@@ -118,8 +87,7 @@ impl Machine for Custody {
     fn apply(&self, kv: &mut dyn Kv, _at: Position, command: &[u8]) -> Result<Vec<u8>, KvError> {
         let proposal = match Proposal::decode(command) {
             Ok(proposal) => proposal,
-            // Every node passes it alike: a build that reads it would have to
-            // carry another format version, and the cluster be upgraded first.
+            // Every node skips it. A new format may be used only after all nodes are upgraded.
             Err(e) => {
                 let reason = e.to_string();
                 return Ok(ApplyReply::Undecodable { reason }.encode());
@@ -153,7 +121,7 @@ struct Run<'a> {
     live: BTreeMap<u32, i64>,
 }
 
-/// The log entry of the command being applied, growing.
+/// The log entry under construction for the current command.
 struct Draft<'a> {
     entry: Entry,
     blinds: &'a Blinds,
@@ -162,7 +130,7 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// The place of `chat` in the entry's list of commitments.
+    /// Returns the index of `chat` in the entry's commitments, adding it if necessary.
     fn chat(&mut self, chat: &ChatId) -> u16 {
         if let Some(n) = self.chats.get(chat) {
             return *n;
@@ -197,6 +165,12 @@ impl Draft<'_> {
         self.entry.keys.push(KeyLine { key, chat, outcome, version });
     }
 
+    fn refuse_keys(&mut self, keys: &[KeyRef], outcome: KeyOutcome) {
+        for key in keys {
+            self.key(&key.chat, key.key_id, outcome, None);
+        }
+    }
+
     fn refuse(&mut self, reason: impl Into<String>) -> Effect {
         let reason = reason.into();
         self.entry.done = false;
@@ -217,7 +191,7 @@ impl Run<'_> {
             return self.beside_the_log(stamped, time_ms);
         };
         let mut draft = self.draft(&stamped.blinds, self.log.size(), time_ms, kind);
-        let effect = match command.within_limits() {
+        let mut effect = match command.within_limits() {
             Err(reason) => draft.refuse(format!("over a limit: {reason}")),
             Ok(()) => self.decide(&mut draft, command)?,
         };
@@ -229,13 +203,9 @@ impl Run<'_> {
         if let Some(before) = before {
             self.log = before;
         }
-        let effect = match effect {
-            Effect::Released(mut granted) => {
-                granted.entry = entry;
-                Effect::Released(granted)
-            }
-            other => other,
-        };
+        if let Effect::Released(granted) = &mut effect {
+            granted.entry = entry;
+        }
         Ok(Applied { entry, effect })
     }
 
@@ -271,7 +241,7 @@ impl Run<'_> {
             Command::CheckPossession(c) => self.check_possession(draft, *c),
             Command::Audits(c) => self.audits(draft, c),
             Command::Witness(_) | Command::Cosigned(_) => {
-                Ok(draft.refuse("a command that leaves no entry was given one"))
+                Ok(draft.refuse("this command must not have a log entry"))
             }
         }
     }
@@ -289,7 +259,8 @@ impl Run<'_> {
             if let Some(at) = row.expires_ms {
                 self.kv.delete(&rows::expiry_key(at, key_id))?;
             }
-            // An abandoned dealing was no epoch. Others ended their predecessor's run for good.
+            // An abandoned key never became an epoch. Other rows stay: they mark when the previous
+            // epoch ended.
             if cause == TombstoneCause::Abandoned {
                 self.kv.delete(&rows::chat_epoch_key(&row.chat, row.epoch, key_id))?;
             }
@@ -309,48 +280,23 @@ impl Run<'_> {
             let key = rows::live_key(version);
             let before: u64 = rows::get(self.kv, &key)?.unwrap_or(0);
             let after = before.checked_add_signed(change).ok_or_else(|| {
-                KvError(format!(
-                    "fewer live shares under wrapping version {version} than are being destroyed"
-                ))
+                KvError(format!("negative share count for wrapping version {version}"))
             })?;
             rows::put(self.kv, &key, &after)?;
         }
         Ok(())
     }
 
-    /// The scopes in force that concern `chats`.
-    fn frozen(&self, chats: &BTreeSet<ChatId>) -> Result<Frozen, KvError> {
-        let any = self.kv.scan(&[FREEZE], &[FREEZE + 1], 1, false)?;
-        let mut out = Frozen::default();
-        // A custodian that lost a part of its log may have lost a freeze or a shred with it.
-        if lost(self.kv)?.is_some_and(|l| l.closed.is_some()) {
-            out.all = true;
-            return Ok(out);
-        }
-        if any.is_empty() || planted("freeze-unchecked") {
-            return Ok(out);
-        }
-        let all = rows::freeze_key(&FreezeScope::All);
-        out.all = self.kv.get(&all)?.is_some();
-        for chat in chats {
-            let key = rows::freeze_key(&FreezeScope::Chat(*chat));
-            if self.kv.get(&key)?.is_some() {
-                out.chats.insert(*chat);
-            }
-        }
-        Ok(out)
-    }
-}
-
-/// Freezes that concern a command.
-#[derive(Default)]
-struct Frozen {
-    all: bool,
-    chats: BTreeSet<ChatId>,
-}
-
-impl Frozen {
-    fn holds(&self, chat: &ChatId) -> bool {
-        self.all || self.chats.contains(chat)
+    /// Takes `n` tokens from `budget`. Returns the refusal if it has too few.
+    fn spend(
+        &mut self,
+        draft: &mut Draft<'_>,
+        budget: Budget,
+        n: u64,
+    ) -> Result<Option<Effect>, KvError> {
+        Ok(budget.spend(self.kv, draft.time_ms(), n)?.err().map(|retry_ms| {
+            draft.refuse(format!("the {} budget is exhausted", budget.name));
+            Effect::OverBudget { retry_ms }
+        }))
     }
 }

@@ -1,5 +1,6 @@
-//! Signed statements about authorities, accounts and chats: checked by `authz`,
-//! kept as rows, recorded as commitments.
+//! Signed statements about authorities, accounts and chats.
+//!
+//! `quorate_authz` checks them. This module stores them and commits to their subjects in the log.
 
 use super::trust::shares_a_key;
 use super::{Draft, Run};
@@ -23,10 +24,8 @@ use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash,
 use quorate_log::OpeningKind;
 use std::collections::BTreeSet;
 
-const NO_DEPLOYMENT: &str =
-    "this custodian's state machine was not told its deployment, and can verify no statement";
+const NO_DEPLOYMENT: &str = "cannot verify statements: the state machine has no deployment id";
 
-/// What membership decisions read, from rows.
 struct Reads<'a> {
     kv: &'a dyn Kv,
     chat: ChatId,
@@ -56,45 +55,13 @@ impl MembershipReads for Reads<'_> {
     }
 }
 
-fn standing<K: KvRead + ?Sized>(
-    kv: &K,
+fn standing(
+    kv: &dyn KvRead,
     chain: &ChainId,
     number: u64,
 ) -> Result<Option<StatementHash>, KvError> {
     let row: Option<LinkRow> = rows::get(kv, &rows::link_key(chain, number))?;
     Ok(row.map(|r| StatementHash(r.envelope.hash())))
-}
-
-/// A refusal by either kind of chain.
-struct Refused {
-    code: &'static str,
-    words: String,
-    misplaced: Option<Misplaced>,
-}
-
-impl From<IdentityRefusal> for Refused {
-    fn from(e: IdentityRefusal) -> Self {
-        Self {
-            code: e.code(),
-            words: e.to_string(),
-            misplaced: match e {
-                IdentityRefusal::Misplaced(m) => Some(m),
-                _ => None,
-            },
-        }
-    }
-}
-impl From<MembershipRefusal> for Refused {
-    fn from(e: MembershipRefusal) -> Self {
-        Self {
-            code: e.code(),
-            words: e.to_string(),
-            misplaced: match e {
-                MembershipRefusal::Misplaced(m) => Some(m),
-                _ => None,
-            },
-        }
-    }
 }
 
 impl Run<'_> {
@@ -160,7 +127,7 @@ impl Run<'_> {
         if let Some(refused) = self.not_to_be_heard(draft, c)? {
             return Ok(refused);
         }
-        if self.forked(&chain)? {
+        if self.is_forked(&chain)? {
             return Ok(forked(draft));
         }
         let row: Option<AccountRow> = rows::get(self.kv, &rows::account_key(&account))?;
@@ -174,11 +141,11 @@ impl Run<'_> {
             home_entities: &home_entities,
             recovery_wait_ms: view::roster(self.kv)?
                 .and_then(|roster| roster.waits().recovery_ms)
-                .unwrap_or(self.custody.recovery_wait_ms),
+                .unwrap_or(identity::RECOVERY_WAIT_MS),
             standing: standing(self.kv, &chain, number)?,
         };
         let next = match (&row, number) {
-            // The id is the hash of the genesis: it can only be the same one.
+            // The id is the hash of the genesis statement, so this is a repetition.
             (Some(_), 0) => return Ok(Effect::Unchanged),
             (None, 0) => identity::genesis(&c.envelope, &ctx).map(|(_, state)| state),
             (None, got) => return Ok(behind(draft, None, got)),
@@ -186,14 +153,17 @@ impl Run<'_> {
         };
         let state = match next {
             Ok(state) => state,
-            Err(e) => return self.chain_refused(draft, &chain, c, e.into()),
+            Err(ref e @ IdentityRefusal::Misplaced(ref how)) => {
+                return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
+            }
+            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
         let entry = draft.entry.index;
         let hash = state.head.hash;
         let row = AccountRow { state, entry };
         rows::put(self.kv, &rows::account_key(&account), &row)?;
         let restricts = matches!(&payload, AccountPayload::Statement(s) if s.change.restricts());
-        self.linked(draft, (&chain, number), &c.envelope, restricts)?;
+        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
         Ok(Effect::Chained { chain, number, hash })
     }
 
@@ -228,7 +198,7 @@ impl Run<'_> {
         if let Some(refused) = self.not_to_be_heard(draft, c)? {
             return Ok(refused);
         }
-        if self.forked(&chain)? {
+        if self.is_forked(&chain)? {
             return Ok(forked(draft));
         }
         let row: Option<ChatRow> = rows::get(self.kv, &rows::chat_key(&chat))?;
@@ -247,15 +217,15 @@ impl Run<'_> {
         };
         let delta = match next {
             Ok(delta) => delta,
-            Err(e) => return self.chain_refused(draft, &chain, c, e.into()),
+            Err(ref e @ MembershipRefusal::Misplaced(ref how)) => {
+                return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
+            }
+            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
         match &delta.member {
             Some((who, Some(m))) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
             Some((who, None)) => self.kv.delete(&rows::member_key(&chat, who))?,
             None => {}
-        }
-        if number == 0 {
-            memberships::founded(self.kv)?;
         }
         if let Some((who, member)) = &delta.member {
             let times = (delta.head.head.at_ms, draft.time_ms());
@@ -269,17 +239,18 @@ impl Run<'_> {
         let row = ChatRow { head: delta.head, entry: draft.entry.index };
         rows::put(self.kv, &rows::chat_key(&chat), &row)?;
         let restricts = matches!(&payload, ChatPayload::Statement(s) if s.change.restricts());
-        self.linked(draft, (&chain, number), &c.envelope, restricts)?;
+        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
         Ok(Effect::Chained { chain, number, hash: delta.head.head.hash })
     }
 
-    fn forked(&self, chain: &ChainId) -> Result<bool, KvError> {
+    fn is_forked(&self, chain: &ChainId) -> Result<bool, KvError> {
         Ok(self.kv.get(&rows::fork_key(chain))?.is_some())
     }
 
-    /// Keeps the statement for peers, and moves the chain to the end of what they ask for. One that
-    /// takes something away is remembered: the end of the chain is signed when it is cosigned.
-    fn linked(
+    /// Stores the statement for peers and moves its chain to the end of the change list.
+    ///
+    /// After a statement that `restricts`, the tip is signed only once the entry is cosigned.
+    fn append_link(
         &mut self,
         draft: &Draft<'_>,
         (chain, number): (&ChainId, u64),
@@ -290,11 +261,9 @@ impl Run<'_> {
         if restricts {
             rows::put(self.kv, &rows::restricted_key(chain), &entry)?;
         }
-        let before: Option<LinkRow> = match number.checked_sub(1) {
-            Some(n) => rows::get(self.kv, &rows::link_key(chain, n))?,
-            None => None,
-        };
-        if let Some(before) = before {
+        if let Some(previous) = number.checked_sub(1)
+            && let Some(before) = rows::get::<LinkRow>(self.kv, &rows::link_key(chain, previous))?
+        {
             self.kv.delete(&rows::changed_key(before.entry))?;
         }
         let row = LinkRow { entry, time_ms: draft.time_ms(), envelope: envelope.clone() };
@@ -302,19 +271,22 @@ impl Run<'_> {
         rows::put(self.kv, &rows::changed_key(entry), chain)
     }
 
-    /// A fork is marked when another custodian committed the contradiction:
-    /// two people who sign at the same moment only race here, and one repeats.
-    fn chain_refused(
+    /// Handles a statement that does not follow the tip.
+    ///
+    /// A fork is marked only if another custodian committed the conflicting statement. Two clients
+    /// that sign at the same time merely race, and the loser signs again.
+    fn misplaced(
         &mut self,
         draft: &mut Draft<'_>,
         chain: &ChainId,
         c: &Chained,
-        e: Refused,
+        how: &Misplaced,
+        reason: String,
     ) -> Result<Effect, KvError> {
-        match e.misplaced {
-            Some(Misplaced::AlreadyApplied { .. }) => Ok(Effect::Unchanged),
-            Some(Misplaced::Behind { have, got }) => Ok(behind(draft, Some(have), got)),
-            Some(Misplaced::Fork { number, ours, .. }) if c.source != Source::Client => {
+        match *how {
+            Misplaced::AlreadyApplied { .. } => Ok(Effect::Unchanged),
+            Misplaced::Behind { have, got } => Ok(behind(draft, Some(have), got)),
+            Misplaced::Fork { number, ours, .. } if c.source != Source::Client => {
                 let row = ForkRow {
                     number,
                     ours,
@@ -323,20 +295,19 @@ impl Run<'_> {
                     theirs: c.envelope.clone(),
                 };
                 rows::put(self.kv, &rows::fork_key(chain), &row)?;
-                draft.refuse(format!("{}: {}; marked", e.code, e.words));
+                draft.refuse(format!("{reason}; marked"));
                 Ok(Effect::Forked { marked: true })
             }
-            Some(Misplaced::Fork { .. }) => {
-                draft.refuse(format!("{}: {}", e.code, e.words));
+            Misplaced::Fork { .. } => {
+                draft.refuse(reason);
                 Ok(Effect::Forked { marked: false })
             }
-            None => Ok(draft.refuse(format!("{}: {}", e.code, e.words))),
         }
     }
 }
 
 fn forked(draft: &mut Draft<'_>) -> Effect {
-    draft.refuse("forked: this chain forked, and changes only once officers settled it");
+    draft.refuse("forked: this chain accepts no changes until officers resolve the fork");
     Effect::Forked { marked: true }
 }
 

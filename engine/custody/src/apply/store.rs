@@ -1,19 +1,20 @@
-//! `StoreShares`: write-once per key id. `Rewrap`: the same share under the next version.
+//! Storing shares, once per key id, and moving them to a new wrapping key version.
 
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{Rewrap, StoreItem, StoreShares};
+use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
 use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
-use crate::{KeyKind, state::view};
+use crate::state::view;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{HomeId, PolicyId};
 use quorate_log::KeyOutcome;
 use quorate_protocol::peer::StoreOutcome;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 impl Run<'_> {
-    /// Replaces wrapped shares that still stand under the version the leader saw them under:
-    /// what a key id holds never changes, so that is the row it saw. Destroyed ones stay destroyed.
+    /// Replaces the shares that still exist under the version that the leader read.
+    ///
+    /// The share of a key id never changes, so an equal version means an equal row.
     pub(super) fn rewrap(&mut self, draft: &mut Draft<'_>, c: &Rewrap) -> Result<Effect, KvError> {
         draft.entry.key_kind = Some(KeyKind::Wrapping.as_str().to_owned());
         draft.entry.version = Some(c.to);
@@ -23,7 +24,7 @@ impl Run<'_> {
         let mut done = 0;
         for item in &c.items {
             let key = rows::share_key(&item.key_id);
-            let Some(mut row) = rows::get::<ShareRow, _>(self.kv, &key)? else {
+            let Some(mut row) = rows::get::<ShareRow>(self.kv, &key)? else {
                 continue;
             };
             if row.version != item.from || item.from == c.to {
@@ -64,7 +65,7 @@ impl Run<'_> {
             let current = view::version_in_use(self.kv, KeyKind::Wrapping)?;
             return Ok(Effect::WrapAgain { current });
         }
-        let mut approved = BTreeMap::new();
+        let mut approved = BTreeSet::new();
         let mut outcomes = Vec::with_capacity(c.items.len());
         for item in &c.items {
             let outcome = self.store_one(draft, c, item, &mut approved)?;
@@ -73,7 +74,7 @@ impl Run<'_> {
                 StoreOutcome::AlreadyStored => (KeyOutcome::AlreadyStored, None),
                 StoreOutcome::Conflict => (KeyOutcome::Conflict, None),
                 StoreOutcome::Tombstoned => (KeyOutcome::Tombstoned, None),
-                // The others are decided before it comes here.
+                // Only the first of these can occur here; the others are decided earlier.
                 StoreOutcome::PolicyNotApproved
                 | StoreOutcome::BadShare
                 | StoreOutcome::SealingKeyGone
@@ -90,34 +91,26 @@ impl Run<'_> {
         draft: &Draft<'_>,
         c: &StoreShares,
         item: &StoreItem,
-        approved: &mut BTreeMap<PolicyId, bool>,
+        approved: &mut BTreeSet<PolicyId>,
     ) -> Result<StoreOutcome, KvError> {
         let stone: Option<Tombstone> = rows::get(self.kv, &rows::tombstone_key(&item.key_id))?;
         if stone.is_some() {
             return Ok(StoreOutcome::Tombstoned);
         }
         let key = rows::share_key(&item.key_id);
-        if let Some(row) = rows::get::<ShareRow, _>(self.kv, &key)? {
-            return Ok(if same(&row, &c.home, item) {
-                StoreOutcome::AlreadyStored
-            } else {
-                StoreOutcome::Conflict
-            });
+        if let Some(row) = rows::get::<ShareRow>(self.kv, &key)? {
+            let same = is_same_share(&row, &c.home, item);
+            return Ok(if same { StoreOutcome::AlreadyStored } else { StoreOutcome::Conflict });
         }
-        // Its time has come already: entry time never goes back, so it is refused for ever.
+        // Entry time never decreases, so an expired share stays refused without a tombstone.
         if item.expires_ms.is_some_and(|at| at <= draft.time_ms()) {
             return Ok(StoreOutcome::Tombstoned);
         }
-        let known = match approved.get(&item.policy) {
-            Some(known) => *known,
-            None => {
-                let known = self.kv.get(&rows::policy_key(&item.policy))?.is_some();
-                approved.insert(item.policy, known);
-                known
+        if !approved.contains(&item.policy) {
+            if self.kv.get(&rows::policy_key(&item.policy))?.is_none() {
+                return Ok(StoreOutcome::PolicyNotApproved);
             }
-        };
-        if !known {
-            return Ok(StoreOutcome::PolicyNotApproved);
+            approved.insert(item.policy);
         }
         let row = ShareRow {
             home: c.home.clone(),
@@ -142,10 +135,9 @@ impl Run<'_> {
     }
 }
 
-/// Whether `item` is what stands there. An equal commitment is an equal share;
-/// chat, epoch, policy, home and expiry must be equal too, or a repetition could be
-/// told "stored" while the share is bound to something else.
-fn same(row: &ShareRow, home: &HomeId, item: &StoreItem) -> bool {
+/// Equal commitments mean equal shares. The other fields must match too, or a retry could be
+/// acknowledged although the share is bound to something else.
+fn is_same_share(row: &ShareRow, home: &HomeId, item: &StoreItem) -> bool {
     row.commitment == item.commitment
         && row.home == *home
         && row.chat == item.chat

@@ -5,20 +5,18 @@
 //! with its present CA stores and obtains nothing, an authority attests nobody, and no
 //! custodian tells anything about accounts and chats.
 
-use super::release::note;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::register::{
     CUSTODIANS_MAX, RegisterAuthority, RegisterCustodians, RegisterHome,
 };
-use crate::command::reply::{Effect, Granted};
+use crate::command::reply::Effect;
 use crate::state::rows::{self, CUSTODIANS, CustodiansRow, HomeRow, ROSTER};
 use quorate_authz::chain::Source;
 use quorate_authz::identity::{AuthorityRecord, ENTITY_BYTES_MAX};
 use quorate_authz::officers::{Act, ApprovedCustodian, Dependence, Floor, KeyHash};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AuthorityId, CustodianId, HomeId, PublicKey};
-use quorate_protocol::peer::{KeyRef, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most authorities and homes registered at a custodian.
@@ -301,19 +299,6 @@ impl Run<'_> {
         };
         draft.refuse(format!("{HOME_NOT_APPROVED}: {why}"));
         Ok(true)
-    }
-
-    /// What a home that was turned away gets for these keys.
-    pub(super) fn nothing_of(
-        draft: &mut Draft<'_>,
-        keys: &[KeyRef],
-    ) -> Vec<Result<Granted, Refusal>> {
-        let refused = |key: &KeyRef| {
-            let result = Err(Refusal::HomeNotApproved);
-            note(draft, key, &result);
-            result
-        };
-        keys.iter().map(refused).collect()
     }
 
     /// The refusal of a statement that other custodians told whom the officers did not approve.

@@ -2,11 +2,11 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
-use crate::command::{Command, Stamped};
+use crate::command::{Command, Cosigned, LoseHead, Stamped, Witness};
 use crate::state::rows::{self, COSIGNED, LOST};
 use crate::state::witness::{
-    AcceptHead, COSIGNED_AGAIN_MS, Cosigned, CosignedBy, CosignedRow, LOST_MAX, LoseHead, Witness,
-    WitnessedRow, cosigned, lost, witnessed,
+    AcceptHead, COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, WitnessedRow, cosigned, lost,
+    witnessed,
 };
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{LogHead, LogRoot, WallMs};

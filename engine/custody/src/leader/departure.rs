@@ -1,29 +1,24 @@
-//! When a restriction may be confirmed: once no share that it forbids can leave any more.
+//! Decides when a freeze or shred may be confirmed.
 //!
-//! A release committed before a shred or a freeze may still be on its way out
-//! when that commits. So every release leaves within [`DEPARTURE_MS_MAX`] of
-//! being *proposed*, or never, and a restriction is confirmed only when
+//! A release that was committed before the restriction may not have been sent yet. So a release
+//! must be sent within [`DEPARTURE_MS_MAX`] of its *proposal* or not at all, and the leader
+//! confirms a restriction only when:
 //!
-//! - the releases this leader had proposed before are out, or too old to leave;
-//! - it has led for [`SETTLED_MS`]. What a former leader proposed and what is
-//!   committed before the restriction was proposed before this leader was
-//!   elected: a majority took it before it voted. So that is too old to leave, too.
+//! - all releases that it proposed earlier were sent or have timed out, and
+//! - it has led for [`SETTLED_MS`]. A former leader proposed its committed releases before this
+//!   leader's election, so they have timed out too.
 //!
-//! Releases committed after the restriction are refused by `apply`. Times are
-//! each node's own monotonic clock; only their rates are compared.
+//! `apply` refuses later releases. Each node uses its own monotonic clock; only the rates matter.
 
 use quorate_core::types::Mono;
 use std::collections::BTreeMap;
 
-/// Longest time from proposing a release to its share leaving, in
-/// milliseconds. Homes wait no longer for one answer.
+/// The deadline for sending a release, from its proposal. Homes wait no longer than this.
 pub const DEPARTURE_MS_MAX: u64 = 2_000;
-/// How long a leader has led before a release of a former one is surely too
-/// old to leave, in milliseconds: the longest departure, and room for clocks
-/// that do not run equally fast.
+/// The release deadline plus an allowance for clock drift between nodes.
 pub const SETTLED_MS: u64 = DEPARTURE_MS_MAX + 500;
 
-/// The releases of one node that may still leave, and since when it leads.
+/// Tracks a node's releases in flight and the start of its leadership.
 #[derive(Clone, Debug, Default)]
 pub struct Departures {
     begun: u64,
@@ -31,7 +26,7 @@ pub struct Departures {
     led: Option<(u64, Mono)>,
 }
 
-/// A release between its proposal and its end.
+/// A release in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Departure {
     number: u64,
@@ -39,17 +34,16 @@ pub struct Departure {
 }
 
 impl Departure {
-    /// It may leave before this moment, not at it.
+    /// Returns the exclusive deadline for sending.
     pub fn until(&self) -> Mono {
         self.until
     }
-    /// Whether it may leave now.
     pub fn may_leave(&self, now: Mono) -> bool {
         now < self.until
     }
 }
 
-/// What a committed restriction waits for before it is confirmed.
+/// A committed restriction that is not confirmed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restricted {
     below: u64,
@@ -57,14 +51,14 @@ pub struct Restricted {
 }
 
 impl Departures {
-    /// This node leads in `term`. The first call of a term counts, so it should come soon after the election.
+    /// Records leadership. Only the first call in a term counts, so call it early.
     pub fn leads(&mut self, term: u64, now: Mono) {
         if self.led.is_none_or(|(t, _)| t != term) {
             self.led = Some((term, now));
         }
     }
 
-    /// A release is about to be proposed.
+    /// Registers a release. Call it before proposing.
     pub fn begin(&mut self, now: Mono) -> Departure {
         let number = self.begun;
         self.begun += 1;
@@ -72,19 +66,19 @@ impl Departures {
         Departure { number, until: now + DEPARTURE_MS_MAX }
     }
 
-    /// Its answer left, or never will.
+    /// Records that the reply was sent or dropped.
     pub fn end(&mut self, departure: &Departure) {
         self.open.remove(&departure.number);
     }
 
-    /// A restriction that this node proposed was committed in `term`.
+    /// Records that a restriction proposed by this node was committed in `term`.
     pub fn restricted(&mut self, term: u64, now: Mono) -> Restricted {
         self.leads(term, now);
         let since = self.led.map_or(now, |(_, at)| at);
         Restricted { below: self.begun, settled: since + SETTLED_MS }
     }
 
-    /// When it may be confirmed if nothing else ends before; `None`: now.
+    /// Returns the latest time to wait for, or `None` if the restriction can be confirmed now.
     pub fn confirmable_at(&self, restricted: &Restricted, now: Mono) -> Option<Mono> {
         let mut before = self.open.range(..restricted.below);
         let open = before.next_back().map(|(_, at)| at + SETTLED_MS);

@@ -1,5 +1,4 @@
-//! What a custodian's leader does around a proposal: pure functions over the
-//! secrets it holds. Nothing here is proposed, sent or kept.
+//! Pure functions that the leader runs with its secret keys, before and after a proposal.
 
 pub(crate) mod departure;
 pub(crate) mod possession;
@@ -34,17 +33,14 @@ use quorate_protocol::peer::{
 use rand_core::CryptoRng;
 use std::collections::BTreeSet;
 
-/// Which custodian of which deployment this is; bound into everything it seals.
+/// Identifies a custodian within a deployment. Every ciphertext is bound to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The custodian.
     pub custodian: CustodianId,
 }
 
 impl Place {
-    /// What a share of this custodian is bound to.
     pub fn binding(&self, chat: ChatId, key_id: KeyId, policy: PolicyId) -> ShareBinding {
         ShareBinding {
             deployment: self.deployment,
@@ -58,49 +54,29 @@ impl Place {
 
 /// The wrapping key versions a node has loaded.
 pub trait WrappingKeys {
-    /// The key of `version`, if this node has it.
     fn wrapping_key(&self, version: u32) -> Option<&WrappingKey>;
 }
 
-/// A request that will never succeed, whatever the state: nothing is proposed.
+/// A request that is invalid in any state. It is not proposed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// None, or too many.
     #[error("{0} keys in one request, 1 to {KEYS_PER_REQUEST_MAX} are allowed; split it")]
     Count(usize),
-    /// One key named twice.
-    #[error("key {0} stands twice in one request")]
+    #[error("key {0} occurs twice in one request")]
     Twice(KeyId),
-    /// Meant for another custodian.
     #[error("the request is for custodian {got}, this is {expected}")]
-    OtherCustodian {
-        /// Named.
-        got: CustodianId,
-        /// This one.
-        expected: CustodianId,
-    },
-    /// A field of the wrong length.
+    OtherCustodian { got: CustodianId, expected: CustodianId },
     #[error("{what} of {got} bytes, {expected} expected")]
-    Length {
-        /// Which field.
-        what: &'static str,
-        /// Its length.
-        got: usize,
-        /// The right length.
-        expected: usize,
-    },
-    /// A grant that nobody would read.
+    Length { what: &'static str, got: usize, expected: usize },
     #[error("a grant of {0} bytes, 1 to {GRANT_BYTES_MAX} are allowed")]
     GrantLength(usize),
-    /// The lease key is no key.
     #[error("the lease key cannot be used: {0}")]
     LeaseKey(#[from] SealError),
-    /// The request speaks for another home or node than was authorised.
     #[error("the request is not the one that was authorised")]
     NotTheAuthorised,
 }
 
-fn distinct<'a>(keys: impl ExactSizeIterator<Item = &'a KeyId>) -> Result<(), RequestError> {
+fn check_keys<'a>(keys: impl ExactSizeIterator<Item = &'a KeyId>) -> Result<(), RequestError> {
     if !(1..=KEYS_PER_REQUEST_MAX).contains(&keys.len()) {
         return Err(RequestError::Count(keys.len()));
     }
@@ -117,10 +93,7 @@ fn length(what: &'static str, got: usize, expected: usize) -> Result<(), Request
     if got == expected { Ok(()) } else { Err(RequestError::Length { what, got, expected }) }
 }
 
-/// Checks the shape of a store before any cryptography is spent on it.
-///
-/// # Errors
-/// [`RequestError`].
+/// Validates a store request before any cryptography is spent on it.
 pub fn check_store(
     place: &Place,
     authorised: &Authorised,
@@ -135,7 +108,7 @@ pub fn check_store(
             expected: place.custodian.clone(),
         });
     }
-    distinct(request.items.iter().map(|i| &i.key_id))?;
+    check_keys(request.items.iter().map(|i| &i.key_id))?;
     length("encapsulation", request.session.encapsulated.len(), ENCAPSULATED_LEN)?;
     for item in &request.items {
         length("sealed share", item.sealed.len(), SEALED_LEN)?;
@@ -143,12 +116,9 @@ pub fn check_store(
     Ok(())
 }
 
-/// Decapsulates a session with the private part of its sealing version.
-/// Costly: keep the result by session id, bounded, and only as long as the version lives.
+/// Decapsulates a session with its sealing key, unless that is missing or expired.
 ///
-/// # Errors
-/// [`StoreOutcome::SealingKeyGone`] when the version is not here or has
-/// expired, [`StoreOutcome::BadShare`] when the encapsulation is none.
+/// This is expensive. Cache the result by session id, but no longer than the key version lives.
 pub fn open_session(
     place: &Place,
     key: Option<&RecipientKey>,
@@ -160,45 +130,40 @@ pub fn open_session(
     Receiver::new(key, &session.encapsulated, &info).map_err(|_| StoreOutcome::BadShare)
 }
 
-/// A store ready to be proposed, and what is known about it already.
 #[derive(Debug)]
 pub struct PreparedStore {
-    /// What to propose; `None` when no item got that far.
+    /// `None` if every item was refused before proposing.
     pub command: Option<Command>,
     early: Vec<Option<StoreOutcome>>,
 }
 
-/// What a committed store means for the request it came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreDecision {
     /// One outcome per item of the request, in order.
     Outcomes(Vec<StoreOutcome>),
-    /// The wrapping version went out of use meanwhile: prepare again.
+    /// The wrapping version was retired in the meantime. Prepare the request again.
     Again,
-    /// Not done, and recorded as refused.
     Refused(String),
 }
 
 impl PreparedStore {
-    /// All items refused alike, nothing to propose.
+    /// Refuses all items with the same outcome.
     pub fn all(outcome: StoreOutcome, items: usize) -> Self {
         Self { command: None, early: vec![Some(outcome); items] }
     }
 
-    /// The outcomes, when there was nothing to propose.
+    /// Returns the outcomes if there is nothing to propose.
     pub fn early_outcomes(&self) -> Option<Vec<StoreOutcome>> {
         self.early.iter().copied().collect()
     }
 
-    /// Puts committed outcomes between the early ones.
+    /// Merges the committed outcomes with those decided before proposing.
     pub fn decide(&self, committed: &Committed<Applied>) -> StoreDecision {
         let outcomes = match &committed.value().effect {
             Effect::Stored(outcomes) => outcomes,
             Effect::WrapAgain { .. } => return StoreDecision::Again,
             Effect::Refused { reason } => return StoreDecision::Refused(reason.clone()),
-            other => {
-                return StoreDecision::Refused(format!("a store was answered by {other:?}"));
-            }
+            _ => return StoreDecision::Refused("unexpected result of a store".into()),
         };
         let mut committed = outcomes.iter();
         let merged: Option<Vec<_>> =
@@ -210,9 +175,9 @@ impl PreparedStore {
     }
 }
 
-/// Opens each sealed share, checks its commitment, wraps it and forgets it. `ca` is
-/// [`Authorised::ca`] of the home that deals.
-/// Shares that do not open or do not match are refused here and not proposed.
+/// Unseals each share, checks its commitment and wraps it. Bad shares are not proposed.
+///
+/// `ca` is the home's [`Authorised::ca`].
 pub fn prepare_store<R: CryptoRng + ?Sized>(
     place: &Place,
     ca: [u8; 32],
@@ -225,9 +190,15 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
     let mut items = Vec::with_capacity(request.items.len());
     let mut early = Vec::with_capacity(request.items.len());
     for item in &request.items {
-        let wrapped = rewrap(place, receiver, (version, key), item, rng);
-        early.push(wrapped.is_none().then_some(StoreOutcome::BadShare));
-        items.extend(wrapped);
+        let SealedItem { chat, epoch, key_id, policy, commitment, expires_ms, .. } = *item;
+        let binding = place.binding(chat, key_id, policy);
+        let share = receiver.open(&binding, None, &item.sealed).ok();
+        let share = share.filter(|s| commitment_holds(&key_id, &place.custodian, s, &commitment));
+        early.push(share.is_none().then_some(StoreOutcome::BadShare));
+        if let Some(share) = share {
+            let wrapped = Wrapped(wrap(key, version, &binding, nonce(rng), &share).to_vec());
+            items.push(StoreItem { chat, epoch, key_id, policy, commitment, wrapped, expires_ms });
+        }
     }
     let command = (!items.is_empty()).then(|| {
         Command::StoreShares(StoreShares { home: request.home.clone(), ca, version, items })
@@ -235,40 +206,11 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
     PreparedStore { command, early }
 }
 
-fn rewrap<R: CryptoRng + ?Sized>(
-    place: &Place,
-    receiver: &Receiver,
-    (version, key): (u32, &WrappingKey),
-    item: &SealedItem,
-    rng: &mut R,
-) -> Option<StoreItem> {
-    let binding = place.binding(item.chat, item.key_id, item.policy);
-    let share = receiver.open(&binding, None, &item.sealed).ok()?;
-    if !commitment_holds(&item.key_id, &place.custodian, &share, &item.commitment) {
-        return None;
-    }
-    let wrapped = wrap(key, version, &binding, nonce(rng), &share);
-    Some(StoreItem {
-        chat: item.chat,
-        epoch: item.epoch,
-        key_id: item.key_id,
-        policy: item.policy,
-        commitment: item.commitment,
-        wrapped: Wrapped(wrapped.to_vec()),
-        expires_ms: item.expires_ms,
-    })
-}
-
-/// Checks the shape of a release and the signature of its grant, and makes its
-/// command. `device` is where the grant's device stands in this node's applied
-/// state, by [`Standings`](crate::Standings); `known` are grants looked at before, and `checked`
-/// says of the hash of a lease key that it was found to be a key before.
+/// Validates a release request, verifies its grant's signature and builds the command.
 ///
-/// A grant that is malformed, or that its device did not sign, is proposed too:
-/// `apply` refuses it, and the log has it.
-///
-/// # Errors
-/// [`RequestError`]; what `device` says.
+/// `checked` tells whether the lease key with a given hash was validated before. `device` looks up
+/// a device in the applied state. A malformed or forged grant is proposed too, so that `apply` logs
+/// its refusal.
 pub fn prepare_release<E: From<RequestError>>(
     place: &Place,
     authorised: &Authorised,
@@ -278,11 +220,10 @@ pub fn prepare_release<E: From<RequestError>>(
     device: impl FnOnce(&AccountId, &DeviceId) -> Result<DeviceStanding, E>,
 ) -> Result<Command, E> {
     let asked = (&request.home, request.node, request.deployment);
-    release_shape(place, authorised, asked, &request.keys)?;
+    check_release(place, authorised, asked, &request.keys)?;
     let lease_key = request.lease_key.hash();
     if !checked(&lease_key) {
-        let valid = request.lease_key.validate();
-        valid.map_err(RequestError::from)?;
+        request.lease_key.validate().map_err(RequestError::from)?;
     }
     if request.grant.is_empty() || request.grant.len() > GRANT_BYTES_MAX {
         return Err(RequestError::GrantLength(request.grant.len()).into());
@@ -307,8 +248,8 @@ pub fn prepare_release<E: From<RequestError>>(
     }))
 }
 
-/// What every release has to keep; the lease key is for the caller to check.
-fn release_shape(
+/// Checks the sender and the keys of any release. The caller checks the lease key.
+fn check_release(
     place: &Place,
     authorised: &Authorised,
     asked: (&HomeId, NodeId, DeploymentId),
@@ -318,22 +259,17 @@ fn release_shape(
     if asked != may {
         return Err(RequestError::NotTheAuthorised);
     }
-    distinct(keys.iter().map(|k| &k.key_id))?;
-    Ok(())
+    check_keys(keys.iter().map(|k| &k.key_id))
 }
 
-/// Checks the shape of a release under a disclosure order and makes its command. Whether the
-/// order is in force and covers the keys is decided in `apply`.
-///
-/// # Errors
-/// [`RequestError`].
+/// Validates the request and builds its command. `apply` checks the order.
 pub fn prepare_order_release(
     place: &Place,
     authorised: &Authorised,
     request: &OrderReleaseRequest,
 ) -> Result<Command, RequestError> {
     let asked = (&request.home, request.node, request.deployment);
-    release_shape(place, authorised, asked, &request.keys)?;
+    check_release(place, authorised, asked, &request.keys)?;
     request.lease_key.validate()?;
     Ok(Command::OrderRelease(OrderRelease {
         order: request.order,
@@ -346,18 +282,14 @@ pub fn prepare_order_release(
     }))
 }
 
-/// Checks the shape of a release under a deletion's mandate and makes its command. Whether the
-/// statement is signed, and what it allows, is decided in `apply`.
-///
-/// # Errors
-/// [`RequestError`].
+/// Validates the request and builds its command. `apply` checks the deletion statement.
 pub fn prepare_mandate_release(
     place: &Place,
     authorised: &Authorised,
     request: &MandateReleaseRequest,
 ) -> Result<Command, RequestError> {
     let asked = (&request.home, request.node, request.deployment);
-    release_shape(place, authorised, asked, &request.keys)?;
+    check_release(place, authorised, asked, &request.keys)?;
     request.lease_key.validate()?;
     Ok(Command::MandateRelease(MandateRelease {
         statement: request.statement.clone(),
@@ -370,10 +302,6 @@ pub fn prepare_mandate_release(
     }))
 }
 
-/// Checks the shape of an abandon and makes its command.
-///
-/// # Errors
-/// [`RequestError`].
 pub fn prepare_abandon(
     place: &Place,
     authorised: &Authorised,
@@ -382,7 +310,7 @@ pub fn prepare_abandon(
     if *authorised.home() != request.home || place.deployment != request.deployment {
         return Err(RequestError::NotTheAuthorised);
     }
-    distinct(request.keys.iter().map(|k: &KeyRef| &k.key_id))?;
+    check_keys(request.keys.iter().map(|k: &KeyRef| &k.key_id))?;
     Ok(Command::Abandon(Abandon {
         home: request.home.clone(),
         ca: *authorised.ca(),
@@ -390,7 +318,7 @@ pub fn prepare_abandon(
     }))
 }
 
-/// One encapsulation to a lease key; serves many releases to it.
+/// An encapsulation to a lease key, reused for many releases.
 #[derive(Debug)]
 pub struct LeaseSender {
     sender: Sender,
@@ -399,10 +327,7 @@ pub struct LeaseSender {
 }
 
 impl LeaseSender {
-    /// Encapsulates. Costly: keep it by lease key, bounded in number and age.
-    ///
-    /// # Errors
-    /// [`SealError`] when the lease key is no key.
+    /// Encapsulates to `lease_key`. This is expensive, so cache the result for a limited time.
     pub fn new<R: CryptoRng + ?Sized>(
         place: &Place,
         lease_key: &RecipientPublic,
@@ -413,18 +338,16 @@ impl LeaseSender {
         Ok(Self { sender, encapsulated, lease_key: lease_key.hash() })
     }
 
-    /// Hash of the lease key it seals to.
+    /// Returns the hash of the lease key.
     pub fn lease_key(&self) -> &[u8; 32] {
         &self.lease_key
     }
 }
 
-/// Opens what a *committed* entry granted, seals it to the lease key and signs the receipt.
+/// Unwraps the granted shares, seals them to the lease key and signs the receipt.
 ///
-/// A share whose wrapping does not open here, or that does not match its
-/// commitment, is answered as damaged. `lease` must be for the lease key the
-/// entry names; otherwise nothing is opened and every grant is answered as
-/// [`Refusal::RequestMismatch`].
+/// A share that fails to unwrap or to match its commitment is [`Refusal::Damaged`]. If `lease` is
+/// not for the committed lease key, every granted share is [`Refusal::RequestMismatch`].
 pub fn finish_release<R: CryptoRng + ?Sized>(
     place: &Place,
     keys: &dyn WrappingKeys,
@@ -439,12 +362,17 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
         node: granted.node,
         lease_key: granted.lease_key,
     };
-    let same_lease = lease.lease_key == granted.lease_key;
     let seal = |g: &Granted, rng: &mut R| {
-        if !same_lease {
+        if lease.lease_key != granted.lease_key {
             return Err(Refusal::RequestMismatch);
         }
-        seal_one(place, keys, lease, &context, g, rng).ok_or(Refusal::Damaged)
+        let binding = place.binding(g.chat, g.key_id, g.policy);
+        let share = unwrap_checked(keys, g.version, &binding, &g.wrapped, &g.commitment);
+        let mut share = share.ok_or(Refusal::Damaged)?;
+        if planted("share-altered") {
+            share.0.expose_mut()[0] ^= 1;
+        }
+        Ok(lease.sender.seal(&binding, Some(&context), nonce(rng), &share))
     };
     let shares: Vec<ShareResult> = granted
         .results
@@ -468,8 +396,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
     }
 }
 
-/// Wraps shares anew under version `to`: opened under their old version and checked against
-/// their commitment, one after the other. How many did not open, besides.
+/// Rewraps shares under version `to`. Also returns the number of damaged shares.
 pub fn wrap_anew<R: CryptoRng + ?Sized>(
     place: &Place,
     keys: &dyn WrappingKeys,
@@ -482,50 +409,34 @@ pub fn wrap_anew<R: CryptoRng + ?Sized>(
         let opened = open_row(place, keys, key_id, row);
         if let Some((new, share)) = keys.wrapping_key(to).zip(opened) {
             let binding = place.binding(row.chat, *key_id, row.policy);
-            let wrapped = wrap(new, to, &binding, nonce(rng), &share);
-            out.push(RewrapItem {
-                key_id: *key_id,
-                from: row.version,
-                wrapped: Wrapped(wrapped.to_vec()),
-            });
+            let wrapped = Wrapped(wrap(new, to, &binding, nonce(rng), &share).to_vec());
+            out.push(RewrapItem { key_id: *key_id, from: row.version, wrapped });
         }
     }
     let damaged = shares.len() - out.len();
     (out, damaged)
 }
 
-/// The share of a row, if it opens here and fits its commitment.
-pub(crate) fn open_row(
+/// Returns the row's share if it unwraps and matches its commitment.
+fn open_row(
     place: &Place,
     keys: &dyn WrappingKeys,
     key_id: &KeyId,
     row: &ShareRow,
 ) -> Option<Share> {
     let binding = place.binding(row.chat, *key_id, row.policy);
-    let key = keys.wrapping_key(row.version)?;
-    let share = unwrap(key, row.version, &binding, &row.wrapped.0).ok()?;
-    let fits = commitment_holds(key_id, &place.custodian, &share, &row.commitment);
-    fits.then_some(share)
+    unwrap_checked(keys, row.version, &binding, &row.wrapped, &row.commitment)
 }
 
-fn seal_one<R: CryptoRng + ?Sized>(
-    place: &Place,
+fn unwrap_checked(
     keys: &dyn WrappingKeys,
-    lease: &LeaseSender,
-    context: &ReleaseBinding,
-    g: &Granted,
-    rng: &mut R,
-) -> Option<Vec<u8>> {
-    let binding = place.binding(g.chat, g.key_id, g.policy);
-    let key = keys.wrapping_key(g.version)?;
-    let mut share = unwrap(key, g.version, &binding, &g.wrapped.0).ok()?;
-    if !commitment_holds(&g.key_id, &place.custodian, &share, &g.commitment) {
-        return None;
-    }
-    if planted("share-altered") {
-        share.0.expose_mut()[0] ^= 1;
-    }
-    Some(lease.sender.seal(&binding, Some(context), nonce(rng), &share))
+    version: u32,
+    binding: &ShareBinding,
+    wrapped: &Wrapped,
+    commitment: &[u8; 32],
+) -> Option<Share> {
+    let share = unwrap(keys.wrapping_key(version)?, version, binding, &wrapped.0).ok()?;
+    commitment_holds(&binding.key_id, &binding.custodian, &share, commitment).then_some(share)
 }
 
 fn nonce<R: CryptoRng + ?Sized>(rng: &mut R) -> [u8; 24] {
@@ -534,8 +445,7 @@ fn nonce<R: CryptoRng + ?Sized>(rng: &mut R) -> [u8; 24] {
     out
 }
 
-/// Names a wrapping key in attestations: two draws under one version number
-/// differ here. A one-way function of 32 random bytes tells nothing of them.
+/// Identifies a wrapping key in attestations. The hash reveals nothing about the random key.
 pub fn wrapping_fingerprint(key: &WrappingKey) -> [u8; 32] {
     blake3::derive_key(labels::WRAPPING_FINGERPRINT, key.expose())
 }

@@ -1,17 +1,10 @@
-//! Possession: an auditor names keys, and a custodian opens the shares that it has of them.
+//! Possession checks: a custodian proves to an auditor that it still has its shares.
 //!
-//! ```text
-//!  auditor ── nonce, keys ──▶ log entry (who, how many, hash of what was asked)
-//!     ▲                           │ committed
-//!     │                           ▼
-//!     └── signed answer ◀── each share unwrapped, compared with its commitment, forgotten
-//! ```
+//! The auditor sends a nonce and key ids. The custodian logs the request, unwraps each share and
+//! returns a signed proof that depends on the share and the nonce. No share is sent.
 //!
-//! No share leaves. For each whole one the answer has a *proof*, which takes the
-//! share itself and the auditor's nonce; what a custodian keeps beside the share
-//! does not give it. An auditor cannot check a proof: it has no shares. A home
-//! that opens the same key through a release can, and chats of the auditor's own
-//! that look like any other are how a custodian that makes proofs up is caught.
+//! The auditor has no shares and cannot verify a proof, but a home that obtains the key through a
+//! release can. Auditors use decoy chats of their own to catch a custodian that invents proofs.
 
 use crate::leader::{Place, WrappingKeys, open_row};
 use crate::state::rows::ShareRow;
@@ -27,40 +20,33 @@ use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Largest body of a question, in bytes: 256 keys as JSON, and the nonce.
+/// Enough for a nonce and 256 key ids as JSON.
 pub const POSSESSION_BODY_BYTES_MAX: usize = 16 << 10;
 const SIGNED_VERSION: u8 = 1;
 
-/// What an auditor asks: `POST /possession`.
+/// The body of `POST /possession`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PossessionAsked {
-    /// Random, and told to nobody before.
+    /// Must be random and unknown to the custodian beforehand.
     pub nonce: HexBytes<32>,
     /// 1 to [`KEYS_PER_REQUEST_MAX`], each once.
     pub keys: Vec<KeyId>,
 }
 
 impl PossessionAsked {
-    /// What the log entry has of it.
+    /// Returns the hash that the log entry records.
     pub fn hash(&self) -> [u8; 32] {
         asked_hash(&self.nonce, self.keys.iter())
     }
 
-    /// Whether it can be answered.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
     pub fn check(&self) -> Result<(), String> {
         let n = self.keys.len();
         if !(1..=KEYS_PER_REQUEST_MAX).contains(&n) {
             return Err(format!("{n} keys, 1 to {KEYS_PER_REQUEST_MAX} are allowed"));
         }
         let distinct: BTreeSet<_> = self.keys.iter().collect();
-        match distinct.len() == n {
-            true => Ok(()),
-            false => Err("a key stands in it twice".into()),
-        }
+        if distinct.len() == n { Ok(()) } else { Err("a key occurs twice".into()) }
     }
 }
 
@@ -69,58 +55,46 @@ fn asked_hash<'a>(nonce: &HexBytes<32>, keys: impl Iterator<Item = &'a KeyId>) -
     blake3::derive_key(labels::POSSESSION_ASKED, &codec::encode(SIGNED_VERSION, &fields))
 }
 
-/// What a custodian found under a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Found {
-    /// A share that opens and fits its commitment.
+    /// The share unwraps and matches its commitment.
     Whole,
-    /// A share that does not.
     Damaged,
-    /// Nothing, and no word of a destruction.
+    /// There is neither a share nor a tombstone.
     Missing,
-    /// The mark of a share that was destroyed.
     Destroyed,
 }
 
-/// One key of an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ShareFound {
-    /// The dealing.
     pub key: KeyId,
-    /// What is there.
     pub found: Found,
-    /// [`possession`] of a whole share.
+    /// The [`possession`] proof of an intact share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<HexBytes<32>>,
-    /// The log entry that destroyed it.
+    /// The log entry that destroyed the share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destroyed: Option<u64>,
 }
 
-/// A custodian's signed answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PossessionAnswer {
-    /// Who.
     pub custodian: CustodianId,
-    /// Whom it answers.
     pub auditor: AuditorId,
-    /// As it was asked.
     pub nonce: HexBytes<32>,
-    /// The entry of its log that records the question.
+    /// The log entry that records the request.
     pub entry: u64,
-    /// Entry time.
     pub time_ms: WallMs,
-    /// One for each key, in the order asked.
+    /// One result per key, in request order.
     pub shares: Vec<ShareFound>,
     /// Ed25519 by the custodian's log key.
     pub signature: HexBytes<64>,
 }
 
 impl PossessionAnswer {
-    /// Signs what was found, after `entry` was committed.
     pub fn sign(
         deployment: &DeploymentId,
         custodian: CustodianId,
@@ -142,18 +116,18 @@ impl PossessionAnswer {
         out
     }
 
-    /// Whether the custodian with this log key said so.
+    /// Verifies the signature.
     pub fn is_by(&self, deployment: &DeploymentId, log_key: &[u8; 32]) -> bool {
         let bytes = self.signed_bytes(deployment);
         sign::verify(log_key, &bytes, &self.signature.0).is_ok()
     }
 
-    /// Whether it answers this question, key by key.
+    /// Returns whether the nonce and keys match the request.
     pub fn answers(&self, asked: &PossessionAsked) -> bool {
         self.nonce == asked.nonce && self.shares.iter().map(|s| &s.key).eq(&asked.keys)
     }
 
-    /// The hash of the question that it answers, as the log entry has it.
+    /// Returns the hash of the request, as the log entry records it.
     pub fn asked_hash(&self) -> [u8; 32] {
         asked_hash(&self.nonce, self.shares.iter().map(|s| &s.key))
     }
@@ -177,24 +151,12 @@ impl PossessionAnswer {
     }
 }
 
-/// See [`Command::CheckPossession`](crate::Command::CheckPossession).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckPossession {
-    /// Whose token the leader verified; whether it is admitted is decided in `apply`.
-    pub auditor: AuditorId,
-    /// [`PossessionAsked::hash`].
-    pub asked: [u8; 32],
-    /// How many keys, at most [`KEYS_PER_REQUEST_MAX`].
-    pub keys: u32,
+/// Planted fault: a custodian that lost a share computes the proof from its commitment.
+fn forged(row: &ShareRow) -> Option<Share> {
+    planted("possession-from-notes").then(|| Secret::from_slice(&row.commitment).map(Share))?
 }
 
-/// With the planted bug, what a custodian has that kept its notes and lost its share.
-fn noted(row: &ShareRow) -> Option<Share> {
-    let lies = planted("possession-from-notes");
-    lies.then(|| Secret::from_slice(&row.commitment).map(Share))?
-}
-
-/// Opens what stands under each key, one share after the other, and forgets it.
+/// Checks each share and computes its proof. Only one share is unwrapped at a time.
 pub fn look_for(
     place: &Place,
     keys: &dyn WrappingKeys,
@@ -205,7 +167,7 @@ pub fn look_for(
         let (found, proof, destroyed) = match held {
             Held::Nothing => (Found::Missing, None, None),
             Held::Tombstone(stone) => (Found::Destroyed, None, Some(stone.entry)),
-            Held::Share(row) => match open_row(place, keys, key, row).or_else(|| noted(row)) {
+            Held::Share(row) => match open_row(place, keys, key, row).or_else(|| forged(row)) {
                 None => (Found::Damaged, None, None),
                 Some(share) => {
                     let proof = possession(&nonce.0, key, &place.custodian, &share);
@@ -218,7 +180,7 @@ pub fn look_for(
     held.iter().map(one).collect()
 }
 
-/// Whether a share opens and fits its commitment: what a custodian asks itself.
+/// Returns whether a share unwraps and matches its commitment.
 pub fn is_whole(place: &Place, keys: &dyn WrappingKeys, key: &KeyId, row: &ShareRow) -> bool {
     open_row(place, keys, key, row).is_some()
 }

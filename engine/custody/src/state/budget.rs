@@ -5,42 +5,38 @@ use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
 use serde::{Deserialize, Serialize};
 
-/// A token bucket's size.
+/// The capacity and refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Its name in status.
     pub name: &'static str,
-    /// Tokens it holds when full.
     pub capacity: u64,
-    /// Tokens it regains in an hour.
     pub per_hour: u64,
     id: u8,
 }
 
-/// Keys that may be abandoned: a home that opens epochs at full speed and
-/// loses its leader abandons some hundreds at once, never tens of thousands.
+/// Abandoned keys. A busy home that loses its leader abandons a few hundred at once.
 pub const ABANDON_BUDGET: Budget =
     Budget { name: "abandon", capacity: 8192, per_hour: 8192, id: 1 };
-/// Keys that may be shredded by operators.
+/// Shredded keys.
 pub const SHRED_BUDGET: Budget = Budget { name: "shred", capacity: 4096, per_hour: 4096, id: 2 };
-/// Orders that may be submitted, so that they cannot fill the store.
+/// Submitted orders, limited so that they cannot fill the store.
 pub const ORDER_BUDGET: Budget = Budget { name: "orders", capacity: 64, per_hour: 64, id: 9 };
-/// Questions of auditors, each of up to 256 keys: four million keys in an hour, and so many entries
-/// that an auditor's key in wrong hands cannot fill the log.
+/// Possession checks: enough for four million keys an hour, but too few for a stolen auditor key to
+/// fill the log.
 pub const POSSESSION_BUDGET: Budget =
     Budget { name: "possession", capacity: 16_384, per_hour: 16_384, id: 0x50 };
 
-/// Entries of homes' registers of metadata disclosures, so that they cannot fill the log.
+/// Entries of the homes' disclosure registers, limited so that they cannot fill the log.
 pub const REGISTER_BUDGET: Budget =
     Budget { name: "registers", capacity: 1024, per_hour: 256, id: 10 };
-/// Keys released for one account: two epochs in a thousand chats at once, then
-/// one key in four seconds. A stolen device that reads everything runs dry.
+/// Keys released for one account: two epochs of 1,000 chats at once, then one key in four seconds.
+/// This slows down a stolen device that reads everything.
 pub const ACCOUNT_BUDGET: Budget =
     Budget { name: "account", capacity: 2048, per_hour: 1024, id: 3 };
 /// Keys released to one node of a home.
 pub const HOME_NODE_BUDGET: Budget =
     Budget { name: "home node", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
-/// Keys released at all.
+/// Keys released in total.
 pub const OVERALL_BUDGET: Budget =
     Budget { name: "overall", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
 
@@ -58,24 +54,19 @@ impl Budget {
         [&[BUDGET, self.id], subject].concat()
     }
 
-    fn level<K: KvRead + ?Sized>(
-        &self,
-        kv: &K,
-        subject: &[u8],
-        time_ms: WallMs,
-    ) -> Result<u64, KvError> {
+    fn level(&self, kv: &dyn KvRead, subject: &[u8], time_ms: WallMs) -> Result<u64, KvError> {
         let full = self.capacity * HOUR_MS;
-        let row = get::<BucketRow, _>(kv, &self.key(subject))?;
+        let row = get::<BucketRow>(kv, &self.key(subject))?;
         Ok(row.map_or(full, |r| {
             let back = time_ms.saturating_sub(r.time_ms).saturating_mul(self.per_hour);
             r.level.saturating_add(back).min(full)
         }))
     }
 
-    /// Takes `n` tokens at `time_ms`, or says how long to wait for them.
-    pub(crate) fn spend<K: Kv + ?Sized>(
+    /// Takes `n` tokens, or returns how many milliseconds to wait for them.
+    pub(crate) fn spend(
         &self,
-        kv: &mut K,
+        kv: &mut dyn Kv,
         time_ms: WallMs,
         n: u64,
     ) -> Result<Result<(), u64>, KvError> {
@@ -93,17 +84,15 @@ impl Budget {
     }
 }
 
-/// A budget is spent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spent {
-    /// Which.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the {} budget is exhausted", of.name)]
+pub struct Exhausted {
     pub of: Budget,
-    /// When a token will be back.
+    /// The time until the next token is available.
     pub retry_ms: u64,
 }
 
-/// The three buckets that one release draws on, held while its keys are
-/// decided: a key takes a token of each, or of none.
+/// The three buckets that limit a release. A key takes a token from all of them or from none.
 pub struct Purse {
     time_ms: WallMs,
     buckets: [(Budget, Vec<u8>, u64); 3],
@@ -111,12 +100,8 @@ pub struct Purse {
 }
 
 impl Purse {
-    /// Reads the three buckets as they are at `time_ms`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails or a row is damaged.
-    pub fn open<K: KvRead + ?Sized>(
-        kv: &K,
+    pub fn open(
+        kv: &dyn KvRead,
         time_ms: WallMs,
         account: &AccountId,
         home: &HomeId,
@@ -138,15 +123,12 @@ impl Purse {
         })
     }
 
-    /// Pays for one key.
-    ///
-    /// # Errors
-    /// [`Spent`]; nothing is taken then.
-    pub fn take(&mut self) -> Result<(), Spent> {
+    /// Takes the tokens for one key.
+    pub fn take(&mut self) -> Result<(), Exhausted> {
         for (of, _, level) in &self.buckets {
             if *level < HOUR_MS {
                 let retry_ms = (HOUR_MS - level).div_ceil(of.per_hour);
-                return Err(Spent { of: *of, retry_ms });
+                return Err(Exhausted { of: *of, retry_ms });
             }
         }
         for (_, _, level) in &mut self.buckets {
@@ -156,11 +138,7 @@ impl Purse {
         Ok(())
     }
 
-    /// Keeps what was taken.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
-    pub fn save<K: Kv + ?Sized>(&self, kv: &mut K) -> Result<(), KvError> {
+    pub fn save(&self, kv: &mut dyn Kv) -> Result<(), KvError> {
         if !self.taken {
             return Ok(());
         }
@@ -185,17 +163,17 @@ mod tests {
     #[test]
     fn an_account_runs_dry_alone_and_is_told_when_to_come_back() {
         let mut kv = MemKv::default();
-        let mut purse = open(&kv, 1000, 1, 1);
+        let mut budget = open(&kv, 1000, 1, 1);
         for _ in 0..ACCOUNT_BUDGET.capacity {
-            purse.take().unwrap();
+            budget.take().unwrap();
         }
         let retry_ms = HOUR_MS.div_ceil(ACCOUNT_BUDGET.per_hour);
         let of = ACCOUNT_BUDGET;
-        assert_eq!(purse.take(), Err(Spent { of, retry_ms }));
-        purse.save(&mut kv).unwrap();
+        assert_eq!(budget.take(), Err(Exhausted { of, retry_ms }));
+        budget.save(&mut kv).unwrap();
         assert_eq!(open(&kv, 1000, 2, 1).take(), Ok(()));
         let early = open(&kv, 1000 + retry_ms - 1, 1, 1).take();
-        assert_eq!(early, Err(Spent { of, retry_ms: 1 }));
+        assert_eq!(early, Err(Exhausted { of, retry_ms: 1 }));
         assert_eq!(open(&kv, 1000 + retry_ms, 1, 1).take(), Ok(()));
         // A clock that goes back refills nothing.
         assert!(open(&kv, 0, 1, 1).take().is_err());
@@ -210,7 +188,7 @@ mod tests {
         };
         let node = [&1u64.to_be_bytes(), b"ae".as_slice()].concat();
         dry(HOME_NODE_BUDGET, &node, &mut kv);
-        let name = |r: Result<(), Spent>| r.map_err(|s| s.of.name);
+        let name = |r: Result<(), Exhausted>| r.map_err(|s| s.of.name);
         assert_eq!(name(open(&kv, 1000, 1, 1).take()), Err("home node"));
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Ok(()));
         dry(OVERALL_BUDGET, &[], &mut kv);

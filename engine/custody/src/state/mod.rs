@@ -4,7 +4,6 @@ pub(crate) mod audits;
 pub(crate) mod budget;
 pub(crate) mod chains;
 pub(crate) mod memberships;
-pub(crate) mod programs;
 pub(crate) mod rows;
 pub(crate) mod standings;
 pub(crate) mod view;

@@ -1,4 +1,4 @@
-//! How `apply` learns where devices and members stand, at its own place in the log.
+//! The status of devices and members, as `apply` reads it. Tests substitute their own.
 
 use crate::state::chains;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
@@ -6,38 +6,8 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
 use std::fmt;
 
-/// Reads standings out of replicated state, and out of nothing else: every
-/// node of a custodian must find the same.
+/// Implementations must be deterministic: every node has to get the same answers.
 pub trait Standings: fmt::Debug + Send + Sync {
-    /// Where `device` stands as a device of `account`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
-    fn device(
-        &self,
-        kv: &dyn KvRead,
-        account: &AccountId,
-        device: &DeviceId,
-        now_ms: WallMs,
-    ) -> Result<DeviceStanding, KvError>;
-
-    /// Where `account` stands in `chat`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
-    fn member(
-        &self,
-        kv: &dyn KvRead,
-        chat: &ChatId,
-        account: &AccountId,
-    ) -> Result<MemberStanding, KvError>;
-}
-
-/// The rows of accounts and chats.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Rows;
-
-impl Standings for Rows {
     fn device(
         &self,
         kv: &dyn KvRead,
@@ -47,6 +17,7 @@ impl Standings for Rows {
     ) -> Result<DeviceStanding, KvError> {
         chains::device(kv, account, device, now_ms)
     }
+
     fn member(
         &self,
         kv: &dyn KvRead,
@@ -56,3 +27,9 @@ impl Standings for Rows {
         chains::member(kv, chat, account)
     }
 }
+
+/// Reads standings from the account and chat tables.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rows;
+
+impl Standings for Rows {}

@@ -119,7 +119,7 @@ impl WaitsFor {
 ///
 /// # Errors
 /// [`KvError`] when the store fails or a row is damaged.
-pub fn waits_for<K: KvRead + ?Sized>(kv: &K) -> Result<WaitsFor, KvError> {
+pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
     let others = custodians(kv)?.map(|row| row.others).unwrap_or_default();
     if others.is_empty() {
         return Ok(WaitsFor::Nobody);
@@ -141,7 +141,7 @@ pub fn waits_for<K: KvRead + ?Sized>(kv: &K) -> Result<WaitsFor, KvError> {
 ///
 /// # Errors
 /// [`KvError`] when the store fails or a row is damaged.
-pub fn waiting<K: KvRead + ?Sized>(kv: &K) -> Result<Vec<(u64, WaitingRow)>, KvError> {
+pub fn waiting(kv: &dyn KvRead) -> Result<Vec<(u64, WaitingRow)>, KvError> {
     let found = kv.scan(&[WAITING], &[WAITING + 1], WAITING_MAX, false)?;
     let one = |(key, value): &(Vec<u8>, Vec<u8>)| Ok((entry_of(key)?, rows::decode(value)?));
     found.iter().map(one).collect()
@@ -158,7 +158,7 @@ fn entry_of(key: &[u8]) -> Result<u64, KvError> {
 ///
 /// # Errors
 /// [`KvError`] when the store fails or the row is damaged.
-pub fn restricted_at<K: KvRead + ?Sized>(kv: &K, chain: &ChainId) -> Result<Option<u64>, KvError> {
+pub fn restricted_at(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<u64>, KvError> {
     get(kv, &rows::restricted_key(chain))
 }
 
@@ -166,8 +166,8 @@ pub fn restricted_at<K: KvRead + ?Sized>(kv: &K, chain: &ChainId) -> Result<Opti
 ///
 /// # Errors
 /// [`KvError`] when the store fails or a row is damaged.
-pub fn order_status<K: KvRead + ?Sized>(
-    kv: &K,
+pub fn order_status(
+    kv: &dyn KvRead,
     state: &OrderState,
     roster: &Roster,
     cool_off_ms: u64,

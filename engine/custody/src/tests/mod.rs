@@ -18,7 +18,7 @@ mod waiting;
 mod witness;
 
 use super::*;
-use crate::state::{memberships, rows};
+use crate::state::rows;
 use quorate_authz::grant::{
     Action, Afresh, ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantHash, GrantRefusal, KnownGrants,
 };

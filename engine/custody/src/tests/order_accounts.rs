@@ -202,31 +202,6 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
     assert!(why.contains("more than 16384 chats"), "{why}");
 }
 
-/// State that an earlier build left behind: statements, and no index.
-#[test]
-fn statements_from_before_there_was_an_index_are_gathered_and_give_the_same() {
-    let mut w = World::new();
-    let his = w.accounts[1];
-    let shared = w.chat();
-    w.b.clock += HOUR;
-    let add = w.add(shared);
-    w.b.effect(of_chat(add, Source::Client));
-    w.b.clock += HOUR;
-    let gone = w.next(shared, ChatChange::Remove { account: his });
-    w.b.effect(of_chat(gone, Source::Client));
-    let index = |kv: &MemKv| -> Vec<_> {
-        let rows = kv.0.iter().filter(|(k, _)| matches!(k[0], 0x3a | 0x3c));
-        rows.map(|(k, v)| (k.clone(), v.clone())).collect()
-    };
-    let whole = index(&w.b.kv);
-    assert_eq!(whole.len(), 3, "two memberships, and that nothing is missing");
-    w.b.kv.0.retain(|k, _| !matches!(k[0], 0x3a | 0x3c));
-    with_officers(&mut w.b);
-    let id = in_force(&mut w.b, &paper(scope(&[his], T0, T0 + DAY)));
-    assert_eq!(order_chats(&w.b.kv, &id).unwrap(), [shared].into());
-    assert_eq!(index(&w.b.kv), whole);
-}
-
 /// Rows as they lie on disks.
 #[test]
 fn a_membership_keeps_its_bytes() {

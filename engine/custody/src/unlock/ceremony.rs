@@ -1,14 +1,12 @@
-//! Ceremonies: people come one after the other, and nothing changes between them.
+//! Ceremonies in which share holders take part one after another.
 //!
-//! Both are pinned when they begin: a [`Gathering`] to the slot as it is then,
-//! a [`Rekey`] to its tree and slot name. Whoever comes later joins that
-//! ceremony by its nonce or is refused; nobody can change what the others
-//! already agreed to.
+//! A ceremony fixes its slot and holders when it begins. Later participants must name its nonce, so
+//! nobody can change the terms that earlier ones agreed to.
 
 use super::share::HeldShare;
 use super::slot::{Provider, ShareParams, SlotError, SlotPublic};
 use super::tree::HolderTree;
-use crate::Place;
+use crate::leader::Place;
 use quorate_core::crypto::keyslot;
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{CustodianId, DataKey, Secret, Share, WallMs};
@@ -16,64 +14,32 @@ use rand_core::CryptoRng;
 use std::collections::{BTreeMap, BTreeSet};
 use subtle::ConstantTimeEq;
 
-/// A gathering that nobody joined for so long is forgotten, shares and all, in milliseconds.
+/// An idle [`Gathering`] is discarded after this time, with its shares.
 pub const CEREMONY_IDLE_MS_MAX: u64 = 15 * 60 * 1000;
-/// A rekey not finished after this is forgotten; the old slot stays, in milliseconds.
+/// An unfinished [`Rekey`] is discarded after this time. The old slot stays.
 pub const REKEY_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Why a step of a ceremony is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CeremonyError {
-    /// Not the one under way.
-    #[error(
-        "this is not the ceremony under way ({under_way}); ask `custodian keys show` and begin again if it ended"
-    )]
-    OtherCeremony {
-        /// Nonce of the one under way.
-        under_way: String,
-    },
-    /// The share is of another deployment, custodian, slot or dealing.
-    #[error(
-        "the share of {holder} is of another {what}: an older ceremony replaced it, or it belongs elsewhere"
-    )]
-    OtherShare {
-        /// Whose.
-        holder: CustodianId,
-        /// What differs.
-        what: &'static str,
-    },
-    /// Not a holder.
+    #[error("another ceremony is under way ({under_way}); see `custodian keys show`")]
+    OtherCeremony { under_way: String },
+    #[error("the share of {holder} belongs to another {what}; use the current share file")]
+    OtherShare { holder: CustodianId, what: &'static str },
     #[error("{holder} holds no share of this slot; the holders are {known}")]
-    NoHolder {
-        /// The name given.
-        holder: CustodianId,
-        /// Who does.
-        known: String,
-    },
-    /// The share is not the one that was dealt.
-    #[error("the share of {0} is wrong: it is not the one dealt to this holder")]
+    NoHolder { holder: CustodianId, known: String },
+    #[error("the share of {0} is wrong: it is not the one issued to this holder")]
     WrongShare(CustodianId),
-    /// The holder's share was handed out already.
     #[error("the share of {0} was handed out already; cancel the ceremony if it got lost")]
     Collected(CustodianId),
-    /// It was not handed out yet.
-    #[error("{0} has not collected a share yet")]
+    #[error("{0} has not fetched a share yet")]
     NotCollected(CustodianId),
-    /// Holders are still missing.
     #[error("not confirmed yet by {0}")]
     Unconfirmed(String),
-    /// The slot has no shares.
     #[error("slot {slot} is opened by {provider}, not by shares")]
-    NoShares {
-        /// The slot.
-        slot: CustodianId,
-        /// What opens it.
-        provider: &'static str,
-    },
-    /// Splitting or combining.
+    NoShares { slot: CustodianId, provider: &'static str },
     #[error(transparent)]
     Sharing(#[from] SharingError),
-    /// The combined key is not the slot's; shares were dealt wrongly.
+    /// The combined key does not open the slot.
     #[error(transparent)]
     Slot(#[from] SlotError),
 }
@@ -89,16 +55,14 @@ fn names<'a>(all: impl IntoIterator<Item = &'a CustodianId>) -> String {
     names.join(", ")
 }
 
-/// What a share added to a gathering.
 #[derive(Debug)]
 pub enum Gathered {
-    /// More are needed.
     Waiting,
-    /// The slot's unlock key.
+    /// Holds the slot's unlock key.
     Complete(Secret<32>),
 }
 
-/// Holders bring their shares, to open a slot or to check it.
+/// Collects the holders' shares to open or check a slot.
 pub struct Gathering {
     nonce: [u8; 16],
     slot: SlotPublic,
@@ -108,10 +72,7 @@ pub struct Gathering {
 }
 
 impl Gathering {
-    /// Begins for `slot` as it is now.
-    ///
-    /// # Errors
-    /// [`CeremonyError::NoShares`].
+    /// Begins a ceremony. Fails if the slot is not opened by shares.
     pub fn begin<R: CryptoRng + ?Sized>(
         slot: &SlotPublic,
         now_ms: WallMs,
@@ -132,31 +93,24 @@ impl Gathering {
         })
     }
 
-    /// Its nonce; every holder names it.
     pub fn nonce(&self) -> &[u8; 16] {
         &self.nonce
     }
-    /// The slot it is for.
     pub fn slot(&self) -> &SlotPublic {
         &self.slot
     }
-    /// Who has come.
+    /// Returns the holders who have contributed.
     pub fn have(&self) -> Vec<&CustodianId> {
         self.shares.keys().collect()
     }
-    /// Who must come together.
     pub fn tree(&self) -> &HolderTree {
         &self.params.tree
     }
-    /// Whether nobody came for too long.
     pub fn idle(&self, now_ms: WallMs) -> bool {
         self.touched_ms.saturating_add(CEREMONY_IDLE_MS_MAX) <= now_ms
     }
 
-    /// One holder's share. A holder who comes again changes nothing.
-    ///
-    /// # Errors
-    /// [`CeremonyError`]; then nothing changed.
+    /// Adds a holder's share. A repeated or refused share changes nothing.
     pub fn add(
         &mut self,
         place: &Place,
@@ -201,7 +155,7 @@ impl Gathering {
     }
 }
 
-/// New shares for a slot. Until it is finished, the old ones hold.
+/// Issues new shares for a slot. The old ones stay valid until every holder has confirmed.
 pub struct Rekey {
     ceremony: [u8; 16],
     challenge: [u8; 32],
@@ -214,10 +168,10 @@ pub struct Rekey {
 }
 
 impl Rekey {
-    /// Draws an unlock key for slot `name`, splits it along `tree`, recombines it as a check.
+    /// Generates an unlock key and splits it along `tree`.
     ///
-    /// # Errors
-    /// [`CeremonyError::Sharing`]; a [`HolderTree`] does not cause it.
+    /// # Panics
+    /// If the shares do not recombine to the key.
     pub fn begin<R: CryptoRng + ?Sized>(
         name: CustodianId,
         tree: HolderTree,
@@ -231,7 +185,7 @@ impl Rekey {
         let shares = sharing::split(tree.structure(), &key, rng)?;
         let again: Vec<_> = shares.iter().map(|(h, s)| (h.clone(), s)).collect();
         let same = sharing::combine(tree.structure(), &again)?.ct_eq(&key);
-        assert!(bool::from(same), "what was split recombines");
+        assert!(bool::from(same), "the new shares must recombine");
         let commit = |(h, s): &(CustodianId, Share)| keyslot::share_commitment(&ceremony, h, s);
         let params = ShareParams {
             ceremony,
@@ -250,27 +204,23 @@ impl Rekey {
         })
     }
 
-    /// Its nonce; every share carries it.
+    /// Returns the nonce that every new share carries.
     pub fn ceremony(&self) -> &[u8; 16] {
         &self.ceremony
     }
-    /// What holders prove possession to.
+    /// Returns the challenge for the holders' proofs of possession.
     pub fn challenge(&self) -> &[u8; 32] {
         &self.challenge
     }
-    /// The slot's name.
     pub fn slot(&self) -> &CustodianId {
         &self.slot.name
     }
-    /// Who will hold shares.
     pub fn tree(&self) -> &HolderTree {
         &self.tree
     }
-    /// Who has proved possession.
     pub fn confirmed(&self) -> &BTreeSet<CustodianId> {
         &self.confirmed
     }
-    /// Whether it took too long.
     pub fn expired(&self, now_ms: WallMs) -> bool {
         self.begun_ms.saturating_add(REKEY_MS_MAX) <= now_ms
     }
@@ -285,10 +235,7 @@ impl Rekey {
         })
     }
 
-    /// Hands a holder's share out, once.
-    ///
-    /// # Errors
-    /// [`CeremonyError`].
+    /// Returns a holder's share. Each share can be fetched only once.
     pub fn collect(
         &mut self,
         place: &Place,
@@ -309,10 +256,7 @@ impl Rekey {
         })
     }
 
-    /// A holder proves possession; whether all have now.
-    ///
-    /// # Errors
-    /// [`CeremonyError`].
+    /// Verifies a holder's proof of possession. Returns whether all holders have confirmed.
     pub fn confirm(
         &mut self,
         ceremony: &[u8; 16],
@@ -331,10 +275,7 @@ impl Rekey {
         Ok(self.confirmed.len() == self.shares.len())
     }
 
-    /// The new slot, once every holder has confirmed.
-    ///
-    /// # Errors
-    /// [`CeremonyError::Unconfirmed`].
+    /// Returns the new slot. Fails until every holder has confirmed.
     pub fn finished(&self) -> Result<SlotPublic, CeremonyError> {
         let missing = self.shares.keys().filter(|h| !self.confirmed.contains(*h));
         let missing = names(missing);

@@ -1,4 +1,4 @@
-//! How a custodian's node gets at its root key: slots, providers, ceremonies.
+//! Unlocking a node's root key: key slots, providers and ceremonies.
 //!
 //! ```text
 //!  passphrase ─ Argon2id ─┐
@@ -7,40 +7,25 @@
 //!  token ── unwrap ───────┘                 └─ slot "emergency" ─┘
 //! ```
 //!
-//! A [`SlotTable`] is what a node stores of it: for each slot the provider's
-//! parameters, the public half of its unlock key, and the root sealed to it.
-//! [`Gathering`] collects holders' shares to open or check a slot; [`Rekey`]
-//! deals new ones and counts only when every holder has proved possession.
-//!
-//! Deliberately not here: files, prompts, tokens, timers (`node::custodian`,
-//! `cli`); time and randomness come in as arguments.
+//! For each slot, a [`SlotTable`] stores the provider's parameters, the public part of the unlock
+//! key, and the root key sealed to it. [`Gathering`] collects the holders' shares to open a slot.
+//! [`Rekey`] issues new shares. Callers supply time, randomness and all I/O.
 
 mod ceremony;
 mod share;
 mod slot;
 mod tree;
 
-pub use ceremony::{CEREMONY_IDLE_MS_MAX, CeremonyError, Gathered, Gathering, REKEY_MS_MAX, Rekey};
-pub use share::{HeldShare, ShareTextError};
-pub use slot::{
-    PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, PassphraseParams, Provider, SLOTS_MAX, ShareParams,
-    Slot, SlotError, SlotPublic, SlotTable, TABLE_BYTES_MAX, TOKEN_WRAPPED_BYTES_MAX, TokenParams,
-};
-pub use tree::{HOLDERS_MAX, HolderTree, TreeError};
+pub use {ceremony::*, share::*, slot::*, tree::*};
 
 use quorate_core::types::Secret;
 
-/// Where the unlock key of a slot comes from. The node's providers do I/O
-/// (files, tokens); [`Passphrase`] and a finished [`Gathering`] do none.
+/// A source of unlock keys, such as a passphrase, a key file or a token.
 pub trait KeyProvider {
-    /// The unlock key of `slot`.
-    ///
-    /// # Errors
-    /// In words: what, where, and what to do. Never a secret.
+    /// Returns the unlock key of `slot`. The error is for operators and must contain no secret.
     fn unlock_key(&self, slot: &SlotPublic) -> Result<Secret<32>, String>;
 }
 
-/// A passphrase that a person typed.
 pub struct Passphrase(pub zeroize::Zeroizing<Vec<u8>>);
 
 impl KeyProvider for Passphrase {

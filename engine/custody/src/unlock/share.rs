@@ -8,7 +8,7 @@
 //! ceremony 5f…                       (32 hex characters)
 //! holder anna
 //! share 9c…                          (64 hex characters: secret)
-//! check 1b2c3d4e                     (of the lines above: catches slips of typing)
+//! check 1b2c3d4e                     (checksum of the lines above, to catch typos)
 //! ```
 
 use quorate_core::crypto::{keyslot, labels};
@@ -18,29 +18,21 @@ use std::str::FromStr;
 use zeroize::{Zeroize, Zeroizing};
 
 const HEAD: &str = "quorate share 1";
-/// Longest share file, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// Why a text is no share.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a share file: {what}; use the file this holder got from `custodian keys collect`")]
+#[error("not a share file: {what}; use the file this holder got from `custodian keys fetch-share`")]
 pub struct ShareTextError {
     what: String,
 }
 
 /// One holder's share of one slot's unlock key.
 pub struct HeldShare {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The custodian.
     pub custodian: CustodianId,
-    /// The slot.
     pub slot: CustodianId,
-    /// The ceremony that dealt it.
     pub ceremony: [u8; 16],
-    /// Whose it is.
     pub holder: CustodianId,
-    /// The share.
     pub share: Share,
 }
 
@@ -51,12 +43,11 @@ impl std::fmt::Debug for HeldShare {
 }
 
 impl HeldShare {
-    /// The file's text.
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut hex = Zeroizing::new([0u8; 64]);
         hex::encode_to_slice(self.share.expose(), hex.as_mut())
             .expect("64 characters for 32 bytes");
-        // Large enough from the start: growing would leave copies behind.
+        // Reallocation would leave copies of the secret in memory.
         let mut out = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX));
         let _ = write!(
             out,
@@ -74,10 +65,7 @@ impl HeldShare {
         out
     }
 
-    /// Reads what [`Self::to_text`] wrote; spaces and blank lines do not matter.
-    ///
-    /// # Errors
-    /// [`ShareTextError`], which never shows the share.
+    /// Parses a share file, ignoring blank lines and indentation. Errors never show the share.
     pub fn parse(text: &str) -> Result<Self, ShareTextError> {
         let wrong = |what: &str| ShareTextError { what: what.into() };
         if text.len() > TEXT_BYTES_MAX {
@@ -109,16 +97,16 @@ impl HeldShare {
         let decoded = hex::decode_to_slice(field("share")?, &mut bytes);
         let share = Share(Secret::take(&mut bytes));
         decoded.map_err(|_| wrong("the line `share` is damaged"))?;
-        let said = field("check")?.to_owned();
+        let checksum = field("check")?.to_owned();
         let out = Self { deployment, custodian, slot, ceremony, holder, share };
         let again = out.to_text();
-        if !again.ends_with(&format!("check {said}\n")) {
-            return Err(wrong("its check does not hold: a character is wrong"));
+        if !again.ends_with(&format!("check {checksum}\n")) {
+            return Err(wrong("the checksum does not match: a character is wrong"));
         }
         Ok(out)
     }
 
-    /// The proof of possession that a ceremony asks for.
+    /// Computes the proof of possession for a ceremony.
     pub fn prove(&self, challenge: &[u8; 32]) -> [u8; 32] {
         keyslot::possession(&self.ceremony, &self.holder, challenge, &self.share)
     }

@@ -1,7 +1,7 @@
-//! What a node stores about its root: a table of slots.
+//! The table of key slots in which a node stores its root key.
 
 use super::tree::HolderTree;
-use crate::Place;
+use crate::leader::Place;
 use quorate_core::crypto::keyslot::{self, KeyslotError, SealedRoot, SlotBinding};
 use quorate_core::crypto::seal::{PUBLIC_LEN, RecipientKey, RecipientPublic};
 use quorate_core::types::codec::{self, CodecError};
@@ -9,58 +9,37 @@ use quorate_core::types::{CustodianId, NodeId, RootKey, Secret};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 
-/// Format version of a table of slots.
 const TABLE_VERSION: u8 = 1;
-/// Most slots of one node.
 pub const SLOTS_MAX: usize = 8;
-/// Longest table, in bytes.
 pub const TABLE_BYTES_MAX: usize = 64 << 10;
-/// Longest unlock key as a token wraps it, in bytes.
 pub const TOKEN_WRAPPED_BYTES_MAX: usize = 256;
-/// Longest name of a token's key, in bytes.
 const TOKEN_LABEL_BYTES_MAX: usize = 64;
-/// Shortest passphrase, in bytes.
 pub const PASSPHRASE_BYTES_MIN: usize = 12;
-/// Longest passphrase, in bytes.
 pub const PASSPHRASE_BYTES_MAX: usize = 1 << 10;
 
-/// Why a table or slot is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
-    /// The bytes.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Does not open, or parameters out of bounds.
     #[error(transparent)]
     Keyslot(#[from] KeyslotError),
-    /// Well formed and not possible.
     #[error("key slots: {0}")]
     Invalid(String),
-    /// No such slot.
     #[error("there is no key slot {slot}; the slots are: {known}")]
-    NoSlot {
-        /// The name asked for.
-        slot: String,
-        /// The names there are.
-        known: String,
-    },
-    /// The table was changed by somebody who had not the root.
+    NoSlot { slot: String, known: String },
+    /// Someone changed the table without knowing the root key.
     #[error(
-        "the table of key slots was altered outside this program: restore keys.vault from before, or restore this node as a new one"
+        "the table of key slots was altered outside this program: restore keys.vault from a backup, or replace this node"
     )]
     Altered,
 }
 
-/// Argon2id as it was chosen for one slot.
+/// Argon2id parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PassphraseParams {
-    /// Random.
     pub salt: [u8; 16],
-    /// Memory, KiB.
     pub memory_kib: u32,
-    /// Passes over it.
     pub passes: u32,
-    /// Lanes.
     pub lanes: u32,
 }
 
@@ -72,51 +51,41 @@ impl PassphraseParams {
         Self { salt, memory_kib: 64 << 10, passes: 3, lanes: 4 }
     }
 
-    /// The unlock key of `passphrase`.
-    ///
-    /// # Errors
-    /// [`KeyslotError::Argon`] when the parameters are out of bounds.
+    /// Derives the unlock key. Fails if the parameters are out of bounds.
     pub fn derive(&self, passphrase: &[u8]) -> Result<Secret<32>, KeyslotError> {
         keyslot::passphrase_key(passphrase, &self.salt, self.memory_kib, self.passes, self.lanes)
     }
 }
 
-/// Shares as one ceremony dealt them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareParams {
-    /// The ceremony; every share carries it.
     pub ceremony: [u8; 16],
-    /// Who must come together.
     pub tree: HolderTree,
-    /// To each holder's share, in the tree's order.
+    /// One per holder, in the tree's order.
     pub commitments: Vec<[u8; 32]>,
 }
 
-/// An unlock key as a token wraps it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenParams {
-    /// The AES key on the token.
+    /// The label of the token's AES key.
     pub key_label: String,
-    /// The unlock key under it.
+    /// The unlock key, wrapped under that key.
     #[serde(with = "serde_bytes")]
     pub wrapped: Vec<u8>,
 }
 
-/// Where a slot's unlock key comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provider {
     /// A file with the unlock key in hex. For development.
     KeyFile,
-    /// A person's passphrase.
     Passphrase(PassphraseParams),
-    /// Several persons' shares.
     Shares(ShareParams),
     /// A PKCS#11 token.
     Token(TokenParams),
 }
 
 impl Provider {
-    /// As configurations, status and messages name it.
+    /// Returns the name used in configuration, status and messages.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::KeyFile => "key-file",
@@ -126,11 +95,6 @@ impl Provider {
         }
     }
 
-    /// Whether people must come before it opens.
-    pub fn needs_people(&self) -> bool {
-        matches!(self, Self::Passphrase(_) | Self::Shares(_))
-    }
-
     fn bytes(&self) -> Vec<u8> {
         codec::encode(TABLE_VERSION, self)
     }
@@ -138,62 +102,45 @@ impl Provider {
     fn check(&self) -> Result<(), SlotError> {
         let invalid = |what: String| Err(SlotError::Invalid(what));
         match self {
-            Self::KeyFile => Ok(()),
-            // Deriving checks its bounds itself, before any work.
-            Self::Passphrase(_) => Ok(()),
             Self::Shares(p) if p.commitments.len() != p.tree.holders().len() => {
-                invalid("there is not one commitment for each holder".into())
+                invalid("each holder needs exactly one commitment".into())
             }
-            Self::Shares(_) => Ok(()),
-            Self::Token(p) => {
-                let label = p.key_label.len();
-                if label == 0 || label > TOKEN_LABEL_BYTES_MAX {
-                    return invalid(format!("a token key's name of {label} bytes"));
-                }
-                match p.wrapped.len() {
-                    0 => invalid("nothing is wrapped by the token".into()),
-                    n if n > TOKEN_WRAPPED_BYTES_MAX => {
-                        invalid(format!("{n} bytes wrapped by a token"))
-                    }
-                    _ => Ok(()),
-                }
+            Self::Token(p) if !(1..=TOKEN_LABEL_BYTES_MAX).contains(&p.key_label.len()) => {
+                invalid(format!("invalid token key label of {} bytes", p.key_label.len()))
             }
+            Self::Token(p) if !(1..=TOKEN_WRAPPED_BYTES_MAX).contains(&p.wrapped.len()) => {
+                invalid(format!("invalid wrapped key of {} bytes", p.wrapped.len()))
+            }
+            // Passphrase parameters are checked when the key is derived.
+            _ => Ok(()),
         }
     }
 }
 
-/// A slot without its root: public, the same on every node of the custodian.
+/// The public part of a slot, which is the same on all nodes of a custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotPublic {
-    /// Its name.
     pub name: CustodianId,
-    /// Where its unlock key comes from.
     pub provider: Provider,
-    /// The public half of its unlock key.
+    /// The public key derived from the unlock key.
     pub public: RecipientPublic,
 }
 
 impl SlotPublic {
-    /// A slot that `unlock_key` opens.
     pub fn new(name: CustodianId, provider: Provider, unlock_key: &Secret<32>) -> Self {
         let public = RecipientKey::from_seed(unlock_key).public();
         Self { name, provider, public }
     }
 
-    /// Whether `unlock_key` is this slot's.
+    /// Returns whether `unlock_key` opens this slot.
     pub fn is_of(&self, unlock_key: &Secret<32>) -> bool {
         RecipientKey::from_seed(unlock_key).public() == self.public
     }
 
-    /// For another node of the same custodian.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(TABLE_VERSION, self)
     }
 
-    /// Reads [`Self::encode`].
-    ///
-    /// # Errors
-    /// [`SlotError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, SlotError> {
         bounded(bytes)?;
         let out: Self = codec::decode("key slot", TABLE_VERSION, bytes)?;
@@ -214,9 +161,7 @@ impl SlotPublic {
 /// A slot with the root sealed to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
-    /// Everything but the root.
     pub of: SlotPublic,
-    /// The root.
     pub root: SealedRoot,
 }
 
@@ -235,7 +180,7 @@ struct Body {
     slots: Vec<Slot>,
 }
 
-/// All slots of one node, with a tag under the root.
+/// All slots of one node, authenticated by a tag under the root key.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct SlotTable {
     body: Body,
@@ -243,10 +188,7 @@ pub struct SlotTable {
 }
 
 impl SlotTable {
-    /// Reads [`Self::encode`].
-    ///
-    /// # Errors
-    /// [`SlotError`]; nothing of it is believed before a root has confirmed the tag.
+    /// Decodes a table. It is not authenticated until [`Self::open`] succeeds.
     pub fn decode(bytes: &[u8]) -> Result<Self, SlotError> {
         bounded(bytes)?;
         let (body, tag): (Body, [u8; 32]) = codec::decode("key slots", TABLE_VERSION, bytes)?;
@@ -264,15 +206,11 @@ impl SlotTable {
         Ok(out)
     }
 
-    /// The bytes to store.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(TABLE_VERSION, &(&self.body, &self.tag))
     }
 
-    /// Seals `root` to every one of `slots`, as generation `generation` of this node's root.
-    ///
-    /// # Errors
-    /// [`SlotError`] for too many, none, a name twice, or a slot that is wrong.
+    /// Seals `root` to each slot. Needs 1 to [`SLOTS_MAX`] valid slots with distinct names.
     pub fn seal<R: CryptoRng + ?Sized>(
         place: &Place,
         node: NodeId,
@@ -282,7 +220,7 @@ impl SlotTable {
         rng: &mut R,
     ) -> Result<Self, SlotError> {
         if slots.is_empty() {
-            return Err(SlotError::Invalid("a node needs one slot at least".into()));
+            return Err(SlotError::Invalid("a node needs at least one slot".into()));
         }
         let mut body = Body { generation, slots: Vec::new() };
         for of in slots {
@@ -299,10 +237,7 @@ impl SlotTable {
         Self::decode(&out.encode())
     }
 
-    /// Opens the root through one slot, and checks the table with it.
-    ///
-    /// # Errors
-    /// [`SlotError`].
+    /// Opens the root key through one slot and authenticates the table with it.
     pub fn open(
         &self,
         place: &Place,
@@ -322,7 +257,7 @@ impl SlotTable {
         }
     }
 
-    /// This table with one slot of another.
+    /// Returns a copy with one slot taken from `other`.
     #[cfg(test)]
     pub(super) fn with_slot_of(&self, other: &Self, name: &str) -> Self {
         let mut out = self.clone();
@@ -332,10 +267,6 @@ impl SlotTable {
         out
     }
 
-    /// One slot.
-    ///
-    /// # Errors
-    /// [`SlotError::NoSlot`].
     pub fn slot(&self, name: &str) -> Result<&Slot, SlotError> {
         let found = self.body.slots.iter().find(|s| s.of.name.as_str() == name);
         found.ok_or_else(|| SlotError::NoSlot {
@@ -347,17 +278,15 @@ impl SlotTable {
         })
     }
 
-    /// All slots without their roots.
     pub fn slots(&self) -> impl Iterator<Item = &SlotPublic> {
         self.body.slots.iter().map(|s| &s.of)
     }
 
-    /// Which root of this node it is.
+    /// Returns the generation of this node's root key.
     pub fn generation(&self) -> u32 {
         self.body.generation
     }
 
-    /// Whether there is no slot: nothing was set up yet.
     pub fn is_empty(&self) -> bool {
         self.body.slots.is_empty()
     }

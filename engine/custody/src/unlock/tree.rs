@@ -1,4 +1,4 @@
-//! Who must come together: `2 of (anna, bo, 1 of (cy, di))`.
+//! The holders needed to open a slot, such as `2 of (anna, bo, 1 of (cy, di))`.
 
 use quorate_core::sharing::{GATES_DEPTH_MAX, SharingError, ValidThreshold};
 use quorate_core::types::{CustodianId, Structure};
@@ -6,16 +6,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Most holders of one slot.
 pub const HOLDERS_MAX: usize = 32;
-/// Longest text of a tree, in bytes.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Why a text is no tree of holders.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}; write for example `2 of (anna, bo, cy)` or `2 of (anna, bo, 1 of (cy, di))`")]
 pub struct TreeError {
-    /// What is wrong.
     pub what: String,
 }
 
@@ -23,26 +19,25 @@ fn wrong(what: impl Into<String>) -> TreeError {
     TreeError { what: what.into() }
 }
 
-/// A validated tree of thresholds over holders' names. Stored as its text, so
-/// that hostile bytes meet this parser with its limits and nothing else.
+/// A validated tree of thresholds over holders' names.
+///
+/// It is stored as text, so untrusted bytes always pass through the parser and its limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HolderTree(Structure);
 
 impl HolderTree {
-    /// The tree, for `sharing`.
     pub fn structure(&self) -> &Structure {
         &self.0
     }
-    /// Names in the order of shares.
+    /// Returns the names in the order of the shares.
     pub fn holders(&self) -> Vec<&CustodianId> {
         self.0.leaves()
     }
-    /// Whether `name` holds a share.
     pub fn contains(&self, name: &CustodianId) -> bool {
         self.holders().contains(&name)
     }
-    /// Whether these holders suffice.
+    /// Returns whether these holders can open the slot.
     pub fn satisfied(&self, have: &[&CustodianId]) -> bool {
         fn of(node: &Structure, have: &[&CustodianId]) -> bool {
             match node {
@@ -119,7 +114,7 @@ impl FromStr for HolderTree {
     }
 }
 
-/// One holder, or `N of (…)`. `gates_left` bounds the recursion.
+/// Parses one holder or `N of (…)`. `gates_left` bounds the recursion.
 fn node(rest: &mut &str, gates_left: usize) -> Result<Structure, TreeError> {
     let word = take_word(rest);
     let Ok(threshold) = word.parse::<u8>() else {
@@ -159,12 +154,5 @@ fn take_word<'a>(rest: &mut &'a str) -> &'a str {
 }
 
 fn take_char(rest: &mut &str, c: char) -> bool {
-    let text = rest.trim_start();
-    match text.strip_prefix(c) {
-        Some(after) => {
-            *rest = after;
-            true
-        }
-        None => false,
-    }
+    rest.trim_start().strip_prefix(c).map(|after| *rest = after).is_some()
 }

@@ -1,0 +1,118 @@
+//! Releases under a grant that a user's device signed.
+
+use super::release::{Denial, Permission, ReleaseCall, index_by_time, prune};
+use super::{Draft, Run};
+use crate::command::Release;
+use crate::command::reply::Effect;
+use crate::state::budget::Purse;
+use crate::state::rows::{self, GRANT, GRANT_AGE, GrantRow, ShareRow};
+use quorate_authz::grant::{self, Action, Grant, GrantHash, GrantRefusal, Shown};
+use quorate_authz::standing::MemberStanding;
+use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::{ChatId, KeyId};
+use quorate_log::{HexBytes, OpeningKind};
+use quorate_protocol::peer::Reason;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Run<'_> {
+    pub(super) fn release(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Release,
+    ) -> Result<Effect, KvError> {
+        let Release { request, ref home, ca, node, lease_key, ref keys, .. } = *c;
+        let (reason, action) = match c.reason {
+            Reason::Read => ("read", Action::Read),
+            Reason::Write => ("write", Action::Write),
+            Reason::Drill => ("drill", Action::Read),
+        };
+        let hash = GrantHash::of(&c.grant);
+        draft.entry.reason = Some(reason.to_owned());
+        draft.entry.authority = Some(HexBytes(hash.0));
+        let call = ReleaseCall { request, home, ca, node, authority: hash.0, lease_key, keys };
+        self.release_shares(draft, &call, |run, draft| run.verify_grant(draft, c, &hash, action))
+    }
+
+    fn verify_grant(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Release,
+        hash: &GrantHash,
+        action: Action,
+    ) -> Result<ValidGrant, Denial> {
+        let grant = self.custody.known.read(&c.grant, hash)?;
+        let (account, device) = (grant.claims().account, *grant.device());
+        draft.open(OpeningKind::Account, account.0);
+        draft.open(OpeningKind::Device, device.0);
+        let now_ms = draft.time_ms();
+        let standings = &self.custody.standings;
+        let shown = Shown {
+            deployment: self.custody.deployment.as_ref().ok_or(GrantRefusal::OtherDeployment)?,
+            home: &c.home,
+            device: standings.device(self.kv, &account, &device, now_ms)?,
+            signature_holds: c.signature_holds,
+            action,
+            now_ms,
+        };
+        grant::decide_grant(&grant, &shown)?;
+        let row = rows::get::<GrantRow>(self.kv, &rows::grant_key(&device, &grant.claims().id))?;
+        match row {
+            Some(row) if row.hash != hash.0 => return Err(GrantRefusal::IdReused.into()),
+            Some(_) => {}
+            None => prune(self.kv, GRANT, GRANT_AGE, now_ms)?,
+        }
+        self.custody.known.keep(&grant, None);
+        let mut members = BTreeMap::new();
+        for range in &grant.claims().chats {
+            if c.keys.iter().any(|k| k.chat == range.chat) {
+                members.insert(range.chat, standings.member(self.kv, &range.chat, &account)?);
+            }
+        }
+        let budget = Purse::open(self.kv, now_ms, &account, &c.home, c.node)?;
+        let spent = row.map_or(0, |r| r.spent);
+        Ok(ValidGrant { grant, members, spent, is_new: row.is_none(), budget })
+    }
+}
+
+struct ValidGrant {
+    grant: Arc<Grant>,
+    /// The account's membership in each chat that is both granted and requested.
+    members: BTreeMap<ChatId, MemberStanding>,
+    spent: u32,
+    is_new: bool,
+    budget: Purse,
+}
+
+impl Permission for ValidGrant {
+    fn check_chat(&self, _: &dyn KvRead, chat: &ChatId) -> Result<(), Denial> {
+        let granted = self.members.contains_key(chat);
+        if granted { Ok(()) } else { Err(GrantRefusal::ChatNotGranted.into()) }
+    }
+
+    fn charge(
+        &mut self,
+        _: &dyn KvRead,
+        _: KeyId,
+        row: &ShareRow,
+        retry: bool,
+    ) -> Result<(), Denial> {
+        let member = self.members.get(&row.chat).ok_or(GrantRefusal::ChatNotGranted)?;
+        grant::decide_key(&self.grant, *member, &row.chat, row.epoch)?;
+        if !retry && self.spent >= self.grant.claims().ceiling {
+            return Err(GrantRefusal::CeilingSpent.into());
+        }
+        self.budget.take()?;
+        self.spent += u32::from(!retry);
+        Ok(())
+    }
+
+    fn save(&mut self, kv: &mut dyn Kv, _: u64) -> Result<(), KvError> {
+        self.budget.save(kv)?;
+        let key = rows::grant_key(self.grant.device(), &self.grant.claims().id);
+        if self.is_new {
+            index_by_time(kv, GRANT_AGE, self.grant.expires_ms(), &key)?;
+        }
+        rows::put(kv, &key, &GrantRow { hash: self.grant.hash().0, spent: self.spent })
+    }
+}

@@ -1,0 +1,71 @@
+//! Commands about key versions and the nodes that hold them.
+
+use quorate_core::types::NodeId;
+use quorate_protocol::peer::SealingKeyStatement;
+use quorate_protocol::program::Program;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyKind {
+    /// Encrypts shares in transit.
+    Sealing,
+    /// Encrypts shares at rest.
+    Wrapping,
+}
+
+impl KeyKind {
+    /// Returns the name used in log entries, vault labels and status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            KeyKind::Sealing => "sealing",
+            KeyKind::Wrapping => "wrapping",
+        }
+    }
+}
+
+/// Records that a node has stored a key version durably.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttestKey {
+    pub kind: KeyKind,
+    pub version: u32,
+    /// Distinguishes keys that two leaders generated under the same version number.
+    pub fingerprint: [u8; 32],
+    pub node: NodeId,
+}
+
+/// Activates a key version, which must be higher than the current one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UseVersion {
+    pub kind: KeyKind,
+    pub version: u32,
+    pub fingerprint: [u8; 32],
+    /// For sealing keys, the statement that homes receive. The leader verified its signature.
+    pub statement: Option<SealingKeyStatement>,
+}
+
+/// Retires a key version permanently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DropVersion {
+    pub kind: KeyKind,
+    pub version: u32,
+}
+
+/// Records the cluster's voters, whenever the leader sees that they changed.
+///
+/// [`UseVersion`] counts attestations against this set and carries none of its own, so one wrong
+/// command cannot shrink the majority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voters {
+    pub voters: BTreeSet<NodeId>,
+}
+
+/// Records the program that a node reports at startup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStarted {
+    pub node: NodeId,
+    /// A random id of this start, so that it is recorded only once.
+    pub run: u64,
+    pub program: Program,
+}

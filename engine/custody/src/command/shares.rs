@@ -1,0 +1,115 @@
+//! Commands that store, release and destroy shares.
+//!
+//! In every command, `ca` is the hash of the CA that issued the home's certificate, and
+//! `lease_key` is the hash of the key that released shares are sealed to.
+
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::{
+    ChatId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
+};
+use quorate_protocol::peer::{KeyRef, Reason};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A share encrypted under the custodian's wrapping key (72 bytes).
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wrapped(#[serde(with = "serde_bytes")] pub Vec<u8>);
+
+impl fmt::Debug for Wrapped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Wrapped({} bytes)", self.0.len())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreShares {
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    /// The wrapping key version of all items.
+    pub version: u32,
+    pub items: Vec<StoreItem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreItem {
+    pub chat: ChatId,
+    pub epoch: EpochNo,
+    pub key_id: KeyId,
+    pub policy: PolicyId,
+    /// The leader checks the share against this before wrapping it.
+    pub commitment: [u8; 32],
+    pub wrapped: Wrapped,
+    /// `None` keeps the share until it is shredded.
+    pub expires_ms: Option<WallMs>,
+}
+
+/// Decides and records which shares a device's grant releases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    pub request: RequestId,
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    pub node: NodeId,
+    /// The grant in compact form.
+    pub grant: String,
+    /// Whether the device's signature is valid. The leader also proposes requests with a bad
+    /// signature, so that the refusal is logged.
+    pub signature_holds: bool,
+    pub lease_key: [u8; 32],
+    pub reason: Reason,
+    pub keys: Vec<KeyRef>,
+}
+
+/// Destroys the shares of keys that the home never used.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abandon {
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    pub keys: Vec<KeyRef>,
+}
+
+/// Destroys expired shares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpireShares {
+    /// `apply` caps this at the entry time.
+    pub up_to_ms: WallMs,
+}
+
+/// Replaces shares by copies that the leader wrapped under the current version, `to`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rewrap {
+    pub to: u32,
+    pub items: Vec<RewrapItem>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewrapItem {
+    pub key_id: KeyId,
+    /// The previous wrapping key version.
+    pub from: u32,
+    pub wrapped: Wrapped,
+}
+
+/// Decides and records which shares a disclosure order releases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderRelease {
+    pub order: OrderId,
+    pub request: RequestId,
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    pub node: NodeId,
+    pub lease_key: [u8; 32],
+    pub keys: Vec<KeyRef>,
+}
+
+/// Decides and records which shares a deletion statement releases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MandateRelease {
+    pub statement: Envelope,
+    pub request: RequestId,
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    pub node: NodeId,
+    pub lease_key: [u8; 32],
+    pub keys: Vec<KeyRef>,
+}
