@@ -1,44 +1,29 @@
-//! HTTP planes of a node: client, operator, registry, audit, health. One listener, one router
-//! and one service definition each, so that no plane can reach another's
-//! endpoints.
+//! The HTTP planes of a node: client, operator, registry, audit and health.
+//!
+//! Each plane has its own listener and router, so a caller of one plane cannot reach another.
 //!
 //! ```text
-//!  socket ─▶ serve (connection cap, handshake and header deadlines, TLS 1.3)
-//!              ─▶ envelope (request id, concurrency, deadline, problem+json)
-//!                   ─▶ client   ─▶ Perform, HomeApi
-//!                   ─▶ operator ─▶ dyn OperatorApi   (operator certificate needed)
-//!                   ─▶ registry ─▶ dyn RegistryApi   (authority certificate needed)
-//!                   ─▶ audit    ─▶ dyn AuditApi      (entries: an auditor's token needed)
-//!  plain socket ──▶ health      ─▶ dyn HealthApi
+//!  socket ─▶ serve (connection limit, handshake and header deadlines, TLS 1.3)
+//!              ─▶ middleware (request id, concurrency limit, deadline, problem documents)
+//!                   ─▶ client   ─▶ Perform, HomeApi       needs a grant
+//!                   ─▶ operator ─▶ routes in node/server  needs an operator's certificate
+//!                   ─▶ registry ─▶ RegistryApi            needs an authority's certificate
+//!                   ─▶ audit    ─▶ AuditApi               entries need an auditor's token
+//!                   ─▶ health   ─▶ HealthApi              plain HTTP
 //! ```
 //!
-//! Errors are RFC 9457 problem documents, made in one place ([`problem`]), each
-//! with a stable code, what to do next, whether and when repeating may help,
-//! and what may be concluded about the effect. A deadline on a write is
-//! *unknown*, never *failed*.
-//!
-//! Deliberately not here: any decision, any state. Handlers parse, call a
-//! trait, and print.
+//! Handlers only parse the request, call the node and format the reply. [`problem`] lists all errors.
 pub mod audit;
 pub mod client;
 mod console;
-pub mod envelope;
-pub mod events;
 pub mod health;
 pub mod home_api;
 pub mod input;
-mod journal;
-mod keys;
-mod objects;
-mod officers;
-pub mod openapi;
+pub mod middleware;
 pub mod operator;
 pub mod problem;
 pub mod registry;
 pub mod serve;
-mod services;
-pub mod session;
-pub mod tls;
 
 #[cfg(test)]
 mod tests;

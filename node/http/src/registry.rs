@@ -1,82 +1,57 @@
-//! The registry plane: identity authorities bring statements about accounts to
-//! a custodian, past every home.
+//! The registry plane: identity authorities submit account statements directly to a custodian.
 //!
-//! Its listener takes mutual TLS and certificates of believed authorities only
-//! (`pki`). This module reads the leaf once more and refuses every other role
-//! itself. Bringing a statement proves nothing: the signatures in it decide.
+//! The listener accepts only certificates of trusted authorities, and this module checks the role
+//! again. The certificate only admits the caller: the signatures decide whether a statement is valid.
 
-use super::envelope::{InRequest, Limits, OVERLOAD_RETRY_MS, wrap};
-use super::input;
-use super::openapi::RegistryProblems;
-use super::problem::{Failure, Handled};
-use super::serve::PeerInfo;
-use axum::body::Body;
-use axum::extract::{FromRef, FromRequestParts, Path, State};
-use axum::http::{HeaderMap, StatusCode, request::Parts};
+use crate::input::{JsonBody, Segments};
+use crate::middleware::{Limits, request_id, wrap};
+use crate::problem::{self, Failure, HttpResult, responses::RegistryProblems};
+use crate::serve::client_certificate;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome, RequestId};
-use quorate_net::pki::{CertIdentity, CertRole};
+use quorate_net::pki::CertRole;
+use quorate_protocol::api;
 use quorate_protocol::api::registry::{Account, AccountHead, REGISTRY_BODY_BYTES_MAX, Statement};
 use std::sync::Arc;
+use utoipa::OpenApi;
 
-/// The authority whose certificate a request came with.
+/// The identity authority that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FromAuthority {
-    /// Its name.
     pub authority: AuthorityId,
-    /// The request id.
     pub request: RequestId,
 }
 
-/// Why an authority's request was not answered as it wished.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RegistryError {
-    /// The statement is not taken, and that stands in the log.
+    /// The custodian refused the statement and logged the refusal.
     #[error("{reason}")]
-    Refused {
-        /// Stable, for programs.
-        code: String,
-        /// For people.
-        reason: String,
-    },
-    /// No such account, or one that does not rely on this authority.
+    Refused { code: String, reason: String },
     #[error("no account {0} that relies on this authority")]
     NotFound(AccountId),
-    /// Another node leads.
     #[error("this node does not lead")]
-    NotLeader {
-        /// The one that does, when known.
-        leader: Option<NodeId>,
-    },
-    /// Not now.
+    NotLeader { leader: Option<NodeId> },
     #[error("{detail}")]
-    Unavailable {
-        /// Why.
-        detail: String,
-        /// Suggested wait, in milliseconds.
-        retry_ms: u64,
-        /// `Unknown` when it may have been proposed.
-        outcome: Outcome,
-    },
+    Unavailable { detail: String, retry_ms: u64, outcome: Outcome },
 }
 
-/// Result of an authority's request.
 pub type RegistryResult<T> = Result<T, RegistryError>;
+type StatementBody = JsonBody<Statement, REGISTRY_BODY_BYTES_MAX>;
 
-/// What the registry plane asks of a custodian.
 pub trait RegistryApi: Send + Sync + 'static {
-    /// Takes a statement: a genesis when `account` is `None`, else one about that account.
-    /// One that stands already is answered like a new one.
+    /// Submits a statement about `account`, or a genesis if it is `None`. Idempotent.
     fn statement(
         &self,
         by: FromAuthority,
         account: Option<AccountId>,
         statement: Envelope,
     ) -> BoxFuture<'_, RegistryResult<AccountHead>>;
-    /// An account that relies on this authority.
+    /// Returns an account that relies on the calling authority.
     fn account(
         &self,
         by: FromAuthority,
@@ -85,158 +60,102 @@ pub trait RegistryApi: Send + Sync + 'static {
 }
 
 #[derive(Clone)]
-pub(super) struct Plane {
+struct Registry {
     api: Arc<dyn RegistryApi>,
     own: DeploymentId,
 }
 
-impl FromRef<Plane> for DeploymentId {
-    fn from_ref(plane: &Plane) -> Self {
-        plane.own
-    }
-}
-
-/// The registry plane's router. Serve it only with client certificates required.
+/// Builds the registry plane. The listener must verify client certificates.
 pub fn router(api: Arc<dyn RegistryApi>, own: DeploymentId) -> Router {
     let routes = Router::new()
-        .route("/v1/accounts", post(found))
+        .route("/v1/accounts", post(create))
         .route("/v1/accounts/{account}", get(show))
         .route("/v1/accounts/{account}/statements", post(advance))
-        .route("/v1/openapi.json", get(super::openapi::serve_registry))
-        .with_state(Plane { api, own });
+        .route("/v1/openapi.json", get(serve_registry))
+        .with_state(Registry { api, own });
     wrap("registry", Limits::default(), routes)
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for FromAuthority
-where
-    DeploymentId: FromRef<S>,
-{
+impl FromRequestParts<Registry> for FromAuthority {
     type Rejection = Failure;
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Handled<Self> {
-        let own = DeploymentId::from_ref(state);
-        let InRequest(request) =
-            *parts.extensions.get::<InRequest>().expect("the envelope around this router sets it");
-        let leaf = parts.extensions.get::<PeerInfo>().and_then(|peer| peer.certificates.first());
-        let who = leaf.and_then(|leaf| CertIdentity::of_certificate(leaf).ok());
-        let who = who.filter(|w| w.role == CertRole::Authority && w.deployment == own);
-        let authority = who.and_then(|w| AuthorityId::new(&w.cluster).ok());
-        match authority {
-            Some(authority) => Ok(Self { authority, request }),
-            None => Err(Failure::new(
-                StatusCode::FORBIDDEN,
-                "not_authority",
-                "Not an identity authority",
-                "the certificate is not an identity authority's of this deployment",
-                "use authority.crt of the directory that `quorate identity init` made",
-            )),
-        }
+    async fn from_request_parts(parts: &mut Parts, registry: &Registry) -> HttpResult<Self> {
+        let detail = "this is not the certificate of an identity authority of this deployment";
+        let authority = client_certificate(&parts.extensions, CertRole::Authority, registry.own)
+            .and_then(|(identity, _)| AuthorityId::new(&identity.cluster).ok())
+            .ok_or_else(|| problem::NOT_AUTHORITY.because(detail))?;
+        Ok(Self { authority, request: request_id(&parts.extensions) })
     }
 }
 
 impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Self {
-        let detail = error.to_string();
         match error {
-            RegistryError::Refused { code, .. } => {
-                let status = match code.as_str() {
-                    "fork" | "behind" => StatusCode::CONFLICT,
-                    _ => StatusCode::UNPROCESSABLE_ENTITY,
-                };
-                Self::new(
-                    status,
-                    code,
-                    "The statement is refused",
-                    detail,
-                    "GET the account, make the statement anew on its head with the signatures that are missing, and send it to every custodian",
-                )
+            RegistryError::Refused { code, reason } => match code.as_str() {
+                "fork" | "behind" => problem::STATEMENT_CONFLICT.because(reason).code(code),
+                _ => problem::STATEMENT_INVALID.because(reason).code(code),
+            },
+            RegistryError::NotFound(_) => problem::ACCOUNT_UNKNOWN.because(error),
+            RegistryError::NotLeader { leader } => Self::not_leader(error, leader),
+            RegistryError::Unavailable { retry_ms, outcome, .. } => {
+                problem::UNAVAILABLE.because(error).outcome(outcome).retry(retry_ms)
             }
-            RegistryError::NotFound(_) => Self::new(
-                StatusCode::NOT_FOUND,
-                "not_found",
-                "Not found",
-                detail,
-                "check the id; a custodian that was away may not know the account yet: send it the statements in order",
-            ),
-            RegistryError::NotLeader { leader } => {
-                let next = match leader {
-                    Some(node) => format!("send it to node {node}, which leads"),
-                    None => "no leader is known: send it to another node, or wait for an election"
-                        .into(),
-                };
-                Self::new(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "not_leader",
-                    "Another node leads",
-                    detail,
-                    next,
-                )
-                .retry(OVERLOAD_RETRY_MS)
-            }
-            RegistryError::Unavailable { retry_ms, outcome, .. } => Self::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unavailable",
-                "The custodian cannot do this now",
-                detail,
-                "repeat it after retry_ms: every statement may be sent again",
-            )
-            .outcome(outcome)
-            .retry(retry_ms),
         }
     }
 }
 
-fn account_id(text: &str) -> Handled<AccountId> {
-    text.parse().map_err(|_| {
-        Failure::bad_request(
-            "path_invalid",
-            "an account's id is 64 hex characters",
-            "use the id that the account's genesis hashes to",
-        )
-    })
-}
-
-async fn statement(headers: &HeaderMap, raw: Body) -> Handled<Envelope> {
-    let (sent, _): (Statement, usize) = input::json(headers, raw, REGISTRY_BODY_BYTES_MAX).await?;
-    Ok(Envelope::from(&sent))
-}
-
-/// Found an account: the genesis, signed by one of its authorities and the device.
-#[utoipa::path(post, path = "/v1/accounts", request_body = Statement, tag = "accounts",
-    responses((status = 200, body = AccountHead, description = "The custodian's signed head"), RegistryProblems))]
-pub(super) async fn found(
-    State(plane): State<Plane>,
+/// Create an account from a genesis statement, signed by one of its authorities and the device.
+#[utoipa::path(post, path = "/v1/accounts", operation_id = "found", request_body = Statement, tag = "accounts",
+    responses((status = 200, body = AccountHead, description = "The tip, signed by the custodian"), RegistryProblems))]
+async fn create(
+    registry: State<Registry>,
     by: FromAuthority,
-    headers: HeaderMap,
-    raw: Body,
-) -> Handled<Json<AccountHead>> {
-    let statement = statement(&headers, raw).await?;
-    Ok(Json(plane.api.statement(by, None, statement).await?))
+    JsonBody(statement): StatementBody,
+) -> HttpResult<Json<AccountHead>> {
+    Ok(Json(registry.api.statement(by, None, Envelope::from(&statement)).await?))
 }
 
-/// Add the next statement to an account's chain. Repeating one that stands is answered the same.
+/// Append a statement to an account chain. Repeating a statement returns the same reply.
 #[utoipa::path(post, path = "/v1/accounts/{account}/statements", request_body = Statement, tag = "accounts",
-    params(("account" = String, Path, description = "The account, 64 hex characters")),
-    responses((status = 200, body = AccountHead, description = "The custodian's signed head"), RegistryProblems))]
-pub(super) async fn advance(
-    State(plane): State<Plane>,
+    params(("account" = String, Path, description = "Account id, 64 hex characters")),
+    responses((status = 200, body = AccountHead, description = "The tip, signed by the custodian"), RegistryProblems))]
+async fn advance(
+    registry: State<Registry>,
     by: FromAuthority,
-    Path(account): Path<String>,
-    headers: HeaderMap,
-    raw: Body,
-) -> Handled<Json<AccountHead>> {
-    let account = account_id(&account)?;
-    let statement = statement(&headers, raw).await?;
-    Ok(Json(plane.api.statement(by, Some(account), statement).await?))
+    Segments(account): Segments<AccountId>,
+    JsonBody(statement): StatementBody,
+) -> HttpResult<Json<AccountHead>> {
+    Ok(Json(registry.api.statement(by, Some(account), Envelope::from(&statement)).await?))
 }
 
-/// An account that relies on the calling authority: its head, devices and recovery.
+/// Get the tip, devices and pending recovery of an account that relies on the calling authority.
 #[utoipa::path(get, path = "/v1/accounts/{account}", tag = "accounts",
-    params(("account" = String, Path, description = "The account, 64 hex characters")),
-    responses((status = 200, body = Account, description = "The account as this custodian holds it"), RegistryProblems))]
-pub(super) async fn show(
-    State(plane): State<Plane>,
+    params(("account" = String, Path, description = "Account id, 64 hex characters")),
+    responses((status = 200, body = Account, description = "The account as this custodian stores it"), RegistryProblems))]
+async fn show(
+    registry: State<Registry>,
     by: FromAuthority,
-    Path(account): Path<String>,
-) -> Handled<Json<Account>> {
-    Ok(Json(plane.api.account(by, account_id(&account)?).await?))
+    Segments(account): Segments<AccountId>,
+) -> HttpResult<Json<Account>> {
+    Ok(Json(registry.api.account(by, account).await?))
 }
+
+/// Get this document.
+#[utoipa::path(get, path = "/v1/openapi.json", tag = "accounts",
+    responses((status = 200, body = Object, description = "OpenAPI 3.1"), RegistryProblems))]
+async fn serve_registry() -> Json<utoipa::openapi::OpenApi> {
+    Json(RegistryDocument::openapi())
+}
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Quorate registry plane",
+        description = "Identity authorities register accounts and devices with a custodian here. \
+Callers need an authority's client certificate. Send each statement to every custodian. \
+Errors are problem documents (RFC 9457): branch on `code`."
+    ),
+    paths(create, advance, show, serve_registry),
+    components(schemas(api::Problem, api::QuorumProblem)),
+    tags((name = "accounts", description = "Accounts as chains of signed statements"))
+)]
+struct RegistryDocument;

@@ -1,17 +1,17 @@
-//! Accepting connections: caps, deadlines, TLS, and an orderly end.
+//! Accepts connections, with limits, deadlines, TLS and graceful shutdown.
 //!
-//! `axum::serve` has no header deadline, no connection cap and waits for ever
-//! on shutdown, so the loop is our own over hyper. HTTP/1.1 or HTTP/2 is chosen
-//! by ALPN, never by sniffing first bytes: sniffing would wait without a
-//! deadline for a client that sends nothing.
+//! This uses hyper directly, because `axum::serve` has no header deadline, connection limit or
+//! shutdown deadline. ALPN selects HTTP/1.1 or HTTP/2: sniffing the first bytes would wait for ever
+//! for a client that sends nothing.
 
-use super::tls::TlsSource;
 use axum::Router;
 use axum::extract::Request;
-use futures::future::BoxFuture;
+use axum::http::Extensions;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_core::types::DeploymentId;
+use quorate_net::pki::{CertIdentity, CertRole};
 use rustls_pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,24 +24,23 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
 
-/// Longest a TLS handshake may take, in milliseconds.
-pub const HANDSHAKE_MS_MAX: u64 = 5_000;
-/// Longest a request's head may take to arrive, idle keep-alive included, in milliseconds.
-pub const HEAD_MS_MAX: u64 = 30_000;
-/// Largest request head, in bytes.
-pub const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Most header fields in a request.
-pub const HEADERS_MAX: usize = 64;
-/// Most connections on one listener; further ones wait in the kernel's queue.
-pub const CONNECTIONS_MAX: usize = 1_024;
-/// Most requests at once on one HTTP/2 connection.
-pub const STREAMS_MAX: u32 = 128;
-/// How long requests in work may go on after a shutdown began, in milliseconds.
-pub const DRAIN_MS_MAX: u64 = 10_000;
-/// Wait after the system refused to accept (out of descriptors, say), in milliseconds.
-pub const ACCEPT_RETRY_MS: u64 = 100;
+const HANDSHAKE_MS_MAX: u64 = 5_000;
+/// Longest wait for a request's headers. Also the idle timeout of a connection.
+const HEAD_MS_MAX: u64 = 30_000;
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const HEADERS_MAX: usize = 64;
+/// Most connections of one listener. Further ones wait in the kernel's queue.
+const CONNECTIONS_MAX: usize = 1_024;
+/// Most concurrent requests on one HTTP/2 connection.
+const STREAMS_MAX: u32 = 128;
+/// How long a shutdown waits for running requests.
+const DRAIN_MS_MAX: u64 = 10_000;
+/// Wait after `accept` failed, for example for lack of file descriptors.
+const ACCEPT_RETRY_MS: u64 = 100;
 
-/// Limits of one listener. [`ServeLimits::default`] is what nodes run with.
+/// The TLS configuration of a listener. Each handshake uses the newest value.
+pub type TlsSource = tokio::sync::watch::Receiver<Arc<rustls::ServerConfig>>;
+
 #[derive(Clone, Copy, Debug)]
 pub struct ServeLimits {
     pub handshake_ms_max: u64,
@@ -61,38 +60,45 @@ impl Default for ServeLimits {
     }
 }
 
-/// Who is at the other end; an extension of every request.
-#[derive(Clone, Debug)]
-pub struct PeerInfo {
-    /// Remote address.
-    pub address: SocketAddr,
-    /// The verified certificate chain, leaf first; empty without client certificates.
-    pub certificates: Arc<[CertificateDer<'static>]>,
+/// The verified leaf certificate of the client, as a request extension.
+type Leaf = Option<Arc<CertificateDer<'static>>>;
+
+/// Returns the caller's identity and DER certificate, if it has this role in this deployment.
+pub(crate) fn client_certificate(
+    extensions: &Extensions,
+    role: CertRole,
+    deployment: DeploymentId,
+) -> Option<(CertIdentity, &[u8])> {
+    let leaf: &[u8] = extensions.get::<Leaf>()?.as_ref()?;
+    let identity = CertIdentity::of_certificate(leaf).ok()?;
+    (identity.role == role && identity.deployment == deployment).then_some((identity, leaf))
 }
 
-/// Serves `router` on `listener` until `stop` is cancelled, then drains.
-///
-/// With `tls` every connection is TLS; without, plain (health only).
-/// Returns when the last connection ended or the drain deadline passed.
-pub async fn serve(
-    listener: TcpListener,
+/// State that all connections of a listener share.
+struct Server {
     tls: Option<TlsSource>,
     router: Router,
     limits: ServeLimits,
     stop: CancellationToken,
-) {
+}
+
+/// Accepts connections until the server is stopped, then drains them.
+async fn serve(listener: TcpListener, server: Arc<Server>) {
+    let Server { limits, stop, .. } = &*server;
     let slots = Arc::new(Semaphore::new(limits.connections_max));
     let mut tasks = JoinSet::new();
     loop {
         let (stream, address, slot) = tokio::select! {
             () = stop.cancelled() => break,
             accepted = accept(&listener, &slots) => accepted,
-            // Ended connections are reaped as they end, not at shutdown.
+            // Reap finished tasks, so that the set does not grow until shutdown.
             Some(_ended) = tasks.join_next() => continue,
         };
-        let (tls, router, stop) = (tls.clone(), router.clone(), stop.clone());
+        let server = server.clone();
         tasks.spawn(async move {
-            connection(stream, address, tls, router, limits, stop).await;
+            if let Err(error) = serve_connection(stream, &server).await {
+                tracing::debug!(%address, %error, "connection ended with an error");
+            }
             drop(slot);
         });
     }
@@ -121,76 +127,54 @@ async fn accept(
     }
 }
 
-async fn connection(
-    stream: TcpStream,
-    address: SocketAddr,
-    tls: Option<TlsSource>,
-    router: Router,
-    limits: ServeLimits,
-    stop: CancellationToken,
-) {
-    // Without it a reply's last packet waits for an acknowledgement.
+async fn serve_connection(stream: TcpStream, server: &Server) -> Result<(), axum::BoxError> {
+    // Otherwise the last packet of a reply waits for an acknowledgement.
     let _ = stream.set_nodelay(true);
-    let Some(tls) = tls else {
-        let peer = PeerInfo { address, certificates: Arc::new([]) };
-        return http(stream, false, peer, router, limits, stop).await;
+    let Some(tls) = &server.tls else {
+        return Ok(serve_http(stream, false, None, server).await?);
     };
     let config = tls.borrow().clone();
     let handshake = tokio_rustls::TlsAcceptor::from(config).accept(stream);
-    let deadline = Duration::from_millis(limits.handshake_ms_max);
-    let stream = match tokio::time::timeout(deadline, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => {
-            metrics::counter!("quorate_http_handshakes_failed_total").increment(1);
-            tracing::debug!(%address, %error, "TLS handshake failed");
-            return;
-        }
-        Err(_elapsed) => {
-            metrics::counter!("quorate_http_handshakes_failed_total").increment(1);
-            tracing::debug!(%address, "TLS handshake took too long");
-            return;
-        }
-    };
+    let deadline = Duration::from_millis(server.limits.handshake_ms_max);
+    let stream = tokio::time::timeout(deadline, handshake).await.unwrap_or_else(|e| Err(e.into()));
+    let stream = stream.map_err(|error| {
+        metrics::counter!("quorate_http_handshakes_failed_total").increment(1);
+        format!("TLS handshake failed: {error}")
+    })?;
     let session = stream.get_ref().1;
-    let certificates =
-        session.peer_certificates().map_or_else(|| Arc::new([]) as Arc<[_]>, Arc::from);
+    let leaf = session.peer_certificates().and_then(|chain| chain.first().cloned()).map(Arc::new);
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
-    let peer = PeerInfo { address, certificates };
-    http(stream, http2, peer, router, limits, stop).await;
+    Ok(serve_http(stream, http2, leaf, server).await?)
 }
 
-async fn http<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     stream: S,
     http2: bool,
-    peer: PeerInfo,
-    router: Router,
-    limits: ServeLimits,
-    stop: CancellationToken,
-) {
-    let address = peer.address;
+    leaf: Leaf,
+    server: &Server,
+) -> hyper::Result<()> {
+    let router = server.router.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(leaf.clone());
         router.clone().call(request)
     });
     let io = TokioIo::new(stream);
-    let head = Duration::from_millis(limits.head_ms_max);
-    let ended: Result<(), hyper::Error> = if http2 {
+    let head = Duration::from_millis(server.limits.head_ms_max);
+    if http2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
-            // A silent peer is found out and closed, as on HTTP/1.1.
+            // Close the connection to a silent peer, as with HTTP/1.1.
             .keep_alive_interval(head)
             .keep_alive_timeout(head);
         let mut connection = pin!(builder.serve_connection(io, service));
         tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
+            ended = connection.as_mut() => return ended,
+            () = server.stop.cancelled() => connection.as_mut().graceful_shutdown(),
         }
+        connection.await
     } else {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder
@@ -200,50 +184,41 @@ async fn http<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             .max_buf_size(HEAD_BYTES_MAX);
         let mut connection = pin!(builder.serve_connection(io, service));
         tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = stop.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
+            ended = connection.as_mut() => return ended,
+            () = server.stop.cancelled() => connection.as_mut().graceful_shutdown(),
         }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%address, %error, "connection ended with an error");
+        connection.await
     }
 }
 
-/// A plane that runs: where it listens and how to end it.
-pub struct Running {
-    /// The address it listens on; the port is known even when 0 was asked for.
+/// A handle to a running listener.
+pub struct Listener {
+    /// The bound address, with the real port if port 0 was requested.
     pub address: SocketAddr,
     stop: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Running {
-    /// Stops accepting, lets requests in work end within the drain deadline, and returns then.
-    pub fn stop(self) -> BoxFuture<'static, ()> {
+impl Listener {
+    /// Stops accepting at once. The future waits for running requests, up to the drain deadline.
+    pub fn stop(self) -> impl Future<Output = ()> {
         self.stop.cancel();
-        Box::pin(async move {
-            // An error here means the task was aborted with its runtime: it has ended, too.
-            let _ = self.task.await;
-        })
+        // A join error means that the runtime aborted the task, so it has ended, too.
+        async move { drop(self.task.await) }
     }
 }
 
-/// Binds `address` and serves `router` there in a task of its own.
-///
-/// # Errors
-/// When the address cannot be bound.
+/// Binds `address` and serves `router` in a new task. Without `tls` it serves plain HTTP.
 pub async fn spawn(
     address: SocketAddr,
     tls: Option<TlsSource>,
     router: Router,
     limits: ServeLimits,
-) -> std::io::Result<Running> {
+) -> std::io::Result<Listener> {
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
     let stop = CancellationToken::new();
-    let task = tokio::spawn(serve(listener, tls, router, limits, stop.clone()));
-    Ok(Running { address, stop, task })
+    let server = Server { tls, router, limits, stop: stop.clone() };
+    let task = tokio::spawn(serve(listener, Arc::new(server)));
+    Ok(Listener { address, stop, task })
 }

@@ -6,8 +6,8 @@
 //!  peer plane  ─▶ peer ──────────┘              └─▶ raft …
 //! ```
 //!
-//! Nothing below `node/` decides who may read what. That is the engine's, so that it can be tested
-//! exhaustively without sockets or disks.
+//! The node crates never decide who may read what. The engine does, so that these decisions can be
+//! tested without sockets or disks.
 
 pub mod embedded;
 pub mod server;

@@ -198,7 +198,7 @@ fn a_lost_majority_is_given_up_only_when_told_so_and_status_alarms() {
     assert!(without.err.contains(flag), "{without:?}");
     let done = run("quorate-node", &["recover", "--config", config, flag]);
     assert_eq!(done.code, Some(0), "{done:?}");
-    assert!(done.out.contains("given up: {1, 2}"), "{done:?}");
+    assert!(done.out.contains("without nodes 1, 2"), "{done:?}");
 
     world.d.start_node(&node("ch", 3)).unwrap();
     world.wait_ready();

@@ -38,19 +38,14 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// A connection that is still open and silent after so long was let in.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// Which file has which plane's routes.
-const PLANES: [(&str, &str); 11] = [
-    ("audit.rs", "audit"),
-    ("client.rs", "client"),
-    ("drills.rs", "client"),
-    ("objects.rs", "client"),
-    ("operator.rs", "operator"),
-    ("keys.rs", "operator"),
-    ("officers.rs", "operator"),
-    ("services.rs", "operator"),
-    ("journal.rs", "operator"),
-    ("registry.rs", "registry"),
-    ("health.rs", "health"),
+/// The source paths that define each plane's routes.
+const PLANES: [(&str, &str); 6] = [
+    ("node/http/src/audit.rs", "audit"),
+    ("node/http/src/client", "client"),
+    ("node/http/src/operator.rs", "operator"),
+    ("node/server/src/server/operator", "operator"),
+    ("node/http/src/registry.rs", "registry"),
+    ("node/http/src/health.rs", "health"),
 ];
 
 /// Method and path of every `.route(…)` in `source`.
@@ -59,8 +54,8 @@ fn routes(source: &str) -> Vec<(String, String)> {
     let mut rest = source;
     while let Some(at) = rest.find(".route(") {
         rest = &rest[at + ".route(".len()..];
-        let end = rest.find("\n        .").unwrap_or(rest.len());
-        let call = &rest[..end];
+        let end = [".route(", ";", "\n}"].iter().filter_map(|end| rest.find(end)).min();
+        let call = &rest[..end.unwrap_or(rest.len())];
         let Some((path, handlers)) =
             call.trim_start().strip_prefix('"').and_then(|c| c.split_once('"'))
         else {
@@ -81,11 +76,9 @@ fn routes(source: &str) -> Vec<(String, String)> {
 /// Every route, as plane, method and path.
 fn all_routes() -> Vec<(String, String, String)> {
     let mut out = Vec::new();
-    for file in files("node/src", &["rs"]) {
-        let name = file.file_name().unwrap().to_string_lossy().into_owned();
+    for file in files("node", &["rs"]) {
         let found = routes(&read(&file));
-        let in_http = file.parent().is_some_and(|p| p.ends_with("node/src/http"));
-        let plane = PLANES.iter().find(|(f, _)| in_http && *f == name);
+        let plane = PLANES.iter().find(|(path, _)| file.ancestors().any(|p| p.ends_with(path)));
         let Some((_, plane)) = plane else {
             let test = file.components().any(|c| c.as_os_str() == "tests");
             assert!(
@@ -98,7 +91,14 @@ fn all_routes() -> Vec<(String, String, String)> {
         let named = |(method, path)| ((*plane).to_owned(), method, path);
         out.extend(found.into_iter().map(named));
     }
+    // Operations are not written as `.route(…)`, but the OpenAPI document lists them all.
+    let document = serde_json::to_value(quorate_home_node::client_plane().document()).unwrap();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        let methods = methods.as_object().unwrap().keys();
+        out.extend(methods.map(|method| ("client".into(), method.to_uppercase(), path.clone())));
+    }
     out.sort();
+    out.dedup();
     out
 }
 

@@ -13,7 +13,7 @@ pub const REASON_CHARS_MAX: usize = 500;
 pub const OPERATOR_BODY_BYTES_MAX: usize = 256 << 10;
 
 /// `GET /v1/status` on the operator plane: this node, in its cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperatorStatus {
     /// Deployment id.
     pub deployment: String,

@@ -1,10 +1,10 @@
-//! A home in a `Mutex`, certificates, and a client that shows everything.
+//! Fixtures: an in-memory home, certificates, and an HTTP client that returns raw replies.
 
+use super::tls;
 use crate::client::ClientPlane;
-use crate::envelope::Limits;
 use crate::home_api::{At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session};
-use crate::serve::{Running, ServeLimits, spawn};
-use crate::tls;
+use crate::middleware::Limits;
+use crate::serve::{Listener, ServeLimits, spawn};
 use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
@@ -506,7 +506,7 @@ impl Reply {
 /// A client plane on loopback over a [`FakeHome`].
 pub(super) struct Bench {
     pub(super) home: Arc<FakeHome>,
-    pub(super) running: Running,
+    pub(super) running: Listener,
     pub(super) ca: Ca,
 }
 
@@ -557,7 +557,7 @@ pub(super) async fn start(
     router: Router,
     tls: Option<tls::TlsSource>,
     limits: ServeLimits,
-) -> Running {
+) -> Listener {
     spawn("127.0.0.1:0".parse().unwrap(), tls, router, limits).await.unwrap()
 }
 

@@ -1,9 +1,9 @@
 //! Sizes, deadlines, caps, TLS versions and an orderly end.
 
 use super::fixture::{Bench, CREATE, GRANT, connect, request, send, try_send};
-use crate::envelope::Limits;
+use super::tls;
+use crate::middleware::Limits;
 use crate::serve::ServeLimits;
-use crate::tls;
 use quorate_core::types::Outcome;
 use quorate_protocol::api::{APPEND_BODY_BYTES_MAX, CONTENT_BYTES_MAX, ONE_CONTENT_BODY_BYTES_MAX};
 use std::time::{Duration, Instant};

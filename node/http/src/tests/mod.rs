@@ -1,6 +1,6 @@
-//! The planes over real TLS on loopback, against homes and custodians made up
-//! for the purpose. `fixture` has those, the rest is by plane.
+//! Tests of the planes over real TLS on loopback, against fake homes and custodians.
 
+mod audit;
 mod client;
 mod fixture;
 mod limits;
@@ -9,3 +9,4 @@ mod openapi;
 mod operator_health;
 mod registry;
 mod session;
+mod tls;

@@ -1,8 +1,8 @@
 //! Uploads and ranges over TLS, against objects in a `Mutex`.
 
 use super::fixture::{Bench, FakeHome, GRANT, Reply};
+use crate::client::session::SESSION_COOKIE;
 use crate::home_api::{At, Caller, HomeError, HomeResult, Perform, UploadRefusal};
-use crate::session::SESSION_COOKIE;
 use bytes::Bytes;
 use quorate_core::types::BlobId;
 use quorate_protocol::api::objects::*;

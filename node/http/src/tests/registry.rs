@@ -2,7 +2,7 @@
 
 use super::fixture::{Reply, request, send, start};
 use crate::registry::{self, FromAuthority, RegistryApi, RegistryError, RegistryResult};
-use crate::serve::{Running, ServeLimits};
+use crate::serve::{Listener, ServeLimits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
@@ -75,7 +75,7 @@ struct Plane {
     ch: Entity,
     ae: Entity,
     id: Entity,
-    running: Running,
+    running: Listener,
 }
 
 impl Plane {

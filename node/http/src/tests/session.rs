@@ -1,7 +1,7 @@
 //! Cookies in place of grants, over TLS.
 
 use super::fixture::{Bench, GRANT};
-use crate::session::SESSION_COOKIE;
+use crate::client::session::SESSION_COOKIE;
 
 #[tokio::test]
 async fn a_grant_is_traded_for_a_cookie_that_scripts_and_other_sites_cannot_use() {

@@ -1,22 +1,14 @@
-//! `/livez`, `/readyz`, `/metrics`, `/state-hash` of one node.
+//! Liveness, readiness, metrics and state hashes of one node.
 
-use super::{Core, Role};
-use futures::future::BoxFuture;
-use quorate_http::health::{GroupHash, HealthApi, Readiness};
+use super::state::NodeState;
+use quorate_http::health::{GroupHash, HealthApi};
 use quorate_raft::acknowledged::{Standing, advice};
-use std::sync::Arc;
-
-pub(super) struct Health(pub(super) Arc<Core>);
-
-/// Why a node should not get traffic; empty when it should.
-pub(super) fn not_ready(core: &Core) -> Vec<String> {
+pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
     let mut reasons = Vec::new();
-    let status = core.cluster.status();
-    match core.cluster.standing() {
+    let status = node.cluster.status();
+    match node.cluster.standing() {
         Standing::Member => {}
-        Standing::Asking => {
-            reasons.push("no other node has said yet what this one had acknowledged".into())
-        }
+        Standing::Asking => reasons.push("waiting for a peer to rule out a rollback".into()),
         Standing::Rewound(why) => {
             let advice = advice(&status.cluster, status.node);
             reasons
@@ -35,14 +27,14 @@ pub(super) fn not_ready(core: &Core) -> Vec<String> {
     if status.removed {
         reasons.push("this node was removed from its cluster".into());
     }
-    if let Role::Custodian(custodian) = &core.role {
+    if let Some(custodian) = node.custodian() {
         if !custodian.unlocked() {
             reasons.push("locked: this node's keys are not loaded".into());
         }
         match custodian.status() {
             Err(e) => reasons.push(format!("the state cannot be read: {e}")),
             Ok(s) if s.closed.is_some() => reasons.push(
-                "closed: it lost a part of its log that others cosigned; its people must accept the loss (docs/operations.md)".into(),
+                "closed: it lost a part of its log that others cosigned; its officers must accept the loss (docs/operations.md)".into(),
             ),
             Ok(s) if s.overview.policies.is_empty() => {
                 reasons.push("no policy is approved yet".into())
@@ -59,36 +51,26 @@ pub(super) fn not_ready(core: &Core) -> Vec<String> {
     reasons
 }
 
-impl HealthApi for Health {
+impl HealthApi for NodeState {
     fn live(&self) -> Result<(), String> {
         let stopped: Vec<String> =
-            self.0.cluster.status().groups.iter().filter_map(|g| g.stopped.clone()).collect();
+            self.cluster.status().groups.into_iter().filter_map(|g| g.stopped).collect();
         if stopped.is_empty() { Ok(()) } else { Err(stopped.join("; ")) }
     }
 
-    fn ready(&self) -> Readiness {
-        Readiness::of(not_ready(&self.0))
+    fn not_ready(&self) -> Vec<String> {
+        not_ready(self)
     }
 
     fn metrics(&self) -> String {
         quorate_net::metrics::handle().render()
     }
 
-    fn state_hash(&self) -> BoxFuture<'_, Result<Vec<GroupHash>, String>> {
-        Box::pin(async move {
-            let groups = self.0.cluster.groups();
-            let hashing = tokio::task::spawn_blocking(move || {
-                let one = |g: &quorate_raft::group::Group| {
-                    let (applied, hash) = g.state_hash().map_err(|e| e.to_string())?;
-                    Ok(GroupHash {
-                        group: g.id(),
-                        applied: applied.unwrap_or(0),
-                        hash: hex::encode(hash),
-                    })
-                };
-                groups.iter().map(one).collect()
-            });
-            hashing.await.map_err(|e| e.to_string())?
-        })
+    fn state_hash(&self) -> Result<Vec<GroupHash>, String> {
+        let hashes = self.cluster.groups().into_iter().map(|g| {
+            let (applied, hash) = g.state_hash().map_err(|e| e.to_string())?;
+            Ok(GroupHash { group: g.id(), applied: applied.unwrap_or(0), hash: hex::encode(hash) })
+        });
+        hashes.collect()
     }
 }

@@ -1,17 +1,15 @@
-//! One node, put together: storage, consensus, services, planes; and taken down
-//! again in the order that loses nothing.
+//! Starts the parts of one node, and stops them in an order that loses no data.
 //!
 //! ```text
 //!  start:  trust, certificates ─▶ storage ─▶ peer plane ─▶ raft groups ─▶ custodian | home ─▶ planes
 //!  stop:   planes drain ─▶ home drops its leases ─▶ leaders handed over ─▶ peer plane ─▶ storage closed
 //! ```
 
-mod execute;
 mod health;
 mod officers;
 mod operator;
 mod policies;
-mod register;
+mod state;
 
 pub use policies::PoliciesError;
 
@@ -21,12 +19,10 @@ use quorate_custodian_node::{Custodian, OpenProblem};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
 use quorate_home_node::{CHUNKS_IN_FLIGHT_MAX, Home, HomeConfig};
+use quorate_http::middleware::Limits;
 use quorate_http::operator::OwnCluster;
-use quorate_http::serve::{self, Running, ServeLimits};
-use quorate_http::{
-    audit as audit_plane, health as health_plane, operator as operator_plane,
-    registry as registry_plane,
-};
+use quorate_http::serve::{self, Listener, ServeLimits};
+use quorate_http::{audit, registry};
 use quorate_net::config::{ClusterRole, Config, StoreKind as ConfiguredStore};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
@@ -38,81 +34,47 @@ use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions};
 use quorate_raft::recover::{self, RecoverError, Recovered};
 use quorate_raft::storage::{OBJECTS_DIR, Storage, StorageError, StorageOptions};
 use quorate_raft::store::StoreKind;
+use state::{NodeState, Role};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// How often new descriptors in the trust directory are looked for.
-const TRUST_POLL: Duration = Duration::from_secs(2);
-/// Requests of one home node in flight at another.
+/// Most concurrent requests from one home node to another.
 const HOME_IN_FLIGHT_MAX: usize = 1_024;
 
-/// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Descriptors.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// Certificates.
     #[error(transparent)]
     Certificate(#[from] RotateError),
-    /// The data directory.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Consensus.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The custodian's keys and policies.
     #[error(transparent)]
     Custodian(#[from] OpenProblem),
-    /// A recovery without a majority.
     #[error(transparent)]
     Recover(#[from] RecoverError),
-    /// The policy file.
     #[error(transparent)]
     Policies(#[from] PoliciesError),
-    /// A socket.
     #[error(
         "cannot listen on {address} ({plane} plane): {source}; free the port, or change listen.{plane}"
     )]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// Which plane.
-        plane: &'static str,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The home's memory for keys, or its directory for chunks.
-    #[error("no memory for leased keys, or no place for chunks: {0}")]
+    Listen { address: SocketAddr, plane: &'static str, source: std::io::Error },
+    #[error("cannot allocate memory for keys, or create the directory for chunks: {0}")]
     Memory(std::io::Error),
-    /// Configuration and certificates or descriptors speak of different nodes.
+    /// The configuration does not match the certificates or descriptors.
     #[error("{0}")]
     Mismatch(String),
 }
 
-/// What a node does besides consensus.
-#[derive(Clone)]
-pub(crate) enum Role {
-    Home(Arc<Home>),
-    Custodian(Custodian),
-}
-
-/// What operator and health planes look at.
-pub(crate) struct Core {
-    pub(crate) config: Config,
-    pub(crate) cluster: Cluster,
-    pub(crate) certs: Arc<CertSource>,
-    pub(crate) role: Role,
-    peers: PeerClient,
-}
-
 /// A running node.
 pub struct Node {
-    core: Arc<Core>,
-    planes: Vec<Running>,
+    state: Arc<NodeState>,
+    peers: PeerClient,
+    planes: Vec<Listener>,
     peer_stop: CancellationToken,
     peer_task: tokio::task::JoinHandle<()>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
@@ -120,11 +82,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts everything `config` says. When this returns, the node serves its
-    /// planes; `/readyz` says when it should get traffic.
-    ///
-    /// # Errors
-    /// [`StartError`], naming what, where and what to do.
+    /// Starts a node. On return it listens, but may not be [ready](Self::not_ready) yet.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         quorate_net::metrics::handle();
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
@@ -160,57 +118,47 @@ impl Node {
             ClusterRole::Authority => return Err(no_node(&config.cluster)),
         };
         let peer_task = server.serve(listener, stop.clone());
-        let mut tasks = vec![certs.watch(config.limits.cert_warn_days), watch_trust(trust.clone())];
-        let core = Arc::new(Core { config, cluster, certs: certs.clone(), role, peers: client });
-        let planes = start_planes(&core, &trust, &certs, &mut tasks).await?;
-        tracing::info!(role = %core.config.role, cluster = core.config.cluster, node = core.config.node, "started");
-        Ok(Self { core, planes, peer_stop: stop, peer_task, tasks, storage })
+        let mut tasks = vec![certs.watch(config.limits.cert_warn_days), trust.watch()];
+        let state = Arc::new(NodeState { config, cluster, certs, role });
+        let planes = start_planes(&state, &trust, &mut tasks).await?;
+        let Config { role, cluster, node, .. } = &state.config;
+        tracing::info!(%role, cluster, node, "started");
+        Ok(Self { state, peers: client, planes, peer_stop: stop, peer_task, tasks, storage })
     }
 
-    /// The home on this node, if it is one.
     pub fn home(&self) -> Option<&Arc<Home>> {
-        match &self.core.role {
-            Role::Home(home) => Some(home),
-            Role::Custodian(_) => None,
-        }
+        self.state.home()
     }
 
-    /// The custodian on this node, if it is one.
     pub fn custodian(&self) -> Option<&Custodian> {
-        match &self.core.role {
-            Role::Custodian(custodian) => Some(custodian),
-            Role::Home(_) => None,
-        }
+        self.state.custodian()
     }
 
-    /// How it calls other nodes.
     pub fn peers(&self) -> &PeerClient {
-        &self.core.peers
+        &self.peers
     }
 
-    /// Its raft groups.
     pub fn cluster(&self) -> &Cluster {
-        &self.core.cluster
+        &self.state.cluster
     }
 
-    /// Why it should not get traffic yet; empty when it is ready.
+    /// Lists the reasons why the node should not get traffic. Empty if it is ready.
     pub fn not_ready(&self) -> Vec<String> {
-        health::not_ready(&self.core)
+        health::not_ready(&self.state)
     }
 
-    /// Stops in order: requests end, leases are wiped, leaders handed over, storage closed.
+    /// Drains requests, wipes leases, transfers leadership and closes the storage.
     ///
-    /// # Errors
-    /// When the storage could not be closed cleanly; what was acknowledged is durable all the same.
+    /// Acknowledged writes are durable even if closing the storage fails.
     pub async fn shutdown(self) -> Result<(), StorageError> {
-        if let Role::Home(home) = &self.core.role {
+        if let Role::Home(home) = &self.state.role {
             home.end_streams();
         }
-        futures::future::join_all(self.planes.into_iter().map(Running::stop)).await;
-        if let Role::Home(home) = &self.core.role {
+        futures::future::join_all(self.planes.into_iter().map(Listener::stop)).await;
+        if let Role::Home(home) = &self.state.role {
             home.shutdown().await;
         }
-        self.core.cluster.shutdown().await;
+        self.state.cluster.shutdown().await;
         self.peer_stop.cancel();
         // An aborted accept loop has ended, too.
         let _ = self.peer_task.await;
@@ -221,10 +169,7 @@ impl Node {
     }
 }
 
-/// The machine that understands the commands of a cluster's groups.
-///
-/// # Errors
-/// [`StartError::Mismatch`] when a custodian's descriptor has no usable name.
+/// Returns the state machine for the raft groups of the cluster `own`.
 pub fn machine(own: &Descriptor) -> Result<Arc<dyn Machine>, StartError> {
     Ok(match own.role {
         ClusterRole::Home => Arc::new(HomeMachine),
@@ -239,10 +184,6 @@ fn no_node(authority: &str) -> StartError {
     ))
 }
 
-/// Opens the data directory as `config` says.
-///
-/// # Errors
-/// [`StorageError`].
 pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
     let store = match config.store.kind {
         ConfiguredStore::Redb => StoreKind::Redb,
@@ -254,11 +195,10 @@ pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
     Storage::open(&config.data_dir, options)
 }
 
-/// Makes this stopped node the only member of its cluster, after a majority is lost for good.
-/// What the others acknowledged without it is lost; `status` says so ever after.
+/// Makes a stopped node the only member of its cluster, after a majority is permanently lost.
 ///
-/// # Errors
-/// [`StartError`]; repeating it is safe.
+/// Writes that only the other nodes acknowledged are lost, and the status reports this from then
+/// on. It is safe to repeat after an error.
 pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
     let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
     let machine = machine(trust.own())?;
@@ -278,18 +218,18 @@ pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
 
 fn check_names(config: &Config, trust: &TrustStore, certs: &CertSource) -> Result<(), StartError> {
     let (own, who) = (trust.own(), certs.identity());
-    let said = (config.deployment, config.cluster.as_str(), config.role);
-    if (own.deployment, own.id.as_str(), own.role) != said {
+    let expected = (config.deployment, config.cluster.as_str(), config.role);
+    if (own.deployment, own.id.as_str(), own.role) != expected {
         return Err(StartError::Mismatch(format!(
-            "the configuration says {} {} of deployment {}, its descriptor says {} {} of {}; use the descriptor `init` made for it",
+            "the configuration is for {} {} of deployment {}, but its descriptor is for {} {} of {}; use the descriptor that `init` created",
             config.role, config.cluster, config.deployment, own.role, own.id, own.deployment
         )));
     }
-    let said =
+    let expected =
         (config.deployment, CertRole::from(config.role), config.cluster.as_str(), config.node);
-    if (who.deployment, who.role, who.cluster.as_str(), who.node) != said {
+    if (who.deployment, who.role, who.cluster.as_str(), who.node) != expected {
         return Err(StartError::Mismatch(format!(
-            "{} is the certificate of {}, the configuration is of {} node {}; use this node's own certificate",
+            "{} is the certificate of {}, but the configuration is for {} node {}; use this node's own certificate",
             config.tls.cert.display(),
             who.uri(),
             config.cluster,
@@ -297,23 +237,6 @@ fn check_names(config: &Config, trust: &TrustStore, certs: &CertSource) -> Resul
         )));
     }
     Ok(())
-}
-
-fn watch_trust(trust: Arc<TrustStore>) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(async move {
-        loop {
-            tokio::time::sleep(TRUST_POLL).await;
-            match trust.reload() {
-                Ok(true) => tracing::info!("descriptors were taken from the trust directory"),
-                Ok(false) => {}
-                Err(e) => tracing::error!("the trust directory is not taken over: {e}"),
-            }
-        }
-    })
-}
-
-fn name<T>(parsed: Result<T, quorate_core::types::ids::IdError>) -> Result<T, StartError> {
-    parsed.map_err(|e| StartError::Mismatch(e.to_string()))
 }
 
 fn start_home(
@@ -328,7 +251,7 @@ fn start_home(
     let home = Home::start(
         HomeConfig {
             deployment: config.deployment,
-            home: name(HomeId::new(&config.cluster))?,
+            home: HomeId::new(&config.cluster).map_err(|e| StartError::Mismatch(e.to_string()))?,
             node: config.node,
             nodes: trust.own().endpoints.keys().copied().collect(),
             policy_text: named.in_words(),
@@ -358,68 +281,45 @@ fn start_home(
 }
 
 async fn start_planes(
-    core: &Arc<Core>,
+    node: &Arc<NodeState>,
     trust: &Arc<TrustStore>,
-    certs: &Arc<CertSource>,
     tasks: &mut Vec<tokio::task::JoinHandle<()>>,
-) -> Result<Vec<Running>, StartError> {
-    let listen = &core.config.listen;
-    let failed = |plane, address| move |source| StartError::Listen { address, plane, source };
-    let fixed = |config: Arc<rustls::ServerConfig>| tokio::sync::watch::channel(config).1;
-    let limits = ServeLimits::default();
-    let health = health_plane::router(Arc::new(health::Health(core.clone())));
-    let mut out = vec![
-        serve::spawn(listen.health, None, health, limits)
-            .await
-            .map_err(failed("health", listen.health))?,
+) -> Result<Vec<Listener>, StartError> {
+    let NodeState { config, certs, .. } = &**node;
+    let listen = &config.listen;
+    let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone() };
+    let operator = quorate_http::operator::router(operator::routes(node.clone()), own);
+    let mut planes = vec![
+        ("health", listen.health, None, quorate_http::health::router(node.clone())),
+        ("operator", listen.operator, Some(tls::operator_server(trust, certs)), operator),
     ];
-    let own =
-        OwnCluster { deployment: core.config.deployment, cluster: core.config.cluster.clone() };
-    let router = operator_plane::router(Arc::new(operator::Operations(core.clone())), own);
-    let tls = fixed(tls::operator_server(trust, certs));
-    out.push(
-        serve::spawn(listen.operator, Some(tls), router, limits)
-            .await
-            .map_err(failed("operator", listen.operator))?,
-    );
-    if let (Role::Custodian(custodian), Some(address)) = (&core.role, listen.registry) {
-        let router = registry_plane::router(Arc::new(custodian.clone()), core.config.deployment);
-        let tls = fixed(tls::registry_server(trust, certs));
-        out.push(
-            serve::spawn(address, Some(tls), router, limits)
-                .await
-                .map_err(failed("registry", address))?,
-        );
+    if let (Some(custodian), Some(address)) = (node.custodian(), listen.registry) {
+        let router = registry::router(Arc::new(custodian.clone()), config.deployment);
+        planes.push(("registry", address, Some(tls::registry_server(trust, certs)), router));
     }
-    if let (Role::Custodian(custodian), Some(address)) = (&core.role, listen.audit) {
-        let router = audit_plane::router(Arc::new(custodian.clone()));
-        let tls = fixed(tls::audit_server(certs));
-        out.push(
-            serve::spawn(address, Some(tls), router, limits)
-                .await
-                .map_err(failed("audit", address))?,
-        );
+    if let (Some(custodian), Some(address)) = (node.custodian(), listen.audit) {
+        let router = audit::router(Arc::new(custodian.clone()));
+        planes.push(("audit", address, Some(tls::audit_server(certs)), router));
     }
-    if let (Role::Home(home), Some(address)) = (&core.role, listen.client) {
-        let (Some(cert), Some(key)) = (&core.config.tls.client_cert, &core.config.tls.client_key)
-        else {
+    if let (Some(home), Some(address)) = (node.home(), listen.client) {
+        let (Some(cert), Some(key)) = (&config.tls.client_cert, &config.tls.client_key) else {
             return Err(StartError::Mismatch(
                 "tls.client_cert and tls.client_key are missing".into(),
             ));
         };
         let source = CertSource::load("client plane", cert, key)?;
-        tasks.push(source.watch(core.config.limits.cert_warn_days));
-        let most = quorate_http::envelope::Limits {
-            requests_max: core.config.limits.client_in_flight_max,
-            ..quorate_http::envelope::Limits::default()
-        };
-        let router = quorate_home_node::client_plane().router(home.clone(), most);
-        let tls = fixed(tls::client_plane_server(&source));
-        out.push(
-            serve::spawn(address, Some(tls), router, limits)
-                .await
-                .map_err(failed("client", address))?,
-        );
+        tasks.push(source.watch(config.limits.cert_warn_days));
+        let limits =
+            Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
+        let router = quorate_home_node::client_plane().router(home.clone(), limits);
+        planes.push(("client", address, Some(tls::client_plane_server(&source)), router));
     }
-    Ok(out)
+    let mut listeners = Vec::new();
+    for (plane, address, tls, router) in planes {
+        // The configuration never changes: `CertSource` reloads certificates by itself.
+        let tls = tls.map(|config| tokio::sync::watch::channel(config).1);
+        let started = serve::spawn(address, tls, router, ServeLimits::default()).await;
+        listeners.push(started.map_err(|source| StartError::Listen { address, plane, source })?);
+    }
+    Ok(listeners)
 }

@@ -1,20 +1,19 @@
-//! `/console/`: what an operator plane's JSON says, as a page that refreshes itself.
+//! The read-only status page at `/console/`.
 //!
-//! One document with its style and script inside, and nothing from elsewhere:
-//! the browser is told so. It reads the routes that the operator's certificate
-//! opens anyway, changes nothing, and puts what it reads into text, never into markup.
+//! The page is one document with inline style and script, and its content security policy forbids
+//! everything else. It polls the operator plane and inserts the replies as text, never as markup.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-const PAGE: &str = include_str!("console/page.html");
-const STYLE: &str = include_str!("console/page.css");
-const SCRIPT: &str = include_str!("console/page.js");
+const PAGE: &str = include_str!("page.html");
+const STYLE: &str = include_str!("page.css");
+const SCRIPT: &str = include_str!("page.js");
 
-/// The page, with a fresh nonce: style and script run because they bear it.
-pub(super) fn page() -> Response {
+/// Serves the page with a fresh nonce for its style and script.
+pub(super) async fn page() -> Response {
     let nonce = STANDARD.encode(rand::random::<[u8; 18]>());
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"

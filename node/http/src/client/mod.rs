@@ -1,22 +1,25 @@
 //! The client plane: chats, messages and objects over HTTPS and JSON.
 //!
-//! One handler serves every [`Operation`]: it parses, calls [`Perform`], and prints. Preconditions
-//! are as in RFC 9110 section 13. Bytes, cookies and the event stream have handlers of their own.
+//! One handler serves every [`Operation`], with preconditions as in RFC 9110 section 13. Object
+//! content, sessions and the event stream have their own handlers.
 
-use super::envelope::{Limits, wrap};
-use super::input::{self, Params, Segments};
-use super::openapi;
-use super::problem::Handled;
-use super::session::{Credential, Credentials, open_session};
-use super::{events, objects};
+mod errors;
+mod events;
+mod objects;
+mod openapi;
+pub(crate) mod session;
+
 use crate::home_api::{At, HomeApi, Perform};
+use crate::input::{self, Segments};
+use crate::middleware::{Limits, wrap};
+use crate::problem::HttpResult;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
-use quorate_protocol::api::POSITION_HEADER;
 use quorate_protocol::operation::{Operation, Parts, RequestBody};
+use session::{Authentication, Credential, open_session};
 use std::sync::Arc;
 
 /// The routes of a home's client plane, with the OpenAPI document that describes them.
@@ -26,7 +29,7 @@ pub struct ClientPlane<H> {
 }
 
 impl<H: HomeApi> Default for ClientPlane<H> {
-    /// With the routes that are no [`Operation`].
+    /// Starts with the routes that are not an [`Operation`].
     fn default() -> Self {
         let routes = Router::new()
             .route("/v1/session", post(open_session::<H>))
@@ -37,7 +40,7 @@ impl<H: HomeApi> Default for ClientPlane<H> {
 }
 
 impl<H: HomeApi> ClientPlane<H> {
-    /// Adds an operation: its route and its entry in the document.
+    /// Adds an operation's route and OpenAPI entry.
     #[must_use]
     pub fn with<O: Operation>(mut self) -> Self
     where
@@ -49,12 +52,10 @@ impl<H: HomeApi> ClientPlane<H> {
         self
     }
 
-    /// The document, as `GET /v1/openapi.json` serves it.
     pub fn document(&self) -> &utoipa::openapi::OpenApi {
         &self.document
     }
 
-    /// The router over a home.
     pub fn router(self, home: Arc<H>, limits: Limits) -> Router {
         let document = Arc::new(self.document);
         let serve = get(move || std::future::ready(Json(document.clone())));
@@ -66,19 +67,19 @@ impl<H: HomeApi> ClientPlane<H> {
 async fn handle<H: Perform<O> + HomeApi, O: Operation>(
     State(home): State<Arc<H>>,
     request: Request,
-) -> Handled<Response> {
+) -> HttpResult<Response> {
     let (mut parts, body) = request.into_parts();
     let accepted = match (O::NEEDS_GRANT, O::TAKES_COOKIE) {
-        (false, _) => Credentials::None,
-        (true, false) => Credentials::Grant,
-        (true, true) => Credentials::GrantOrCookie,
+        (false, _) => Authentication::None,
+        (true, false) => Authentication::Grant,
+        (true, true) => Authentication::GrantOrCookie,
     };
     let credential = Credential::of(&parts, &*home, accepted).await?;
     let Segments(path) = Segments::from_request_parts(&mut parts, &home).await?;
-    let Params(query) = Params::from_request_parts(&mut parts, &home).await?;
+    let query = input::query(&parts)?;
     let revision = if O::REPLACES { input::if_match(&parts.headers)? } else { 0 };
     let body = match O::Body::BYTES_MAX {
-        0 => serde_json::from_str("null").expect("an operation without a body takes nothing"),
+        0 => serde_json::from_str("null").expect("an empty body type parses from null"),
         max => {
             let (body, bytes): (O::Body, _) = input::json(&parts.headers, body, max).await?;
             body.check(bytes)?;
@@ -92,16 +93,16 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
 
 fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Reply>) -> Response {
     let (revision, location) = (O::revision(&done.value), O::location(&done.value));
-    let known = revision.is_some_and(|revision| input::none_match(headers, revision));
+    let position = done.position_header();
+    let known = revision.is_some_and(|r| input::is_cached(headers, &format!("\"{r}\"")));
     let status = match known && O::METHOD == Method::GET {
         true => StatusCode::NOT_MODIFIED,
-        false => StatusCode::from_u16(O::STATUS).expect("an operation's status is one of HTTP's"),
+        false => StatusCode::from_u16(O::STATUS).expect("operations have valid statuses"),
     };
     let mut reply = match status {
-        StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT => status.into_response(),
-        _ => (status, Json(done.value)).into_response(),
+        StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT => (status, position, ()).into_response(),
+        _ => (status, position, Json(done.value)).into_response(),
     };
-    position(&mut reply, done.shard, done.index);
     if let Some(revision) = revision {
         reply.headers_mut().insert(header::ETAG, input::etag(revision));
     }
@@ -109,14 +110,4 @@ fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Reply>) -> Response {
         reply.headers_mut().insert(header::LOCATION, location);
     }
     reply
-}
-
-/// Says which log position a reply is true at, if at any.
-pub(super) fn position(reply: &mut Response, shard: u32, index: u64) {
-    if index == 0 {
-        return;
-    }
-    let value = HeaderValue::from_str(&format!("{shard}:{index}"))
-        .expect("digits and a colon are header text");
-    reply.headers_mut().insert(POSITION_HEADER, value);
 }

@@ -1,0 +1,134 @@
+//! Maps the errors of home operations to problem documents.
+
+use crate::home_api::{HomeError, UploadRefusal};
+use crate::input::etag;
+use crate::problem::{self, Failure, ProblemKind};
+use axum::http::header;
+use quorate_authz::grant::GrantRefusal;
+use quorate_authz::service::ServiceRefusal;
+use quorate_protocol::api::QuorumProblem;
+use quorate_protocol::operation::InvalidRequest;
+
+/// Suggested wait if custodians are unreachable.
+const QUORUM_RETRY_MS: u64 = 5_000;
+
+impl From<InvalidRequest> for Failure {
+    fn from(e: InvalidRequest) -> Self {
+        let kind = match e.code {
+            "content_too_large" => problem::CONTENT_TOO_LARGE,
+            "path_invalid" => problem::PATH_INVALID,
+            _ => problem::BODY_INVALID,
+        };
+        kind.because(e.detail).code(e.code).next_step(e.next_step)
+    }
+}
+
+impl From<HomeError> for Failure {
+    fn from(error: HomeError) -> Self {
+        let detail = error.to_string();
+        match error {
+            HomeError::NotFound { .. } => problem::NOT_FOUND.because(detail),
+            HomeError::Denied { why, .. } => {
+                let (kind, code) = classify_grant(why);
+                kind.because(detail).code(code).next_step(why.text())
+            }
+            HomeError::Service { why, .. } => {
+                classify_service(why).because(detail).code(why.code()).next_step(why.text())
+            }
+            HomeError::Statement { code, .. } => {
+                classify_statement(&code).because(detail).code(format!("statement_{code}"))
+            }
+            HomeError::Spent { retry_ms, account, .. } => match account {
+                true => problem::ACCOUNT_BUDGET.because(detail).retry(retry_ms),
+                false => problem::CUSTODIAN_BUDGET.because(detail).retry(retry_ms),
+            },
+            HomeError::RevisionMismatch { current } => {
+                let kind = problem::REVISION_MISMATCH;
+                let advice = format!("{} and If-Match: \"{current}\"", kind.next_step);
+                kind.because(detail).next_step(advice).header(header::ETAG, etag(current))
+            }
+            HomeError::Invalid { .. } => problem::INVALID.because(detail),
+            HomeError::IdempotencyMismatch => problem::IDEMPOTENCY_MISMATCH.because(detail),
+            HomeError::Quorum { problem, outcome, .. } => {
+                no_quorum(detail, problem).outcome(outcome)
+            }
+            HomeError::Unavailable { retry_ms, outcome, .. } => {
+                problem::UNAVAILABLE.because(detail).outcome(outcome).retry(retry_ms)
+            }
+            HomeError::Upload { why, .. } => match why {
+                UploadRefusal::Incomplete => problem::UPLOAD_INCOMPLETE.because(detail),
+                UploadRefusal::Complete => problem::UPLOAD_COMPLETE.because(detail),
+                UploadRefusal::TooMany => problem::TOO_MANY_UPLOADS.because(detail),
+            },
+            HomeError::Damaged { .. } | HomeError::Corrupt { .. } => {
+                problem::CORRUPT.because(detail)
+            }
+        }
+    }
+}
+
+/// Returns kind and code: 401 if signing a new grant helps, 403 if the caller lacks permission.
+fn classify_grant(why: GrantRefusal) -> (ProblemKind, &'static str) {
+    use GrantRefusal::*;
+    match why {
+        TooLong | NotCompact | NotBase64url | Header | Critical | Algorithm | Type | Payload
+        | Actions | Chats | Ceiling | Lifetime | SignatureForm => {
+            (problem::GRANT_INVALID, "grant_malformed")
+        }
+        Signature => (problem::GRANT_INVALID, "grant_signature"),
+        NotYetValid => (problem::GRANT_INVALID, "grant_not_yet"),
+        Expired => (problem::GRANT_INVALID, "grant_expired"),
+        IdReused => (problem::GRANT_INVALID, "grant_id_reused"),
+        CeilingSpent => (problem::GRANT_INVALID, "grant_ceiling_spent"),
+        OtherDeployment => (problem::FORBIDDEN, "grant_other_deployment"),
+        OtherHome => (problem::FORBIDDEN, "grant_other_home"),
+        ActionNotGranted => (problem::FORBIDDEN, "grant_action"),
+        ChatNotGranted => (problem::FORBIDDEN, "grant_chat"),
+        EpochBeforeRange | EpochAfterRange => (problem::FORBIDDEN, "grant_epoch"),
+        DeviceUnknown
+        | DeviceExpired
+        | DeviceRevoked
+        | ChatUnknown
+        | ChatForked
+        | NotMember
+        | EpochBeforeMembership
+        | ServiceCredential => (problem::FORBIDDEN, why.code()),
+    }
+}
+
+fn classify_service(why: ServiceRefusal) -> ProblemKind {
+    use ServiceRefusal::*;
+    match why {
+        Malformed | Signature | NotYetValid | Expired => problem::GRANT_INVALID,
+        _ => problem::FORBIDDEN,
+    }
+}
+
+fn classify_statement(code: &str) -> ProblemKind {
+    match code {
+        "fork" | "behind" | "forked" => problem::STATEMENT_CONFLICT,
+        "device"
+        | "unsigned"
+        | "not_a_member"
+        | "role"
+        | "invite"
+        | "not_public"
+        | "not_member"
+        | "role_missing"
+        | "epoch_before_membership"
+        | "signature" => problem::STATEMENT_FORBIDDEN,
+        _ => problem::STATEMENT_INVALID,
+    }
+}
+
+fn no_quorum(detail: String, quorum: QuorumProblem) -> Failure {
+    let mut failure = match quorum.unreachable.is_empty() {
+        true => problem::QUORUM_REFUSED.because(detail),
+        false => problem::QUORUM_UNREACHABLE.because(detail).retry(QUORUM_RETRY_MS),
+    };
+    if let Some(set) = quorum.would_suffice.first().filter(|set| !set.is_empty()) {
+        failure.problem.next_step += &format!("; {} would suffice", set.join(" and "));
+    }
+    failure.problem.quorum = Some(quorum);
+    failure
+}

@@ -1,0 +1,134 @@
+//! Middleware of all planes: request id, concurrency limit, deadline, panics, errors, metrics.
+
+use crate::problem::{self, Failure, HttpResult, RETRY_MS};
+use axum::Router;
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{Extensions, HeaderValue, Method, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use quorate_core::types::{Outcome, RequestId};
+use quorate_protocol::api::REQUEST_HEADER;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+
+/// Longest time from the arrival of a request's headers to its reply.
+const REQUEST_MS_MAX: u64 = 30_000;
+/// Most concurrent requests on one plane of one node.
+const REQUESTS_MAX: usize = 512;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub request_ms_max: u64,
+    pub requests_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { request_ms_max: REQUEST_MS_MAX, requests_max: REQUESTS_MAX }
+    }
+}
+
+struct PlaneState {
+    name: &'static str,
+    limits: Limits,
+    permits: Semaphore,
+}
+
+/// Adds the middleware to `router`, and replies for unknown routes and methods.
+pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
+    let state = Arc::new(PlaneState { name, limits, permits: Semaphore::new(limits.requests_max) });
+    router
+        .fallback(unknown_route)
+        .method_not_allowed_fallback(wrong_method)
+        .layer(from_fn_with_state(state, handle))
+}
+
+/// Returns the id of a request inside a [`wrap`]ped router.
+pub(crate) fn request_id(extensions: &Extensions) -> RequestId {
+    *extensions.get().expect("the middleware sets the request id")
+}
+
+async fn unknown_route(request: Request) -> Failure {
+    let (method, path) = (request.method(), request.uri().path());
+    problem::ROUTE_UNKNOWN.because(format!("{method} {path:.200} is not a route of this listener"))
+}
+
+async fn wrong_method(request: Request) -> Failure {
+    problem::METHOD_NOT_ALLOWED.because(format!("{} {}", request.method(), request.uri().path()))
+}
+
+async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Next) -> Response {
+    let started = Instant::now();
+    let method = method_label(request.method());
+    let route = request.extensions().get().map_or("unmatched", MatchedPath::as_str).to_owned();
+    let given = request.headers().get(REQUEST_HEADER).map(|id| id.to_str().ok()?.parse().ok());
+    let id = given.flatten().unwrap_or_else(|| RequestId(rand::random()));
+    let reply = if given == Some(None) {
+        let detail = format!("the header {REQUEST_HEADER} must be 32 hex characters");
+        Err(problem::REQUEST_ID_INVALID.because(detail))
+    } else {
+        run_within_limits(&plane, id, request, next).await
+    };
+    let reply = finish(reply.into_response(), id);
+    let labels = [
+        ("plane", plane.name.to_owned()),
+        ("route", route),
+        ("method", method.to_owned()),
+        ("status", reply.status().as_u16().to_string()),
+    ];
+    metrics::counter!("quorate_http_requests_total", &labels).increment(1);
+    metrics::histogram!("quorate_http_request_seconds", &labels)
+        .record(started.elapsed().as_secs_f64());
+    reply
+}
+
+/// Callers can send any method, but the set of metric labels must be bounded.
+fn method_label(method: &Method) -> &'static str {
+    let known = ["GET", "HEAD", "POST", "PUT", "DELETE"];
+    known.into_iter().find(|name| *name == method.as_str()).unwrap_or("other")
+}
+
+async fn run_within_limits(
+    plane: &PlaneState,
+    id: RequestId,
+    mut request: Request,
+    next: Next,
+) -> HttpResult<Response> {
+    let Limits { request_ms_max, requests_max } = plane.limits;
+    let Ok(_permit) = plane.permits.try_acquire() else {
+        let detail = format!("the limit of {requests_max} concurrent requests is reached");
+        return Err(problem::OVERLOADED.because(detail).retry(RETRY_MS));
+    };
+    // An interrupted read has no effect, but an interrupted write may have been proposed.
+    let outcome = if request.method().is_safe() { Outcome::NotDone } else { Outcome::Unknown };
+    request.extensions_mut().insert(id);
+    let work = AssertUnwindSafe(next.run(request)).catch_unwind();
+    match tokio::time::timeout(Duration::from_millis(request_ms_max), work).await {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(_panic)) => {
+            // The panic hook has printed the location. This line ties it to the request.
+            tracing::error!(request = %id, plane = plane.name, "a request handler panicked");
+            let detail = "the request hit a bug; search the node's log for the request id";
+            Err(problem::INTERNAL.because(detail).outcome(outcome))
+        }
+        Err(_elapsed) => {
+            let detail = format!("no answer within {request_ms_max} ms");
+            Err(problem::TIMEOUT.because(detail).outcome(outcome).retry(RETRY_MS))
+        }
+    }
+}
+
+fn finish(mut reply: Response, id: RequestId) -> Response {
+    let id = id.to_string();
+    if let Some(failure) = reply.extensions_mut().remove::<Failure>() {
+        let allowed = reply.headers_mut().remove(header::ALLOW);
+        reply = failure.into_reply(&id);
+        reply.headers_mut().extend(allowed.map(|methods| (header::ALLOW, methods)));
+    }
+    let value = HeaderValue::from_str(&id).expect("hex is header text");
+    reply.headers_mut().insert(REQUEST_HEADER, value);
+    reply
+}

@@ -1,0 +1,58 @@
+//! Changes the members and leaders of the node's own cluster.
+
+use super::handler::{Body, Caller, Reply, ThisNode, confirm};
+use quorate_core::types::Outcome;
+use quorate_http::operator::OperatorError;
+use quorate_http::problem::{self, Failure};
+use quorate_protocol::api::operator::{AddNode, RemoveNode, TransferLeader};
+use quorate_raft::membership::MembershipError;
+use std::time::Duration;
+
+/// Longest wait for another node to become leader.
+const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub async fn add_node(node: ThisNode, by: Caller, body: Body<AddNode>) -> Reply {
+    let AddNode { node: id, address } = body.0;
+    tracing::warn!(operator = by.name, node = id, "adding a node");
+    node.cluster.add_node(id, &address).await.map_err(membership_failure)?;
+    confirm(format!("Added node {id} at {address}. It votes in every group."))
+}
+
+pub async fn remove_node(node: ThisNode, by: Caller, body: Body<RemoveNode>) -> Reply {
+    let id = body.0.node;
+    tracing::warn!(operator = by.name, node = id, "removing a node");
+    node.cluster.remove_node(id).await.map_err(membership_failure)?;
+    confirm(format!("Removed node {id}. Its id cannot be used again."))
+}
+
+pub async fn transfer_leader(node: ThisNode, body: Body<TransferLeader>) -> Reply {
+    let TransferLeader { group: id, to } = body.0;
+    let unknown = || problem::INVALID.because(format!("there is no group {id}"));
+    let group = node.cluster.group(id).ok_or_else(unknown)?;
+    let status = group.status();
+    if !group.is_leader() {
+        return Err(OperatorError::NotLeader { leader: status.leader }.into());
+    }
+    if !status.voters.contains_key(&to) {
+        let voters: Vec<_> = status.voters.keys().map(u64::to_string).collect();
+        let detail = format!("node {to} is not a voter; the voters are {}", voters.join(", "));
+        return Err(problem::INVALID.because(detail));
+    }
+    group.transfer_to(to).await.map_err(|e| problem::REFUSED.because(e))?;
+    let mut leadership = group.leadership();
+    let elected = leadership.wait_for(|l| l.leader == Some(to));
+    if !matches!(tokio::time::timeout(TRANSFER_WAIT_MAX, elected).await, Ok(Ok(_))) {
+        let detail = format!("node {to} has not become the leader of group {id} yet");
+        return Err(Failure::unavailable(detail).outcome(Outcome::Unknown));
+    }
+    confirm(format!("Made node {to} the leader of group {id}."))
+}
+
+fn membership_failure(error: MembershipError) -> Failure {
+    use MembershipError::*;
+    match error {
+        Refused { .. } | LastVoter(_) => problem::REFUSED.because(error),
+        NoMember(_) => problem::INVALID.because(error),
+        Unreachable { .. } | Step { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
+    }
+}

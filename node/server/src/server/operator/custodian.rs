@@ -1,0 +1,176 @@
+//! Operator routes of a custodian: freezes, key slots, and statements signed by officers.
+
+use super::handler::{Body, Caller, Reply, ThisNode, parse, to_failure};
+use crate::server::officers;
+use crate::server::state::NodeState;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use quorate_core::types::LogHead;
+use quorate_custodian_node::{Custodian, Recorded};
+use quorate_http::input::JsonBody;
+use quorate_http::problem::{self, Failure, HttpResult};
+use quorate_protocol::api::keys::{KeysDone, KeysStep, KeysView};
+use quorate_protocol::api::officers::*;
+use quorate_protocol::api::operator::*;
+use quorate_protocol::peer::{FreezeScope, KeyRef};
+use std::sync::Arc;
+
+pub fn routes() -> Router<Arc<NodeState>> {
+    Router::new()
+        .route("/v1/freeze", post(freeze))
+        .route("/v1/thaw", post(thaw))
+        .route("/v1/shred", post(shred))
+        .route("/v1/accept-head", post(accept_checkpoint))
+        .route("/v1/keys", get(show_keys))
+        .route("/v1/keys/open", post(|n, by, body| keys(n, by, body, KeysStep::Open)))
+        .route("/v1/keys/rotate", post(|n, by, body| keys(n, by, body, KeysStep::Rotate)))
+        .route("/v1/keys/lock", post(|n, by, body| keys(n, by, body, KeysStep::Lock)))
+        .route("/v1/keys/rekey", post(|n, by, body| keys(n, by, body, KeysStep::Rekey)))
+        .route("/v1/keys/collect", post(|n, by, body| keys(n, by, body, KeysStep::Collect)))
+        .route("/v1/keys/confirm", post(|n, by, body| keys(n, by, body, KeysStep::Confirm)))
+        .route("/v1/keys/cancel", post(|n, by, body| keys(n, by, body, KeysStep::Cancel)))
+        .route("/v1/keys/remove", post(|n, by, body| keys(n, by, body, KeysStep::Remove)))
+        .route("/v1/officers", get(show_officers))
+        .route("/v1/officers/statements", post(submit))
+        .route("/v1/officers/proposals/{proposal}", get(show_proposal))
+        .route("/v1/orders", get(list_orders))
+        .route("/v1/orders/{order}", get(show_order))
+}
+
+fn custodian(node: &NodeState) -> HttpResult<&Custodian> {
+    node.custodian().ok_or_else(|| problem::WRONG_ROLE.because("only a custodian has this route"))
+}
+
+async fn freeze(node: ThisNode, by: Caller, JsonBody(request): Body<FreezeRequest>) -> Reply {
+    let (scope, reason) = (parse_scope(&request.scope)?, check_reason(request.reason)?);
+    let recorded = custodian(&node)?.freeze(by.0, scope, reason).await.map_err(to_failure)?;
+    let detail = format!("{} is frozen: no share of it is released here", format_scope(scope));
+    confirm_restriction(detail, recorded)
+}
+
+async fn thaw(node: ThisNode, by: Caller, JsonBody(request): Body<FreezeRequest>) -> Reply {
+    let (scope, reason) = (parse_scope(&request.scope)?, check_reason(request.reason)?);
+    let recorded = custodian(&node)?.thaw(by.0, scope, reason).await.map_err(to_failure)?;
+    let scope = format_scope(scope);
+    let detail = match &recorded.waits {
+        None => format!("{scope} is not frozen"),
+        Some(missing) => format!("the thaw of {scope} is decided and not in effect yet: {missing}"),
+    };
+    confirm_entry(detail, recorded)
+}
+
+async fn shred(node: ThisNode, by: Caller, JsonBody(request): Body<ShredRequest>) -> Reply {
+    let count = request.keys.len();
+    if !(1..=SHRED_KEYS_MAX).contains(&count) {
+        let detail = format!("keys has {count} items, it must have 1 to {SHRED_KEYS_MAX}");
+        return Err(problem::BODY_INVALID.because(detail));
+    }
+    let mut keys = Vec::new();
+    for key in &request.keys {
+        keys.push(KeyRef { chat: parse("chat", &key.chat)?, key_id: parse("key", &key.key_id)? });
+    }
+    let recorded = custodian(&node)?
+        .shred(by.0, keys, check_reason(request.reason)?)
+        .await
+        .map_err(to_failure)?;
+    let outcomes: Vec<_> = recorded.value.iter().map(|o| format!("{o:?}").to_lowercase()).collect();
+    confirm_restriction(format!("shares: {}", outcomes.join(", ")), recorded)
+}
+
+async fn accept_checkpoint(node: ThisNode, by: Caller, body: Body<AcceptHeadRequest>) -> Reply {
+    let AcceptHeadRequest { log, size, root, reason } = body.0;
+    let head = LogHead { log: parse("log", &log)?, size, root: parse("root", &root)? };
+    let recorded = custodian(&node)?
+        .accept_head(by.0, head, check_reason(reason)?)
+        .await
+        .map_err(to_failure)?;
+    confirm_entry(format!("the log of {log} goes on from entry {size}"), recorded)
+}
+
+async fn show_keys(node: ThisNode) -> Reply<KeysView> {
+    Ok(Json(custodian(&node)?.keys_view()))
+}
+
+async fn keys<T>(
+    node: ThisNode,
+    by: Caller,
+    body: Body<T>,
+    step: fn(T) -> KeysStep,
+) -> Reply<KeysDone> {
+    Ok(Json(custodian(&node)?.keys_step(by.0, step(body.0)).await.map_err(to_failure)?))
+}
+
+/// The officers' signatures authorise a statement. The operator only delivers it.
+async fn submit(
+    node: ThisNode,
+    by: Caller,
+    JsonBody(request): JsonBody<HandIn, STATEMENT_BODY_BYTES_MAX>,
+) -> Reply {
+    let recorded =
+        custodian(&node)?.hand_in(by.0, (&request.statement).into()).await.map_err(to_failure)?;
+    confirm_restriction(recorded.value.clone(), recorded)
+}
+
+async fn show_officers(node: ThisNode) -> Reply<OfficersView> {
+    Ok(Json(officers::officers(custodian(&node)?)?))
+}
+
+async fn show_proposal(node: ThisNode, Path(id): Path<String>) -> Reply<ProposalView> {
+    let found = officers::proposal(custodian(&node)?, &parse("proposal", &id)?)?;
+    found.map(Json).ok_or_else(|| not_submitted("proposal", &id))
+}
+
+async fn list_orders(node: ThisNode) -> Reply<OrdersView> {
+    Ok(Json(officers::orders(custodian(&node)?)?))
+}
+
+async fn show_order(node: ThisNode, Path(id): Path<String>) -> Reply<OrderDetail> {
+    let (order, custodian) = (parse("order", &id)?, custodian(&node)?.clone());
+    // This may scan thousands of rows.
+    let found = tokio::task::spawn_blocking(move || officers::order(&custodian, &order)).await;
+    let found =
+        found.map_err(|e| Failure::unavailable(format!("cannot read the order: {e}")))??;
+    found.map(Json).ok_or_else(|| not_submitted("order", &id))
+}
+
+fn not_submitted(kind: &str, id: &str) -> Failure {
+    problem::NOT_SUBMITTED.because(format!("{kind} {id} was never submitted here"))
+}
+
+fn confirm_entry<T>(detail: String, recorded: Recorded<T>) -> Reply {
+    let (entry, index) = (Some(recorded.entry), Some(recorded.position.index));
+    Ok(Json(OperatorDone { detail, entry, index, waits: recorded.waits }))
+}
+
+/// A restriction takes effect at once. Only its confirmation waits for cosignatures.
+fn confirm_restriction<T>(mut detail: String, recorded: Recorded<T>) -> Reply {
+    if let Some(missing) = &recorded.waits {
+        detail += &format!("; not confirmed yet: {missing}");
+    }
+    confirm_entry(detail, recorded)
+}
+
+fn check_reason(text: String) -> HttpResult<String> {
+    let chars = text.chars().count();
+    if (1..=REASON_CHARS_MAX).contains(&chars) && !text.chars().any(char::is_control) {
+        return Ok(text);
+    }
+    let detail =
+        format!("reason must be 1 to {REASON_CHARS_MAX} printable characters, it has {chars}");
+    Err(problem::BODY_INVALID.because(detail).next_step("give a one-line reason for the auditors"))
+}
+
+fn parse_scope(text: &str) -> HttpResult<FreezeScope> {
+    match text {
+        "all" => Ok(FreezeScope::All),
+        chat => parse("scope (`all` or a chat id)", chat).map(FreezeScope::Chat),
+    }
+}
+
+pub fn format_scope(scope: FreezeScope) -> String {
+    match scope {
+        FreezeScope::All => "all".into(),
+        FreezeScope::Chat(chat) => chat.to_string(),
+    }
+}

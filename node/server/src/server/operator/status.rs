@@ -1,0 +1,133 @@
+//! Reports the state of the node and its cluster.
+
+use super::handler::ThisNode;
+use crate::server::state::NodeState;
+use axum::Json;
+use quorate_authz::RELEASE_AUTHORITY;
+use quorate_custodian_node::{Custodian, CustodianStatus};
+use quorate_protocol::api::operator::*;
+use quorate_protocol::program::program_status;
+use quorate_raft::acknowledged::advice;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
+    let expires = node.certs.ends().duration_since(UNIX_EPOCH).ok();
+    let mut out = OperatorStatus {
+        deployment: node.config.deployment.to_string(),
+        role: node.config.role.to_string(),
+        cluster: node.config.cluster.clone(),
+        node: node.config.node,
+        version: env!("CARGO_PKG_VERSION").into(),
+        unlocked: node.custodian().is_none_or(|custodian| custodian.unlocked()),
+        groups: node.cluster.status().groups.iter().map(group_status).collect(),
+        certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
+        warnings: warnings(&node),
+        ..OperatorStatus::default()
+    };
+    match node.custodian().map(|custodian| (custodian, custodian.status())) {
+        Some((custodian, Ok(status))) => add_custodian(&mut out, custodian, status),
+        Some((_, Err(e))) => out.warnings.push(format!("the state cannot be read: {e}")),
+        None => out.warnings.push(format!("release authority: {RELEASE_AUTHORITY}")),
+    }
+    Json(out)
+}
+
+pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
+    let status = node.cluster.status();
+    let addresses: BTreeMap<_, _> =
+        status.groups.iter().flat_map(|g| g.voters.iter().chain(&g.learners)).collect();
+    let members = addresses.into_iter().map(|(node, address)| Member {
+        node: *node,
+        address: address.clone(),
+        voter: status.groups.iter().all(|g| g.voters.contains_key(node)),
+        rewound: status.rewound.get(node).map(ToString::to_string),
+    });
+    let groups = status.groups.iter().map(group_status).collect();
+    Json(ClusterView { cluster: status.cluster.clone(), groups, members: members.collect() })
+}
+
+fn group_status(group: &quorate_raft::group::GroupStatus) -> GroupStatus {
+    GroupStatus {
+        group: group.group,
+        leader: group.leader,
+        term: group.term,
+        last: group.last_log,
+        applied: group.last_applied,
+        voters: group.voters.keys().copied().collect(),
+        learners: group.learners.keys().copied().collect(),
+    }
+}
+
+fn warnings(node: &NodeState) -> Vec<String> {
+    let mut out = Vec::new();
+    let status = node.cluster.status();
+    if let Some(recovery) = &status.recovered {
+        let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
+        out.push(format!(
+            "RECOVERED without a majority at {} (Unix seconds): writes that only nodes {} acknowledged are lost",
+            recovery.at_s, lost.join(", ")
+        ));
+    }
+    if status.removed {
+        out.push("this node was removed from its cluster; its id cannot be used again".into());
+    }
+    for (id, why) in &status.rewound {
+        let advice = advice(&status.cluster, *id);
+        out.push(format!(
+            "node {id} is excluded, it lost what it had acknowledged: {why}; {advice}"
+        ));
+    }
+    let left_s = node.certs.ends().duration_since(SystemTime::now()).unwrap_or_default().as_secs();
+    if left_s < node.config.limits.cert_warn_days * 86_400 {
+        out.push(format!("the peer certificate expires in {} hours; renew it", left_s / 3_600));
+    }
+    out
+}
+
+fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: CustodianStatus) {
+    let overview = &status.overview;
+    let (audited, pruned) = custodian.last_audit().unwrap_or_default();
+    out.log = Some(LogStatus {
+        size: overview.log_size,
+        root: hex::encode(overview.log_root),
+        time_ms: overview.log_time_ms,
+        audited: audited.map(|a| AuditStatus { by: a.name, size: a.head.size, time_ms: a.time_ms }),
+        kept_from: pruned.map_or(0, |p| p.kept_from),
+    });
+    out.versions = Some(VersionsStatus {
+        wrapping: overview.wrapping,
+        wrapping_here: status.wrapping_loaded,
+        sealing: overview.sealing,
+        sealing_expires_ms: overview.sealing_expires_ms,
+        sealing_here: status.sealing_loaded,
+        shares: overview.live.iter().map(|(_, n)| n).sum(),
+        shares_left: overview.under_former_versions(),
+        lacking: overview.wrapping_lacking.iter().copied().collect(),
+    });
+    out.witnesses.extend(status.witnesses.into_iter().map(|w| WitnessStatus {
+        witness: w.witness.to_string(),
+        size: w.size,
+        time_s: w.time_s,
+        lag_entries: w.entries,
+        lag_s: w.age_ms / 1000,
+        why: w.why,
+    }));
+    out.waiting.extend(status.waiting.iter().map(|w| WaitingStatus {
+        entry: w.entry,
+        what: w.what.into(),
+        since_ms: w.since_ms,
+        have: w.have,
+        needed: w.needed,
+        missing: w.missing.iter().map(ToString::to_string).collect(),
+    }));
+    out.freezes.extend(status.freezes.into_iter().map(|(scope, row)| FreezeStatus {
+        scope: super::custodian::format_scope(scope),
+        position: row.entry,
+        reason: row.reason,
+    }));
+    out.programs = status.programs.iter().map(|(node, row)| program_status(*node, row)).collect();
+    out.cosignatures = Some(status.cosignatures);
+    out.closed = status.closed;
+    out.warnings.extend(status.warnings);
+}

@@ -1,0 +1,36 @@
+//! The parts of a running node that the operator and health planes use.
+
+use quorate_custodian_node::Custodian;
+use quorate_home_node::Home;
+use quorate_net::config::Config;
+use quorate_net::pki::CertSource;
+use quorate_raft::cluster::Cluster;
+use std::sync::Arc;
+
+pub(super) enum Role {
+    Home(Arc<Home>),
+    Custodian(Custodian),
+}
+
+pub(super) struct NodeState {
+    pub config: Config,
+    pub cluster: Cluster,
+    pub certs: Arc<CertSource>,
+    pub role: Role,
+}
+
+impl NodeState {
+    pub fn home(&self) -> Option<&Arc<Home>> {
+        match &self.role {
+            Role::Home(home) => Some(home),
+            Role::Custodian(_) => None,
+        }
+    }
+
+    pub fn custodian(&self) -> Option<&Custodian> {
+        match &self.role {
+            Role::Custodian(custodian) => Some(custodian),
+            Role::Home(_) => None,
+        }
+    }
+}
