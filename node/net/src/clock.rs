@@ -6,7 +6,9 @@ use std::sync::Arc;
 /// A source of wall-clock time in Unix milliseconds. Tests pass their own.
 pub type WallClock = Arc<dyn Fn() -> WallMs + Send + Sync>;
 
-/// The system's wall clock. With debug assertions, the failpoint `custodian-clock=return(MS)` is added to it.
+/// Returns the system clock.
+///
+/// In debug builds, the failpoint `custodian-clock=return(MS)` shifts it by `MS`.
 pub fn system_clock() -> WallClock {
     Arc::new(|| {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

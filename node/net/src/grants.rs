@@ -1,17 +1,18 @@
-//! A node's memory of grants it read before: the engine's [`KnownGrants`] with a bound.
+//! A bounded cache of parsed and verified grants.
 //!
-//! Two halves, as a clock with one bit: what is asked for moves to the young
-//! half, and when that is full the old one is forgotten whole.
+//! It has two generations. A lookup moves a grant to the young one. When that is full, it becomes
+//! the old generation, and the previous old one is dropped.
 
+use parking_lot::Mutex;
 use quorate_authz::grant::{Grant, GrantHash, KnownGrants};
 use quorate_core::crypto::sign::PUBLIC_LEN;
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-/// Bytes of one half, by [`cost`]: some thousand grants of a chat each, a few hundred of the longest.
+/// Size of one generation: thousands of single-chat grants, or hundreds of the longest.
 const HALF_BYTES_MAX: usize = 4 << 20;
-/// What a grant takes beside its text and its parsed claims, about as long again, in bytes.
+/// Overhead of an entry, in addition to the text and the parsed claims of similar size.
 const ENTRY_BYTES: usize = 512;
 
 fn cost(grant: &Grant) -> usize {
@@ -53,18 +54,11 @@ impl Halves {
     }
 }
 
-/// Grants read before, at most some megabytes of them.
 #[derive(Default)]
 pub struct GrantMemory(Mutex<Halves>);
 
-impl GrantMemory {
-    fn halves(&self) -> MutexGuard<'_, Halves> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl fmt::Debug for GrantMemory {
-    /// Without the grants: who holds one can act under it.
+    /// Omits the grants, because they are bearer tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("GrantMemory")
     }
@@ -72,20 +66,19 @@ impl fmt::Debug for GrantMemory {
 
 impl KnownGrants for GrantMemory {
     fn recall(&self, hash: &GrantHash) -> Option<Arc<Grant>> {
-        self.halves().get(hash).map(|row| row.grant)
+        self.0.lock().get(hash).map(|row| row.grant)
     }
 
     fn signer(&self, hash: &GrantHash) -> Option<[u8; PUBLIC_LEN]> {
-        self.halves().get(hash)?.signer
+        self.0.lock().get(hash)?.signer
     }
 
     fn keep(&self, grant: &Arc<Grant>, signer: Option<[u8; PUBLIC_LEN]>) {
-        let mut halves = self.halves();
+        let mut halves = self.0.lock();
         let held = halves.get(grant.hash());
-        let signer = match &held {
-            Some(held) if signer.is_none() || held.signer == signer => return,
-            _ => signer,
-        };
+        if held.is_some_and(|held| signer.is_none() || held.signer == signer) {
+            return;
+        }
         halves.put(Row { grant: grant.clone(), signer });
     }
 }
@@ -126,7 +119,7 @@ mod tests {
         let wrong = Err(GrantRefusal::Signature);
         assert_eq!(memory.verify(&g, &key(2).public()), wrong);
         assert!(memory.recall(g.hash()).is_none(), "what does not hold is not kept");
-        // Read and not verified: it is known, and nobody is known to have signed it.
+        // Parsed but not verified: the grant is cached without a signer.
         memory.keep(&g, None);
         assert_eq!(memory.signer(g.hash()), None);
         memory.verify(&g, &key(1).public()).unwrap();
@@ -134,7 +127,7 @@ mod tests {
         memory.keep(&g, None);
         assert_eq!(memory.signer(g.hash()), Some(key(1).public()));
         assert_eq!(memory.verify(&g, &key(2).public()), wrong);
-        // One byte more is another text, and read as what it is.
+        // A text that differs by one byte misses the cache.
         let bent = format!("{}.", g.compact());
         let read = memory.read(&bent, &GrantHash::of(&bent));
         assert_eq!(read.err(), Some(GrantRefusal::NotCompact));
@@ -156,7 +149,7 @@ mod tests {
             assert!(memory.recall(used.hash()).is_some(), "after {id}");
         }
         assert!(memory.recall(grant(1, 40).hash()).is_none());
-        let halves = memory.halves();
+        let halves = memory.0.lock();
         let held = |half: &HashMap<_, Row>| half.values().map(|r| cost(&r.grant)).sum::<usize>();
         assert!(held(&halves.young) <= HALF_BYTES_MAX && held(&halves.old) <= HALF_BYTES_MAX);
         assert_eq!(held(&halves.young), halves.young_bytes);

@@ -1,4 +1,4 @@
-//! What every node process needs before it knows whether it is a home or a custodian.
+//! The foundations that home and custodian nodes share.
 //!
 //! Configuration, certificates and trust, connections between nodes, locked memory, metrics.
 //! No consensus and no database: client programs link this crate, too.

@@ -1,25 +1,21 @@
-//! Memory for data keys: locked, left out of core dumps, wiped when given back.
+//! Memory for data keys: locked, excluded from core dumps, and wiped after use.
 //!
-//! One slab of pages holds every leased key of the process, so that one
-//! `mlock` and one `madvise` cover them all and the number of keys is bounded by its size.
-//! Where the system refuses (RLIMIT_MEMLOCK too low), the slab works all the
-//! same and says so in `status`: refusing to serve would not make it safer.
-//!
-//! See mlock(2), madvise(2) (`MADV_DONTDUMP`, `MADV_WIPEONFORK`).
+//! One slab holds all leased keys, so one mlock(2) and madvise(2) cover them, and its size limits
+//! their number. If `RLIMIT_MEMLOCK` is too low, the slab still works and `status` warns: refusing
+//! to serve would not make the keys safer.
 #![allow(unsafe_code)]
 
+use parking_lot::Mutex;
 use quorate_core::types::{DataKey, Secret};
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use zeroize::Zeroize;
 
 const SLOT_BYTES: usize = 32;
 
-/// Has the kernel write no core file of this process, whatever ends it: messages
-/// pass through ordinary memory, and a core would keep some of them. Whether it agreed.
+/// Disables core dumps, which could contain plaintext. Returns whether it succeeded.
 ///
-/// Undumpable as well as a limit of 0, for a `core_pattern` that is a pipe ignores
-/// the limit; see prctl(2) (`PR_SET_DUMPABLE`), core(5).
+/// Also clears `PR_SET_DUMPABLE`, because a piped `core_pattern` ignores the limit; see core(5).
 pub fn leave_no_core() -> bool {
     let none = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the limit is read from a value that outlives the call.
@@ -29,7 +25,6 @@ pub fn leave_no_core() -> bool {
     limited && undumpable
 }
 
-/// Pages of key slots.
 pub struct LockedSlab {
     base: NonNull<u8>,
     bytes: usize,
@@ -45,10 +40,7 @@ unsafe impl Send for LockedSlab {}
 unsafe impl Sync for LockedSlab {}
 
 impl LockedSlab {
-    /// Maps and locks room for `slots` keys.
-    ///
-    /// # Errors
-    /// What the system said when there is no memory at all; not being allowed to lock is no error.
+    /// Maps and locks memory for `slots` keys. A failure to lock is not an error.
     pub fn new(slots: usize) -> std::io::Result<Arc<Self>> {
         let page = 4096;
         let bytes = (slots.max(1) * SLOT_BYTES).div_ceil(page) * page;
@@ -75,7 +67,7 @@ impl LockedSlab {
                 | libc::madvise(base, bytes, libc::MADV_WIPEONFORK)
         };
         if dumped != 0 {
-            tracing::warn!("the kernel does not leave key memory out of core dumps");
+            tracing::warn!("cannot exclude key memory from core dumps");
         }
         let base = NonNull::new(base.cast()).ok_or_else(std::io::Error::last_os_error)?;
         Ok(Arc::new(Self {
@@ -91,9 +83,9 @@ impl LockedSlab {
         self.locked
     }
 
-    /// Takes a key over. `None` when all slots are in use.
+    /// Moves a key into the slab. Returns `None` if all slots are in use.
     pub fn store(self: &Arc<Self>, key: DataKey) -> Option<LockedKey> {
-        let slot = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop()?;
+        let slot = self.free.lock().pop()?;
         let out = LockedKey { slab: self.clone(), slot };
         // SAFETY: the slot lies inside the mapping (it came from `free`), is
         // aligned for bytes, and is this value's alone until it is dropped.
@@ -127,7 +119,7 @@ impl LockedKey {
         unsafe { self.slab.base.add(self.slot * SLOT_BYTES) }
     }
 
-    /// A copy for a moment's use; it wipes itself.
+    /// Returns a copy for brief use, which is wiped when dropped.
     pub fn key(&self) -> DataKey {
         // SAFETY: written in `store`, not written again before this value is dropped.
         let bytes = unsafe { std::slice::from_raw_parts(self.at().as_ptr(), SLOT_BYTES) };
@@ -141,7 +133,7 @@ impl Drop for LockedKey {
         unsafe {
             std::slice::from_raw_parts_mut(self.at().as_ptr(), SLOT_BYTES).zeroize();
         }
-        let mut free = self.slab.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = self.slab.free.lock();
         free.push(self.slot);
     }
 }

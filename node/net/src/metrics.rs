@@ -1,20 +1,18 @@
 //! One Prometheus recorder for the process.
 //!
-//! Nodes of an embedded deployment share it, so everything that counts per node
-//! carries `cluster` and `node` labels. No label ever names an account, a chat
-//! or a key.
+//! The nodes of an embedded deployment share it, so per-node metrics have `cluster` and `node`
+//! labels. No label may contain an account, a chat or a key.
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// How often histograms are folded, so that an unread page does not grow.
+/// How often histograms are compacted, so that they stay small when nothing scrapes them.
 const UPKEEP: Duration = Duration::from_secs(5);
 
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// The recorder, installed at the first call. When another recorder is already
-/// installed (a test harness), the page stays empty; nothing else changes.
+/// Returns the recorder, installing it at the first call.
 pub fn handle() -> &'static PrometheusHandle {
     HANDLE.get_or_init(|| {
         let recorder = PrometheusBuilder::new().build_recorder();
@@ -32,7 +30,7 @@ pub fn handle() -> &'static PrometheusHandle {
                     upkeep.run_upkeep();
                 }
             })
-            .map_or_else(|e| tracing::warn!("no upkeep of metrics: {e}"), drop);
+            .map_or_else(|e| tracing::warn!("cannot start metrics upkeep: {e}"), drop);
         handle
     })
 }

@@ -9,126 +9,25 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Most nodes a topology may ask for in all.
 pub const NODES_MAX: usize = 128;
-/// Most nodes of one cluster.
 pub const NODES_PER_CLUSTER_MAX: usize = 9;
-/// Most identity authorities of a topology.
 pub const AUTHORITIES_MAX: usize = 16;
-/// Largest topology file, in bytes.
 pub const TOPOLOGY_BYTES_MAX: u64 = 256 << 10;
 
-/// The deployment of `quorate demo` and `quorate dev`: a home in `ae`, six
-/// custodians, any three of ch, is, sg, br and the bloc eu of de and nl, and two
-/// identity authorities that are nobody else's.
-pub const DEFAULT_TOPOLOGY: &str = r#"[home]
-name = "ae"
-jurisdiction = "ae"
-entity = "Quorate Home FZ-LLC"
-provider = "dc-dubai"
-network = "as64500"
-nodes = 3
+/// The deployment of `quorate demo` and `quorate dev`.
+pub const DEFAULT_TOPOLOGY: &str = include_str!("default_topology.toml");
 
-[[custodian]]
-name = "ch"
-jurisdiction = "ch"
-entity = "Helvetia Keys AG"
-provider = "dc-zurich"
-network = "as64501"
-nodes = 3
-
-[[custodian]]
-name = "is"
-jurisdiction = "is"
-entity = "Lyklar ehf."
-provider = "dc-reykjavik"
-network = "as64502"
-nodes = 3
-
-[[custodian]]
-name = "sg"
-jurisdiction = "sg"
-entity = "Straits Custody Pte Ltd"
-provider = "dc-singapore"
-network = "as64503"
-nodes = 3
-
-[[custodian]]
-name = "br"
-jurisdiction = "br"
-entity = "Chaves do Sul Ltda"
-provider = "dc-saopaulo"
-network = "as64504"
-nodes = 3
-
-[[custodian]]
-name = "de"
-jurisdiction = "de"
-entity = "Treuhand Daten eG"
-provider = "dc-frankfurt"
-network = "as64505"
-nodes = 3
-
-[[custodian]]
-name = "nl"
-jurisdiction = "nl"
-entity = "Sleutelbeheer BV"
-provider = "dc-amsterdam"
-network = "as64506"
-nodes = 3
-
-[[authority]]
-name = "id-ee"
-jurisdiction = "ee"
-entity = "Isikutuvastus OU"
-
-[[authority]]
-name = "id-jp"
-jurisdiction = "jp"
-entity = "Honnin Kakunin KK"
-
-[policy.default]
-threshold = 3
-members = ["ch", "is", "sg", "br", { bloc = "eu", threshold = 1, members = ["de", "nl"] }]
-write_margin = 1
-
-[bloc]
-eu = ["de", "nl"]
-"#;
-
-/// Why a topology cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum TopologyError {
-    /// The file cannot be read.
-    #[error("cannot read {path}: {source}")]
-    Read {
-        /// Which file.
-        path: String,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// Not the TOML it should be; unknown keys are refused.
-    #[error("{path}: {reason}")]
-    Parse {
-        /// Which file.
-        path: String,
-        /// Key and place, as the parser names them.
-        reason: String,
-    },
-    /// It parses, but describes no usable deployment.
-    #[error("{path}: {reason}")]
-    Invalid {
-        /// Which file.
-        path: String,
-        /// What is wrong and what to do.
-        reason: String,
-    },
+#[error("{path}: {reason}")]
+pub struct TopologyError {
+    path: String,
+    reason: String,
 }
 
 /// One legal entity and its cluster.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct EntitySpec {
+pub struct ClusterSpec {
     /// Cluster name, unique in the deployment.
     pub name: String,
     /// Jurisdiction, as a short lowercase code.
@@ -138,19 +37,16 @@ pub struct EntitySpec {
     /// Hosting provider.
     #[serde(default = "undeclared")]
     pub provider: String,
-    /// Network it hangs on.
     #[serde(default = "undeclared")]
     pub network: String,
-    /// How many nodes.
     #[serde(default = "default_nodes")]
     pub nodes: usize,
-    /// An IP address for each node, where they are not to share `options.host`: network
-    /// namespaces, containers, machines.
+    /// One IP address per node, if the nodes do not share `options.host`.
     #[serde(default)]
     pub hosts: Vec<String>,
 }
 
-/// What a descriptor says where nothing is declared; it may not be empty.
+/// Descriptors do not allow empty fields.
 fn undeclared() -> String {
     "undeclared".into()
 }
@@ -163,11 +59,8 @@ fn default_nodes() -> usize {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthoritySpec {
-    /// Its name, unique in the deployment.
     pub name: String,
-    /// Jurisdiction, as a short lowercase code.
     pub jurisdiction: String,
-    /// Legal entity that runs it.
     pub entity: String,
 }
 
@@ -184,8 +77,8 @@ fn default_authorities() -> Vec<AuthoritySpec> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
-    home: EntitySpec,
-    custodian: Vec<EntitySpec>,
+    home: ClusterSpec,
+    custodian: Vec<ClusterSpec>,
     authority: Option<Vec<AuthoritySpec>>,
     policy: toml::Table,
     #[serde(default)]
@@ -198,70 +91,56 @@ struct File {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// Shards of the home (raft groups); 8 unless told.
+    /// Default: 8.
     pub shards: Option<u32>,
-    /// State store of every node: `redb` unless told.
+    /// Default: `redb`.
     pub store: Option<String>,
     /// First TCP port; 0 or absent takes free ones.
     pub base_port: Option<u16>,
-    /// Address the nodes listen on; 127.0.0.1 unless told.
+    /// The address to listen on. Default: 127.0.0.1.
     pub host: Option<String>,
     /// Raft snapshot after this many entries of a group.
     pub snapshot_entries: Option<u64>,
-    /// Longest life of a key lease, in milliseconds.
     pub lease_ms_max: Option<u64>,
 }
 
-/// A whole deployment on one page.
 #[derive(Clone, Debug)]
 pub struct Topology {
-    /// The home.
-    pub home: EntitySpec,
-    /// Its custodians, in the order given.
-    pub custodians: Vec<EntitySpec>,
-    /// Its identity authorities. A file that says nothing of them gets those of
-    /// [`DEFAULT_TOPOLOGY`]; `authority = []` is a deployment that nobody can join.
+    pub home: ClusterSpec,
+    pub custodians: Vec<ClusterSpec>,
+    /// Defaults to those of [`DEFAULT_TOPOLOGY`]. With `authority = []`, no user can enrol.
     pub authorities: Vec<AuthoritySpec>,
     /// The `[policy]` and `[bloc]` tables, verbatim: the policy file of every entity.
     pub policy_toml: String,
-    /// Settings for every node.
     pub options: Options,
 }
 
 impl Topology {
-    /// Reads a topology file.
-    ///
-    /// # Errors
-    /// [`TopologyError`], naming file and key.
     pub fn load(path: &Path) -> Result<Self, TopologyError> {
         let name = path.display().to_string();
-        let read = |source| TopologyError::Read { path: name.clone(), source };
+        let read = |e| TopologyError { path: name.clone(), reason: format!("cannot read it: {e}") };
         let len = std::fs::metadata(path).map_err(read)?.len();
         if len > TOPOLOGY_BYTES_MAX {
             let reason = format!("{len} bytes, the limit is {TOPOLOGY_BYTES_MAX}");
-            return Err(TopologyError::Invalid { path: name, reason });
+            return Err(TopologyError { path: name, reason });
         }
         Self::parse(&name, &std::fs::read_to_string(path).map_err(read)?)
     }
 
-    /// The deployment of `quorate demo`.
-    ///
-    /// # Panics
-    /// Never: a test parses [`DEFAULT_TOPOLOGY`].
     pub fn default_deployment() -> Self {
         Self::parse("built-in topology", DEFAULT_TOPOLOGY).expect("the built-in topology is tested")
     }
 
     /// Parses and checks `text`; `path` names it in errors.
-    ///
-    /// # Errors
-    /// [`TopologyError`], naming `path` and the key.
     pub fn parse(path: &str, text: &str) -> Result<Self, TopologyError> {
-        let invalid = |reason: String| TopologyError::Invalid { path: path.to_owned(), reason };
-        let file: File = toml::from_str(text)
-            .map_err(|e| TopologyError::Parse { path: path.to_owned(), reason: e.to_string() })?;
+        let invalid = |reason: String| TopologyError { path: path.to_owned(), reason };
+        let file: File = toml::from_str(text).map_err(|e| invalid(e.to_string()))?;
         HomeId::new(&file.home.name).map_err(|e| invalid(format!("home.name: {e}")))?;
         let mut names = BTreeSet::from([file.home.name.clone()]);
+        let mut claim = |name: &String| match names.insert(name.clone()) {
+            true => Ok(()),
+            false => Err(invalid(format!("the name {name:?} is used twice; names must be unique"))),
+        };
         let mut nodes = 0;
         for spec in std::iter::once(&file.home).chain(&file.custodian) {
             if !(1..=NODES_PER_CLUSTER_MAX).contains(&spec.nodes) {
@@ -285,17 +164,9 @@ impl Topology {
         }
         for spec in &file.custodian {
             CustodianId::new(&spec.name).map_err(|e| invalid(format!("custodian.name: {e}")))?;
-            if !names.insert(spec.name.clone()) {
-                return Err(invalid(format!(
-                    "the name {:?} is used twice; names are unique in a deployment",
-                    spec.name
-                )));
-            }
+            claim(&spec.name)?;
         }
-        let authorities = match file.authority {
-            Some(authorities) => authorities,
-            None => default_authorities(),
-        };
+        let authorities = file.authority.unwrap_or_else(default_authorities);
         if authorities.len() > AUTHORITIES_MAX {
             return Err(invalid(format!(
                 "{} authorities, the limit is {AUTHORITIES_MAX}",
@@ -304,12 +175,7 @@ impl Topology {
         }
         for spec in &authorities {
             AuthorityId::new(&spec.name).map_err(|e| invalid(format!("authority.name: {e}")))?;
-            if !names.insert(spec.name.clone()) {
-                return Err(invalid(format!(
-                    "the name {:?} is used twice; names are unique in a deployment",
-                    spec.name
-                )));
-            }
+            claim(&spec.name)?;
         }
         let mut policy = toml::Table::new();
         policy.insert("policy".into(), toml::Value::Table(file.policy));

@@ -1,5 +1,5 @@
 //! Durable appends through the log against raw append + fdatasync, in one run
-//! on one disk: `cargo bench -p quorate-node --bench wal [-- DIRECTORY]`.
+//! on one disk: `cargo bench -p quorate-raft --bench wal [-- DIRECTORY]`.
 //!
 //! Raw is what one thread gets from the disk, 256 bytes and an fdatasync at a
 //! time; it is measured before and after, because shared disks are noisy.

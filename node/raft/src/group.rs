@@ -1,18 +1,16 @@
-//! A raft group as the rest of the node sees it: propose, read, watch.
-//!
-//! [`Group`] hides which state machine a group runs, so that services, the
-//! network and the cluster runtime can hold all groups alike.
+//! The interface of one raft group: propose, read, and watch leadership.
 
-use super::acknowledged::{Acknowledged, End, Rewound};
-use super::{Command, GroupId, LogId, StateMachine, StateReader, TypeConfig};
+use super::acknowledged::{Acknowledged, LogEnd, Rollback};
+use super::{Command, GroupId, LogId, TypeConfig};
+use crate::storage::state_machine::{StateMachine, StateReader};
 use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{Instant, Raft, RaftMetrics, ReadPolicy};
+use openraft::{BasicNode, ChangeMembers, Instant, Raft, RaftMetrics, ReadPolicy};
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_core::types::{NodeId, Outcome};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -28,15 +26,11 @@ pub const READ_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Reads waiting for one confirmation round.
 pub const READS_MAX: usize = 16_384;
 
-/// Why a proposal brought no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not appended here; ask the leader, if one is known.
     #[error("not the leader{}", .leader.map(|l| format!(", node {l} is")).unwrap_or_default())]
-    NotLeader {
-        /// The leader this node knows of.
-        leader: Option<NodeId>,
-    },
+    NotLeader { leader: Option<NodeId> },
     /// Not appended: too many proposals wait already.
     #[error("busy: {PROPOSALS_MAX} proposals wait already")]
     Busy,
@@ -52,7 +46,6 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// What may be concluded about the command.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::NotLeader { .. } | Self::Busy | Self::TooLarge(_) => Outcome::NotDone,
@@ -61,67 +54,64 @@ impl ProposeError {
     }
 }
 
-/// Why a linearizable read is not possible here and now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Ask the leader, if one is known.
     #[error("not the leader{}", .leader.map(|l| format!(", node {l} is")).unwrap_or_default())]
-    NotLeader {
-        /// The leader this node knows of.
-        leader: Option<NodeId>,
-    },
+    NotLeader { leader: Option<NodeId> },
     /// No majority confirmed the leadership in time, or too many reads wait.
     #[error("not confirmed: {0}")]
     Unavailable(String),
-    /// The group stopped on this node.
     #[error("the group stopped: {0}")]
     Stopped(String),
 }
 
-/// Who leads a group, as this node knows.
+/// This node's view of who leads a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// Its term.
     pub term: u64,
-    /// Whether it is this node.
     pub is_leader: bool,
 }
 
-/// A group's figures, for status, metrics and health.
+/// A group's metrics on this node. Log positions are indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct GroupStatus {
-    /// The group.
     pub group: GroupId,
-    /// Its leader, as this node knows.
     pub leader: Option<NodeId>,
-    /// Current term.
     pub term: u64,
-    /// Last index in the log of this node.
     pub last_log: u64,
-    /// Last index known committed.
     pub committed: u64,
-    /// Last index applied on this node.
     pub last_applied: u64,
     /// Index covered by this node's newest snapshot.
     pub snapshot: u64,
     /// Voters of the newest membership, with their addresses.
     pub voters: BTreeMap<NodeId, String>,
-    /// Learners of the newest membership, with their addresses.
     pub learners: BTreeMap<NodeId, String>,
     /// At the leader: entries each other node is behind. `None`: never heard from in this term.
     pub lag: BTreeMap<NodeId, Option<u64>>,
     /// At the leader: milliseconds since a majority last answered.
     pub quorum_ack_ms: Option<u64>,
-    /// Why the group does not run here any more, if so.
+    /// Why the group has stopped on this node.
     pub stopped: Option<String>,
+}
+
+impl GroupStatus {
+    pub fn has_member(&self, node: NodeId) -> bool {
+        self.voters.contains_key(&node) || self.learners.contains_key(&node)
+    }
+}
+
+/// One step of a membership change.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Change {
+    AddLearner(NodeId, String),
+    Promote(NodeId),
+    Remove(NodeId),
 }
 
 pub(super) type Proposed = Result<(Position, Vec<u8>), ProposeError>;
 pub(super) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
-/// openraft's handle of one group, with its errors in our words.
-pub(super) struct Ops(pub(super) Raft<TypeConfig, StateMachine>);
+type RaftHandle = Raft<TypeConfig, StateMachine>;
 
 fn stopped(f: Fatal<TypeConfig>) -> ProposeError {
     ProposeError::Stopped(f.to_string())
@@ -140,54 +130,34 @@ fn position(log_id: &LogId) -> Position {
     Position { term: log_id.committed_leader_id().term, index: log_id.index() }
 }
 
-impl Ops {
-    async fn write(&self, command: Command) -> Proposed {
-        match self.0.client_write(command).await {
-            Ok(r) => Ok((position(&r.log_id), r.data.0)),
-            Err(RaftError::APIError(e)) => Err(write_error(e)),
-            Err(RaftError::Fatal(f)) => Err(stopped(f)),
-        }
-    }
-
-    async fn write_many(&self, commands: Vec<Command>) -> Vec<Proposed> {
-        let asked = commands.len();
-        let mut out = Vec::with_capacity(asked);
-        match self.0.client_write_many(commands).await {
-            Err(f) => out.push(Err(stopped(f))),
-            Ok(mut replies) => {
-                while let Some(reply) = replies.next().await {
-                    out.push(match reply {
-                        Ok(Ok(r)) => Ok((position(&r.log_id), r.response.0)),
-                        Ok(Err(e)) => Err(write_error(e)),
-                        Err(f) => Err(stopped(f)),
-                    });
-                }
-            }
-        }
-        // A stream that ends early says nothing about the rest.
-        while out.len() < asked {
-            let why = "no answer for this command of the batch".into();
-            out.push(Err(ProposeError::Unknown(why)));
-        }
-        out
-    }
-
-    async fn confirm_leader(&self) -> Result<u64, ReadError> {
-        match self.0.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(at) => Ok(at.log_id().index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f))) => {
-                Err(ReadError::NotLeader { leader: f.leader_id })
-            }
-            Err(RaftError::APIError(e)) => Err(ReadError::Unavailable(e.to_string())),
-            Err(RaftError::Fatal(f)) => Err(ReadError::Stopped(f.to_string())),
-        }
-    }
+fn timed_out() -> ProposeError {
+    ProposeError::Unknown(format!("not applied within {} s", PROPOSE_WAIT_MAX.as_secs()))
 }
 
-struct Inner {
+async fn write_many(raft: &RaftHandle, commands: Vec<Command>) -> Vec<Proposed> {
+    let count = commands.len();
+    let mut out = Vec::with_capacity(count);
+    match raft.client_write_many(commands).await {
+        Err(f) => out.push(Err(stopped(f))),
+        Ok(mut replies) => {
+            while let Some(reply) = replies.next().await {
+                out.push(match reply {
+                    Ok(Ok(r)) => Ok((position(&r.log_id), r.response.0)),
+                    Ok(Err(e)) => Err(write_error(e)),
+                    Err(f) => Err(stopped(f)),
+                });
+            }
+        }
+    }
+    // If the stream ended early, the outcome of the remaining commands is unknown.
+    out.resize(count, Err(ProposeError::Unknown("no reply for this command of the batch".into())));
+    out
+}
+
+struct GroupState {
     id: GroupId,
     node: NodeId,
-    ops: Arc<Ops>,
+    raft: RaftHandle,
     reader: StateReader,
     known: Arc<Acknowledged>,
     leadership: watch::Receiver<Leadership>,
@@ -197,7 +167,7 @@ struct Inner {
 
 /// One raft group on this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Group(Arc<Inner>);
+pub struct Group(Arc<GroupState>);
 
 impl std::fmt::Debug for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -209,58 +179,48 @@ impl Group {
     pub(super) fn start(
         id: GroupId,
         node: NodeId,
-        raft: Raft<TypeConfig, StateMachine>,
+        raft: RaftHandle,
         reader: StateReader,
         known: Arc<Acknowledged>,
     ) -> Self {
-        let ops = Arc::new(Ops(raft));
-        let leadership = watch_leadership(node, ops.0.metrics());
+        let leadership = watch_leadership(node, raft.metrics());
         let (reads, queue) = mpsc::channel(READS_MAX);
-        tokio::spawn(confirm_reads(ops.clone(), queue));
-        Self(Arc::new(Inner {
-            id,
-            node,
-            ops,
-            reader,
-            known,
-            leadership,
-            reads,
-            proposals: Semaphore::new(PROPOSALS_MAX),
-        }))
+        tokio::spawn(confirm_reads(raft.clone(), queue));
+        let proposals = Semaphore::new(PROPOSALS_MAX);
+        Self(Arc::new(GroupState { id, node, raft, reader, known, leadership, reads, proposals }))
     }
 
-    /// Its id.
     pub fn id(&self) -> GroupId {
         self.0.id
     }
 
-    /// This node's id.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
-    pub(super) fn raft(&self) -> &Raft<TypeConfig, StateMachine> {
-        &self.0.ops.0
+    pub(super) fn raft(&self) -> &RaftHandle {
+        &self.0.raft
     }
 
-    /// Reads this node's applied state and what it stands for.
     pub fn reader(&self) -> &StateReader {
         &self.0.reader
     }
 
-    /// Commits a command and returns where, with the state machine's reply.
+    /// Commits a command and returns its position and the state machine's reply.
     ///
     /// # Errors
-    /// [`ProposeError`]; see [`ProposeError::outcome`]. At most [`PROPOSE_WAIT_MAX`].
+    /// [`ProposeError::outcome`] tells whether the command may have been committed.
     pub async fn propose(&self, command: Vec<u8>) -> Proposed {
         if command.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge(command.len()));
         }
         let _permit = self.0.proposals.try_acquire().map_err(|_| ProposeError::Busy)?;
-        let write = self.0.ops.write(Command(command));
-        tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.unwrap_or_else(|_| {
-            Err(ProposeError::Unknown(format!("not applied within {PROPOSE_WAIT_MAX:?}")))
-        })
+        let write = self.raft().client_write(Command(command));
+        match tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.map_err(|_| timed_out())? {
+            Ok(r) => Ok((position(&r.log_id), r.data.0)),
+            Err(RaftError::APIError(e)) => Err(write_error(e)),
+            Err(RaftError::Fatal(f)) => Err(stopped(f)),
+        }
     }
 
     /// Commits several commands, in order, with one message to the raft task. One result each.
@@ -274,20 +234,14 @@ impl Group {
         let Ok(_permits) = self.0.proposals.try_acquire_many(permits) else {
             return every(ProposeError::Busy);
         };
-        let write = self.0.ops.write_many(commands.into_iter().map(Command).collect());
-        match tokio::time::timeout(PROPOSE_WAIT_MAX, write).await {
-            Ok(results) => results,
-            Err(_) => {
-                every(ProposeError::Unknown(format!("not applied within {PROPOSE_WAIT_MAX:?}")))
-            }
-        }
+        let write = write_many(self.raft(), commands.into_iter().map(Command).collect());
+        tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.unwrap_or_else(|_| every(timed_out()))
     }
 
-    /// Waits until this node, as leader, was confirmed by a majority after this call began and has
-    /// applied everything committed before; returns that index. Waiting readers share one round.
+    /// Waits until a read on this node is linearizable, and returns the read index.
     ///
-    /// # Errors
-    /// [`ReadError`].
+    /// A majority must confirm this node's leadership after the call began, and the node must have
+    /// applied all earlier commits. Concurrent readers share one round.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         let (tx, rx) = oneshot::channel();
         self.0.reads.try_send(tx).map_err(|e| match e {
@@ -299,33 +253,24 @@ impl Group {
         match tokio::time::timeout(READ_WAIT_MAX, rx).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ReadError::Stopped("shutdown".into())),
-            Err(_) => {
-                Err(ReadError::Unavailable(format!("not confirmed within {READ_WAIT_MAX:?}")))
-            }
+            Err(_) => Err(unconfirmed()),
         }
     }
 
     /// Reads this node's applied state; call [`Self::read_index`] before for a linearizable read.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     pub fn view<T>(&self, read: impl FnOnce(&dyn KvRead) -> T) -> Result<T, KvError> {
         self.0.reader.view(read)
     }
 
-    /// Applied index and hash over the whole state, equal on all nodes at one index. Walks everything: off the raft threads.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
+    /// See [`StateReader::state_hash`].
     pub fn state_hash(&self) -> Result<(Option<u64>, [u8; 32]), KvError> {
         self.0.reader.state_hash()
     }
 
-    /// Asks `node` to take over; follow [`Self::leadership`] to see whether it did. Nothing happens when it is this
-    /// node: openraft would step down for itself, and a group of one node never leads again after that.
+    /// Asks `node` to take over. Watch [`Self::leadership`] for the result.
     ///
-    /// # Errors
-    /// In words, when the group has stopped.
+    /// Does nothing if `node` is this node: openraft would step down, and a single-node group would
+    /// never elect a leader again.
     pub async fn transfer_to(&self, node: NodeId) -> Result<(), String> {
         if node == self.node() {
             return Ok(());
@@ -334,63 +279,60 @@ impl Group {
         transfer.map_err(|e| e.to_string())
     }
 
-    /// Whether this node may stand for election. It votes and follows all the same.
+    /// Sets whether this node may stand for election. It votes and follows either way.
     pub fn may_lead(&self, may: bool) {
         self.raft().runtime_config().elect(may);
     }
 
-    /// Follows who leads.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// Whether this node leads, as far as it knows.
     pub fn is_leader(&self) -> bool {
         self.0.leadership.borrow().is_leader
     }
 
-    /// At the leader: what each member acknowledged of what is committed.
-    pub(super) fn acknowledged(&self) -> Vec<(NodeId, End)> {
-        let receiver = self.0.ops.0.metrics();
+    /// Returns the committed position that each member acknowledged. Empty on followers.
+    pub(super) fn acknowledged(&self) -> Vec<(NodeId, LogEnd)> {
+        let receiver = self.raft().metrics();
         let m = receiver.borrow_watched();
         let leader = m.vote.leader_id;
         if !m.vote.committed || leader.node_id != self.0.node {
             return Vec::new();
         }
         let end = |(node, upto): (&NodeId, &Option<LogId>)| {
-            // Nothing in this office yet: it may not even know of it.
+            // Skip a node that has not replied in this term: it may not know this leader.
             upto.as_ref()?;
             let log = (*upto).min(m.cluster_committed);
             let leader = Some(leader);
-            Some((*node, End { log, leader }))
+            Some((*node, LogEnd { log, leader }))
         };
         m.replication.iter().flatten().filter_map(end).collect()
     }
 
-    /// Nodes of the cluster that lost what they had acknowledged, as far as this one knows.
-    pub fn rewound(&self) -> BTreeMap<NodeId, Rewound> {
+    /// Returns the members that are known to be rolled back.
+    pub fn rewound(&self) -> BTreeMap<NodeId, Rollback> {
         let mut all = self.0.known.rewound();
         let status = self.status();
-        all.retain(|n, _| status.voters.contains_key(n) || status.learners.contains_key(n));
+        all.retain(|node, _| status.has_member(*node));
         all
     }
 
-    /// Why the group's task ended; waits until it does.
+    /// Waits until the group's task ends, and returns the reason.
     pub(super) async fn ended(&self) -> String {
-        let mut metrics = self.0.ops.0.metrics();
+        let mut metrics = self.raft().metrics();
         loop {
             if let Err(why) = &metrics.borrow_watched().running_state {
                 return why.to_string();
             }
             if metrics.changed().await.is_err() {
-                return "its task panicked; the lines before this one say where".into();
+                return "its task panicked; see the log above".into();
             }
         }
     }
 
-    /// The group's figures.
     pub fn status(&self) -> GroupStatus {
-        let receiver = self.0.ops.0.metrics();
+        let receiver = self.raft().metrics();
         let m = receiver.borrow_watched();
         let index = |l: &Option<LogId>| l.as_ref().map_or(0, |l| l.index());
         let membership = m.membership_config.membership();
@@ -418,19 +360,68 @@ impl Group {
             stopped: m.running_state.as_ref().err().map(ToString::to_string),
         }
     }
+
+    /// Executes one membership step. This node must be the leader.
+    pub(super) async fn change(&self, change: Change) -> Result<(), String> {
+        let s = self.status();
+        if !self.is_leader() {
+            return Err(match s.leader {
+                Some(l) => format!("not the leader, node {l} is"),
+                None => "no leader".into(),
+            });
+        }
+        let raft = self.raft();
+        let done = match change {
+            Change::AddLearner(id, address) => {
+                let at = s.voters.get(&id).or_else(|| s.learners.get(&id));
+                if at == Some(&address) {
+                    return Ok(());
+                }
+                raft.add_learner(id, BasicNode::new(address), false).await
+            }
+            Change::Promote(id) if s.voters.contains_key(&id) => return Ok(()),
+            Change::Promote(id) => {
+                let add = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+                raft.change_membership(add, true).await
+            }
+            Change::Remove(id) if s.voters.contains_key(&id) => {
+                if id == self.node() {
+                    return Err("this node leads the group and is to be removed: leadership must move first".into());
+                }
+                let remove = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
+                raft.change_membership(remove, false).await
+            }
+            Change::Remove(id) if s.learners.contains_key(&id) => {
+                let remove = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
+                raft.change_membership(remove, false).await
+            }
+            Change::Remove(_) => return Ok(()),
+        };
+        done.map(drop).map_err(|e| e.to_string())
+    }
 }
 
-/// One round confirms everyone who waited when it began.
+fn unconfirmed() -> ReadError {
+    ReadError::Unavailable(format!("no majority answered within {} s", READ_WAIT_MAX.as_secs()))
+}
+
+/// Runs ReadIndex rounds. Each serves the reads that were waiting when it began.
 async fn confirm_reads(
-    ops: Arc<Ops>,
+    raft: RaftHandle,
     mut queue: mpsc::Receiver<oneshot::Sender<Result<u64, ReadError>>>,
 ) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, READS_MAX).await > 0 {
-        let round = tokio::time::timeout(READ_WAIT_MAX, ops.confirm_leader()).await;
-        let result = round.unwrap_or_else(|_| {
-            Err(ReadError::Unavailable(format!("no majority answered within {READ_WAIT_MAX:?}")))
-        });
+        let round = raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let result = match tokio::time::timeout(READ_WAIT_MAX, round).await {
+            Ok(Ok(at)) => Ok(at.log_id().index()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f)))) => {
+                Err(ReadError::NotLeader { leader: f.leader_id })
+            }
+            Ok(Err(RaftError::APIError(e))) => Err(ReadError::Unavailable(e.to_string())),
+            Ok(Err(RaftError::Fatal(f))) => Err(ReadError::Stopped(f.to_string())),
+            Err(_) => Err(unconfirmed()),
+        };
         for reader in waiting.drain(..) {
             let _ = reader.send(result.clone());
         }
@@ -447,11 +438,7 @@ fn watch_leadership(node: NodeId, mut metrics: Metrics) -> watch::Receiver<Leade
                 let leader = m.current_leader.filter(|_| !stopped);
                 Leadership { leader, term: m.current_term, is_leader: leader == Some(node) }
             };
-            tx.send_if_modified(|old| {
-                let changed = *old != now;
-                *old = now;
-                changed
-            });
+            tx.send_if_modified(|old| std::mem::replace(old, now) != now);
             if metrics.changed().await.is_err() {
                 // The raft task is gone: this node leads nothing any more.
                 tx.send_replace(Leadership { term: now.term, ..Leadership::default() });

@@ -6,36 +6,17 @@
 //! [`Machine`]: quorate_core::types::kv::Machine
 
 pub mod acknowledged;
-#[cfg(test)]
-mod acknowledged_tests;
 pub mod cluster;
-#[cfg(test)]
-mod cluster_tests;
 pub mod dump;
 pub mod group;
-pub mod known;
-pub mod log_store;
 pub mod membership;
-pub mod network;
+mod network;
 pub mod recover;
-mod returning;
-mod serving;
-pub mod snapshot;
-pub mod state_machine;
-#[cfg(test)]
-mod state_tests;
 pub mod storage;
 pub mod store;
 #[cfg(test)]
-mod suite_tests;
-mod transfer;
+mod tests;
 pub mod wal;
-
-pub use self::cluster::{Cluster, ClusterError, ClusterOptions, ClusterStatus};
-pub use self::group::{Group, GroupStatus, Leadership, ProposeError, ReadError};
-pub use self::log_store::LogStore;
-pub use self::membership::MembershipError;
-pub use self::state_machine::{StateMachine, StateReader};
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -43,11 +24,11 @@ use std::path::PathBuf;
 /// A raft group on a node: shard number at a home, 0 at a custodian.
 pub type GroupId = u32;
 
-/// A committed command: engine bytes, opaque to consensus. Prints its length only.
+/// An encoded command of the engine. Prints only its length.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
-/// What a command's `apply` answered: engine bytes. Empty for entries that are not commands.
+/// An encoded reply of the engine. Empty for entries that are not commands.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
@@ -69,37 +50,24 @@ opaque!(Command);
 opaque!(Reply);
 
 openraft::declare_raft_types!(
-    /// One configuration for every group of every cluster.
     pub TypeConfig:
         D = Command,
         R = Reply,
 );
 
-/// A snapshot is a checksummed file; openraft hands the handle around, the
-/// network streams the file in resumable chunks.
+/// The handle that openraft passes around instead of a snapshot's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Its own id: group, last applied log id and a random suffix. Names the transfer that may be resumed.
+    /// Group, last applied log id and a random suffix. Identifies a transfer to resume.
     pub id: String,
-    /// Where it lies on this node.
     pub path: PathBuf,
-    /// Its length in bytes.
     pub len: u64,
 }
 
-/// A leader's id in log positions and votes: term and node.
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
-/// A log position.
 pub type LogId = openraft::LogId<LeaderId>;
-/// A vote.
 pub type Vote = <TypeConfig as openraft::RaftTypeConfig>::Vote;
-/// A log entry.
 pub type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
-/// A log entry's payload.
-pub type Payload = <TypeConfig as openraft::RaftTypeConfig>::Payload;
-/// Members, with the position that made them so.
 pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, openraft::BasicNode>;
-/// What a snapshot stands for.
 pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, openraft::BasicNode>;
-/// A snapshot and what it stands for.
 pub type Snapshot = openraft::Snapshot<LeaderId, u64, openraft::BasicNode, SnapshotFile>;

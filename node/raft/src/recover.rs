@@ -1,11 +1,10 @@
-//! `cluster recover`: going on alone after a majority is lost for good.
+//! `cluster recover`: continues with one node after a majority is permanently lost.
 //!
-//! Offline and explicit. It writes a membership of this node alone over the end
-//! of each group's log. What a majority acknowledged without this node is lost,
-//! and other survivors of the old cluster must never come back: their ids are
-//! refused, and `status` shows the recovery for ever.
+//! Runs offline and appends a single-node membership to each group's log. Writes that were
+//! committed without this node are lost. The other members' ids are refused from then on, and
+//! `status` always shows that a recovery took place.
 
-use super::known::KnownNodes;
+use super::network::known_nodes::KnownNodes;
 use super::{Entry, GroupId, LeaderId, LogId, Vote};
 use crate::storage::{OpenGroup, Storage};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
@@ -21,59 +20,34 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const NOTE_FILE: &str = "recovered.json";
 
-/// What a recovery did; kept in the data directory.
+/// The record of a recovery, stored in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovered {
-    /// When, seconds since the Unix epoch by this machine's clock.
+    /// Unix time in seconds.
     pub at_s: u64,
-    /// The members given up.
+    /// The members that were removed.
     pub given_up: BTreeSet<NodeId>,
-    /// Last log index each group went on from.
+    /// The log index at which each group resumed.
     pub groups: BTreeMap<GroupId, u64>,
 }
 
-/// Why a recovery was not done.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// A group's storage.
     #[error("group {group}: {reason}; nothing of this group was changed")]
-    Group {
-        /// The group.
-        group: GroupId,
-        /// Why.
-        reason: String,
-    },
-    /// The node is in no membership: it has nothing to go on from.
-    #[error("group {group}: node {node} is no voter of {members:?}; recover on a node that is")]
-    NoVoter {
-        /// The group.
-        group: GroupId,
-        /// This node.
-        node: NodeId,
-        /// The voters its log names.
-        members: BTreeSet<NodeId>,
-    },
-    /// Notes could not be written.
+    Group { group: GroupId, reason: String },
+    #[error("group {group}: node {node} is not among the voters {members:?}; recover on a voter")]
+    NoVoter { group: GroupId, node: NodeId, members: BTreeSet<NodeId> },
     #[error("{path}: {reason}")]
-    Note {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        reason: String,
-    },
+    Note { path: PathBuf, reason: String },
 }
 
-/// The note of an earlier recovery in `data_dir`.
+/// Reads the record of an earlier recovery.
 pub fn note(data_dir: &Path) -> Option<Recovered> {
     let bytes = files::read(&data_dir.join(NOTE_FILE)).ok()?;
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Makes `node` the only member of every group in `data_dir`. The node must be stopped;
-/// `storage` holds the directory's lock.
-///
-/// # Errors
-/// [`RecoverError`]; repeating it is safe.
+/// Makes `node` the only member of every group. The node must be stopped. Safe to repeat.
 pub async fn recover(
     data_dir: &Path,
     storage: &Storage,
@@ -90,13 +64,13 @@ pub async fn recover(
     for &group in groups {
         let bad = |reason: String| RecoverError::Group { group, reason };
         let open = storage.group(group, machine(group)).map_err(|e| bad(e.to_string()))?;
-        let (last, voters) = alone(open, group, node, address).await?;
+        let (last, voters) = make_sole_member(open, group, node, address).await?;
         done.groups.insert(group, last);
         done.given_up.extend(voters.into_iter().filter(|v| *v != node));
     }
     let known = KnownNodes::open(Some(data_dir))
         .map_err(|e| RecoverError::Note { path: e.path.clone(), reason: e.reason })?;
-    known.removed(&done.given_up);
+    known.mark_removed(&done.given_up);
     let path = data_dir.join(NOTE_FILE);
     let text = serde_json::to_vec_pretty(&done).expect("numbers only");
     files::replace(&path, &text, Access::Public)
@@ -104,12 +78,12 @@ pub async fn recover(
     tracing::error!(
         node,
         given_up = ?done.given_up,
-        "RECOVERED without a majority: what the others acknowledged without this node is lost"
+        "RECOVERED without a majority: writes committed without this node are lost"
     );
     Ok(done)
 }
 
-async fn alone(
+async fn make_sole_member(
     mut open: OpenGroup,
     group: GroupId,
     node: NodeId,
@@ -121,7 +95,7 @@ async fn alone(
     let last: Option<LogId> = state.last_log_id;
     let vote: Option<Vote> = open.log.read_vote().await.map_err(io)?;
     let mut voters: BTreeSet<NodeId> = open.reader.members().membership().voter_ids().collect();
-    // A membership in the log behind the applied state is newer.
+    // The log may contain a newer membership that has not been applied.
     let from = open.reader.applied().map_or(0, |l| l.index + 1);
     if let Some(last) = last.filter(|l| l.index >= from) {
         let from = from.max(state.last_purged_log_id.map_or(0, |l| l.index + 1));

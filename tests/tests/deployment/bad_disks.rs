@@ -97,7 +97,7 @@ fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
     };
     let log = tail(&process.log);
     assert_eq!(code, Some(EXIT_DISK_FAILED), "{log}");
-    assert!(log.contains("somebody removed it"), "{log}");
+    assert!(log.contains("the file was removed"), "{log}");
     world.send(&chat, &["written without it".into()]);
     assert_eq!(world.texts(&chat), ["written without it"]);
 }

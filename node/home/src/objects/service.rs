@@ -13,7 +13,7 @@ use quorate_http::home_api::{At, Caller};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerIdentity, PeerTarget, Service, ServiceError, services};
 use quorate_raft::GroupId;
-use quorate_raft::membership::Belongings;
+use quorate_raft::cluster::Belongings;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::sync::Arc;

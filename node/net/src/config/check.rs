@@ -1,34 +1,58 @@
-//! What makes a well-formed configuration a usable one.
+//! Validates a parsed configuration.
 
 use super::{CLUSTER_NODES_MAX, CONFIG_FORMAT, ClusterRole, Config, KeyProvider, SHARDS_MAX};
 use quorate_core::types::CustodianId;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::collections::BTreeSet;
 
-/// One thing that is wrong: the key, what is wrong with it, what to do.
+/// An invalid setting, with advice on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {what}; {todo}")]
+#[error("{key}: {what}; {advice}")]
 pub struct Problem {
     /// Dotted key in the file.
     pub key: String,
-    /// What is wrong.
     pub what: String,
-    /// What to do about it.
-    pub todo: String,
+    pub advice: String,
 }
 
-fn problem(key: &str, what: impl Into<String>, todo: impl Into<String>) -> Problem {
-    Problem { key: key.into(), what: what.into(), todo: todo.into() }
+/// Collects all problems, so that the operator can fix them in one pass.
+#[derive(Default)]
+struct Problems(Vec<Problem>);
+
+impl Problems {
+    fn add(&mut self, key: &str, what: impl Into<String>, advice: impl Into<String>) {
+        self.0.push(Problem { key: key.into(), what: what.into(), advice: advice.into() });
+    }
+
+    fn require(&mut self, key: &str, present: bool, advice: &str) {
+        if !present {
+            self.add(key, "missing", advice);
+        }
+    }
+
+    fn range(&mut self, key: &str, value: u64, min: u64, max: u64) {
+        if !(min..=max).contains(&value) {
+            self.add(key, value.to_string(), format!("choose {min} to {max}"));
+        }
+    }
+
+    /// Reports a setting that only the other role, `owner`, may have.
+    fn forbid(&mut self, key: &str, present: bool, owner: ClusterRole) {
+        if present {
+            let advice = format!("remove it, or set role = \"{owner}\"");
+            self.add(key, format!("only a {owner} has this"), advice);
+        }
+    }
 }
 
-/// Looks at `format` alone, so that a newer file is called newer and not full of unknown keys.
+/// Checks only `format`, so that a newer file is not reported for its unknown keys.
 pub(super) fn format_first(text: &str) -> Result<(), String> {
     #[derive(serde::Deserialize)]
     struct Format {
         format: Option<toml::Value>,
     }
     let Ok(head) = toml::from_str::<Format>(text) else {
-        return Ok(()); // The full parse says it better.
+        return Ok(()); // The full parse gives a better error.
     };
     match head.format {
         None => Err(format!("format: missing; begin the file with `format = {CONFIG_FORMAT}`")),
@@ -39,229 +63,135 @@ pub(super) fn format_first(text: &str) -> Result<(), String> {
     }
 }
 
-/// Everything that is wrong with `c`.
 pub(super) fn problems(c: &Config) -> Vec<Problem> {
-    let mut out = Vec::new();
+    let mut out = Problems::default();
     if CustodianId::new(&c.cluster).is_err() {
-        out.push(problem(
-            "cluster",
-            format!("{:?} is not a name", c.cluster),
-            "use 1 to 32 of a-z, 0-9 and '-', starting with a letter",
-        ));
+        let advice = "use 1 to 32 of a-z, 0-9 and '-', starting with a letter";
+        out.add("cluster", format!("{:?} is not a name", c.cluster), advice);
     }
     if c.node == 0 {
-        out.push(problem("node", "0 is not a node id", "number nodes from 1"));
+        out.add("node", "0 is not a node id", "number nodes from 1");
     }
-    nodes(c, &mut out);
-    role(c, &mut out);
-    keys(c, &mut out);
-    raft(c, &mut out);
-    limits(c, &mut out);
-    out
+    check_nodes(c, &mut out);
+    check_role(c, &mut out);
+    check_keys(c, &mut out);
+    check_raft(c, &mut out);
+    check_ranges(c, &mut out);
+    out.0
 }
 
-fn nodes(c: &Config, out: &mut Vec<Problem>) {
+fn check_nodes(c: &Config, out: &mut Problems) {
     if c.nodes.len() > CLUSTER_NODES_MAX {
-        out.push(problem(
-            "nodes",
-            format!("{} nodes, at most {CLUSTER_NODES_MAX}", c.nodes.len()),
-            "three or five nodes are usual; add learners later",
-        ));
+        let what = format!("{} nodes, at most {CLUSTER_NODES_MAX}", c.nodes.len());
+        out.add("nodes", what, "three or five nodes are usual; add learners later");
     }
     let ids: BTreeSet<_> = c.nodes.iter().map(|n| n.id).collect();
     if ids.len() != c.nodes.len() {
-        out.push(problem("nodes", "an id appears twice", "give every node its own id"));
+        out.add("nodes", "an id appears twice", "give every node its own id");
     }
     let addresses: BTreeSet<_> = c.nodes.iter().map(|n| &n.peer).collect();
     if addresses.len() != c.nodes.len() {
-        out.push(problem(
-            "nodes",
-            "two nodes have one address",
-            "give every node its own peer address",
-        ));
+        out.add("nodes", "two nodes have one address", "give every node its own peer address");
     }
     for n in &c.nodes {
         let port = n.peer.rsplit_once(':').map(|(_, p)| p.parse::<u16>());
         if n.id == 0 || !matches!(port, Some(Ok(_))) {
-            out.push(problem(
-                "nodes",
-                format!("id {} with peer {:?}", n.id, n.peer),
-                "ids start at 1 and peer is host:port",
-            ));
+            let what = format!("id {} with peer {:?}", n.id, n.peer);
+            out.add("nodes", what, "ids start at 1 and peer is host:port");
         }
     }
 }
 
-fn role(c: &Config, out: &mut Vec<Problem>) {
+fn check_role(c: &Config, out: &mut Problems) {
+    use ClusterRole::{Authority, Custodian, Home};
     match c.role {
-        ClusterRole::Home => {
-            if c.listen.client.is_none() {
-                out.push(problem(
-                    "listen.client",
-                    "missing",
-                    "a home serves clients: set addr:port",
-                ));
-            }
-            if c.tls.client_cert.is_none() || c.tls.client_key.is_none() {
-                out.push(problem(
-                    "tls.client_cert, tls.client_key",
-                    "missing",
-                    "a home needs a server certificate for its client plane",
-                ));
-            }
-            if c.trust.policy.is_none() {
-                out.push(problem(
-                    "trust.policy",
-                    "missing",
-                    "name the policy file keys are dealt under",
-                ));
-            }
-            for (key, set) in [
-                ("listen.registry", c.listen.registry.is_some()),
-                ("listen.audit", c.listen.audit.is_some()),
-                ("webhook", c.webhook.is_some()),
-                ("possession", c.possession.is_some()),
-            ] {
-                if set {
-                    out.push(problem(
-                        key,
-                        "only a custodian has this",
-                        "remove it, or set role = \"custodian\"",
-                    ));
-                }
-            }
+        Home => {
+            out.require("listen.client", c.listen.client.is_some(), "set addr:port for clients");
+            out.require(
+                "tls.client_cert, tls.client_key",
+                c.tls.client_cert.is_some() && c.tls.client_key.is_some(),
+                "a home needs a server certificate for its client plane",
+            );
+            out.require("trust.policy", c.trust.policy.is_some(), "name the policy file");
+            out.forbid("listen.registry", c.listen.registry.is_some(), Custodian);
+            out.forbid("listen.audit", c.listen.audit.is_some(), Custodian);
+            out.forbid("webhook", c.webhook.is_some(), Custodian);
+            out.forbid("possession", c.possession.is_some(), Custodian);
+            out.forbid("retention", c.retention.is_some(), Custodian);
+            out.forbid("keys.rotation", c.keys.rotation.is_some(), Custodian);
         }
-        ClusterRole::Authority => out.push(problem(
+        Authority => out.add(
             "role",
             "an identity authority runs no node",
             "use `quorate identity`, or set role = \"custodian\" or \"home\"",
-        )),
-        ClusterRole::Custodian => {
-            for (key, set) in [
-                ("listen.client", c.listen.client.is_some()),
-                ("tls.client_cert", c.tls.client_cert.is_some()),
-                ("tls.client_key", c.tls.client_key.is_some()),
-                ("home", c.home.is_some()),
-            ] {
-                if set {
-                    out.push(problem(
-                        key,
-                        "only a home has this",
-                        "remove it, or set role = \"home\"",
-                    ));
-                }
-            }
-            if c.keys.log_key.is_none() || c.keys.witness_key.is_none() {
-                out.push(problem(
-                    "keys.log_key, keys.witness_key",
-                    "missing",
-                    "a custodian signs receipts and checkpoints: name the key files",
-                ));
-            }
+        ),
+        Custodian => {
+            out.forbid("listen.client", c.listen.client.is_some(), Home);
+            out.forbid("tls.client_cert", c.tls.client_cert.is_some(), Home);
+            out.forbid("tls.client_key", c.tls.client_key.is_some(), Home);
+            out.forbid("home", c.home.is_some(), Home);
+            out.require(
+                "keys.log_key, keys.witness_key",
+                c.keys.log_key.is_some() && c.keys.witness_key.is_some(),
+                "a custodian signs receipts and checkpoints: name the key files",
+            );
         }
-    }
-    if let Some(h) = &c.home {
-        let mut range = |key, v, min, max| range(out, key, v, min, max);
-        range("home.shards", h.shards.into(), 1, SHARDS_MAX.into());
-        range("home.lease_age_s_max", h.lease_age_s_max, 1, 3_600);
-        range("home.lease_count_max", h.lease_count_max as u64, 16, 1 << 20);
-        range("home.thin_wait_ms", h.thin_wait_ms, 50, 60_000);
     }
 }
 
-fn range(out: &mut Vec<Problem>, key: &str, v: u64, min: u64, max: u64) {
-    if !(min..=max).contains(&v) {
-        out.push(problem(key, format!("{v}"), format!("choose {min} to {max}")));
-    }
-}
-
-fn keys(c: &Config, out: &mut Vec<Problem>) {
-    if let Some(p) = &c.possession {
-        let most = KEYS_PER_REQUEST_MAX as u64;
-        range(out, "possession.checks_s_max", p.checks_s_max as u64, 0, most);
-    }
-
-    if let Some(r) = &c.retention {
-        if c.role == ClusterRole::Home {
-            out.push(problem(
-                "retention",
-                "only a custodian has this",
-                "remove it, or set role = \"custodian\"",
-            ));
-        }
-        range(out, "retention.entries_days", r.entries_days, 0, 36_500);
-    }
-    if let Some(r) = &c.keys.rotation {
-        if c.role == ClusterRole::Home {
-            out.push(problem(
-                "keys.rotation",
-                "only a custodian has this",
-                "remove it, or set role = \"custodian\"",
-            ));
-        }
-        // A sealing version lives six days; its successor must be there well before its end.
-        range(out, "keys.rotation.sealing_h", r.sealing_h, 1, 120);
-        range(out, "keys.rotation.wrapping_days", r.wrapping_days, 1, 365);
-        range(
-            out,
-            "keys.rotation.rewraps_s_max",
-            r.rewraps_s_max as u64,
-            1,
-            KEYS_PER_REQUEST_MAX as u64,
-        );
-    }
+fn check_keys(c: &Config, out: &mut Problems) {
     if c.keys.provider == KeyProvider::KeyFile && c.keys.key_file.is_none() {
-        out.push(problem(
-            "keys.key_file",
-            "missing",
-            "name the file, or choose another keys.provider",
-        ));
+        out.add("keys.key_file", "missing", "name the file, or choose another keys.provider");
     }
     if (c.keys.provider == KeyProvider::Pkcs11) != c.keys.pkcs11.is_some() {
-        out.push(problem(
-            "keys.pkcs11",
-            "must be there exactly when keys.provider is pkcs11",
-            "give module, token, key and pin_file, or choose another keys.provider",
-        ));
+        let advice = "give module, token, key and pin_file, or choose another keys.provider";
+        out.add("keys.pkcs11", "must be set if and only if keys.provider is pkcs11", advice);
     }
     if c.role == ClusterRole::Home && c.keys.provider != KeyProvider::KeyFile {
-        out.push(problem(
-            "keys.provider",
-            format!("{} at a home", c.keys.provider.as_str()),
-            "only custodians have keys that people unlock: set key-file",
-        ));
+        let what = format!("{} at a home", c.keys.provider.as_str());
+        out.add("keys.provider", what, "only custodians can be locked: set key-file");
     }
 }
 
-fn raft(c: &Config, out: &mut Vec<Problem>) {
+fn check_raft(c: &Config, out: &mut Problems) {
     let r = &c.raft;
     if r.heartbeat_ms == 0 || r.election_ms_min < r.heartbeat_ms.saturating_mul(2) {
-        out.push(problem(
-            "raft.election_ms_min",
-            format!("{} with heartbeat_ms {}", r.election_ms_min, r.heartbeat_ms),
-            "an election waits for at least two heartbeats, or leaders fall to one lost packet",
-        ));
+        let what = format!("{} with heartbeat_ms {}", r.election_ms_min, r.heartbeat_ms);
+        let advice = "allow at least two heartbeats, or one lost packet starts an election";
+        out.add("raft.election_ms_min", what, advice);
     }
     if r.election_ms_max <= r.election_ms_min || r.election_ms_max > 60_000 {
-        out.push(problem(
-            "raft.election_ms_max",
-            format!("{} with election_ms_min {}", r.election_ms_max, r.election_ms_min),
-            "must be larger than election_ms_min and at most 60000",
-        ));
+        let what = format!("{} with election_ms_min {}", r.election_ms_max, r.election_ms_min);
+        out.add("raft.election_ms_max", what, "must be above election_ms_min and at most 60000");
     }
-    if r.snapshot_entries == 0 || r.keep_entries > 10_000_000 {
-        out.push(problem(
-            "raft.snapshot_entries, raft.keep_entries",
-            format!("{}, {}", r.snapshot_entries, r.keep_entries),
-            "snapshot_entries is at least 1, keep_entries at most 10000000",
-        ));
+    if r.snapshot_entries == 0 {
+        out.add("raft.snapshot_entries", "0", "choose at least 1");
     }
+    out.range("raft.keep_entries", r.keep_entries, 0, 10_000_000);
 }
 
-fn limits(c: &Config, out: &mut Vec<Problem>) {
+fn check_ranges(c: &Config, out: &mut Problems) {
+    let batch_max = KEYS_PER_REQUEST_MAX as u64;
+    if let Some(h) = &c.home {
+        out.range("home.shards", h.shards.into(), 1, SHARDS_MAX.into());
+        out.range("home.lease_age_s_max", h.lease_age_s_max, 1, 3_600);
+        out.range("home.lease_count_max", h.lease_count_max as u64, 16, 1 << 20);
+        out.range("home.thin_wait_ms", h.thin_wait_ms, 50, 60_000);
+    }
+    if let Some(p) = &c.possession {
+        out.range("possession.checks_s_max", p.checks_s_max as u64, 0, batch_max);
+    }
+    if let Some(r) = &c.retention {
+        out.range("retention.entries_days", r.entries_days, 0, 36_500);
+    }
+    if let Some(r) = &c.keys.rotation {
+        // A sealing key expires after six days, and its successor must exist well before that.
+        out.range("keys.rotation.sealing_h", r.sealing_h, 1, 120);
+        out.range("keys.rotation.wrapping_days", r.wrapping_days, 1, 365);
+        out.range("keys.rotation.rewraps_s_max", r.rewraps_s_max as u64, 1, batch_max);
+    }
     let l = &c.limits;
-    let mut range = |key, v, min, max| range(out, key, v, min, max);
-    range("limits.client_in_flight_max", l.client_in_flight_max as u64, 1, 1 << 16);
-    range("limits.peer_in_flight_max", l.peer_in_flight_max as u64, 16, 1 << 16);
-    range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
+    out.range("limits.client_in_flight_max", l.client_in_flight_max as u64, 1, 1 << 16);
+    out.range("limits.peer_in_flight_max", l.peer_in_flight_max as u64, 16, 1 << 16);
+    out.range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
 }

@@ -1,4 +1,4 @@
-//! Configurations that load, and what is said about those that do not.
+//! Tests of valid configurations, and of the errors for invalid ones.
 
 use super::*;
 

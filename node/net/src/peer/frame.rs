@@ -9,9 +9,8 @@
 //! | 8 | 8 | request id, little-endian; the connecting side's count |
 //! | 16 | … | body |
 //!
-//! A frame that breaks a rule ends its connection: after a wrong length nothing
-//! that follows can be believed. The length is checked before any memory is
-//! taken for it, and memory is taken as bytes arrive, not as they are promised.
+//! A malformed frame closes the connection, because later bytes cannot be trusted. The length is
+//! checked first, and memory is allocated only as the body arrives.
 
 use super::ServiceId;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,59 +19,31 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Bytes before the body, length field included.
 pub const HEADER_BYTES: usize = 16;
-/// Largest value of the length field: header rest and body.
+/// Largest value of the length field, which covers the rest of the header and the body.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Largest body.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - (HEADER_BYTES - 4);
-/// Memory taken at once for a body that is still arriving.
+/// Memory allocated at a time for a body that is still arriving.
 const READ_STEP_BYTES: usize = 256 << 10;
 
-/// What a frame is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
+#[repr(u8)]
 pub enum Kind {
-    /// Asks a service.
-    Request,
-    /// A service's answer.
-    Reply,
+    Request = 1,
+    Reply = 2,
     /// A [`super::ServiceError`].
-    Error,
-    /// Asks whether anybody is there.
-    Ping,
-    /// Says so.
-    Pong,
+    Error = 3,
+    Ping = 4,
+    Pong = 5,
 }
 
-impl Kind {
-    fn code(self) -> u8 {
-        match self {
-            Self::Request => 1,
-            Self::Reply => 2,
-            Self::Error => 3,
-            Self::Ping => 4,
-            Self::Pong => 5,
-        }
-    }
-    fn from_code(code: u8) -> Option<Self> {
-        [Self::Request, Self::Reply, Self::Error, Self::Ping, Self::Pong]
-            .into_iter()
-            .find(|k| k.code() == code)
-    }
-}
-
-/// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
     pub kind: Kind,
-    /// The service asked; 0 unless a request.
     pub service: ServiceId,
-    /// The connecting side's number for the request.
     pub id: u64,
-    /// The body.
     pub body: Bytes,
 }
 
-/// Why a connection's bytes are not frames.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The other side closed between two frames.
@@ -81,19 +52,10 @@ pub enum FrameError {
     /// The socket failed, or closed inside a frame.
     #[error("connection failed: {0}")]
     Io(#[from] io::Error),
-    /// A length outside the limits.
-    #[error("frame length {0}, allowed are 12 to {FRAME_BYTES_MAX}")]
+    #[error("frame length {0} is not between 12 and {FRAME_BYTES_MAX}")]
     Length(u64),
-    /// A kind, service or reserved byte that does not exist.
     #[error("malformed frame header (kind {kind}, reserved {reserved}, service {service})")]
-    Header {
-        /// Kind byte.
-        kind: u8,
-        /// Reserved byte.
-        reserved: u8,
-        /// Service field.
-        service: u16,
-    },
+    Header { kind: u8, reserved: u8, service: u16 },
 }
 
 /// Appends a frame to `out`.
@@ -104,32 +66,23 @@ pub fn put(out: &mut BytesMut, kind: Kind, service: ServiceId, id: u64, body: &[
     assert!(body.len() <= BODY_BYTES_MAX, "callers check the length of a body");
     out.reserve(HEADER_BYTES + body.len());
     out.put_u32_le((HEADER_BYTES - 4 + body.len()) as u32);
-    out.put_u8(kind.code());
+    out.put_u8(kind as u8);
     out.put_u8(0);
     out.put_u16_le(service);
     out.put_u64_le(id);
     out.put_slice(body);
 }
 
-/// Reads one frame.
-///
-/// # Errors
-/// [`FrameError`]; the connection must then be dropped.
+/// Reads one frame. After an error, the connection must be dropped.
 pub async fn read<R: AsyncRead + Unpin>(from: &mut R) -> Result<Frame, FrameError> {
     let mut header = [0u8; HEADER_BYTES];
     let first = from.read(&mut header).await?;
     if first == 0 {
         return Err(FrameError::Closed);
     }
-    // The length is judged as soon as it is there: who promises too much need not send the rest.
-    let mut have = first;
-    while have < 4 {
-        let n = from.read(&mut header[have..]).await?;
-        if n == 0 {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-        }
-        have += n;
-    }
+    // Check the length as soon as it has arrived: the peer may never send the rest.
+    let have = first.max(4);
+    from.read_exact(&mut header[first..have]).await?;
     let mut fields = &header[..];
     let length = fields.get_u32_le() as usize;
     if !(HEADER_BYTES - 4..=FRAME_BYTES_MAX).contains(&length) {
@@ -140,7 +93,7 @@ pub async fn read<R: AsyncRead + Unpin>(from: &mut R) -> Result<Frame, FrameErro
     let (kind, reserved) = (fields.get_u8(), fields.get_u8());
     let (service, id) = (fields.get_u16_le(), fields.get_u64_le());
     let bad = FrameError::Header { kind, reserved, service };
-    let kind = match Kind::from_code(kind) {
+    let kind = match Kind::from_repr(kind) {
         Some(k) if reserved == 0 && (service == 0) == (k != Kind::Request) => k,
         _ => return Err(bad),
     };

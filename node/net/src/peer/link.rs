@@ -1,24 +1,22 @@
-//! One peer's link: a task that owns the connection, makes it when there is
-//! something to send, and fails fast while it cannot.
+//! The task that owns the connection to one peer. It connects on demand.
 //!
-//! A request passes from *queued* to *sent* exactly once, by compare-and-set,
-//! just before its bytes enter the write buffer. A caller that gives up tries
-//! to move it from *queued* to *cancelled*: whoever wins decides whether the
-//! caller may say "certainly not sent".
+//! A request changes from *queued* to *sent* by compare-and-set, just before it enters the write
+//! buffer. A caller that gives up tries to change it to *cancelled*. Only if that succeeds may the
+//! caller report that the request was not sent.
 
-use super::client::Inner;
 use super::frame::{self, Frame, FrameError, Kind};
 use super::{CallError, PeerTarget, ServiceError, ServiceId};
-use crate::pki::{ca, tls};
+use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use bytes::{Bytes, BytesMut};
+use parking_lot::{Mutex, RwLock};
 use quorate_core::types::codec;
 use rand::RngExt;
 use rustls_pki_types::ServerName;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -32,14 +30,12 @@ pub(super) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// First wait after a failed attempt; doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
-/// A quiet connection is pinged this often.
 const PING_EVERY: Duration = Duration::from_secs(2);
-/// Nothing received for so long, pongs included: the peer is gone.
+/// A peer that sends nothing for this long, not even a pong, is considered down.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
-/// A write that does not finish in this time: the peer does not read.
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(super) const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Requests written with one flush.
-const WRITE_BATCH_MAX: usize = 64;
+pub(super) const WRITE_BATCH_MAX: usize = 64;
 /// A batch is flushed early when it holds this many bytes.
 const WRITE_BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -47,7 +43,40 @@ const QUEUED: u8 = 0;
 const SENT: u8 = 1;
 const CANCELLED: u8 = 2;
 
-/// Where a request stands; shared by caller and link.
+/// The state that a client shares with its links.
+pub(super) struct Dialer {
+    pub trust: Arc<TrustStore>,
+    pub certs: Arc<CertSource>,
+    pub in_flight_max: usize,
+    /// Addresses from raft membership or the configuration.
+    pub addresses: RwLock<BTreeMap<PeerTarget, String>>,
+    /// Addresses reported by peers, for nodes that their descriptor does not list yet.
+    pub learned: RwLock<BTreeMap<PeerTarget, String>>,
+    pub links: Mutex<HashMap<PeerTarget, Arc<Link>>>,
+    /// Expiry of the certificate that each peer presented last.
+    pub ends: Mutex<BTreeMap<PeerTarget, SystemTime>>,
+}
+
+impl Dialer {
+    pub fn address(&self, to: &PeerTarget) -> Option<String> {
+        let configured = self.addresses.read().get(to).cloned();
+        configured
+            .or_else(|| self.trust.endpoint(&to.cluster, to.node))
+            .or_else(|| self.learned.read().get(to).cloned())
+    }
+
+    fn cert_identity(&self, to: &PeerTarget) -> CertIdentity {
+        let deployment = self.trust.own().deployment;
+        CertIdentity {
+            deployment,
+            role: to.role.into(),
+            cluster: to.cluster.clone(),
+            node: to.node,
+        }
+    }
+}
+
+/// The state of a request, shared by its caller and the link.
 #[derive(Debug, Default)]
 pub(super) struct Ticket(AtomicU8);
 
@@ -55,46 +84,42 @@ impl Ticket {
     fn to(&self, state: u8) -> bool {
         self.0.compare_exchange(QUEUED, state, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
-    /// The link is about to write it.
-    fn send(&self) -> bool {
-        self.to(SENT)
-    }
-    /// The caller gives up; true when it was certainly not sent.
+    /// Returns true if the request was not sent and never will be.
     pub(super) fn cancel(&self) -> bool {
         self.to(CANCELLED)
     }
 }
 
-pub(super) type Answer = Result<Bytes, CallError>;
+pub(super) type CallResult = Result<Bytes, CallError>;
 
 pub(super) struct Outgoing {
     pub(super) service: ServiceId,
     pub(super) body: Vec<u8>,
     pub(super) ticket: Arc<Ticket>,
-    pub(super) answer: oneshot::Sender<Answer>,
+    pub(super) answer: oneshot::Sender<CallResult>,
 }
 
-type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Answer>>>>;
+type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<CallResult>>>>;
 
 /// The caller's end of a link.
 pub(super) struct Link {
     pub(super) queue: mpsc::Sender<Outgoing>,
     pub(super) in_flight: Arc<tokio::sync::Semaphore>,
-    /// Ends the connection, whatever waits on it.
+    /// Closes the connection, even with requests in flight.
     pub(super) hang_up: CancellationToken,
 }
 
 /// Starts the task for `target`. It ends when the client is dropped.
-pub(super) fn spawn(inner: &Arc<Inner>, target: PeerTarget) -> Link {
-    let (queue, rx) = mpsc::channel(inner.options.in_flight_max);
-    let in_flight = Arc::new(tokio::sync::Semaphore::new(inner.options.in_flight_max));
+pub(super) fn spawn(dialer: &Arc<Dialer>, target: PeerTarget) -> Link {
+    let (queue, rx) = mpsc::channel(dialer.in_flight_max);
+    let in_flight = Arc::new(tokio::sync::Semaphore::new(dialer.in_flight_max));
     let hang_up = CancellationToken::new();
-    tokio::spawn(run(Arc::downgrade(inner), target, rx, hang_up.clone()));
+    tokio::spawn(run(Arc::downgrade(dialer), target, rx, hang_up.clone()));
     Link { queue, in_flight, hang_up }
 }
 
 async fn run(
-    inner: Weak<Inner>,
+    dialer: Weak<Dialer>,
     target: PeerTarget,
     mut queue: mpsc::Receiver<Outgoing>,
     hang_up: CancellationToken,
@@ -108,16 +133,16 @@ async fn run(
             fail(first, format!("{target}: {why}"));
             continue;
         }
-        let Some(strong) = inner.upgrade() else {
+        let Some(strong) = dialer.upgrade() else {
             return;
         };
         let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connect(&strong, &target)).await;
         drop(strong);
-        let stream = match connected.unwrap_or_else(|_| Err("no connection in time".into())) {
+        let stream = match connected.unwrap_or_else(|_| Err("connecting timed out".into())) {
             Ok(stream) => stream,
             Err(why) => {
                 tracing::debug!(%target, "peer cannot be reached: {why}");
-                // Jitter, so that the nodes of a cluster do not all knock at once.
+                // Jitter keeps the nodes of a cluster from reconnecting at the same time.
                 let wait = backoff.mul_f64(rand::rng().random_range(0.7..1.3));
                 backoff = (backoff * 2).min(BACKOFF_MAX);
                 blocked = Some((Instant::now() + wait, why.clone()));
@@ -134,7 +159,7 @@ async fn run(
         if hang_up.is_cancelled() {
             return;
         }
-        // Accepted and dropped at once is no success: a refused certificate looks like this.
+        // Keep backing off if the connection closed at once, as with a rejected certificate.
         if began.elapsed() > BACKOFF_MAX {
             backoff = BACKOFF_MIN;
             blocked = None;
@@ -151,13 +176,13 @@ fn fail(out: Outgoing, why: String) {
     }
 }
 
-async fn connect(inner: &Inner, target: &PeerTarget) -> Result<TlsStream<TcpStream>, String> {
-    let address = inner.address(target).ok_or_else(|| {
+async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<TcpStream>, String> {
+    let address = dialer.address(target).ok_or_else(|| {
         format!("no address is known for node {} of {}", target.node, target.cluster)
     })?;
     let tcp = TcpStream::connect(&address).await.map_err(|e| format!("{address}: {e}"))?;
     tcp.set_nodelay(true).map_err(|e| format!("{address}: {e}"))?;
-    let config = tls::peer_client(&inner.trust, &inner.certs, inner.cert_identity(target));
+    let config = tls::peer_client(&dialer.trust, &dialer.certs, dialer.cert_identity(target));
     // Not sent (no SNI) and not checked: the identity checked is the SAN URI.
     let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
     let mut stream = TlsConnector::from(config)
@@ -165,23 +190,22 @@ async fn connect(inner: &Inner, target: &PeerTarget) -> Result<TlsStream<TcpStre
         .await
         .map_err(|e| format!("{address}: TLS: {e}"))?;
     if stream.get_ref().1.alpn_protocol() != Some(tls::PEER_ALPN) {
-        return Err(format!("{address}: speaks no peer protocol of this build"));
+        return Err(format!("{address}: unsupported peer protocol"));
     }
     let shown = stream.get_ref().1.peer_certificates().and_then(|c| c.first());
     if let Some(Ok(ends)) = shown.map(|der| ca::not_after_der(der)) {
-        let mut all = inner.ends.lock().expect("no holder panics");
-        all.insert(target.clone(), ends);
+        dialer.ends.lock().insert(target.clone(), ends);
     }
-    // In TLS 1.3 a client is done before the server judged its certificate. Only after the
-    // server's greeting can a request that fails be anything but certainly not sent.
+    // In TLS 1.3, the client finishes before the server has checked its certificate. Wait for the
+    // greeting, so that a rejection is reported as "not sent".
     match frame::read(&mut stream).await {
         Ok(f) if f.kind == Kind::Pong => Ok(stream),
-        Ok(f) => Err(format!("{address}: greeted with a {:?}", f.kind)),
+        Ok(f) => Err(format!("{address}: expected a greeting, got a {:?} frame", f.kind)),
         Err(e) => Err(format!("{address}: refused this node: {e}")),
     }
 }
 
-/// Runs a connection until it ends; everything still waiting then is unknown.
+/// Runs a connection and returns why it ended. Unanswered requests fail as unknown.
 async fn serve(
     stream: TlsStream<TcpStream>,
     first: Outgoing,
@@ -217,14 +241,14 @@ async fn serve(
         }
         ended = &mut read => match ended {
             Ok(e @ (FrameError::Length(_) | FrameError::Header { .. })) => {
-                tracing::warn!("peer sent no frames: {e}");
+                tracing::warn!("peer sent a malformed frame: {e}");
                 e.to_string()
             }
             Ok(e) => e.to_string(),
             Err(e) => format!("reader stopped: {e}"),
         },
     };
-    let left: Vec<_> = waiting.lock().expect("no holder panics").drain().collect();
+    let left: Vec<_> = waiting.lock().drain().collect();
     for (_, answer) in left {
         let _ = answer.send(Err(CallError::Unknown(format!("the connection ended: {why}"))));
     }
@@ -240,8 +264,8 @@ fn deliver(waiting: &Waiting, f: Frame) {
         )),
         Kind::Pong | Kind::Ping | Kind::Request => return,
     };
-    // Absent: the caller gave up before.
-    if let Some(tx) = waiting.lock().expect("no holder panics").remove(&f.id) {
+    // The entry is missing if the caller gave up.
+    if let Some(tx) = waiting.lock().remove(&f.id) {
         let _ = tx.send(answer);
     }
 }
@@ -262,20 +286,20 @@ async fn write(
     ping.reset();
     loop {
         for out in batch.drain(..) {
-            if !out.ticket.send() {
+            if !out.ticket.to(SENT) {
                 continue; // The caller gave up in time.
             }
             let id = next_id;
             next_id += 1;
-            waiting.lock().expect("no holder panics").insert(id, out.answer);
+            waiting.lock().insert(id, out.answer);
             frame::put(&mut buffer, Kind::Request, out.service, id, &out.body);
             if buffer.len() > WRITE_BATCH_BYTES_MAX
-                && let Err(e) = flush(&mut writer, &mut buffer).await
+                && let Err(e) = flush(&mut writer, &mut buffer, WRITE_WAIT_MAX).await
             {
                 return e;
             }
         }
-        if let Err(e) = flush(&mut writer, &mut buffer).await {
+        if let Err(e) = flush(&mut writer, &mut buffer, WRITE_WAIT_MAX).await {
             return e;
         }
         tokio::select! {
@@ -289,17 +313,19 @@ async fn write(
                 if silent > SILENCE_MAX {
                     return format!("silent for {} s", silent.as_secs());
                 }
-                // Callers that gave up no longer wait.
-                waiting.lock().expect("no holder panics").retain(|_, tx| !tx.is_closed());
+                // Forget requests whose callers gave up.
+                waiting.lock().retain(|_, tx| !tx.is_closed());
                 frame::put(&mut buffer, Kind::Ping, 0, 0, &[]);
             }
         }
     }
 }
 
-async fn flush(
-    writer: &mut WriteHalf<TlsStream<TcpStream>>,
+/// Writes and empties `buffer`. After an error, the connection must be dropped.
+pub(super) async fn flush(
+    writer: &mut (impl AsyncWriteExt + Unpin),
     buffer: &mut BytesMut,
+    timeout: Duration,
 ) -> Result<(), String> {
     if buffer.is_empty() {
         return Ok(());
@@ -308,11 +334,11 @@ async fn flush(
         writer.write_all(buffer).await?;
         writer.flush().await
     };
-    let done = tokio::time::timeout(WRITE_WAIT_MAX, all).await;
+    let done = tokio::time::timeout(timeout, all).await;
     buffer.clear();
     match done {
         Ok(Ok(())) => Ok(()),
         Ok(Err(e)) => Err(format!("write failed: {e}")),
-        Err(_) => Err("the peer does not read".into()),
+        Err(_) => Err("write timed out: the peer does not read".into()),
     }
 }

@@ -6,8 +6,8 @@
 //!                 NotSent | Unknown | Refused      (one per peer)      role check per service
 //! ```
 //!
-//! Deliberately not here: retries. Only the caller knows whether repeating is
-//! safe; this module tells it truthfully whether a request may have been done.
+//! This module never retries. It reports whether a request may have been executed, because only the
+//! caller knows whether repeating it is safe.
 
 pub mod client;
 pub mod frame;
@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Instant;
 
-/// Names a service on the wire.
 pub type ServiceId = u16;
 
 /// The services of this build. Numbers are wire format: never reuse one.
@@ -34,28 +33,25 @@ pub mod services {
     use super::ServiceId;
     /// Raft messages and snapshot chunks, inside one cluster.
     pub const RAFT: ServiceId = 1;
-    /// What a home asks of a custodian.
+    /// Requests from a home to a custodian.
     pub const CUSTODIAN: ServiceId = 2;
     /// Requests a home node forwards to a shard's leader.
     pub const HOME: ServiceId = 3;
-    /// Between the nodes of one custodian: wrapping keys on their way to a new node.
+    /// Between the nodes of one custodian: wrapping keys for a new node.
     pub const CUSTODIAN_INTERNAL: ServiceId = 4;
     /// Health and status of a node for its own cluster and for homes.
     pub const STATUS: ServiceId = 5;
-    /// Between custodians: heads of chains and missing statements.
+    /// Between custodians: tips of chains and missing statements.
     pub const CUSTODIAN_EXCHANGE: ServiceId = 6;
     /// Between the nodes of one home: chunks of large objects.
     pub const HOME_CHUNKS: ServiceId = 7;
 }
 
-/// Who is at the other end, from its certificate.
+/// A peer's identity, taken from its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerIdentity {
-    /// What its cluster is.
     pub role: ClusterRole,
-    /// Its cluster.
     pub cluster: String,
-    /// Its node id there.
     pub node: NodeId,
 }
 
@@ -66,7 +62,7 @@ impl fmt::Display for PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// From a certificate's identity; `None` for roles that are no peers.
+    /// Returns `None` for roles that cannot use the peer plane.
     pub fn from_cert(id: &CertIdentity) -> Option<Self> {
         use crate::pki::CertRole;
         let role = match id.role {
@@ -78,10 +74,10 @@ impl PeerIdentity {
     }
 }
 
-/// Whom to call: the server's certificate must say exactly this.
+/// The node to call. The server's certificate must match it exactly.
 pub type PeerTarget = PeerIdentity;
 
-/// Why a service did not answer. Travels on the wire.
+/// An error that a server sends instead of a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ServiceError {
     /// Too many requests of this service in flight from this peer; nothing was done.
@@ -96,7 +92,7 @@ pub enum ServiceError {
     /// The request cannot be decoded or breaks a limit; nothing was done.
     #[error("invalid request: {0}")]
     Invalid(String),
-    /// The service failed; what was done is unknown.
+    /// The service failed, and the outcome is unknown.
     #[error("failed: {0}")]
     Failed(String),
 }
@@ -108,13 +104,12 @@ impl ServiceError {
     }
 }
 
-/// What became of a call that did not bring an answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No byte of the request left this process: it certainly was not done.
+    /// No byte of the request left this process.
     #[error("not sent: {0}")]
     NotSent(String),
-    /// It may have been done: the connection broke or time ran out after it was handed to the socket.
+    /// The connection broke or timed out after sending, so the request may have been executed.
     #[error("outcome unknown: {0}")]
     Unknown(String),
     /// The peer answered with an error; see [`ServiceError::nothing_was_done`].
@@ -133,30 +128,28 @@ impl CallError {
     }
 }
 
-/// An answer, and until when it may be sent.
+/// A reply with an optional deadline for sending it.
 pub struct Answer {
-    /// What is sent.
     pub body: Vec<u8>,
-    /// `None`: whenever.
     pub departing: Option<Departing>,
 }
 
-/// Holds an answer to a deadline: the connection hands it to the socket before
-/// `until`, or gives it up and closes if it has begun to.
+/// The deadline by which a reply must be written to the socket.
+///
+/// A late reply is dropped. If writing has already begun, the connection is closed.
 pub struct Departing {
-    /// The deadline.
     pub until: Instant,
-    /// Dropped once the answer was handed over whole, or will not be.
+    /// Dropped when the reply has been written completely or abandoned.
     pub guard: Box<dyn Send>,
 }
 
-/// Something that answers requests of peers.
+/// Handles requests from peers.
 pub trait Service: Send + Sync + 'static {
-    /// Answers one request. `from` is proven by its certificate and passed the role check of [`Allow`].
+    /// Handles one request. `from` is authenticated and has passed the [`Allow`] check.
     fn call(&self, from: PeerIdentity, body: Bytes)
     -> BoxFuture<'_, Result<Vec<u8>, ServiceError>>;
 
-    /// As [`Service::call`], for services whose answers must not leave late.
+    /// Like [`Service::call`]. Override it to give replies a deadline.
     fn answer(
         &self,
         from: PeerIdentity,
@@ -167,7 +160,7 @@ pub trait Service: Send + Sync + 'static {
     }
 }
 
-/// Who may use a service.
+/// The peers that may use a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allow {
     /// Nodes of this node's own cluster.
@@ -176,7 +169,6 @@ pub enum Allow {
     Homes,
     /// Nodes of any trusted custodian.
     Custodians,
-    /// Every trusted peer.
     AnyPeer,
 }
 

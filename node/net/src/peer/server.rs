@@ -1,37 +1,33 @@
-//! The answering side of the peer plane.
+//! The serving side of the peer plane.
 
 use super::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
+use super::link::{WRITE_BATCH_MAX, WRITE_WAIT_MAX, flush};
 use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use bytes::BytesMut;
 use futures::FutureExt;
+use parking_lot::RwLock;
 use quorate_core::types::codec;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
-use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-/// Longest TLS handshake.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// A connection that brings nothing for so long is dropped; clients ping every two seconds.
+/// An idle connection is closed after this time. Clients ping every two seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// A write that does not finish in this time: the peer does not read.
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Replies queued for one connection.
 const REPLIES_MAX: usize = 1_024;
-/// Replies written with one flush.
-const WRITE_BATCH_MAX: usize = 64;
 /// Pause after a failed accept (file descriptors used up), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Limits of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerOptions {
     /// Connections at once, handshakes included.
@@ -45,7 +41,7 @@ impl Default for ServerOptions {
 }
 
 #[derive(Clone)]
-struct Registered {
+struct Registration {
     allow: Allow,
     in_flight_max: usize,
     service: Arc<dyn Service>,
@@ -57,7 +53,7 @@ pub struct PeerServer {
     trust: Arc<TrustStore>,
     certs: Arc<CertSource>,
     options: ServerOptions,
-    services: RwLock<HashMap<ServiceId, Registered>>,
+    services: RwLock<HashMap<ServiceId, Registration>>,
 }
 
 /// One authenticated connection.
@@ -68,18 +64,12 @@ struct Peer {
     address: SocketAddr,
 }
 
-struct Outcome {
-    id: u64,
-    result: Result<Answer, ServiceError>,
-}
-
-enum ToWrite {
+enum QueuedFrame {
     Pong,
-    Outcome(Outcome),
+    Reply(u64, Result<Answer, ServiceError>),
 }
 
 impl PeerServer {
-    /// A server that shows `certs` and believes `trust`.
     pub fn new(
         trust: Arc<TrustStore>,
         certs: Arc<CertSource>,
@@ -91,7 +81,7 @@ impl PeerServer {
         Arc::new(Self { own, trust, certs, options, services: RwLock::default() })
     }
 
-    /// Registers a service: who may use it, and how many of its requests one connection may have in flight.
+    /// Registers a service. `in_flight_max` applies to each connection separately.
     pub fn register(
         &self,
         id: ServiceId,
@@ -99,8 +89,8 @@ impl PeerServer {
         in_flight_max: usize,
         service: Arc<dyn Service>,
     ) {
-        let new = Registered { allow, in_flight_max, service };
-        self.services.write().expect("no writer panics").insert(id, new);
+        let new = Registration { allow, in_flight_max, service };
+        self.services.write().insert(id, new);
     }
 
     /// Accepts connections until `stop`.
@@ -151,7 +141,7 @@ impl PeerServer {
         let stream = match handshake {
             Ok(Ok(stream)) => stream,
             Ok(Err(e)) => return refused(format!("TLS: {e}")),
-            Err(_) => return refused("no TLS handshake in time".into()),
+            Err(_) => return refused("the TLS handshake timed out".into()),
         };
         let peer = match self.identify(&stream, address) {
             Ok(peer) => Arc::new(peer),
@@ -161,7 +151,7 @@ impl PeerServer {
         let (reader, writer) = tokio::io::split(stream);
         let (replies, queue) = mpsc::channel(REPLIES_MAX);
         // The greeting: after it the client knows that its certificate was accepted.
-        let _ = replies.try_send(ToWrite::Pong);
+        let _ = replies.try_send(QueuedFrame::Pong);
         let ended = tokio::select! {
             ended = self.read(reader, &peer, replies) => ended,
             ended = write(writer, queue) => ended,
@@ -172,7 +162,7 @@ impl PeerServer {
     fn identify(&self, stream: &TlsStream<TcpStream>, address: SocketAddr) -> Result<Peer, String> {
         let tls = stream.get_ref().1;
         if tls.alpn_protocol() != Some(tls::PEER_ALPN) {
-            return Err("speaks no peer protocol of this build".into());
+            return Err("unsupported peer protocol".into());
         }
         let cert = tls.peer_certificates().and_then(<[_]>::first).ok_or("no certificate")?;
         let identity = CertIdentity::of_certificate(cert).map_err(|e| e.to_string())?;
@@ -182,10 +172,10 @@ impl PeerServer {
         Ok(Peer { who, cert_ends, identity_key: descriptor.identity_key, address })
     }
 
-    /// A connection may outlive its certificate or our trust; a request may not.
-    fn still_welcome(&self, peer: &Peer) -> Result<(), String> {
+    /// Checked for every frame, because a connection can outlive its certificate or our trust.
+    fn check_still_trusted(&self, peer: &Peer) -> Result<(), String> {
         if SystemTime::now() > peer.cert_ends {
-            return Err("its certificate ended".into());
+            return Err("its certificate expired".into());
         }
         match self.trust.get(&peer.who.cluster) {
             Some(d) if d.identity_key == peer.identity_key => Ok(()),
@@ -197,7 +187,7 @@ impl PeerServer {
         &self,
         mut reader: ReadHalf<TlsStream<TcpStream>>,
         peer: &Arc<Peer>,
-        replies: mpsc::Sender<ToWrite>,
+        replies: mpsc::Sender<QueuedFrame>,
     ) -> String {
         let mut slots: HashMap<ServiceId, Arc<Semaphore>> = HashMap::new();
         loop {
@@ -209,14 +199,14 @@ impl PeerServer {
                     return e.to_string();
                 }
                 Ok(Err(e)) => return e.to_string(),
-                Err(_) => return "silent for too long".into(),
+                Err(_) => return "idle for too long".into(),
             };
-            if let Err(why) = self.still_welcome(peer) {
+            if let Err(why) = self.check_still_trusted(peer) {
                 tracing::warn!(peer = %peer.who, "peer plane: connection closed: {why}");
                 return why;
             }
             let sent = match frame.kind {
-                Kind::Ping => replies.send(ToWrite::Pong).await,
+                Kind::Ping => replies.send(QueuedFrame::Pong).await,
                 Kind::Request => self.dispatch(frame, peer, &mut slots, &replies).await,
                 Kind::Reply | Kind::Error | Kind::Pong => {
                     tracing::error!(peer = %peer.who, "peer plane: connection closed: a client sent a {:?}", frame.kind);
@@ -234,19 +224,18 @@ impl PeerServer {
         frame: Frame,
         peer: &Arc<Peer>,
         slots: &mut HashMap<ServiceId, Arc<Semaphore>>,
-        replies: &mpsc::Sender<ToWrite>,
-    ) -> Result<(), mpsc::error::SendError<ToWrite>> {
+        replies: &mpsc::Sender<QueuedFrame>,
+    ) -> Result<(), mpsc::error::SendError<QueuedFrame>> {
         let id = frame.id;
-        let found = self.services.read().expect("no writer panics").get(&frame.service).cloned();
-        let refuse =
-            |e: ServiceError| replies.send(ToWrite::Outcome(Outcome { id, result: Err(e) }));
+        let found = self.services.read().get(&frame.service).cloned();
+        let refuse = |e: ServiceError| replies.send(QueuedFrame::Reply(id, Err(e)));
         let Some(registered) = found else {
             return refuse(ServiceError::NoService(frame.service)).await;
         };
         if !registered.allow.permits(&self.own, &peer.who) {
             metrics::counter!("quorate_peer_forbidden_total").increment(1);
             tracing::warn!(peer = %peer.who, service = frame.service, "peer plane: service not allowed to this peer");
-            let why = format!("service {} is not for {}", frame.service, peer.who);
+            let why = format!("service {} is not allowed for {}", frame.service, peer.who);
             return refuse(ServiceError::Forbidden(why)).await;
         }
         let max = registered.in_flight_max;
@@ -268,15 +257,15 @@ impl PeerServer {
                     Err(ServiceError::Failed("the service panicked; see this node's log".into()))
                 }
             };
-            let _ = replies.send(ToWrite::Outcome(Outcome { id, result })).await;
+            let _ = replies.send(QueuedFrame::Reply(id, result)).await;
             drop(permit);
         });
         Ok(())
     }
 }
 
-/// An answer whose deadline passed while it waited is not sent.
-fn in_time(result: Result<Answer, ServiceError>) -> Result<Answer, ServiceError> {
+/// Replaces a reply whose deadline has passed with an error.
+fn enforce_deadline(result: Result<Answer, ServiceError>) -> Result<Answer, ServiceError> {
     result.and_then(|answer| match &answer.departing {
         Some(d) if d.until <= Instant::now() => {
             Err(ServiceError::Failed("the answer was ready too late to be sent; ask again".into()))
@@ -287,7 +276,7 @@ fn in_time(result: Result<Answer, ServiceError>) -> Result<Answer, ServiceError>
 
 async fn write(
     mut writer: WriteHalf<TlsStream<TcpStream>>,
-    mut queue: mpsc::Receiver<ToWrite>,
+    mut queue: mpsc::Receiver<QueuedFrame>,
 ) -> String {
     let mut batch = Vec::new();
     let mut buffer = BytesMut::new();
@@ -298,8 +287,8 @@ async fn write(
         }
         for item in batch.drain(..) {
             match item {
-                ToWrite::Pong => frame::put(&mut buffer, Kind::Pong, 0, 0, &[]),
-                ToWrite::Outcome(Outcome { id, result }) => match in_time(result) {
+                QueuedFrame::Pong => frame::put(&mut buffer, Kind::Pong, 0, 0, &[]),
+                QueuedFrame::Reply(id, result) => match enforce_deadline(result) {
                     Ok(answer) => {
                         frame::put(&mut buffer, Kind::Reply, 0, id, &answer.body);
                         leaving.extend(answer.departing);
@@ -313,20 +302,12 @@ async fn write(
             .iter()
             .map(|d| d.until.saturating_duration_since(now))
             .fold(WRITE_WAIT_MAX, Duration::min);
-        let all = async {
-            writer.write_all(&buffer).await?;
-            writer.flush().await
-        };
-        match tokio::time::timeout(wait, all).await {
-            Ok(Ok(())) => {
-                buffer.clear();
-                leaving.clear();
-            }
-            Ok(Err(e)) => return format!("write failed: {e}"),
-            Err(_) => return "the peer does not read".into(),
+        if let Err(why) = flush(&mut writer, &mut buffer, wait).await {
+            return why;
         }
+        leaving.clear();
         if buffer.capacity() > 4 << 20 {
-            buffer = BytesMut::new(); // One large reply does not keep its memory for ever.
+            buffer = BytesMut::new(); // Release the memory of a large reply.
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The peer plane over real TLS: calls, deadlines, limits, strangers.
+//! Tests of the peer plane over real TLS: calls, deadlines, limits, untrusted peers.
 
 mod answers;
 

@@ -1,8 +1,7 @@
 //! Statements of a node, signed with the key of its peer certificate.
 //!
-//! A home has no signing key of its own that is online; its CA vouches for its
-//! nodes. So a statement comes with the certificate, and counts if that was
-//! good when the statement was made: made later, by its own word, it is not.
+//! A home has no online signing key other than its nodes' keys. A statement therefore includes the
+//! certificate, which must have been valid at the time that the statement claims.
 
 use super::descriptor::Descriptor;
 use super::identity::{CertIdentity, CertRole};
@@ -13,7 +12,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use std::time::Duration;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The one scheme: every CA here issues for P-256 keys.
+/// Quorate's CAs issue only P-256 certificates.
 const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 
 /// Longest certificate that is looked at, in bytes.
@@ -34,13 +33,10 @@ pub struct Attestation {
 pub struct AttestError(pub String);
 
 impl CertSource {
-    /// Signs `bytes`, which begin with a label of their purpose.
-    ///
-    /// # Errors
-    /// [`AttestError`] when the certificate's key is of another kind.
+    /// Signs `bytes`, which must begin with a domain separation label.
     pub fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
         let certified = self.certified();
-        let other = || AttestError("the certificate's key is no P-256 key; issue a new one".into());
+        let other = || AttestError("the certificate's key is not P-256; issue a new one".into());
         let signer = certified.key.choose_scheme(&[SCHEME]).ok_or_else(other)?;
         let signature = signer.sign(bytes).map_err(|e| AttestError(e.to_string()))?;
         let certificate = certified.cert.first().ok_or_else(other)?.to_vec();
@@ -48,10 +44,7 @@ impl CertSource {
     }
 }
 
-/// Which node of `cluster` signed `bytes`, with a certificate that was good at `made_ms`.
-///
-/// # Errors
-/// [`AttestError`] saying what does not hold.
+/// Verifies a signature made at `made_ms` and returns the node of `cluster` that made it.
 pub fn attested_by(
     cluster: &Descriptor,
     made_ms: u64,
@@ -64,9 +57,9 @@ pub fn attested_by(
     }
     let der = CertificateDer::from(attestation.certificate.as_slice());
     let who = CertIdentity::of_certificate(&der).map_err(|e| wrong(&e))?;
-    let said = (who.deployment, who.role, who.cluster.as_str());
+    let claimed = (who.deployment, who.role, who.cluster.as_str());
     let own = (cluster.deployment, CertRole::from(cluster.role), cluster.id.as_str());
-    if said != own {
+    if claimed != own {
         return Err(wrong(&format_args!(
             "signed by {who}, not by a node of {} {}",
             cluster.role, cluster.id

@@ -1,5 +1,4 @@
-//! One entity's certificate authority: ECDSA P-256, issues this entity's own
-//! certificates and no others.
+//! An entity's certificate authority (ECDSA P-256). It issues only for that entity.
 
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
@@ -14,52 +13,31 @@ use rustls_pki_types::pem::PemObject;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use zeroize::Zeroizing;
 
-/// Life of a CA certificate, days.
 pub const CA_DAYS: u64 = 3_650;
-/// Life of a node's or client-plane certificate, days.
 pub const NODE_CERT_DAYS: u64 = 90;
-/// Life of an operator's certificate, days.
 pub const OPERATOR_CERT_DAYS: u64 = 90;
-/// Certificates count from this long before they were made, for clocks that lag.
+/// Certificates are valid from this long before they were issued, for clocks that lag.
 pub const BACKDATE: Duration = Duration::from_secs(300);
 
-/// Why a certificate could not be made or read.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// A file.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Making or parsing failed.
     #[error("{what}: {reason}")]
-    Cert {
-        /// What was being done.
-        what: &'static str,
-        /// What the library said.
-        reason: String,
-    },
-    /// This CA does not issue such certificates.
-    #[error("the CA of {role} {cluster} issues no certificate for {wanted}")]
-    NotOurs {
-        /// The CA's cluster kind.
-        role: ClusterRole,
-        /// The CA's cluster.
-        cluster: String,
-        /// The identity asked for.
-        wanted: String,
-    },
+    Cert { what: &'static str, reason: String },
+    #[error("the CA of {role} {cluster} cannot issue a certificate for {wanted}")]
+    NotOurs { role: ClusterRole, cluster: String, wanted: String },
 }
 
 fn cert_error<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> PkiError {
     move |e| PkiError::Cert { what, reason: e.to_string() }
 }
 
-/// A certificate with its key, PEM.
 pub struct Issued {
-    /// The certificate.
     pub cert_pem: String,
     /// Its private key, PKCS#8.
     pub key_pem: Zeroizing<String>,
@@ -72,18 +50,15 @@ impl std::fmt::Debug for Issued {
 }
 
 impl Issued {
-    /// Writes certificate and key, atomically each, the key first: a reader that sees the
-    /// new certificate finds its key, and one that sees a mixed pair keeps the old pair.
+    /// Replaces both files atomically, the key first.
     ///
-    /// # Errors
-    /// [`FileError`].
+    /// A node that reloads in between sees a mismatched pair and keeps the old one.
     pub fn write(&self, cert: &Path, key: &Path) -> Result<(), FileError> {
         files::replace(key, self.key_pem.as_bytes(), Access::Secret)?;
         files::replace(cert, self.cert_pem.as_bytes(), Access::Public)
     }
 }
 
-/// The CA of one cluster.
 pub struct Authority {
     deployment: DeploymentId,
     role: ClusterRole,
@@ -99,10 +74,7 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Makes a new CA. Returns it with its private key's PEM, to be stored by the caller.
-    ///
-    /// # Errors
-    /// [`PkiError::Cert`].
+    /// Creates a CA. Also returns its private key as PEM, for the caller to store.
     pub fn generate(
         deployment: DeploymentId,
         role: ClusterRole,
@@ -130,10 +102,6 @@ impl Authority {
         Ok((authority, key_pem))
     }
 
-    /// Loads a CA from its files.
-    ///
-    /// # Errors
-    /// [`PkiError`].
     pub fn load(
         deployment: DeploymentId,
         role: ClusterRole,
@@ -151,16 +119,14 @@ impl Authority {
         Ok(Self { deployment, role, cluster: cluster.into(), cert_pem, issuer })
     }
 
-    /// The CA certificate.
     pub fn cert_pem(&self) -> &str {
         &self.cert_pem
     }
 
-    /// Issues a certificate for `who`, valid from now for its role's life. `names` are DNS
-    /// names and IP addresses for those who connect by name (client and operator plane).
+    /// Issues a certificate for `who`, valid from now. `names` are DNS names and IP addresses.
     ///
     /// # Errors
-    /// [`PkiError::NotOurs`] for an identity of another cluster; [`PkiError::Cert`].
+    /// [`PkiError::NotOurs`] for an identity of another cluster.
     pub fn issue(&self, who: &CertIdentity, names: &[String]) -> Result<Issued, PkiError> {
         if who.deployment != self.deployment
             || who.cluster != self.cluster
@@ -179,11 +145,7 @@ impl Authority {
         self.danger_issue(who, names, SystemTime::now(), Duration::from_secs(days * 86_400))
     }
 
-    /// Issues whatever it is told, for any time. `danger`: only tests that play an attacker,
-    /// or want an expired certificate, have a use for it.
-    ///
-    /// # Errors
-    /// [`PkiError::Cert`].
+    /// Issues a certificate without any check, so that tests can forge or backdate one.
     pub fn danger_issue(
         &self,
         who: &CertIdentity,
@@ -233,26 +195,17 @@ fn random_serial() -> SerialNumber {
 }
 
 fn validity(params: &mut CertificateParams, from: SystemTime, life: Duration) {
-    let unix = from.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + unix.saturating_sub(BACKDATE);
-    params.not_after = epoch + (unix + life);
+    params.not_before = (from - BACKDATE).into();
+    params.not_after = (from + life).into();
 }
 
-/// When a PEM certificate ends.
-///
-/// # Errors
-/// [`PkiError::Cert`] when it is not one.
 pub fn not_after(cert_pem: &str) -> Result<SystemTime, PkiError> {
     let der = CertificateDer::from_pem_slice(cert_pem.as_bytes())
         .map_err(cert_error("reading a certificate"))?;
     not_after_der(&der)
 }
 
-/// Hashes of the public keys in a CA file: the same for two certificates of one key.
-///
-/// # Errors
-/// [`PkiError::Cert`] when one is not a certificate.
+/// Hashes the public keys in a CA file, so that two certificates of one key compare equal.
 pub fn public_keys(ca_pem: &str) -> Result<BTreeSet<[u8; 32]>, PkiError> {
     let mut out = BTreeSet::new();
     for der in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
@@ -264,12 +217,7 @@ pub fn public_keys(ca_pem: &str) -> Result<BTreeSet<[u8; 32]>, PkiError> {
     Ok(out)
 }
 
-/// When a DER certificate ends.
-///
-/// # Errors
-/// [`PkiError::Cert`] when it is not one.
 pub fn not_after_der(der: &[u8]) -> Result<SystemTime, PkiError> {
     let (_, cert) = X509Certificate::from_der(der).map_err(cert_error("reading a certificate"))?;
-    let secs = u64::try_from(cert.validity().not_after.timestamp()).unwrap_or(0);
-    Ok(UNIX_EPOCH + Duration::from_secs(secs))
+    Ok(cert.validity().not_after.to_datetime().into())
 }

@@ -17,55 +17,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The descriptor format this build reads and writes.
 pub const DESCRIPTOR_FORMAT: u32 = 1;
 /// Bytes of a fingerprint: 160 bits resist second preimages with room to spare.
 const FINGERPRINT_BYTES: usize = 20;
 /// Longest free text (legal entity, provider, network), bytes.
 const TEXT_BYTES_MAX: usize = 200;
-/// Most endpoints in one descriptor.
 const ENDPOINTS_MAX: usize = 32;
 
-/// Why a descriptor is not believed.
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorError {
-    /// The file.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Not JSON of this shape.
     #[error("descriptor {path}: {reason}; ask its owner for the file `init` printed")]
-    Parse {
-        /// The file.
-        path: PathBuf,
-        /// What and where.
-        reason: String,
-    },
-    /// Another format version.
+    Parse { path: PathBuf, reason: String },
     #[error(
         "descriptor {path}: format {got}, this build reads {DESCRIPTOR_FORMAT}; use a release that reads it"
     )]
-    Format {
-        /// The file.
-        path: PathBuf,
-        /// The version found.
-        got: u64,
-    },
-    /// A field that cannot be.
+    Format { path: PathBuf, got: u64 },
     #[error("descriptor of {id}: {what}")]
-    Invalid {
-        /// The cluster.
-        id: String,
-        /// What is wrong.
-        what: String,
-    },
-    /// The signature is not by the identity key in it: changed after signing, or forged.
-    #[error(
-        "descriptor of {id}: the signature is not by its identity key; do not use it, ask its owner for a fresh copy"
-    )]
-    Signature {
-        /// The cluster.
-        id: String,
-    },
+    Invalid { id: String, what: String },
+    #[error("descriptor of {id}: invalid signature; do not use it, ask its owner for a fresh copy")]
+    Signature { id: String },
 }
 
 /// An Ed25519 public key, hex in JSON.
@@ -73,11 +45,10 @@ pub enum DescriptorError {
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
-    /// Of a signing key.
     pub fn of(key: &SigningKey) -> Self {
         Self(key.verifying_key().to_bytes())
     }
-    /// For verification; `None` when the bytes are no point of the curve.
+    /// Returns `None` if the bytes are not a point on the curve.
     pub fn verifying(&self) -> Option<VerifyingKey> {
         VerifyingKey::from_bytes(&self.0).ok()
     }
@@ -111,29 +82,23 @@ impl<'de> Deserialize<'de> for PublicKey {
     }
 }
 
-/// What is signed.
+/// The signed part of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Body {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// What the cluster is.
     pub role: ClusterRole,
-    /// Its name, unique in the deployment.
+    /// Unique in the deployment.
     pub id: String,
-    /// Counts up with every change by its owner.
+    /// Incremented with every change.
     pub revision: u64,
     /// Jurisdiction (ISO 3166 code or a name).
     pub jurisdiction: String,
-    /// The legal entity that runs it.
     pub legal_entity: String,
-    /// The provider its machines stand at.
+    /// The hosting provider.
     pub provider: String,
-    /// The network they are reached through.
     pub network: String,
-    /// Its CA's certificate, PEM.
     pub ca_pem: String,
-    /// Its long-lived identity key.
     pub identity_key: PublicKey,
     /// Signs receipts and checkpoints; custodians have one.
     pub log_key: Option<PublicKey>,
@@ -141,17 +106,16 @@ pub struct Body {
     pub witness_key: Option<PublicKey>,
     /// Peer addresses, `host:port`, by node id; an authority has none.
     pub endpoints: BTreeMap<NodeId, String>,
-    /// What signs statements about people; authorities have them, and only they. Last, and absent
-    /// where there are none, so that the signed bytes of all other descriptors stay as they were.
+    /// The keys that sign statements about accounts; identity authorities only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statement_keys: Vec<AuthorityKey>,
-    /// The identity key's own statements of those keys that followed the first, oldest first:
-    /// custodians that know an authority take a new key on such a statement alone.
+    /// Key rotations signed by the identity key, oldest first. A custodian that knows the authority
+    /// accepts a new statement key on this evidence alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rotations: Vec<Envelope>,
 }
 
-/// A descriptor whose signature was checked: holding one is the proof.
+/// A descriptor whose signature has been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Descriptor {
     body: Body,
@@ -174,7 +138,7 @@ impl std::ops::Deref for Descriptor {
 }
 
 fn signed_bytes(body: &Body) -> Vec<u8> {
-    // The label first: a signature of something else never counts as one of these.
+    // The label provides domain separation.
     let mut out = labels::SIGN_DESCRIPTOR.as_bytes().to_vec();
     out.push(0);
     out.extend_from_slice(&codec::encode(1, body));
@@ -182,23 +146,17 @@ fn signed_bytes(body: &Body) -> Vec<u8> {
 }
 
 impl Descriptor {
-    /// Signs `body` with its identity key.
-    ///
-    /// # Errors
-    /// [`DescriptorError::Invalid`] when a field cannot be, or the key is another one.
+    /// Validates `body` and signs it. `identity` must be the key that it names.
     pub fn sign(body: Body, identity: &SigningKey) -> Result<Self, DescriptorError> {
         check(&body)?;
         if PublicKey::of(identity) != body.identity_key {
-            return Err(invalid(&body, "signed with another key than the identity key it names"));
+            return Err(invalid(&body, "the signing key is not its identity key"));
         }
         let signature = identity.sign(&signed_bytes(&body)).to_bytes();
         Ok(Self { body, signature })
     }
 
     /// Reads and verifies JSON; `path` is for messages.
-    ///
-    /// # Errors
-    /// [`DescriptorError`].
     pub fn from_json(text: &[u8], path: &Path) -> Result<Self, DescriptorError> {
         let parse = |e: serde_json::Error| DescriptorError::Parse {
             path: path.to_owned(),
@@ -224,15 +182,10 @@ impl Descriptor {
         Ok(Self { body, signature })
     }
 
-    /// Reads and verifies a file.
-    ///
-    /// # Errors
-    /// [`DescriptorError`].
     pub fn load(path: &Path) -> Result<Self, DescriptorError> {
         Self::from_json(&files::read(path)?, path)
     }
 
-    /// The file form.
     pub fn to_json(&self) -> String {
         let form = FileForm {
             format: DESCRIPTOR_FORMAT,
@@ -244,15 +197,11 @@ impl Descriptor {
         text
     }
 
-    /// Writes the file form, replacing what is there.
-    ///
-    /// # Errors
-    /// [`DescriptorError::File`].
     pub fn save(&self, path: &Path) -> Result<(), DescriptorError> {
         Ok(files::replace(path, self.to_json().as_bytes(), Access::Public)?)
     }
 
-    /// The short form two people compare over another channel: ten groups of four hex digits.
+    /// Returns the text that operators compare out of band: ten groups of four hex digits.
     pub fn fingerprint(&self) -> String {
         let b = &self.body;
         let bound = codec::encode(1, &(b.deployment, b.role, &b.id, b.identity_key));
@@ -283,7 +232,7 @@ fn invalid(body: &Body, what: impl Into<String>) -> DescriptorError {
     DescriptorError::Invalid { id: body.id.chars().take(40).collect(), what: what.into() }
 }
 
-/// Of a body whose name was checked.
+/// The id in `b` must have been validated.
 fn record(b: &Body) -> AuthorityRecord {
     AuthorityRecord {
         id: AuthorityId::new(&b.id).expect("checked when it was read or signed"),
@@ -320,7 +269,7 @@ fn check(b: &Body) -> Result<(), DescriptorError> {
     }
     let keys = b.log_key.is_some() && b.witness_key.is_some();
     if b.role == ClusterRole::Custodian && !keys {
-        return Err(invalid(b, "a custodian names its log_key and witness_key"));
+        return Err(invalid(b, "a custodian must have a log_key and a witness_key"));
     }
     if b.role == ClusterRole::Authority {
         record(b).check().map_err(|e| invalid(b, e.to_string()))?;

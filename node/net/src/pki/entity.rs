@@ -1,4 +1,4 @@
-//! Making one entity: all its keys and files, in one directory, on its own machine.
+//! Creates all keys, certificates and configurations of one entity.
 //!
 //! ```text
 //!  DIR/ca.crt ca.key identity.key log.key witness.key descriptor.json operator.crt operator.key trust/
@@ -8,19 +8,16 @@
 //!              (custodian: log.key witness.key, policy.toml once approved)
 //! ```
 //!
-//! `ca.key` and `identity.key` stay off the nodes: a node's directory is what
-//! is copied to its machine. Log and witness keys are a custodian's, not one
-//! node's, since whichever node leads signs receipts and, every day, the
-//! statement of the next sealing key. The identity key vouches for the log key
-//! in the descriptor, and is needed only when a descriptor changes. An identity
-//! authority runs no node: its tool holds the statement key and calls custodians
-//! with its client certificate.
+//! Only a node's directory is copied to its machine, so `ca.key` and `identity.key` stay offline.
+//! The identity key is needed only to change the descriptor. All nodes of a custodian share the log
+//! and witness keys, because any of them can become leader and sign. An identity authority has no
+//! nodes: its tool holds the statement key and a client certificate.
 
 use super::ca::{Authority, BACKDATE, PkiError};
 use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey};
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
-use super::trust::{TrustError, TrustStore};
+use super::trust::{TrustError, TrustStore, json_files};
 use crate::config::{
     CONFIG_FORMAT, ClusterNode, ClusterRole, Config, HomeOptions, KeyProvider, Keys, Limits,
     Listen, Pkcs11, RaftOptions, Store, StoreKind, Tls, Trust,
@@ -35,113 +32,70 @@ use rand::TryRng;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Life of an authority's statement key, days.
 pub const STATEMENT_KEY_DAYS: u64 = 366;
-/// File of an authority's statement key.
 const STATEMENT_KEY: &str = "statement.key";
-/// File of the one that follows it, during a rotation.
+/// The new statement key during a rotation.
 const STATEMENT_KEY_NEXT: &str = "statement.key.next";
 
-/// Why an entity could not be made or extended.
 #[derive(Debug, thiserror::Error)]
 pub enum EntityError {
-    /// Certificates.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// Files.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The descriptor.
     #[error(transparent)]
     Descriptor(#[from] DescriptorError),
-    /// A trusted descriptor.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// The system gives no randomness.
     #[error("the system's random generator failed: {0}")]
     Random(String),
-    /// An authority with nodes, or another role without.
     #[error(
         "{role} {cluster} with {nodes} nodes: an identity authority has none, a home or custodian at least one"
     )]
-    Nodes {
-        /// What it is.
-        role: ClusterRole,
-        /// The entity.
-        cluster: String,
-        /// How many were asked for.
-        nodes: usize,
-    },
-    /// Only an identity authority has a statement key.
-    #[error("{0} is no identity authority: it signs no statements about people")]
+    Nodes { role: ClusterRole, cluster: String, nodes: usize },
+    #[error("{0} is not an identity authority and has no statement key")]
     NoAuthority(String),
-    /// The node exists already, or did once.
     #[error("{cluster} has or had a node {node}; node ids are never reused: choose a higher one")]
-    NodeExists {
-        /// The cluster.
-        cluster: String,
-        /// The id.
-        node: NodeId,
-    },
+    NodeExists { cluster: String, node: NodeId },
 }
 
-/// One node to be.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
-    /// Its id.
     pub id: NodeId,
-    /// The address others reach its peer plane at, `host:port`.
+    /// The advertised peer address, `host:port`.
     pub peer: String,
-    /// Its sockets.
     pub listen: Listen,
-    /// DNS names and IP addresses its client and operator planes are dialled under.
+    /// DNS names and IP addresses for the certificates of the client and operator planes.
     pub names: Vec<String>,
 }
 
-/// One entity to be.
 #[derive(Clone, Debug)]
 pub struct EntitySpec {
-    /// The deployment it joins.
     pub deployment: DeploymentId,
-    /// What it is.
     pub role: ClusterRole,
-    /// Its name.
     pub id: String,
-    /// Its jurisdiction.
     pub jurisdiction: String,
-    /// The legal entity.
     pub legal_entity: String,
-    /// Its provider.
     pub provider: String,
-    /// Its network.
     pub network: String,
-    /// Its nodes; none for an authority.
+    /// Empty for an identity authority.
     pub nodes: Vec<NodeSpec>,
-    /// The store of every node.
     pub store: StoreKind,
-    /// Consensus timing of every node.
     pub raft: RaftOptions,
     /// Home only; defaults when absent.
     pub home: Option<HomeOptions>,
-    /// What opens each node's root.
     pub key_provider: KeyProvider,
 }
 
-/// A made or opened entity.
+/// An entity's directory with its CA and identity key loaded.
 #[derive(Debug)]
 pub struct Entity {
-    /// Its directory.
     pub dir: PathBuf,
-    /// Its descriptor.
     pub descriptor: Descriptor,
     authority: Authority,
     identity: SigningKey,
 }
 
-/// A fresh deployment id.
-///
-/// # Errors
-/// [`EntityError::Random`].
 pub fn new_deployment() -> Result<DeploymentId, EntityError> {
     let mut id = [0u8; 16];
     fill(&mut id)?;
@@ -164,7 +118,7 @@ fn new_signing_key(path: &Path) -> Result<SigningKey, EntityError> {
     Ok(SigningKey::from_bytes(seed.expose()))
 }
 
-/// Counts from now, backdated as certificates are.
+/// Describes a statement key that is valid from now, backdated like a certificate.
 fn statement_key(version: u32, public: PublicKey) -> AuthorityKey {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
@@ -177,10 +131,7 @@ fn statement_key(version: u32, public: PublicKey) -> AuthorityKey {
     }
 }
 
-/// Makes all keys, certificates and configurations of one entity in `dir`, which must be new.
-///
-/// # Errors
-/// [`EntityError`]; nothing that exists is overwritten.
+/// Creates an entity in `dir`. Never overwrites existing keys.
 pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
     if spec.nodes.is_empty() != (spec.role == ClusterRole::Authority) {
         return Err(EntityError::Nodes {
@@ -244,10 +195,6 @@ pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
 }
 
 impl Entity {
-    /// Opens what [`init`] made.
-    ///
-    /// # Errors
-    /// [`EntityError`].
     pub fn open(dir: &Path) -> Result<Self, EntityError> {
         let descriptor = Descriptor::load(&dir.join("descriptor.json"))?;
         let authority = Authority::load(
@@ -261,17 +208,14 @@ impl Entity {
         Ok(Self { dir: dir.to_owned(), descriptor, authority, identity })
     }
 
-    /// Its certificate authority.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
 
-    /// A node's directory.
     pub fn node_dir(&self, node: NodeId) -> PathBuf {
         self.dir.join(format!("node-{node}"))
     }
 
-    /// A node's configuration file.
     pub fn config_path(&self, node: NodeId) -> PathBuf {
         self.node_dir(node).join("config.toml")
     }
@@ -286,25 +230,24 @@ impl Entity {
     }
 
     /// Issues an operator's certificate as `NAME.crt` and `NAME.key` in the entity's directory.
-    ///
-    /// # Errors
-    /// [`EntityError`].
     pub fn issue_operator(&self, number: u64, name: &str) -> Result<(), EntityError> {
-        let issued = self.authority.issue(&self.who(CertRole::Operator, number), &[])?;
-        issued
-            .write(&self.dir.join(format!("{name}.crt")), &self.dir.join(format!("{name}.key")))?;
-        Ok(())
+        self.issue_to(&self.dir, name, &self.who(CertRole::Operator, number), &[])
     }
 
-    /// Issues the authority's client certificate as `authority.crt` and `authority.key`, over
-    /// the old one; for custodians' registry planes.
-    ///
-    /// # Errors
-    /// [`EntityError`], for another role too.
+    fn issue_to(
+        &self,
+        dir: &Path,
+        stem: &str,
+        who: &CertIdentity,
+        names: &[String],
+    ) -> Result<(), EntityError> {
+        let issued = self.authority.issue(who, names)?;
+        Ok(issued.write(&dir.join(format!("{stem}.crt")), &dir.join(format!("{stem}.key")))?)
+    }
+
+    /// Issues or renews an identity authority's client certificate for registry planes.
     pub fn issue_authority(&self) -> Result<(), EntityError> {
-        let issued = self.authority.issue(&self.who(CertRole::Authority, 1), &[])?;
-        issued.write(&self.dir.join("authority.crt"), &self.dir.join("authority.key"))?;
-        Ok(())
+        self.issue_to(&self.dir, "authority", &self.who(CertRole::Authority, 1), &[])
     }
 
     fn authority_id(&self) -> Result<AuthorityId, EntityError> {
@@ -313,15 +256,12 @@ impl Entity {
         Ok(record.id)
     }
 
-    /// The key that signs this authority's statements about people.
-    ///
-    /// # Errors
-    /// [`EntityError::NoAuthority`] for another role; a file that is missing or not the one in the descriptor.
+    /// Loads the newest statement key that this identity authority's descriptor names.
     pub fn statement_key(&self) -> Result<SigningKey, EntityError> {
         let named = self.descriptor.statement_keys.last();
         let named = named.ok_or_else(|| EntityError::NoAuthority(self.descriptor.id.clone()))?;
         let path = self.dir.join(STATEMENT_KEY);
-        // A rotation that was interrupted left the key in use under its first name.
+        // After an interrupted rotation, the current key still has its temporary name.
         let next = self.dir.join(STATEMENT_KEY_NEXT);
         for path in [&path, &next].into_iter().filter(|p| p.exists()) {
             let key = files::read_signing_key(path)?;
@@ -333,17 +273,14 @@ impl Entity {
         Err(FileError::Content { path, what }.into())
     }
 
-    /// Draws a new statement key and names it in the next revision of the descriptor. The old
-    /// ones count until their time is over, for statements on their way; with `forget` they
-    /// count no longer where the new descriptor has arrived.
+    /// Generates a statement key and publishes it in a new revision of the descriptor.
     ///
-    /// # Errors
-    /// [`EntityError::NoAuthority`] for another role; files.
+    /// Old keys stay valid until they expire, for statements in transit. `forget` revokes them.
     pub fn rotate_statement_key(&mut self, forget: bool) -> Result<(), EntityError> {
         self.statement_key()?;
         let path = self.dir.join(STATEMENT_KEY);
         let next = self.dir.join(STATEMENT_KEY_NEXT);
-        // One that was drawn before an interruption is taken up again.
+        // Resume an interrupted rotation.
         let key = match next.exists() {
             true => files::read_signing_key(&next)?,
             false => new_signing_key(&next)?,
@@ -378,27 +315,21 @@ impl Entity {
         Ok(())
     }
 
-    /// Issues a node's certificates anew over the old ones; a running node takes them within two seconds.
-    ///
-    /// # Errors
-    /// [`EntityError`].
+    /// Renews a node's certificates. A running node loads them within two seconds.
     pub fn renew(&self, node: NodeId, names: &[String]) -> Result<(), EntityError> {
         let dir = self.node_dir(node);
         let role = CertRole::from(self.descriptor.role);
-        let issued = self.authority.issue(&self.who(role, node), names)?;
-        issued.write(&dir.join("node.crt"), &dir.join("node.key"))?;
+        self.issue_to(&dir, "node", &self.who(role, node), names)?;
         if self.descriptor.role == ClusterRole::Home {
-            let issued = self.authority.issue(&self.who(CertRole::ClientPlane, node), names)?;
-            issued.write(&dir.join("client-plane.crt"), &dir.join("client-plane.key"))?;
+            self.issue_to(&dir, "client-plane", &self.who(CertRole::ClientPlane, node), names)?;
         }
         Ok(())
     }
 
-    /// Makes the directory of one more node and puts its endpoint into a new revision of the descriptor.
-    /// The other nodes of the cluster learn of it through raft membership.
+    /// Creates a new node's directory and adds its endpoint to the descriptor.
     ///
     /// # Errors
-    /// [`EntityError::NodeExists`] for an id that is or was in use here.
+    /// [`EntityError::NodeExists`] for an id that is or was in use.
     pub fn add_node(&mut self, node: &NodeSpec, like: &Config) -> Result<(), EntityError> {
         let known = self.descriptor.endpoints.contains_key(&node.id);
         if known || self.node_dir(node.id).exists() {
@@ -419,11 +350,10 @@ impl Entity {
             like.home.as_ref(),
             (like.keys.provider, like.keys.pkcs11.clone()),
         )?;
-        let from = self.dir.join("trust");
-        for d in trusted_in(&from)? {
-            TrustStore::add(&self.node_dir(node.id).join("trust"), &d)?;
+        for path in json_files(&self.dir.join("trust"))?.keys() {
+            TrustStore::add(&self.node_dir(node.id).join("trust"), &Descriptor::load(path)?)?;
         }
-        // The policy stands beside each node's configuration; a home does not start without it.
+        // A home node does not start without its own copy of the policy.
         if let Some(policy) = like.trust.policy.as_deref().filter(|p| p.exists()) {
             let text = std::fs::read(policy)
                 .map_err(|source| FileError::Io { path: policy.to_owned(), source })?;
@@ -433,10 +363,7 @@ impl Entity {
         Ok(())
     }
 
-    /// Signs a changed descriptor with the next revision and writes it here and to every node's directory.
-    ///
-    /// # Errors
-    /// [`EntityError`].
+    /// Signs `body` as the next revision and writes it here and to every node's directory.
     pub fn publish(&mut self, mut body: Body) -> Result<(), EntityError> {
         body.revision = self.descriptor.revision + 1;
         self.descriptor = Descriptor::sign(body, &self.identity)?;
@@ -448,9 +375,6 @@ impl Entity {
     }
 
     /// Trusts another entity on all nodes whose directories are here.
-    ///
-    /// # Errors
-    /// [`EntityError`].
     pub fn trust(&self, other: &Descriptor) -> Result<(), EntityError> {
         TrustStore::add(&self.dir.join("trust"), other)?;
         for dir in self.node_dirs()? {
@@ -542,16 +466,4 @@ impl Entity {
         files::create(&dir.join("config.toml"), config.to_toml().as_bytes(), Access::Public)?;
         Ok(())
     }
-}
-
-fn trusted_in(dir: &Path) -> Result<Vec<Descriptor>, EntityError> {
-    let io = |source| FileError::Io { path: dir.to_owned(), source };
-    let mut out = Vec::new();
-    for e in std::fs::read_dir(dir).map_err(io)? {
-        let path = e.map_err(io)?.path();
-        if path.extension().is_some_and(|e| e == "json") {
-            out.push(Descriptor::load(&path)?);
-        }
-    }
-    Ok(out)
 }

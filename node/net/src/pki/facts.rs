@@ -1,11 +1,11 @@
-//! Descriptors as the policy analysis sees them.
+//! Converts descriptors to the input of the policy analysis.
 
 use super::{Descriptor, TrustStore};
 use quorate_core::policy::{CustodianFacts, Facts};
 use quorate_core::types::CustodianId;
 use std::sync::Arc;
 
-/// What the believed descriptors say, as seen by `home`.
+/// Collects the facts about `home` and all trusted custodians.
 pub fn facts(trust: &TrustStore, home: &Descriptor) -> Facts {
     let one = |(id, d): (CustodianId, Arc<Descriptor>)| {
         let filled = |s: &String| Some(s.clone()).filter(|s| !s.is_empty());

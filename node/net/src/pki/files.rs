@@ -1,52 +1,28 @@
-//! Small files with keys and certificates: written whole or not at all,
-//! secrets with mode 0600, read with a limit.
+//! Small files such as keys and certificates: atomic writes, private modes, bounded reads.
 
 use ed25519_dalek::SigningKey;
-use quorate_core::types::{RootKey, Secret};
+use quorate_core::types::Secret;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::{Zeroize, Zeroizing};
 
-/// No certificate, key or descriptor file is longer.
 pub const FILE_BYTES_MAX: u64 = 256 << 10;
 
-/// Why a key or certificate file is not usable.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The system refused.
     #[error("{path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// It is there already; keys are never overwritten.
+    Io { path: PathBuf, source: io::Error },
     #[error(
         "{path} exists; keys are never overwritten: choose another directory or move it away yourself"
     )]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Others may read a secret.
+    Exists { path: PathBuf },
     #[error("{path}: mode {mode:o} lets others read a secret; run chmod 600 {path}")]
-    Mode {
-        /// The file.
-        path: PathBuf,
-        /// Its permission bits.
-        mode: u32,
-    },
-    /// Not what should stand in such a file.
+    Mode { path: PathBuf, mode: u32 },
+    /// `what` must never quote the file's content.
     #[error("{path}: {what}")]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong; never the content.
-        what: String,
-    },
+    Content { path: PathBuf, what: String },
 }
 
 fn io_at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
@@ -57,42 +33,24 @@ fn content(path: &Path, what: impl Into<String>) -> FileError {
     FileError::Content { path: path.to_owned(), what: what.into() }
 }
 
-/// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// 0600.
-    Secret,
-    /// 0644.
-    Public,
-}
-
-impl Access {
-    fn mode(self) -> u32 {
-        match self {
-            Self::Secret => 0o600,
-            Self::Public => 0o644,
-        }
-    }
+    Secret = 0o600,
+    Public = 0o644,
 }
 
 /// Makes a directory for keys, mode 0700, parents included.
-///
-/// # Errors
-/// [`FileError::Io`].
 pub fn make_dir(path: &Path) -> Result<(), FileError> {
     fs::create_dir_all(path).map_err(io_at(path))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(io_at(path))
 }
 
 /// Writes a new file and syncs it; refuses to overwrite.
-///
-/// # Errors
-/// [`FileError::Exists`], [`FileError::Io`].
 pub fn create(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError> {
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
-        .mode(access.mode())
+        .mode(access as u32)
         .open(path)
         .map_err(|e| match e.kind() {
             io::ErrorKind::AlreadyExists => FileError::Exists { path: path.to_owned() },
@@ -101,10 +59,7 @@ pub fn create(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_at(path))
 }
 
-/// Replaces a file in one step (rotation): readers see the old or the new one, whole.
-///
-/// # Errors
-/// [`FileError::Io`].
+/// Replaces a file atomically and durably.
 pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
@@ -114,21 +69,32 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileErro
             .write(true)
             .create(true)
             .truncate(true)
-            .mode(access.mode())
+            .mode(access as u32)
             .open(&temp)?;
         file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temp, path)?;
-        let dir = path.parent().filter(|p| !p.as_os_str().is_empty());
-        fs::File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+        rename_durably(&temp, path)
     };
     write().map_err(io_at(path))
 }
 
-/// Reads a small public file.
-///
-/// # Errors
-/// [`FileError`].
+/// Syncs the file `from`, renames it to `to`, and syncs the directory.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    sync(from)?;
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+/// Syncs a file or directory.
+pub fn sync(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.sync_all()
+}
+
+/// Makes the creation, renaming or removal of `path` durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    sync(path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+}
+
+/// Reads a file of at most [`FILE_BYTES_MAX`].
 pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let len = fs::metadata(path).map_err(io_at(path))?.len();
     if len > FILE_BYTES_MAX {
@@ -138,9 +104,6 @@ pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 }
 
 /// Reads a small secret file; refuses one that others may read.
-///
-/// # Errors
-/// [`FileError`].
 pub fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
     let mode = fs::metadata(path).map_err(io_at(path))?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
@@ -150,9 +113,6 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
 }
 
 /// Writes 32 secret bytes as one line of hex, mode 0600.
-///
-/// # Errors
-/// [`FileError`].
 pub fn create_secret32(path: &Path, secret: &Secret<32>) -> Result<(), FileError> {
     let mut text = Zeroizing::new([0u8; 65]);
     hex::encode_to_slice(secret.expose(), &mut text[..64]).expect("64 characters hold 32 bytes");
@@ -160,10 +120,7 @@ pub fn create_secret32(path: &Path, secret: &Secret<32>) -> Result<(), FileError
     create(path, text.as_ref(), Access::Secret)
 }
 
-/// Reads what [`create_secret32`] wrote.
-///
-/// # Errors
-/// [`FileError`]; its message never shows the content.
+/// Reads a file written by [`create_secret32`].
 pub fn read_secret32(path: &Path) -> Result<Secret<32>, FileError> {
     let text = read_secret(path)?;
     let mut bytes = [0u8; 32];
@@ -174,29 +131,9 @@ pub fn read_secret32(path: &Path) -> Result<Secret<32>, FileError> {
     Ok(Secret::take(&mut bytes))
 }
 
-/// Reads a root key file, for the `key-file` provider.
-///
-/// # Errors
-/// [`FileError`].
-pub fn read_root_key(path: &Path) -> Result<RootKey, FileError> {
-    read_secret32(path).map(RootKey)
-}
-
 /// Reads an Ed25519 signing key (identity, log, witness).
-///
-/// # Errors
-/// [`FileError`].
 pub fn read_signing_key(path: &Path) -> Result<SigningKey, FileError> {
     read_secret32(path).map(|s| SigningKey::from_bytes(s.expose()))
-}
-
-/// Writes an Ed25519 signing key, mode 0600.
-///
-/// # Errors
-/// [`FileError`].
-pub fn create_signing_key(path: &Path, key: &SigningKey) -> Result<(), FileError> {
-    let mut seed = key.to_bytes();
-    create_secret32(path, &Secret::take(&mut seed))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The identity in a certificate: exactly one SAN URI
 //! `quorate://DEPLOYMENT/ROLE/CLUSTER/NODE`.
 //!
-//! The idea of a URI SAN as a workload's name is SPIFFE's X.509-SVID.
+//! SPIFFE's X.509-SVID names workloads in the same way.
 
 use crate::config::ClusterRole;
 use quorate_core::types::{CustodianId, DeploymentId};
@@ -10,11 +10,23 @@ use std::fmt;
 use std::str::FromStr;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// Scheme of the SAN URI.
 pub const SCHEME: &str = "quorate://";
 
-/// What the holder of a certificate is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::EnumString,
+)]
+#[strum(serialize_all = "kebab-case")]
 #[serde(rename_all = "kebab-case")]
 pub enum CertRole {
     /// A home's node, on the peer plane.
@@ -30,22 +42,10 @@ pub enum CertRole {
 }
 
 impl CertRole {
-    /// Every role.
     pub const ALL: [Self; 5] =
         [Self::Home, Self::Custodian, Self::Operator, Self::ClientPlane, Self::Authority];
 
-    /// As written in the SAN URI.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Home => "home",
-            Self::Custodian => "custodian",
-            Self::Operator => "operator",
-            Self::ClientPlane => "client-plane",
-            Self::Authority => "authority",
-        }
-    }
-
-    /// Which clusters' CAs may issue it.
+    /// Whether the CA of a cluster with this role may issue such a certificate.
     pub fn issued_by(self, cluster: ClusterRole) -> bool {
         match self {
             Self::Home | Self::ClientPlane => cluster == ClusterRole::Home,
@@ -66,56 +66,33 @@ impl From<ClusterRole> for CertRole {
     }
 }
 
-impl fmt::Display for CertRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// Why a certificate carries no usable identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// Not X.509.
     #[error("not an X.509 certificate: {0}")]
     NotX509(String),
-    /// None, or more than one: nobody is two nodes.
     #[error(
         "{0} SAN URIs, a Quorate certificate has exactly one; issue it with `quorate custodian init` or `home init`"
     )]
     Count(usize),
-    /// The URI does not follow `quorate://DEPLOYMENT/ROLE/CLUSTER/NODE`.
     #[error("SAN URI {uri:?}: {why}; expected quorate://DEPLOYMENT/ROLE/CLUSTER/NODE")]
-    Uri {
-        /// The URI, cut to 160 characters.
-        uri: String,
-        /// What is wrong with it.
-        why: String,
-    },
+    Uri { uri: String, why: String },
 }
 
-/// Who a certificate says its holder is.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CertIdentity {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The role.
     pub role: CertRole,
-    /// The cluster.
     pub cluster: String,
-    /// The node in it; for operators and authorities a number of their own choosing.
+    /// The node id. Operators and authorities choose any number.
     pub node: u64,
 }
 
 impl CertIdentity {
-    /// The SAN URI.
     pub fn uri(&self) -> String {
         format!("{SCHEME}{}/{}/{}/{}", self.deployment, self.role, self.cluster, self.node)
     }
 
-    /// Reads the one SAN URI of a DER certificate. Says nothing about who signed it.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when there is not exactly one well-formed URI.
+    /// Reads the SAN URI of a DER certificate. Does not verify the certificate.
     pub fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (_, cert) =
             X509Certificate::from_der(der).map_err(|e| IdentityError::NotX509(e.to_string()))?;
@@ -150,15 +127,12 @@ impl FromStr for CertIdentity {
             uri: uri.chars().take(160).collect(),
             why: why.into(),
         };
-        let rest = uri.strip_prefix(SCHEME).ok_or_else(|| bad("another scheme"))?;
+        let rest = uri.strip_prefix(SCHEME).ok_or_else(|| bad("wrong scheme"))?;
         let parts: Vec<&str> = rest.split('/').collect();
         let [deployment, role, cluster, node] = parts[..] else {
             return Err(bad("not four parts"));
         };
-        let role = CertRole::ALL
-            .into_iter()
-            .find(|r| r.as_str() == role)
-            .ok_or_else(|| bad("unknown role"))?;
+        let role = role.parse().map_err(|_| bad("unknown role"))?;
         CustodianId::new(cluster).map_err(|_| bad("the cluster is not a name"))?;
         let number: u64 = node.parse().map_err(|_| bad("the node is not a number"))?;
         // One spelling per identity: no "+1", no "01".

@@ -1,15 +1,13 @@
-//! Who is who: certificates, descriptors, trust.
+//! Certificates, descriptors and trust.
 //!
 //! ```text
 //!  entity::init ─▶ ca.crt, identity.key, descriptor.json, node-N/{node.crt, node.key, root.key, config.toml}
 //!  descriptor ──(fingerprint compared out of band)──▶ trust/ ─▶ TrustStore ─▶ tls::{server, client}
 //! ```
 //!
-//! Every entity is its own certificate authority. A certificate counts only
-//! under the CA in the descriptor of the very cluster its SAN URI names, so a
-//! custodian cannot mint itself a home. Nothing here falls back: TLS 1.3, both
-//! sides authenticated, and on the peer plane the hybrid key exchange of
-//! draft-ietf-tls-ecdhe-mlkem (X25519MLKEM768) or nothing.
+//! Every entity is its own certificate authority. A certificate is valid only under the CA of the
+//! cluster that its SAN URI names, so a custodian cannot impersonate a home. The peer plane
+//! requires mutual TLS 1.3 with X25519MLKEM768 (draft-ietf-tls-ecdhe-mlkem), without fallback.
 
 pub mod attest;
 pub mod ca;

@@ -1,79 +1,46 @@
-//! A certificate and its key from two files, replaced while running.
+//! Reloads a certificate and its key while the node runs.
 //!
-//! New handshakes take whatever is current; connections already made live on.
-//! A new pair counts only if it parses, belongs together, is in time and says
-//! the same identity as before; else the old pair stays and a warning says why.
+//! New handshakes use the new pair, and open connections continue. A pair that is malformed,
+//! mismatched, expired or for another identity is ignored with a warning.
 
 use super::ca::{PkiError, not_after_der};
 use super::files::{self, FileError};
 use super::identity::{CertIdentity, IdentityError};
+use parking_lot::{Mutex, RwLock};
+use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// How often the files are looked at.
+/// How often certificates and trusted descriptors are checked for changes.
 pub const POLL: Duration = Duration::from_millis(1_500);
-/// How often an approaching end is warned of.
+/// How often the warning about an expiring certificate is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(6 * 3_600);
 
-/// Why a pair of files is not usable as certificate and key.
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
-    /// A file.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Not a certificate.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// No usable identity.
     #[error("{path}: {source}")]
-    Identity {
-        /// The certificate's file.
-        path: PathBuf,
-        /// Why.
-        source: IdentityError,
-    },
-    /// Key and certificate do not belong together, or cannot be used.
+    Identity { path: PathBuf, source: IdentityError },
     #[error("{path}: {reason}; replace certificate and key together")]
-    Pair {
-        /// The certificate's file.
-        path: PathBuf,
-        /// Why.
-        reason: String,
-    },
-    /// It is past its end.
-    #[error(
-        "{path}: the certificate ended {ago_s} s ago; issue a new one where the CA key is kept"
-    )]
-    Expired {
-        /// The certificate's file.
-        path: PathBuf,
-        /// Since when.
-        ago_s: u64,
-    },
-    /// Another identity than the one in use.
-    #[error(
-        "{path}: is for {got}, in use is one for {known}; rotation cannot change who a node is"
-    )]
-    Another {
-        /// The certificate's file.
-        path: PathBuf,
-        /// Identity in use.
-        known: Box<CertIdentity>,
-        /// Identity in the new file.
-        got: Box<CertIdentity>,
-    },
+    Pair { path: PathBuf, reason: String },
+    #[error("{path}: the certificate expired {ago_s} s ago; issue a new one with the CA key")]
+    Expired { path: PathBuf, ago_s: u64 },
+    #[error("{path}: issued for {got}, but this is {known}; rotation cannot change the identity")]
+    Another { path: PathBuf, known: Box<CertIdentity>, got: Box<CertIdentity> },
 }
 
 type FileStamp = Option<(SystemTime, u64, u64)>;
 
-struct Current {
+struct LoadedPair {
     key: Arc<CertifiedKey>,
     identity: CertIdentity,
     ends: SystemTime,
@@ -84,7 +51,7 @@ pub struct CertSource {
     label: &'static str,
     cert: PathBuf,
     key: PathBuf,
-    current: RwLock<Current>,
+    current: RwLock<LoadedPair>,
     seen: Mutex<(FileStamp, FileStamp)>,
 }
 
@@ -100,7 +67,7 @@ fn stamp(path: &Path) -> FileStamp {
     Some((meta.modified().ok()?, meta.len(), meta.ino()))
 }
 
-fn read_pair(cert: &Path, key: &Path) -> Result<Current, RotateError> {
+fn read_pair(cert: &Path, key: &Path) -> Result<LoadedPair, RotateError> {
     let pair = |reason: String| RotateError::Pair { path: cert.to_owned(), reason };
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&files::read(cert)?)
         .collect::<Result<_, _>>()
@@ -118,14 +85,11 @@ fn read_pair(cert: &Path, key: &Path) -> Result<Current, RotateError> {
     if let Ok(ago) = SystemTime::now().duration_since(ends) {
         return Err(RotateError::Expired { path: cert.to_owned(), ago_s: ago.as_secs() });
     }
-    Ok(Current { key: Arc::new(certified), identity, ends })
+    Ok(LoadedPair { key: Arc::new(certified), identity, ends })
 }
 
 impl CertSource {
     /// Loads the pair. `label` names it in metrics and warnings (`peer`, `client-plane`).
-    ///
-    /// # Errors
-    /// [`RotateError`].
     pub fn load(label: &'static str, cert: &Path, key: &Path) -> Result<Arc<Self>, RotateError> {
         let seen = (stamp(cert), stamp(key));
         let current = read_pair(cert, key)?;
@@ -140,36 +104,25 @@ impl CertSource {
         Ok(Arc::new(source))
     }
 
-    /// Who the current certificate says this node is.
     pub fn identity(&self) -> CertIdentity {
-        self.current.read().expect("no writer panics").identity.clone()
+        self.current.read().identity.clone()
     }
 
-    /// When the current certificate ends.
+    /// Returns when the current certificate expires.
     pub fn ends(&self) -> SystemTime {
-        self.current.read().expect("no writer panics").ends
+        self.current.read().ends
     }
 
-    /// Its label.
-    pub fn label(&self) -> &'static str {
-        self.label
-    }
-
-    /// Reads the files again if they changed. `Ok(true)` when a new pair is in use.
+    /// Reloads the files if they changed, and returns whether they did.
     ///
-    /// # Errors
-    /// [`RotateError`]; the old pair stays in use.
+    /// After an error, the old pair stays in use.
     pub fn reload(&self) -> Result<bool, RotateError> {
         let now = (stamp(&self.cert), stamp(&self.key));
-        {
-            let mut seen = self.seen.lock().expect("no holder panics");
-            if *seen == now {
-                return Ok(false);
-            }
-            *seen = now;
+        if std::mem::replace(&mut *self.seen.lock(), now) == now {
+            return Ok(false);
         }
         let new = read_pair(&self.cert, &self.key)?;
-        let mut current = self.current.write().expect("no writer panics");
+        let mut current = self.current.write();
         if new.identity != current.identity {
             return Err(RotateError::Another {
                 path: self.cert.clone(),
@@ -183,52 +136,53 @@ impl CertSource {
         Ok(true)
     }
 
-    fn publish_expiry(&self) {
+    /// Updates the metric of the remaining validity and returns its value.
+    fn publish_expiry(&self) -> Duration {
         let left = self.ends().duration_since(SystemTime::now()).unwrap_or_default();
         metrics::gauge!("quorate_certificate_expires_seconds", "certificate" => self.label)
             .set(left.as_secs_f64());
+        left
     }
 
-    /// Polls the files every [`POLL`] until the last other holder drops this; warns `warn_days` before the end.
+    /// Reloads in the background, and warns from `warn_days` before expiry.
     pub fn watch(self: &Arc<Self>, warn_days: u64) -> tokio::task::JoinHandle<()> {
-        let weak: Weak<Self> = Arc::downgrade(self);
-        let warn_within = Duration::from_secs(warn_days * 86_400);
-        tokio::spawn(async move {
-            let mut warned: Option<tokio::time::Instant> = None;
-            loop {
-                let Some(source) = weak.upgrade() else { return };
-                // Two stat calls and, on change, two small reads: not worth another thread.
-                match source.reload() {
-                    Ok(true) => {
-                        tracing::info!(certificate = source.label, identity = %source.identity(), "certificate rotated")
-                    }
-                    Ok(false) => {}
-                    Err(e) => tracing::warn!(
-                        certificate = source.label,
-                        "new certificate not taken, the old one stays: {e}"
-                    ),
+        let mut warned: Option<tokio::time::Instant> = None;
+        poll(self, move |source| {
+            let certificate = source.label;
+            match source.reload() {
+                Ok(true) => {
+                    tracing::info!(certificate, identity = %source.identity(), "certificate rotated");
                 }
-                source.publish_expiry();
-                let left = source.ends().duration_since(SystemTime::now()).unwrap_or_default();
-                if left < warn_within && warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-                    tracing::warn!(
-                        certificate = source.label,
-                        days_left = left.as_secs() / 86_400,
-                        "certificate ends soon: issue a new one where the CA key is kept"
-                    );
-                    warned = Some(tokio::time::Instant::now());
-                }
-                drop(source);
-                tokio::time::sleep(POLL).await;
+                Ok(false) => {}
+                Err(e) => tracing::warn!(certificate, "keeping the old certificate: {e}"),
+            }
+            let days_left = source.publish_expiry().as_secs() / 86_400;
+            if days_left < warn_days && warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+                tracing::warn!(certificate, days_left, "certificate expires soon; issue a new one");
+                warned = Some(tokio::time::Instant::now());
             }
         })
     }
 
     pub(super) fn certified(&self) -> Arc<CertifiedKey> {
-        self.current.read().expect("no writer panics").key.clone()
+        self.current.read().key.clone()
     }
 }
 
+/// Calls `reload` every [`POLL`] until `target` is dropped.
+pub(super) fn poll<T: Send + Sync + 'static>(
+    target: &Arc<T>,
+    mut reload: impl FnMut(Arc<T>) + Send + 'static,
+) -> tokio::task::JoinHandle<()> {
+    let weak = Arc::downgrade(target);
+    tokio::spawn(async move {
+        while let Some(target) = weak.upgrade() {
+            // A few stat calls and small reads are not worth a blocking thread.
+            reload(target);
+            tokio::time::sleep(POLL).await;
+        }
+    })
+}
 impl ResolvesServerCert for CertSource {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.certified())
@@ -242,11 +196,4 @@ impl ResolvesClientCert for CertSource {
     fn has_certs(&self) -> bool {
         true
     }
-}
-
-/// Turns off everything that would let a connection skip a full handshake.
-pub(super) fn no_resumption(config: &mut ServerConfig) {
-    config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    config.max_early_data_size = 0;
 }

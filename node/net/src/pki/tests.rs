@@ -1,4 +1,4 @@
-//! Certificates, descriptors and trust: what is accepted and what never is.
+//! Tests of certificates, descriptors and the trust store.
 
 use super::entity::{self, EntityError};
 use super::files::FileError;

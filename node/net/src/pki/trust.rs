@@ -1,9 +1,9 @@
-//! Whose descriptors this node believes: its own cluster's and those in the
-//! trust directory, each put there after a fingerprint was compared.
+//! The descriptors that a node trusts: its own and those in the trust directory.
 
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::{self, FileError};
 use crate::config::ClusterRole;
+use parking_lot::RwLock;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::types::{CustodianId, DeploymentId, HomeId, NodeId};
@@ -12,86 +12,47 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Most descriptors in one trust directory.
 pub const TRUST_ENTRIES_MAX: usize = 256;
 
-/// Why a descriptor is not trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The descriptor itself.
     #[error(transparent)]
     Descriptor(#[from] DescriptorError),
-    /// A file or the directory.
     #[error(transparent)]
     File(#[from] FileError),
-    /// It belongs to another deployment.
-    #[error("descriptor of {id} is of deployment {got}, this is {own}; it cannot be used here")]
-    Deployment {
-        /// The cluster.
-        id: String,
-        /// Its deployment.
-        got: DeploymentId,
-        /// Ours.
-        own: DeploymentId,
-    },
-    /// Another identity key under a name that is known already.
+    #[error("descriptor of {id} belongs to deployment {got}, but this is {own}")]
+    Deployment { id: String, got: DeploymentId, own: DeploymentId },
     #[error(
-        "{id} is known under identity key {known}, the new descriptor has {got}: not the same entity. If it really \
-         changed, compare the new fingerprint with its people, remove the old file and add again"
+        "{id} is trusted with identity key {known}, but the new descriptor has {got}: not the \
+         same entity. If the key really changed, compare the new fingerprint with its \
+         operators, remove the old file and add it again"
     )]
-    Identity {
-        /// The cluster.
-        id: String,
-        /// Key trusted now.
-        known: PublicKey,
-        /// Key in the new one.
-        got: PublicKey,
-    },
-    /// An older revision than the one trusted now.
+    Identity { id: String, known: PublicKey, got: PublicKey },
     #[error("{id}: revision {got} is older than the trusted {known}; ask for the newest")]
-    Older {
-        /// The cluster.
-        id: String,
-        /// Revision trusted now.
-        known: u64,
-        /// Revision offered.
-        got: u64,
-    },
-    /// The CA in it is not usable.
+    Older { id: String, known: u64, got: u64 },
     #[error("{id}: the CA certificate cannot be used: {reason}")]
-    Ca {
-        /// The cluster.
-        id: String,
-        /// Why.
-        reason: String,
-    },
-    /// More than [`TRUST_ENTRIES_MAX`].
+    Ca { id: String, reason: String },
     #[error("{dir}: more than {TRUST_ENTRIES_MAX} descriptors")]
-    TooMany {
-        /// The directory.
-        dir: PathBuf,
-    },
+    TooMany { dir: PathBuf },
 }
 
-/// One believed cluster.
+/// A trusted cluster.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its descriptor.
     pub descriptor: Arc<Descriptor>,
-    /// Its CA, alone.
+    /// Contains only this cluster's CA.
     pub roots: Arc<RootCertStore>,
-    /// What officers approve of a home: see [`ca_hash`].
+    /// The [`ca_hash`], by which officers approve a home.
     pub ca: [u8; 32],
 }
 
 type Entries = BTreeMap<String, Entry>;
 type Stamp = BTreeMap<PathBuf, (SystemTime, u64)>;
 
-/// Descriptors by cluster name. Cluster names are unique in a deployment, so
-/// that no name can mean a home to one and a custodian to another.
+/// Trusted descriptors by cluster name, which is unique across all roles.
 #[derive(Debug)]
 pub struct TrustStore {
     own: Arc<Descriptor>,
@@ -99,7 +60,6 @@ pub struct TrustStore {
     state: RwLock<(Arc<Entries>, Stamp)>,
 }
 
-/// A cluster's CA, alone.
 pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustError> {
     let bad = |reason: String| TrustError::Ca { id: descriptor.id.clone(), reason };
     let mut roots = RootCertStore::empty();
@@ -115,9 +75,6 @@ pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustEr
 }
 
 /// BLAKE3 of the descriptor's CA certificates (DER, one after another).
-///
-/// # Errors
-/// [`TrustError::Ca`] when one cannot be read.
 pub fn ca_hash(descriptor: &Descriptor) -> Result<[u8; 32], TrustError> {
     let mut hash = blake3::Hasher::new();
     for der in CertificateDer::pem_slice_iter(descriptor.ca_pem.as_bytes()) {
@@ -167,12 +124,12 @@ fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
     Ok(())
 }
 
-fn json_files(dir: &Path) -> Result<Stamp, TrustError> {
+pub(super) fn json_files(dir: &Path) -> Result<Stamp, TrustError> {
     let io = |source| FileError::Io { path: dir.to_owned(), source };
     let mut out = Stamp::new();
     let listing = match std::fs::read_dir(dir) {
         Ok(l) => l,
-        // Nobody was added yet.
+        // No descriptor has been added yet.
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(out),
         Err(e) => return Err(io(e).into()),
     };
@@ -200,10 +157,7 @@ fn read_all(own: &Arc<Descriptor>, files: &Stamp) -> Result<Entries, TrustError>
 }
 
 impl TrustStore {
-    /// Loads the own descriptor and every `*.json` of the trust directory; all must be good.
-    ///
-    /// # Errors
-    /// [`TrustError`] naming the descriptor.
+    /// Loads the node's own descriptor and every `*.json` in `dir`. All must be valid.
     pub fn load(own: &Path, dir: &Path) -> Result<Arc<Self>, TrustError> {
         let own = Arc::new(Descriptor::load(own)?);
         let stamp = json_files(dir)?;
@@ -215,10 +169,6 @@ impl TrustStore {
         }))
     }
 
-    /// From descriptors in memory.
-    ///
-    /// # Errors
-    /// [`TrustError`] naming the descriptor.
     pub fn of(own: Descriptor, others: Vec<Descriptor>) -> Result<Arc<Self>, TrustError> {
         let own = Arc::new(own);
         let mut entries = read_all(&own, &Stamp::new())?;
@@ -228,21 +178,18 @@ impl TrustStore {
         Ok(Arc::new(Self { own, dir: None, state: RwLock::new((Arc::new(entries), Stamp::new())) }))
     }
 
-    /// Reads the directory again if a file changed. On an error everything stays as it was.
-    ///
-    /// # Errors
-    /// [`TrustError`] naming the descriptor.
+    /// Reloads the directory if a file changed. After an error, the old set stays in use.
     pub fn reload(&self) -> Result<bool, TrustError> {
         let Some(dir) = &self.dir else {
             return Ok(false);
         };
         let stamp = json_files(dir)?;
-        if stamp == self.state.read().expect("no writer panics").1 {
+        if stamp == self.state.read().1 {
             return Ok(false);
         }
         let entries = read_all(&self.own, &stamp);
-        let mut state = self.state.write().expect("no writer panics");
-        // Even a bad set is remembered as seen, so that it is reported once and not every second.
+        let mut state = self.state.write();
+        // Record the stamp even after an error, so that the error is reported only once.
         state.1 = stamp;
         let entries = entries?;
         for (id, old) in state.0.iter() {
@@ -254,10 +201,10 @@ impl TrustStore {
         Ok(true)
     }
 
-    /// Puts a descriptor into a trust directory, over an older revision of the same entity.
+    /// Adds or updates a descriptor in a trust directory.
     ///
     /// # Errors
-    /// [`TrustError`] when the name is taken by another entity or the revision is older.
+    /// [`TrustError`] if another entity has this name, or the revision is older.
     pub fn add(dir: &Path, descriptor: &Descriptor) -> Result<PathBuf, TrustError> {
         files::make_dir(dir)?;
         for path in json_files(dir)?.keys() {
@@ -271,42 +218,32 @@ impl TrustStore {
         Ok(path)
     }
 
-    /// Looks at the directory every [`super::rotate::POLL`] until the last other holder drops this.
+    /// Reloads in the background until the store is dropped.
     pub fn watch(self: &Arc<Self>) -> tokio::task::JoinHandle<()> {
-        let weak = Arc::downgrade(self);
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(super::rotate::POLL).await;
-                let Some(store) = weak.upgrade() else { return };
-                match store.reload() {
-                    Ok(true) => tracing::info!("trusted descriptors read again"),
-                    Ok(false) => {}
-                    Err(e) => tracing::warn!("trusted descriptors stay as they were: {e}"),
-                }
-            }
+        super::rotate::poll(self, |store| match store.reload() {
+            Ok(true) => tracing::info!("reloaded the trusted descriptors"),
+            Ok(false) => {}
+            Err(e) => tracing::warn!("keeping the old trusted descriptors: {e}"),
         })
     }
 
     fn entries(&self) -> Arc<Entries> {
-        self.state.read().expect("no writer panics").0.clone()
+        self.state.read().0.clone()
     }
 
-    /// This node's own cluster.
     pub fn own(&self) -> &Arc<Descriptor> {
         &self.own
     }
 
-    /// One believed cluster with its CA.
     pub fn entry(&self, cluster: &str) -> Option<Entry> {
         self.entries().get(cluster).cloned()
     }
 
-    /// One believed cluster's descriptor.
     pub fn get(&self, cluster: &str) -> Option<Arc<Descriptor>> {
         self.entry(cluster).map(|e| e.descriptor)
     }
 
-    /// All believed clusters of one role, by name; the own one included.
+    /// Returns the trusted clusters of one role, sorted by name, including this node's own.
     pub fn of_role(&self, role: ClusterRole) -> Vec<Arc<Descriptor>> {
         let entries = self.entries();
         entries
@@ -316,7 +253,7 @@ impl TrustStore {
             .collect()
     }
 
-    /// The believed homes, by name, each with the hash of its CA.
+    /// Returns the trusted homes, each with its [`ca_hash`].
     pub fn homes(&self) -> BTreeMap<HomeId, ([u8; 32], Arc<Descriptor>)> {
         let entries = self.entries();
         let homes = entries.values();
@@ -326,7 +263,6 @@ impl TrustStore {
         homes.filter_map(one).collect()
     }
 
-    /// The believed custodians, by name.
     pub fn custodians(&self) -> BTreeMap<CustodianId, Arc<Descriptor>> {
         self.of_role(ClusterRole::Custodian)
             .into_iter()
@@ -334,14 +270,13 @@ impl TrustStore {
             .collect()
     }
 
-    /// The believed identity authorities, as custodians register them, and what they said of their keys since.
+    /// Returns the trusted identity authorities, each with its signed key rotations.
     pub fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         let all = self.of_role(ClusterRole::Authority);
         let one = |d: &Arc<Descriptor>| Some((d.authority()?, d.rotations.clone()));
         all.iter().filter_map(one).collect()
     }
 
-    /// The address a cluster's descriptor gives for a node.
     pub fn endpoint(&self, cluster: &str, node: NodeId) -> Option<String> {
         self.get(cluster)?.endpoints.get(&node).cloned()
     }

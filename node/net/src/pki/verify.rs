@@ -1,7 +1,7 @@
-//! The one rule for certificates on peer and operator plane, as rustls asks it.
+//! Verifies certificates on all planes that use mutual TLS.
 //!
 //! 1. Read the SAN URI.
-//! 2. Find the cluster it names among the believed ones.
+//! 2. Find the cluster it names among the trusted ones.
 //! 3. Its descriptor's role must be able to issue such a certificate.
 //! 4. Verify the chain under that cluster's CA alone.
 //! 5. The identity must be one that this connection accepts.
@@ -12,9 +12,10 @@
 use super::identity::{CertIdentity, CertRole};
 use super::trust::TrustStore;
 use crate::config::ClusterRole;
-use quorate_core::types::CustodianId;
+use quorate_core::types::{CustodianId, DeploymentId};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::verify_tls13_signature;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -28,73 +29,41 @@ use std::sync::Arc;
 /// Which identities a connection accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Accept {
-    /// Any believed home's or custodian's node (server side of the peer plane).
+    /// Any node of a trusted home or custodian.
     AnyPeer,
-    /// Exactly this one (client side of the peer plane).
     Exactly(CertIdentity),
-    /// An operator of this node's own cluster (server side of the operator plane).
+    /// An operator of this node's cluster.
     OwnOperator,
-    /// Any node of the own cluster (client side of the operator plane).
+    /// Any node of this cluster.
     OwnNode,
-    /// Any believed identity authority (server side of the registry plane).
     AnyAuthority,
-    /// Any node of this custodian (client side of the registry plane).
     NodeOf(CustodianId),
 }
 
-/// Why a certificate that may be well signed is not accepted here.
+/// Why a certificate is rejected regardless of its signature.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
-    /// No usable SAN URI.
+pub enum Rejection {
     #[error(transparent)]
     Identity(#[from] super::IdentityError),
-    /// Another deployment's.
-    #[error("{who} is of deployment {got}, this is {own}")]
-    Deployment {
-        /// Who it says it is.
-        who: CertIdentity,
-        /// Its deployment.
-        got: String,
-        /// Ours.
-        own: String,
-    },
-    /// No descriptor for the cluster.
+    #[error("{who} belongs to deployment {}, but this is {own}", who.deployment)]
+    Deployment { who: CertIdentity, own: DeploymentId },
     #[error(
-        "{who}: no descriptor of {cluster} is trusted here; run `quorate trust add` after comparing its fingerprint"
+        "{0}: its cluster is not trusted here; run `quorate trust add` after comparing the \
+         fingerprint"
     )]
-    UnknownCluster {
-        /// Who it says it is.
-        who: CertIdentity,
-        /// The cluster.
-        cluster: String,
-    },
-    /// A custodian's cluster name with a home's role, or the reverse.
-    #[error("{who}: {cluster} is a {role} and cannot hold such a certificate")]
-    RoleOfCluster {
-        /// Who it says it is.
-        who: CertIdentity,
-        /// The cluster.
-        cluster: String,
-        /// What its descriptor says it is.
-        role: ClusterRole,
-    },
-    /// A good certificate at the wrong door.
+    UnknownCluster(CertIdentity),
+    #[error("{who}: its cluster is a {role} and cannot hold such a certificate")]
+    RoleOfCluster { who: CertIdentity, role: ClusterRole },
     #[error("{who} is not accepted here: {expected} expected")]
-    NotAccepted {
-        /// Who it is.
-        who: CertIdentity,
-        /// Who would be accepted.
-        expected: String,
-    },
+    NotAccepted { who: CertIdentity, expected: String },
 }
 
-impl From<Rejected> for Error {
-    fn from(r: Rejected) -> Self {
+impl From<Rejection> for Error {
+    fn from(r: Rejection) -> Self {
         Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(r))))
     }
 }
 
-/// Implements the rule of this module for both directions.
 pub struct Verifier {
     trust: Arc<TrustStore>,
     accept: Accept,
@@ -114,12 +83,11 @@ enum Usage {
 }
 
 impl Verifier {
-    /// For connections that accept `accept`.
     pub fn new(trust: Arc<TrustStore>, accept: Accept, provider: Arc<CryptoProvider>) -> Self {
         Self { trust, accept, provider }
     }
 
-    fn accepts(&self, who: &CertIdentity) -> Result<(), Rejected> {
+    fn accepts(&self, who: &CertIdentity) -> Result<(), Rejection> {
         let own = self.trust.own();
         let (ok, expected) = match &self.accept {
             Accept::AnyPeer => (
@@ -143,7 +111,7 @@ impl Verifier {
                 format!("a node of custodian {custodian}"),
             ),
         };
-        if ok { Ok(()) } else { Err(Rejected::NotAccepted { who: who.clone(), expected }) }
+        if ok { Ok(()) } else { Err(Rejection::NotAccepted { who: who.clone(), expected }) }
     }
 
     fn check(
@@ -153,26 +121,16 @@ impl Verifier {
         now: UnixTime,
         usage: Usage,
     ) -> Result<CertIdentity, Error> {
-        let who = CertIdentity::of_certificate(end_entity).map_err(Rejected::from)?;
+        let who = CertIdentity::of_certificate(end_entity).map_err(Rejection::from)?;
         let own = self.trust.own().deployment;
         if who.deployment != own {
-            return Err(Rejected::Deployment {
-                got: who.deployment.to_string(),
-                own: own.to_string(),
-                who,
-            }
-            .into());
+            return Err(Rejection::Deployment { who, own }.into());
         }
         let Some(entry) = self.trust.entry(&who.cluster) else {
-            return Err(Rejected::UnknownCluster { cluster: who.cluster.clone(), who }.into());
+            return Err(Rejection::UnknownCluster(who).into());
         };
         if !who.role.issued_by(entry.descriptor.role) {
-            return Err(Rejected::RoleOfCluster {
-                cluster: who.cluster.clone(),
-                role: entry.descriptor.role,
-                who,
-            }
-            .into());
+            return Err(Rejection::RoleOfCluster { role: entry.descriptor.role, who }.into());
         }
         match usage {
             Usage::Client => {
@@ -196,20 +154,6 @@ impl Verifier {
         self.accepts(&who)?;
         Ok(who)
     }
-
-    fn signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
 }
 
 fn no_tls12() -> Error {
@@ -218,7 +162,7 @@ fn no_tls12() -> Error {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[] // Which CAs are believed is nobody's business before they showed who they are.
+        &[] // Do not reveal the trusted CAs to unauthenticated clients.
     }
     fn verify_client_cert(
         &self,
@@ -243,7 +187,7 @@ impl ClientCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
     }
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
@@ -276,7 +220,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
     }
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()

@@ -1,7 +1,6 @@
-//! What a stopped node's state names: entries of a custodian's log, keys and
-//! what became of them, releases a home has receipts for.
+//! Lists the identifiers in a stopped node's state: log entries, keys and receipts.
 //!
-//! Identifiers only. No share, no content, no key is read, sealed or not.
+//! Never prints a share, a key or content, not even in encrypted form.
 
 use crate::store::{View, walk};
 use quorate_core::types::kv::KvError;
@@ -13,36 +12,30 @@ use quorate_log::{Entry, KeyOutcome, leaf_hash};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Most receipts shown of one group.
 const RECEIPTS_MAX: usize = 1_000_000;
 
-/// Takes one line after the other.
-pub(super) type Say<'a> = &'a mut dyn FnMut(Value) -> Result<(), KvError>;
+pub(super) type Printer<'a> = &'a mut dyn FnMut(Value) -> Result<(), KvError>;
 
-/// What a custodian's state names.
-///
-/// # Errors
-/// [`KvError`] when it is damaged, and what `say` returns.
-pub(super) fn custodian(view: &dyn View, say: Say<'_>) -> Result<(), KvError> {
+pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
     let log = quorate_log::Log::load(view)?;
-    say(json!({"log": {"size": log.size(), "root": hex::encode(log.root())}}))?;
+    print(json!({"log": {"size": log.size(), "root": hex::encode(log.root())}}))?;
     let kept_from = quorate_custody::kept_from(view)?;
     if kept_from > 0 {
-        say(json!({"pruned": kept_from}))?;
+        print(json!({"pruned": kept_from}))?;
     }
     for index in kept_from..log.size() {
         let Some(bytes) = quorate_log::entry_bytes(view, index)? else {
-            return Err(KvError(format!("entry {index} of the log is not there")));
+            return Err(KvError(format!("log entry {index} is missing")));
         };
         let entry = Entry::from_json(&bytes).map_err(|e| KvError(format!("entry {index}: {e}")))?;
-        let left = |key: &quorate_log::KeyLine| key.outcome == KeyOutcome::Released;
-        say(json!({
+        let released = |key: &quorate_log::KeyLine| key.outcome == KeyOutcome::Released;
+        print(json!({
             "entry": index,
             "leaf": hex::encode(leaf_hash(&bytes)),
             "kind": entry.kind,
             "request": entry.request,
             "authority": entry.authority,
-            "released": entry.keys.iter().filter(|k| left(k)).count(),
+            "released": entry.keys.iter().filter(|k| released(k)).count(),
             "scope": entry.scope,
             "acts": entry.acts,
         }))?;
@@ -53,10 +46,10 @@ pub(super) fn custodian(view: &dyn View, say: Say<'_>) -> Result<(), KvError> {
     for id in ids(view, |first| keys.contains(&Some(first)))? {
         match quorate_custody::share(view, &id)? {
             Held::Share(row) => {
-                say(json!({"key": id, "state": "share", "chat": row.chat, "epoch": row.epoch}))?;
+                print(json!({"key": id, "state": "share", "chat": row.chat, "epoch": row.epoch}))?;
             }
             Held::Tombstone(t) => {
-                say(json!({"key": id, "state": "tombstone", "cause": t.cause, "held": t.held}))?;
+                print(json!({"key": id, "state": "tombstone", "cause": t.cause, "held": t.held}))?;
             }
             Held::Nothing => {}
         }
@@ -64,13 +57,13 @@ pub(super) fn custodian(view: &dyn View, say: Say<'_>) -> Result<(), KvError> {
     Ok(())
 }
 
-/// Key ids that rows of these tables are kept under.
+/// Collects the key ids in the tables selected by `which`.
 fn ids(view: &dyn View, which: impl Fn(u8) -> bool) -> Result<BTreeSet<KeyId>, KvError> {
     let mut out = BTreeSet::new();
     walk::<KvError>(view, |key, _| {
         if let Some((first, id)) = key.split_first().filter(|(first, _)| which(**first)) {
             let id = <[u8; 16]>::try_from(id)
-                .map_err(|_| KvError(format!("table {first:#04x}: a key of another shape")))?;
+                .map_err(|_| KvError(format!("table {first:#04x}: malformed row key")))?;
             out.insert(KeyId(id));
         }
         Ok(())
@@ -78,11 +71,7 @@ fn ids(view: &dyn View, which: impl Fn(u8) -> bool) -> Result<BTreeSet<KeyId>, K
     Ok(out)
 }
 
-/// What one shard of a home names.
-///
-/// # Errors
-/// [`KvError`] when it is damaged, and what `say` returns.
-pub(super) fn home(view: &dyn View, say: Say<'_>) -> Result<(), KvError> {
+pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
     let mut unconfirmed: BTreeSet<KeyId> = BTreeSet::new();
     walk::<KvError>(view, |key, _| {
         if key.first() == Some(&table::ABANDONED) {
@@ -95,17 +84,17 @@ pub(super) fn home(view: &dyn View, say: Say<'_>) -> Result<(), KvError> {
         let Some(dealing) = read::dealing(view, &id)? else {
             continue;
         };
-        say(dealt(view, id, &dealing, &unconfirmed)?)?;
+        print(describe_key_split(view, id, &dealing, &unconfirmed)?)?;
     }
     for r in read::receipts(view, RECEIPTS_MAX)? {
-        say(
+        print(
             json!({"receipt": {"custodian": r.custodian, "entry": r.entry, "request": r.request}}),
         )?;
     }
     Ok(())
 }
 
-fn dealt(
+fn describe_key_split(
     view: &dyn View,
     id: KeyId,
     dealing: &DealingRow,

@@ -1,23 +1,15 @@
-//! A store for tests that remembers exactly what a power cut would leave.
+//! A test store that keeps exactly what a power cut would leave.
 //!
-//! The [`CrashDisk`] outlives the store: opening a store on it again finds the
-//! last durable commit, as after a cut in the worst moment.
+//! Reopening it on the same [`CrashDisk`] finds the last durable commit.
 
 use super::memory::{Image, MemoryStore};
 use super::{Changes, RowSource, Store, StoreError, View};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
-/// What is durable.
 #[derive(Clone, Debug, Default)]
 pub struct CrashDisk(Arc<Mutex<Arc<Image>>>);
 
-impl CrashDisk {
-    fn get(&self) -> Arc<Image> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
-
-/// The store.
 #[derive(Debug)]
 pub struct CrashStore {
     disk: CrashDisk,
@@ -25,14 +17,13 @@ pub struct CrashStore {
 }
 
 impl CrashStore {
-    /// Opens what is durable on `disk`.
     pub fn open(disk: CrashDisk) -> Self {
-        let now = MemoryStore::with(Image::clone(&disk.get()));
+        let now = MemoryStore::with(Image::clone(&disk.0.lock()));
         Self { disk, now }
     }
 
     fn sync(&self) {
-        *self.disk.0.lock().unwrap_or_else(PoisonError::into_inner) = self.now.image();
+        *self.disk.0.lock() = self.now.image();
     }
 }
 

@@ -1,6 +1,4 @@
-//! Changes in memory over something that holds still: rows set and removed, read as one key
-//! space with what lies under them. A transaction is one such layer over a view
-//! ([`super::Txn`]), and redb has one for what it was not given yet.
+//! Merges changes in memory with the rows below them, for transactions and redb's buffer.
 
 use quorate_core::types::kv::{KvError, Row};
 use std::cmp::Ordering;
@@ -10,12 +8,11 @@ use std::ops::Bound;
 /// Rows set (`Some`) and removed (`None`), by key.
 pub(super) type Rows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Which rows to read, and in what order.
+/// A range scan.
 #[derive(Clone, Copy)]
 pub(super) struct Span<'a> {
-    /// First key.
     pub(super) from: &'a [u8],
-    /// First key behind the last; `None` for no end.
+    /// Exclusive; `None` for no end.
     pub(super) to: Option<&'a [u8]>,
     pub(super) limit: usize,
     pub(super) reverse: bool,
@@ -26,14 +23,13 @@ impl Span<'_> {
         self.limit == 0 || self.to.is_some_and(|to| self.from >= to)
     }
 
-    /// As a range of keys. Not for an empty one, at which a `BTreeMap` panics.
+    /// The span must not be empty, or `BTreeMap::range` may panic.
     pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (Bound::Included(self.from), self.to.map_or(Bound::Unbounded, Bound::Excluded))
     }
 }
 
-/// The rows of `span` in `over` and, where that says nothing, in what is `under` it, which is
-/// asked for further rows only when those it gave are used up.
+/// Scans `span` with `over` shadowing `under`, which is read one page at a time.
 pub(super) fn merged(
     over: &Rows,
     span: Span<'_>,
@@ -69,7 +65,7 @@ pub(super) fn merged(
             false => [key, &[0][..]].concat(),
             true => key.clone(),
         });
-        // A row that lies over it says what counts.
+        // For equal keys, the upper layer wins.
         out.extend(lower.filter(|_| order.is_lt()));
         if order.is_ge() {
             if let Some((k, Some(v))) = upper {

@@ -1,21 +1,19 @@
 //! A store in memory: nothing survives the process but snapshots and the log.
 
 use super::{Changes, RowSource, Store, StoreError, View};
+use parking_lot::RwLock;
 use quorate_core::types::kv::{KvError, KvRead, MemKv, Row};
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
-/// Rows and the record beside them.
+/// A store's complete content.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
-    /// The rows.
     pub rows: MemKv,
-    /// The record.
     pub meta: Option<Vec<u8>>,
 }
 
 impl Image {
-    /// Makes `changes`.
     pub fn change(&mut self, changes: Changes) {
         for (k, v) in changes.rows {
             match v {
@@ -55,19 +53,17 @@ impl View for Image {
     }
 }
 
-/// The store. A view that is still held when a commit comes costs a copy.
+/// A commit copies all rows if a view is still held.
 #[derive(Debug, Default)]
 pub struct MemoryStore(RwLock<Arc<Image>>);
 
 impl MemoryStore {
-    /// A store that begins with `image`.
     pub fn with(image: Image) -> Self {
         Self(RwLock::new(Arc::new(image)))
     }
 
-    /// What it holds.
     pub fn image(&self) -> Arc<Image> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 
@@ -81,26 +77,24 @@ impl Store for MemoryStore {
     }
 
     fn read(&self, f: &mut dyn FnMut(&dyn View)) -> Result<(), StoreError> {
-        f(&**self.0.read().unwrap_or_else(PoisonError::into_inner));
+        f(&**self.0.read());
         Ok(())
     }
 
     fn commit(&self, changes: Changes, _durable: bool) -> Result<(), StoreError> {
-        let mut image = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut image = self.0.write();
         Arc::make_mut(&mut image).change(changes);
         Ok(())
     }
 
     fn replace(&self, rows: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {
         let mut new = Image { meta: Some(meta), ..Image::default() };
-        loop {
-            let chunk = rows()?;
-            if chunk.is_empty() {
-                break;
-            }
+        while let chunk = rows()?
+            && !chunk.is_empty()
+        {
             new.rows.0.extend(chunk);
         }
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        *self.0.write() = Arc::new(new);
         Ok(())
     }
 }

@@ -1,69 +1,61 @@
 //! The default store: redb, a copy-on-write B-tree in one file.
 //!
-//! While entries are applied commits are not durable: the file's root on disk stays where the
-//! last durable one put it, and a restart begins there. So what comes between need not go into
-//! the tree at once: up to a mebibyte of it lies in memory over the tree, where rows that change
-//! with every entry change for nothing. Then it moves into the tree on a thread of its own, while
-//! the next changes gather; reads see all three as one.
+//! A restart begins at the last durable commit, so other commits need not reach the tree at once.
+//! Up to 1 MiB of them is buffered in memory, where rewriting a hot row is cheap. A thread then
+//! moves the buffer into the tree while a new one fills.
 //!
 //! ```text
 //!  commit ──▶ recent rows ──(enough of them, or durable)──▶ moving rows ──▶ redb
 //!                  └──────────────────── read as one ─────────────┴───────────┘
 //! ```
 //!
-//! redb measured under power cuts before it was chosen: 0 of 12 recoveries bad, each exactly at
-//! the last sync (`docs/dependencies.md`).
+//! `docs/dependencies.md` has the power cut tests that led to this choice.
 
 use super::layers::{Rows, Span, merged};
-use super::{Changes, RowSource, Store, StoreError, View};
+use super::{Changes, RowSource, Store, StoreError, View, backend};
+use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// The machines' rows.
 const ROWS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rows");
-/// What is kept beside them: format version, applied position and members.
+/// Format version, applied position and members.
 const META: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("meta");
 const META_KEY: &str = "state";
 const VERSION_KEY: &str = "format";
-/// Format version that this build writes and the newest it reads.
 const VERSION: u8 = 1;
 
-/// Bytes of changes that lie in memory before they go into the tree (one commit may exceed it):
-/// a 64th of what the store caches, at least and at most so many.
+/// Minimum and maximum size of the write buffer, which is 1/64 of the cache.
 const RECENT_BYTES: (usize, usize) = (256 << 10, 1 << 20);
-/// Cache for repairing a copy.
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
-/// So many times as many are taken in while others move; then a commit waits for these.
+/// While a buffer is moving, the next may grow to this multiple before commits block.
 const WAITING_MAX: usize = 4;
-/// What a changed row takes in memory besides its key and its value, about.
+/// Approximate overhead of a buffered row.
 const ROW_BYTES: usize = 96;
 
-/// The store.
 pub struct RedbStore {
-    shared: Arc<Shared>,
+    shared: Arc<Backend>,
     /// The thread that moves changes into the tree, if there was one.
     mover: Mutex<Option<JoinHandle<()>>>,
 }
 
-struct Shared {
+struct Backend {
     db: Database,
     path: PathBuf,
     recent_bytes_max: usize,
-    /// Held while the tree changes: there is one writer at a time. What the last one said when it failed.
+    /// Serialises writers of the tree, and holds the error if one failed.
     writing: Mutex<Result<(), StoreError>>,
-    now: RwLock<Now>,
+    now: RwLock<Layers>,
 }
 
-/// What is read: the tree as it last was written, and what was committed since.
-struct Now {
+/// The current state. `recent` shadows `moving`, which shadows `tree`.
+struct Layers {
     tree: Arc<Tree>,
-    /// On its way into the tree; `recent` lies over it.
-    moving: Arc<Recent>,
-    recent: Arc<Recent>,
+    moving: Arc<WriteBuffer>,
+    recent: Arc<WriteBuffer>,
 }
 
 /// One read transaction's tables.
@@ -74,19 +66,18 @@ struct Tree {
 
 /// Changes that are not in the tree yet.
 #[derive(Clone, Default)]
-struct Recent {
+struct WriteBuffer {
     rows: Rows,
     meta: Option<Vec<u8>>,
-    /// What they take, about.
     bytes: usize,
 }
 
-impl Recent {
+impl WriteBuffer {
     fn add(&mut self, changes: Changes) {
         for (k, v) in changes.rows {
             let (key, value) = (k.len(), v.as_ref().map_or(0, Vec::len));
             self.bytes += match self.rows.insert(k, v) {
-                // Its key is counted.
+                // The key was counted before.
                 Some(old) => value.saturating_sub(old.map_or(0, |v| v.len())),
                 None => ROW_BYTES + key + value,
             };
@@ -97,7 +88,6 @@ impl Recent {
     }
 }
 
-/// The tree and what lies over it.
 struct Layered<T, R> {
     tree: T,
     moving: R,
@@ -109,10 +99,6 @@ fn kv(e: impl std::fmt::Display) -> KvError {
 }
 
 impl RedbStore {
-    /// Opens or creates the file at `path`.
-    ///
-    /// # Errors
-    /// [`StoreError`] when it cannot be opened or is of a newer format.
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         // A power cut while redb lays out a new file leaves one that it cannot
         // open again, so a new one gets its name only once it is complete.
@@ -121,34 +107,29 @@ impl RedbStore {
             if new.exists() {
                 std::fs::remove_file(&new).map_err(backend(path, "creating"))?;
             }
-            drop(Shared::open(&new, cache_bytes)?);
-            let finish = || {
-                std::fs::File::open(&new)?.sync_all()?;
-                std::fs::rename(&new, path)?;
-                std::fs::File::open(path.parent().unwrap_or(path))?.sync_all()
-            };
-            finish().map_err(backend::<std::io::Error>(path, "creating"))?;
+            drop(Backend::open(&new, cache_bytes)?);
+            quorate_net::pki::files::rename_durably(&new, path)
+                .map_err(backend(path, "creating"))?;
         }
-        Ok(Self { shared: Arc::new(Shared::open(path, cache_bytes)?), mover: Mutex::default() })
+        Ok(Self { shared: Arc::new(Backend::open(path, cache_bytes)?), mover: Mutex::default() })
     }
 
-    /// Has recent changes moved into the tree, unless others are on their way and there is room to wait.
+    /// Starts moving the buffer into the tree. Waits for a running move only if it is full.
     fn move_soon(&self, recent_bytes: usize) -> Result<(), StoreError> {
-        let mut mover = self.mover.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mover = self.mover.lock();
         let room = recent_bytes < WAITING_MAX * self.shared.recent_bytes_max;
         if room && mover.as_ref().is_some_and(|m| !m.is_finished()) {
             return Ok(());
         }
-        ended(mover.take());
-        // What the last one met: after a failure nothing more is taken in. A snapshot may be writing
-        // now; that is no reason to wait here.
-        if let Ok(writing) = self.shared.writing.try_lock() {
+        join(mover.take());
+        // Report the previous move's failure, but do not wait for a snapshot that is writing.
+        if let Some(writing) = self.shared.writing.try_lock() {
             writing.clone()?;
         }
         let shared = self.shared.clone();
         let work = move || {
-            // Kept for the next commit, which returns it.
-            let _ = shared.settle(false);
+            // An error stays in `writing`, and a later commit returns it.
+            let _ = shared.flush(false);
         };
         let thread = std::thread::Builder::new().name("state".into());
         *mover = Some(thread.spawn(work).map_err(self.shared.err("moving"))?);
@@ -156,9 +137,9 @@ impl RedbStore {
     }
 }
 
-fn ended(mover: Option<JoinHandle<()>>) {
+fn join(mover: Option<JoinHandle<()>>) {
     if let Some(mover) = mover {
-        // It does not panic; if it did, what it moved is still in memory and in the log.
+        // If it panicked, its rows are still in memory and in the log.
         let _ = mover.join();
     }
 }
@@ -166,12 +147,11 @@ fn ended(mover: Option<JoinHandle<()>>) {
 impl Drop for RedbStore {
     /// The file can be opened again once this returns.
     fn drop(&mut self) {
-        let mover = self.mover.get_mut();
-        ended(mover.unwrap_or_else(PoisonError::into_inner).take());
+        join(self.mover.get_mut().take());
     }
 }
 
-impl Shared {
+impl Backend {
     fn err<E: std::fmt::Display>(&self, what: &'static str) -> impl Fn(E) -> StoreError {
         backend(&self.path, what)
     }
@@ -188,34 +168,22 @@ impl Shared {
             path: path.to_owned(),
             recent_bytes_max: (cache_bytes / 64).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
             writing: Mutex::new(Ok(())),
-            now: RwLock::new(Now::settled(tree)),
+            now: RwLock::new(Layers::settled(tree)),
         })
     }
 
-    fn writing(&self) -> MutexGuard<'_, Result<(), StoreError>> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn now(&self) -> RwLockWriteGuard<'_, Now> {
-        self.now.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn seen(&self) -> RwLockReadGuard<'_, Now> {
-        self.now.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Moves all that was committed until now into the tree.
-    fn settle(&self, durable: bool) -> Result<(), StoreError> {
-        let mut writing = self.writing();
+    fn flush(&self, durable: bool) -> Result<(), StoreError> {
+        let mut writing = self.writing.lock();
         writing.clone()?;
         let moving = {
-            let mut now = self.now();
+            let mut now = self.now.write();
             now.moving = std::mem::take(&mut now.recent);
             now.moving.clone()
         };
         *writing = self.put(&moving, durable).and_then(|()| {
             let tree = Arc::new(Tree::of(&self.db, &self.path)?);
-            let mut now = self.now();
+            let mut now = self.now.write();
             now.tree = tree;
             now.moving = Arc::default();
             Ok(())
@@ -223,17 +191,15 @@ impl Shared {
         writing.clone()
     }
 
-    fn put(&self, changes: &Recent, durable: bool) -> Result<(), StoreError> {
+    fn put(&self, changes: &WriteBuffer, durable: bool) -> Result<(), StoreError> {
         self.write(durable, |txn| {
-            {
-                let mut rows = txn.open_table(ROWS).map_err(self.err("opening a table"))?;
-                for (k, v) in &changes.rows {
-                    match v {
-                        Some(v) => rows.insert(&k[..], &v[..]).map(drop),
-                        None => rows.remove(&k[..]).map(drop),
-                    }
-                    .map_err(self.err("writing"))?;
+            let mut rows = txn.open_table(ROWS).map_err(self.err("opening a table"))?;
+            for (k, v) in &changes.rows {
+                match v {
+                    Some(v) => rows.insert(&k[..], &v[..]).map(drop),
+                    None => rows.remove(&k[..]).map(drop),
                 }
+                .map_err(self.err("writing"))?;
             }
             match &changes.meta {
                 Some(m) => self.put_meta(txn, m),
@@ -250,7 +216,7 @@ impl Shared {
         let mut txn = self.db.begin_write().map_err(self.err("beginning a transaction"))?;
         let durability = if durable { Durability::Immediate } else { Durability::None };
         txn.set_durability(durability).map_err(self.err("beginning a transaction"))?;
-        // Opening after a crash must not take a walk through a large file.
+        // Avoids scanning the whole file when it is opened after a crash.
         txn.set_quick_repair(durable);
         f(&txn)?;
         txn.commit().map_err(self.err("committing"))
@@ -263,8 +229,7 @@ impl Shared {
     }
 }
 
-impl Now {
-    /// Everything is in the tree.
+impl Layers {
     fn settled(tree: Arc<Tree>) -> Self {
         Self { tree, moving: Arc::default(), recent: Arc::default() }
     }
@@ -291,38 +256,32 @@ fn check_format(db: &Database, path: &Path) -> Result<(), StoreError> {
     txn.commit().map_err(backend(path, "opening"))
 }
 
-fn backend<E: std::fmt::Display>(path: &Path, what: &'static str) -> impl Fn(E) -> StoreError {
-    move |e| StoreError::Backend { file: path.to_owned(), what, reason: e.to_string() }
-}
-
-/// A view of a file that no process has open, changing nothing in it. What a process left without
-/// closing it has to be repaired first: that happens in a copy, which is gone when this returns.
+/// Opens a file that is not in use, without changing it.
 ///
-/// # Errors
-/// [`StoreError`] when it cannot be read.
+/// A file that was not closed cleanly is repaired in a temporary copy.
 pub fn read_only(path: &Path) -> Result<Arc<dyn View>, StoreError> {
     let db = match redb::ReadOnlyDatabase::open(path) {
         Ok(db) => db,
-        Err(_) => repaired(path)?,
+        Err(_) => open_repaired_copy(path)?,
     };
     Ok(Arc::new(Layered {
         tree: Arc::new(Tree::of(&db, path)?),
-        moving: Arc::<Recent>::default(),
+        moving: Arc::<WriteBuffer>::default(),
         recent: Arc::default(),
     }))
 }
 
-fn repaired(path: &Path) -> Result<redb::ReadOnlyDatabase, StoreError> {
+fn open_repaired_copy(path: &Path) -> Result<redb::ReadOnlyDatabase, StoreError> {
     let name = format!("quorate-{:016x}.redb", rand::random::<u64>());
     let copy = std::env::temp_dir().join(name);
     let open = || {
         // Permissions are copied, too.
         std::fs::copy(path, &copy).map_err(backend(path, "copying to repair"))?;
-        drop(Shared::open(&copy, REPAIR_CACHE_BYTES)?);
+        drop(Backend::open(&copy, REPAIR_CACHE_BYTES)?);
         redb::ReadOnlyDatabase::open(&copy).map_err(backend(path, "opening for reading"))
     };
     let opened = open();
-    // Open files outlive their names.
+    // The open file stays readable after it is unlinked.
     let _ = std::fs::remove_file(&copy);
     opened
 }
@@ -333,7 +292,7 @@ impl Store for RedbStore {
     }
 
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
-        let now = self.shared.seen();
+        let now = self.shared.now.read();
         Ok(Arc::new(Layered {
             tree: now.tree.clone(),
             moving: now.moving.clone(),
@@ -342,21 +301,21 @@ impl Store for RedbStore {
     }
 
     fn read(&self, f: &mut dyn FnMut(&dyn View)) -> Result<(), StoreError> {
-        let now = self.shared.seen();
+        let now = self.shared.now.read();
         f(&Layered { tree: &*now.tree, moving: &*now.moving, recent: &*now.recent });
         Ok(())
     }
 
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError> {
         let recent_bytes = {
-            let mut now = self.shared.now();
-            // Copied only while somebody holds a view of it.
+            let mut now = self.shared.now.write();
+            // Copies the buffer only if a view still holds it.
             let recent = Arc::make_mut(&mut now.recent);
             recent.add(changes);
             recent.bytes
         };
         if durable {
-            return self.shared.settle(true);
+            return self.shared.flush(true);
         }
         match recent_bytes < self.shared.recent_bytes_max {
             true => Ok(()),
@@ -366,31 +325,27 @@ impl Store for RedbStore {
 
     fn replace(&self, source: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {
         let shared = &self.shared;
-        let writing = shared.writing();
+        let writing = shared.writing.lock();
         writing.clone()?;
         shared.write(true, |txn| {
             txn.delete_table(ROWS).map_err(shared.err("emptying"))?;
+            let mut rows = txn.open_table(ROWS).map_err(shared.err("opening a table"))?;
+            while let chunk = source()?
+                && !chunk.is_empty()
             {
-                let mut rows = txn.open_table(ROWS).map_err(shared.err("opening a table"))?;
-                loop {
-                    let chunk = source()?;
-                    if chunk.is_empty() {
-                        break;
-                    }
-                    for (k, v) in chunk {
-                        rows.insert(&k[..], &v[..]).map_err(shared.err("writing"))?;
-                    }
+                for (k, v) in chunk {
+                    rows.insert(&k[..], &v[..]).map_err(shared.err("writing"))?;
                 }
             }
             shared.put_meta(txn, &meta)
         })?;
         let tree = Arc::new(Tree::of(&shared.db, &shared.path)?);
-        *shared.now() = Now::settled(tree);
+        *shared.now.write() = Layers::settled(tree);
         Ok(())
     }
 }
 
-fn own(
+fn to_row(
     r: Result<(redb::AccessGuard<'_, &[u8]>, redb::AccessGuard<'_, &[u8]>), redb::StorageError>,
 ) -> Result<Row, KvError> {
     let (k, v) = r.map_err(kv)?;
@@ -409,19 +364,19 @@ impl Tree {
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
         let range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
         match span.reverse {
-            true => range.rev().take(span.limit).map(own).collect(),
-            false => range.take(span.limit).map(own).collect(),
+            true => range.rev().take(span.limit).map(to_row).collect(),
+            false => range.take(span.limit).map(to_row).collect(),
         }
     }
 }
 
-impl<T: Deref<Target = Tree>, R: Deref<Target = Recent>> Layered<T, R> {
+impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> Layered<T, R> {
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
         merged(&self.recent.rows, span, |s| merged(&self.moving.rows, s, |s| self.tree.span(s)))
     }
 }
 
-impl<T: Deref<Target = Tree>, R: Deref<Target = Recent>> KvRead for Layered<T, R> {
+impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> KvRead for Layered<T, R> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         for changes in [&self.recent, &self.moving] {
             if let Some(value) = changes.rows.get(key) {
@@ -446,7 +401,7 @@ impl<T: Deref<Target = Tree>, R: Deref<Target = Recent>> KvRead for Layered<T, R
 impl<T, R> View for Layered<T, R>
 where
     T: Deref<Target = Tree> + Send + Sync,
-    R: Deref<Target = Recent> + Send + Sync,
+    R: Deref<Target = WriteBuffer> + Send + Sync,
 {
     fn meta(&self) -> Result<Option<Vec<u8>>, KvError> {
         let newer = self.recent.meta.as_ref().or(self.moving.meta.as_ref());

@@ -1,26 +1,24 @@
-//! sled 0.34.7, selectable for comparison. Not trusted over an unclean stop.
+//! A store on sled 0.34.7, for comparison.
 //!
-//! It lost synced data under power cuts even with every file synced from
-//! outside (`docs/dependencies.md`), so nothing relies on its durability: a
-//! marker beside it says whether the last stop was clean, and without it the
-//! directory is wiped and the state rebuilt from our own snapshot and log.
-//! Its iterators are not snapshots either; a lock keeps readers and commits
-//! apart, and a view is a copy.
+//! sled lost synced data in power cut tests (`docs/dependencies.md`). Unless a marker file shows a
+//! clean stop, it is wiped and rebuilt from snapshot and log. Its iterators are not snapshots, so a
+//! lock separates readers from commits, and a view is a copy.
 
 use super::memory::Image;
-use super::{Changes, RowSource, Store, StoreError, View};
+use super::{Changes, RowSource, Store, StoreError, View, backend};
+use parking_lot::RwLock;
 use quorate_core::types::kv::{KvError, KvRead, Row};
+use quorate_net::pki::files;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// Present only between a clean stop and the next start.
 const CLEAN_MARKER: &str = "clean";
-const META_KEY: &[u8] = b"state";
+const META_KEY: &[u8] = b"\0state";
 /// Rows per batch when the store is replaced.
 const REPLACE_ROWS_MAX: usize = 4096;
 
-/// The store.
 pub struct SledStore {
     db: sled::Db,
     rows: sled::Tree,
@@ -38,19 +36,12 @@ fn marker(path: &Path) -> PathBuf {
     path.with_extension(CLEAN_MARKER)
 }
 
-fn backend<E: std::fmt::Display>(path: &Path, what: &'static str) -> impl Fn(E) -> StoreError {
-    move |e| StoreError::Backend { file: path.to_owned(), what, reason: e.to_string() }
-}
-
 impl SledStore {
     fn err<E: std::fmt::Display>(&self, what: &'static str) -> impl Fn(E) -> StoreError {
         backend(&self.path, what)
     }
 
     /// Opens the directory at `path`; wipes it first unless it was stopped cleanly.
-    ///
-    /// # Errors
-    /// [`StoreError`] when it cannot be opened.
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         let clean = marker(path);
         if path.exists() && !clean.exists() {
@@ -60,7 +51,7 @@ impl SledStore {
         if clean.exists() {
             std::fs::remove_file(&clean).map_err(backend(path, "opening"))?;
         }
-        sync_parent(path)?;
+        files::sync_parent(path).map_err(backend(path, "syncing"))?;
         let db = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes as u64)
@@ -76,23 +67,9 @@ impl SledStore {
     }
 }
 
-fn sync_parent(path: &Path) -> Result<(), StoreError> {
-    let parent = path.parent().unwrap_or(path);
-    std::fs::File::open(parent).and_then(|d| d.sync_all()).map_err(backend(path, "syncing"))
-}
-
-/// Rows and record share one tree, so that one batch is one transaction.
+/// Rows get a prefix and share a tree with the metadata, so that one batch covers both.
 fn row_key(key: &[u8]) -> Vec<u8> {
-    let mut k = Vec::with_capacity(key.len() + 1);
-    k.push(1);
-    k.extend_from_slice(key);
-    k
-}
-
-fn meta_key() -> Vec<u8> {
-    let mut k = vec![0];
-    k.extend_from_slice(META_KEY);
-    k
+    [&[1], key].concat()
 }
 
 impl Store for SledStore {
@@ -101,7 +78,7 @@ impl Store for SledStore {
     }
 
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
+        let _gate = self.gate.read();
         let v = SledView(self);
         let mut image = Image { meta: v.meta().map_err(self.err("reading"))?, ..Image::default() };
         let copied: Result<u64, KvError> = super::walk(&v, |k, val| {
@@ -113,14 +90,14 @@ impl Store for SledStore {
     }
 
     fn read(&self, f: &mut dyn FnMut(&dyn View)) -> Result<(), StoreError> {
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
+        let _gate = self.gate.read();
         f(&SledView(self));
         Ok(())
     }
 
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError> {
         {
-            let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+            let _gate = self.gate.write();
             let mut batch = sled::Batch::default();
             for (k, v) in changes.rows {
                 match v {
@@ -129,7 +106,7 @@ impl Store for SledStore {
                 }
             }
             if let Some(m) = changes.meta {
-                batch.insert(meta_key(), m);
+                batch.insert(META_KEY, m);
             }
             self.rows.apply_batch(batch).map_err(self.err("committing"))?;
         }
@@ -138,13 +115,11 @@ impl Store for SledStore {
 
     fn replace(&self, source: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {
         {
-            let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+            let _gate = self.gate.write();
             self.rows.clear().map_err(self.err("emptying"))?;
-            loop {
-                let chunk = source()?;
-                if chunk.is_empty() {
-                    break;
-                }
+            while let chunk = source()?
+                && !chunk.is_empty()
+            {
                 for part in chunk.chunks(REPLACE_ROWS_MAX) {
                     let mut batch = sled::Batch::default();
                     for (k, v) in part {
@@ -153,23 +128,22 @@ impl Store for SledStore {
                     self.rows.apply_batch(batch).map_err(self.err("writing"))?;
                 }
             }
-            self.rows.insert(meta_key(), meta).map_err(self.err("writing"))?;
+            self.rows.insert(META_KEY, meta).map_err(self.err("writing"))?;
         }
         self.flush()
     }
 
     fn close(&self) -> Result<(), StoreError> {
-        let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+        let _gate = self.gate.write();
         self.flush()?;
-        // Its own flush does not reach the disk: sync every file before the
-        // marker claims that all is there.
+        // sled's flush does not reach the disk, so sync every file before writing the marker.
         for entry in std::fs::read_dir(&self.path).map_err(self.err("syncing"))? {
             let path = entry.map_err(self.err("syncing"))?.path();
-            std::fs::File::open(&path).and_then(|f| f.sync_all()).map_err(self.err("syncing"))?;
+            files::sync(&path).map_err(self.err("syncing"))?;
         }
         let clean = marker(&self.path);
         std::fs::File::create(&clean).and_then(|f| f.sync_all()).map_err(self.err("syncing"))?;
-        sync_parent(&self.path)
+        files::sync_parent(&self.path).map_err(self.err("syncing"))
     }
 }
 
@@ -209,7 +183,7 @@ impl KvRead for SledView<'_> {
 
 impl View for SledView<'_> {
     fn meta(&self) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.0.rows.get(meta_key()).map_err(kv)?.map(|v| v.to_vec()))
+        Ok(self.0.rows.get(META_KEY).map_err(kv)?.map(|v| v.to_vec()))
     }
 
     fn rows_after(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, KvError> {

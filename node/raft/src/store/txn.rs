@@ -8,19 +8,17 @@ use super::layers::{Rows, Span, merged};
 use super::{Changes, View};
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 
-/// Changes over a view.
 pub struct Txn<'a> {
     base: &'a dyn View,
     rows: Rows,
 }
 
 impl<'a> Txn<'a> {
-    /// A transaction over `base`, which must not change while it lives.
+    /// `base` must not change during the transaction.
     pub fn new(base: &'a dyn View) -> Self {
         Self { base, rows: Rows::new() }
     }
 
-    /// The changes made, with `meta` beside them.
     pub fn into_changes(self, meta: Option<Vec<u8>>) -> Changes {
         Changes { rows: self.rows, meta }
     }

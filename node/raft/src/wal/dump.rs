@@ -1,7 +1,4 @@
-//! Reading a log without opening it: for `quorate-node dump` and for tests.
-//!
-//! It changes nothing, not even an unfinished tail, and shows structure only:
-//! sequence, group, kind, lengths, positions. Never a payload.
+//! Lists a log's structure for `quorate-node dump`. Changes nothing and shows no payload.
 
 use super::disk::{Disk, RealDisk, read_all};
 use super::format::{self, Kind, LogPos, SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -12,17 +9,12 @@ use std::path::{Path, PathBuf};
 /// One record, without its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordLine {
-    /// Segment file.
     pub segment: u64,
-    /// Offset in it.
     pub offset: u64,
-    /// Sequence.
     pub seq: u64,
     /// Highest sequence known durable when it was written.
     pub durable: u64,
-    /// Group.
     pub group: GroupId,
-    /// Kind.
     pub kind: Kind,
     /// Length of the body in bytes.
     pub len: u32,
@@ -49,32 +41,22 @@ impl std::fmt::Display for RecordLine {
     }
 }
 
-/// One segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentLine {
-    /// The file.
     pub path: PathBuf,
-    /// Its length in bytes.
     pub len: u64,
-    /// Its header, when valid.
     pub header: Option<SegmentHeader>,
     /// Where the valid part ends, when that is before the end of the file.
     pub invalid_at: Option<u64>,
 }
 
-/// What a log holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalDump {
-    /// What the ledger says is durable.
     pub durable: u64,
-    /// The files.
     pub segments: Vec<SegmentLine>,
 }
 
-/// Reads the log in `dir` and hands every valid record to `each`.
-///
-/// # Errors
-/// [`WalError`] when files cannot be read at all; damage inside one is reported in the result.
+/// Passes every valid record in `dir` to `each`. Damage is reported in the result.
 pub fn dump(dir: &Path, mut each: impl FnMut(RecordLine)) -> Result<WalDump, WalError> {
     let disk = RealDisk;
     let ledger = read_ledger(&disk, dir)?;

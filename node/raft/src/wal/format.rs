@@ -1,34 +1,24 @@
 //! Byte layouts of the write-ahead log: segment header, record header, bodies, ledger.
 //!
-//! Everything is little-endian and fixed in place; `docs/format.md` has the
-//! byte tables. Two checksums guard a record, one over its header and one over
-//! its body: a damaged length is noticed before it is believed, which is how
-//! other logs lose a synced tail without a word. The header checksum is seeded
-//! with the log's id and the segment number, so that bytes of another segment,
-//! another node or a deleted file that the file system hands back never pass.
+//! All numbers are little-endian; `docs/format.md` has the byte tables. A record's header has its
+//! own checksum, so that a damaged length cannot silently drop a synced tail. That checksum is
+//! seeded with the log's id and the segment number, which rejects stale bytes from another segment,
+//! another node or a deleted file.
 
 use quorate_core::types::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
 /// Format version that this build writes and the newest that it reads.
 pub const FORMAT_VERSION: u16 = 1;
-/// First bytes of every segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"QRTWAL\r\n";
-/// First bytes of every record.
 pub const RECORD_MAGIC: [u8; 4] = *b"QREC";
-/// First bytes of each slot of the ledger.
 pub const LEDGER_MAGIC: [u8; 8] = *b"QRTLEDG\n";
-/// Length of a segment header in bytes.
 pub const SEGMENT_HEADER_BYTES: usize = 64;
-/// Length of a record header in bytes.
 pub const RECORD_HEADER_BYTES: usize = 40;
-/// Length of the header in front of each entry inside a body, in bytes.
 pub const ENTRY_HEADER_BYTES: usize = 36;
-/// Length of one ledger slot in bytes; slots lie a page apart so that one torn page spoils one slot.
 pub const LEDGER_SLOT_BYTES: usize = 56;
-/// Distance between the two ledger slots in bytes.
+/// The two slots are a page apart, so that a torn page damages only one.
 pub const LEDGER_SLOT_STRIDE_BYTES: u64 = 4096;
-/// Largest record body in bytes.
 pub const BODY_BYTES_MAX: usize = 160 << 20;
 /// Version byte of the small bodies (committed, truncate, purge, meta).
 const BODY_VERSION: u8 = 1;
@@ -36,14 +26,11 @@ const BODY_VERSION: u8 = 1;
 /// Identity of one node's log: random bytes drawn when it is created.
 pub type WalId = [u8; 16];
 
-/// Where in its raft group's log an entry stands.
+/// An entry's position in its group's log: the leader's term and id, and the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPos {
-    /// Term of the leader that proposed it.
     pub term: u64,
-    /// That leader's node id.
     pub node: u64,
-    /// Log index.
     pub index: u64,
 }
 
@@ -53,70 +40,49 @@ impl std::fmt::Display for LogPos {
     }
 }
 
-/// What a record says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum Kind {
     /// A run of consecutive log entries.
     Entries = 1,
-    /// The group's vote.
     Vote = 2,
-    /// The newest log position known to be committed. Not waited for.
+    /// The newest committed position. Does not trigger a sync.
     Committed = 3,
-    /// Entries after a position are void.
+    /// Removes the entries after a position.
     Truncate = 4,
-    /// Entries up to a position are no longer needed.
+    /// Removes the entries up to a position.
     Purge = 5,
-    /// Vote, committed and purged positions, carried forward so that old segments can go.
+    /// Vote, committed and purged positions, rewritten so that old segments can be deleted.
     Meta = 6,
     /// The whole state of a group including its live entries, carried forward.
     Checkpoint = 7,
 }
 
 impl Kind {
-    /// Whether it voids or drops entries.
+    /// Whether the record removes entries.
     pub fn is_cut(self) -> bool {
         matches!(self, Self::Truncate | Self::Purge)
     }
-
-    fn from_byte(b: u8) -> Option<Self> {
-        Some(match b {
-            1 => Self::Entries,
-            2 => Self::Vote,
-            3 => Self::Committed,
-            4 => Self::Truncate,
-            5 => Self::Purge,
-            6 => Self::Meta,
-            7 => Self::Checkpoint,
-            _ => return None,
-        })
-    }
 }
 
-/// The header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// Number of the segment, equal to the one in its file name.
     pub segment: u64,
-    /// Sequence of its first record.
     pub first_seq: u64,
     /// Highest sequence known durable when it was created.
     pub durable: u64,
-    /// Identity of the log it belongs to.
     pub wal_id: WalId,
 }
 
-/// Why a segment header cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderProblem {
     /// Too short, wrong magic or wrong checksum.
     Invalid,
-    /// Written by a newer build.
     Newer(u16),
 }
 
 impl SegmentHeader {
-    /// The header's bytes.
     pub fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut out = [0u8; SEGMENT_HEADER_BYTES];
         out[0..8].copy_from_slice(&SEGMENT_MAGIC);
@@ -130,10 +96,6 @@ impl SegmentHeader {
         out
     }
 
-    /// Reads a header.
-    ///
-    /// # Errors
-    /// [`HeaderProblem`] when the bytes are not a header this build reads.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderProblem> {
         if bytes.len() < SEGMENT_HEADER_BYTES || bytes[0..8] != SEGMENT_MAGIC {
             return Err(HeaderProblem::Invalid);
@@ -157,20 +119,16 @@ impl SegmentHeader {
     }
 }
 
-/// The header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// What the record says.
     pub kind: Kind,
-    /// Its number in the log, one more than its predecessor's.
+    /// Consecutive across the whole log.
     pub seq: u64,
     /// Highest sequence known durable when it was written.
     pub durable: u64,
-    /// The raft group it belongs to.
     pub group: u32,
     /// Length of the body that follows, in bytes.
     pub len: u32,
-    /// CRC-32 of the body.
     pub body_crc: u32,
 }
 
@@ -183,7 +141,6 @@ fn seeded(wal_id: &WalId, segment: u64, bytes: &[u8]) -> u32 {
 }
 
 impl RecordHeader {
-    /// The header's bytes, for a record of `segment` in log `wal_id`.
     pub fn encode(&self, wal_id: &WalId, segment: u64) -> [u8; RECORD_HEADER_BYTES] {
         let mut out = [0u8; RECORD_HEADER_BYTES];
         out[0..4].copy_from_slice(&RECORD_MAGIC);
@@ -211,7 +168,7 @@ impl RecordHeader {
             return None;
         }
         Some(Self {
-            kind: Kind::from_byte(bytes[4])?,
+            kind: Kind::from_repr(bytes[4])?,
             seq: u64_at(bytes, 8),
             durable: u64_at(bytes, 16),
             group: u32_at(bytes, 24),
@@ -221,32 +178,27 @@ impl RecordHeader {
     }
 }
 
-/// What an entry carries; kept beside it so that tools need not decode payloads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Stored next to each entry, so that tools need not decode payloads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Nothing: a new leader's first entry.
+    /// A new leader's first entry.
     Blank = 0,
-    /// A command for the state machine.
     Command = 1,
-    /// A change of the group's members.
     Membership = 2,
 }
 
-/// One entry as it stands in a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHead {
-    /// Its position in the group's log.
     pub pos: LogPos,
     /// What it carries.
     pub kind: EntryKind,
-    /// Length of its payload in bytes.
     pub len: u32,
     /// CRC-32 of its payload, checked when one entry is read back by itself.
     pub crc: u32,
 }
 
-/// A run of entries being encoded.
+/// Builds a record body from consecutive entries.
 #[derive(Debug, Default)]
 pub struct EntriesBody {
     bytes: Vec<u8>,
@@ -255,14 +207,12 @@ pub struct EntriesBody {
 }
 
 impl EntriesBody {
-    /// An empty run behind `prefix`.
     pub fn new(prefix: &[u8]) -> Self {
         let mut bytes = prefix.to_vec();
         bytes.extend_from_slice(&0u32.to_le_bytes());
         Self { bytes, heads: Vec::new() }
     }
 
-    /// Adds one entry.
     pub fn push(&mut self, pos: LogPos, kind: EntryKind, payload: &[u8]) {
         let crc = crc32fast::hash(payload);
         let len = payload.len() as u32;
@@ -276,12 +226,10 @@ impl EntriesBody {
         self.bytes.extend_from_slice(payload);
     }
 
-    /// Bytes so far.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether no entry was added.
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
@@ -294,10 +242,7 @@ impl EntriesBody {
     }
 }
 
-/// Reads the heads of the entries in `body` that begins at `at`, with each payload's offset in `body`.
-///
-/// # Errors
-/// [`CodecError`] when lengths, kinds or order do not fit.
+/// Decodes the entry heads starting at `at`, each with its payload's offset in `body`.
 pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHead, usize)>, CodecError> {
     let bad = |reason: &str| CodecError::Malformed { what: "wal entries", reason: reason.into() };
     let mut rest = body.get(at..).ok_or_else(|| bad("too short"))?;
@@ -315,12 +260,7 @@ pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHead, usize)>,
             return Err(bad("entry header cut short"));
         }
         let pos = LogPos { term: u64_at(rest, 0), node: u64_at(rest, 8), index: u64_at(rest, 16) };
-        let kind = match rest[24] {
-            0 => EntryKind::Blank,
-            1 => EntryKind::Command,
-            2 => EntryKind::Membership,
-            _ => return Err(bad("unknown entry kind")),
-        };
+        let kind = EntryKind::from_repr(rest[24]).ok_or_else(|| bad("unknown entry kind"))?;
         let head = EntryHead { pos, kind, len: u32_at(rest, 28), crc: u32_at(rest, 32) };
         rest = &rest[ENTRY_HEADER_BYTES..];
         if rest.len() < head.len as usize {
@@ -341,23 +281,15 @@ pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHead, usize)>,
 /// A group's small state: body of [`Kind::Meta`] and start of [`Kind::Checkpoint`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaBody {
-    /// The vote, as its owner encoded it.
     pub vote: Option<Vec<u8>>,
-    /// Newest position known committed.
     pub committed: Option<LogPos>,
-    /// Newest position purged.
     pub purged: Option<LogPos>,
 }
 
-/// Encodes a small body.
 pub fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
     codec::encode(BODY_VERSION, value)
 }
 
-/// Decodes a small body.
-///
-/// # Errors
-/// [`CodecError`] naming `what`.
 pub fn decode_body<T: serde::de::DeserializeOwned>(
     what: &'static str,
     bytes: &[u8],
@@ -366,9 +298,6 @@ pub fn decode_body<T: serde::de::DeserializeOwned>(
 }
 
 /// Splits a checkpoint's body into its meta part and the offset of its entries.
-///
-/// # Errors
-/// [`CodecError`] when it is malformed.
 pub fn decode_checkpoint(body: &[u8]) -> Result<(MetaBody, usize), CodecError> {
     let bad = || CodecError::Malformed { what: "wal checkpoint", reason: "too short".into() };
     if body.len() < 4 {
@@ -387,21 +316,18 @@ pub fn encode_checkpoint_prefix(meta: &MetaBody) -> Vec<u8> {
     out
 }
 
-/// What the ledger says: a lower bound of what is durable, and the oldest segment still kept.
+/// Records a lower bound for the durable sequence, and the oldest required segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ledger {
-    /// Identity of the log.
     pub wal_id: WalId,
     /// Highest sequence known durable when this was written.
     pub durable: u64,
-    /// Oldest segment that must be there.
     pub oldest: u64,
-    /// Counts up with every writing, so that the newer slot wins.
+    /// Incremented with every write. The slot with the higher value is current.
     pub turn: u64,
 }
 
 impl Ledger {
-    /// One slot's bytes.
     pub fn encode(&self) -> [u8; LEDGER_SLOT_BYTES] {
         let mut out = [0u8; LEDGER_SLOT_BYTES];
         out[0..8].copy_from_slice(&LEDGER_MAGIC);
@@ -415,10 +341,6 @@ impl Ledger {
         out
     }
 
-    /// Reads one slot.
-    ///
-    /// # Errors
-    /// [`HeaderProblem`] when it is not valid.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderProblem> {
         if bytes.len() < LEDGER_SLOT_BYTES
             || bytes[0..8] != LEDGER_MAGIC

@@ -1,32 +1,28 @@
-//! What is kept in memory of one raft group's log.
+//! The in-memory index of one raft group's log.
 //!
-//! The index changes when an operation is submitted, under the group's lock
-//! and together with its place in the writer's queue: a reader sees an entry
-//! the moment `append` returns, and the file's order is the memory's order.
+//! An operation updates the index and enters the writer's queue under the group's lock. Entries are
+//! therefore readable as soon as `append` returns, and the file has the same order.
 
-use super::format::{EntryHead, EntryKind, LogPos, MetaBody};
+use super::format::{EntryHead, LogPos, MetaBody};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-/// Where an entry's payload lies.
+/// The location of a payload on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loc {
-    /// Segment number.
     pub segment: u64,
-    /// Offset of the payload in the segment file.
     pub offset: u64,
 }
 
 /// One entry: its head, and where its payload is (memory, file, or both).
 #[derive(Debug)]
 pub struct Cell {
-    /// The entry's head.
     pub head: EntryHead,
     place: Mutex<Place>,
 }
 
-/// Where a payload can be had.
 #[derive(Clone, Debug, Default)]
 pub struct Place {
     /// In which file, once written.
@@ -36,50 +32,37 @@ pub struct Place {
 }
 
 impl Cell {
-    /// An entry that is in memory only.
     pub fn pending(head: EntryHead, data: Bytes) -> Arc<Self> {
         Arc::new(Self { head, place: Mutex::new(Place { loc: None, data: Some(data) }) })
     }
-    /// An entry found in a file.
     pub fn on_disk(head: EntryHead, loc: Loc) -> Arc<Self> {
         Arc::new(Self { head, place: Mutex::new(Place { loc: Some(loc), data: None }) })
     }
-    /// A copy of where it is.
     pub fn place(&self) -> Place {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.place.lock().clone()
     }
-    /// Records where it was written.
     pub fn set_loc(&self, loc: Loc) {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner).loc = Some(loc);
+        self.place.lock().loc = Some(loc);
     }
     /// Forgets the copy in memory, if there is one in a file.
     pub fn evict(&self) {
-        let mut p = self.place.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut p = self.place.lock();
         if p.loc.is_some() {
             p.data = None;
         }
     }
 }
 
-/// Why an operation on a group's log was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogOrderError {
-    /// An append that does not continue the log.
     #[error("group {group}: append at index {got}, the log continues at {expected}")]
-    Gap {
-        /// The group.
-        group: u32,
-        /// First index given.
-        got: u64,
-        /// Index that would continue the log.
-        expected: u64,
-    },
+    Gap { group: u32, got: u64, expected: u64 },
 }
 
 /// How far a group's log may be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Floor {
-    /// No state machine is attached: purge as told.
+    /// No state machine is attached, so any purge is allowed.
     Unbounded,
     /// Only up to what the attached state machine holds durably.
     Applied(Option<u64>),
@@ -94,21 +77,16 @@ impl Floor {
     }
 }
 
-/// One group's log in memory.
 #[derive(Debug)]
 pub struct GroupLog {
-    /// The group.
     pub group: u32,
     entries: VecDeque<Arc<Cell>>,
-    /// Position up to which entries are gone for readers.
+    /// Entries up to here are hidden from readers.
     pub purged: Option<LogPos>,
-    /// Position up to which they are gone on disk, too.
+    /// Entries up to here are also purged on disk. `floor` limits this.
     pub purged_on_disk: Option<LogPos>,
-    /// How far the disk may follow.
     pub floor: Floor,
-    /// The vote, as its owner encoded it.
     pub vote: Option<Vec<u8>>,
-    /// Newest position known committed.
     pub committed: Option<LogPos>,
     /// Whether `committed` is newer than what is queued for the file.
     pub committed_dirty: bool,
@@ -116,14 +94,13 @@ pub struct GroupLog {
     pub meta_segments: [Option<u64>; 3],
     /// Operations submitted and not yet in the file.
     pub queued: usize,
-    /// Those of them that void or drop entries: until they are in the file, the file still needs them.
+    /// Queued truncations and purges. Their entries must stay on disk until they are written.
     pub cuts_queued: usize,
     /// Payload bytes of the entries on disk that are still needed.
     pub live_bytes: u64,
 }
 
 impl GroupLog {
-    /// An empty log.
     pub fn new(group: u32) -> Self {
         Self {
             group,
@@ -141,7 +118,6 @@ impl GroupLog {
         }
     }
 
-    /// The small state that is carried forward.
     pub fn meta(&self) -> MetaBody {
         MetaBody { vote: self.vote.clone(), committed: self.committed, purged: self.purged_on_disk }
     }
@@ -157,9 +133,6 @@ impl GroupLog {
     }
 
     /// Whether entries starting at `first` would continue the log.
-    ///
-    /// # Errors
-    /// [`LogOrderError::Gap`] when they would not.
     pub fn check_append(&self, first: u64) -> Result<(), LogOrderError> {
         match self.next_index() {
             Some(expected) if expected != first => {
@@ -177,7 +150,7 @@ impl GroupLog {
         }
     }
 
-    /// Drops entries after `keep`. Past the end it does nothing. Returns whether anything went.
+    /// Removes the entries after `keep`, and returns whether there were any.
     pub fn truncate_after(&mut self, keep: Option<LogPos>) -> bool {
         let mut any = false;
         while let Some(c) = self.entries.back() {
@@ -191,8 +164,7 @@ impl GroupLog {
         any
     }
 
-    /// Hides entries up to `upto` from readers. Returns the position that the
-    /// disk may now forget, if the floor allows it.
+    /// Hides entries up to `upto` from readers, and returns [`Self::purge_allowed`].
     pub fn purge(&mut self, upto: LogPos) -> Option<LogPos> {
         if self.purged.is_none_or(|p| p.index < upto.index) {
             self.purged = Some(upto);
@@ -200,14 +172,13 @@ impl GroupLog {
         self.purge_allowed()
     }
 
-    /// The purge that the floor allows and the disk has not seen.
+    /// Returns the pending purge, if the floor allows writing it to disk.
     pub fn purge_allowed(&self) -> Option<LogPos> {
         let p = self.purged?;
         let new = self.purged_on_disk.is_none_or(|d| d.index < p.index);
         (new && self.floor.allows(p.index)).then_some(p)
     }
 
-    /// Drops purged entries for good.
     pub fn purge_on_disk(&mut self, upto: LogPos) {
         if self.purged_on_disk.is_none_or(|p| p.index < upto.index) {
             self.purged_on_disk = Some(upto);
@@ -249,15 +220,11 @@ impl GroupLog {
         self.entries.front().and_then(|c| c.place().loc).map_or(active, |l| l.segment)
     }
 
-    /// Oldest segment that holds the newest of a small record.
+    /// Oldest segment with a current vote, committed or purge record.
     pub fn oldest_meta_segment(&self, active: u64) -> u64 {
         self.meta_segments.iter().flatten().copied().min().unwrap_or(active)
     }
 
-    /// Replays one record's entries.
-    ///
-    /// # Errors
-    /// [`LogOrderError::Gap`] when they do not continue the log.
     pub fn replay_entries(&mut self, cells: &[Arc<Cell>]) -> Result<(), LogOrderError> {
         if let Some(first) = cells.first() {
             self.check_append(first.head.pos.index)?;
@@ -274,17 +241,11 @@ impl GroupLog {
         self.push(cells);
     }
 
-    /// Replays carried-forward state.
     pub fn set_meta(&mut self, meta: MetaBody) {
         self.vote = meta.vote;
         self.committed = meta.committed;
         if let Some(p) = meta.purged {
             self.purge_on_disk(p);
         }
-    }
-
-    /// Kinds of the entries, for the dump.
-    pub fn kinds(&self) -> impl Iterator<Item = (LogPos, EntryKind)> + '_ {
-        self.entries.iter().map(|c| (c.head.pos, c.head.kind))
     }
 }

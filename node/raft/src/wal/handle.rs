@@ -1,15 +1,14 @@
-//! One group's part of the log: what raft's log store calls.
+//! One group's handle to the log, used by raft's log store.
 
 use super::format::{self, EntriesBody, EntryHead, EntryKind, Kind, LogPos};
 use super::group::{Cell, Floor, GroupLog};
 use super::writer::{Done, GroupSlot, Op};
-use super::{GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError, lock};
+use super::{GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
 use bytes::Bytes;
 
-/// One entry to append: position, kind, payload.
 pub type NewEntry = (LogPos, EntryKind, Vec<u8>);
 
-/// One group's part of the log.
+/// After the log has failed or closed, every write returns [`WalError::Stopped`].
 #[derive(Clone)]
 pub struct GroupWal {
     pub(super) wal: Wal,
@@ -28,7 +27,6 @@ impl GroupWal {
         &self.wal.0.shared
     }
 
-    /// The group.
     pub fn id(&self) -> GroupId {
         self.id
     }
@@ -40,7 +38,7 @@ impl GroupWal {
             tokio::pin!(room);
             room.as_mut().enable();
             {
-                let q = lock(&self.shared().queue);
+                let q = self.shared().queue.lock();
                 if q.bytes < QUEUE_BYTES_MAX || q.failed.is_some() || q.closed {
                     return;
                 }
@@ -49,11 +47,10 @@ impl GroupWal {
         }
     }
 
-    /// Appends consecutive entries. They are readable when this returns;
-    /// `done` is called when they are durable.
+    /// Appends consecutive entries. They are readable at once, and durable when `done` runs.
     ///
     /// # Errors
-    /// [`WalError::Order`] when they do not continue the log, [`WalError::TooLarge`], [`WalError::Stopped`].
+    /// [`WalError::Order`] if they do not continue the log, or [`WalError::TooLarge`].
     pub fn append(&self, entries: Vec<NewEntry>, done: Done) -> Result<(), WalError> {
         let mut bodies = Vec::new();
         let mut body = EntriesBody::new(&[]);
@@ -71,10 +68,10 @@ impl GroupWal {
         if let Some(last) = ops.last_mut() {
             last.done = Some(done);
         }
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         if let Some((first, ..)) = entries.first() {
-            // The log was purged past its end, before the disk was allowed to
-            // follow: what is appended now cannot continue the old entries.
+            // The log was purged past its end, but the floor delayed that on disk. The new entries
+            // cannot follow the old ones, so write the purge now.
             if let Some(p) = g.purged
                 && g.check_append(first.index).is_err()
                 && first.index == p.index + 1
@@ -92,11 +89,8 @@ impl GroupWal {
     }
 
     /// Sets the vote; `done` is called when it is durable.
-    ///
-    /// # Errors
-    /// [`WalError::Stopped`].
     pub fn set_vote(&self, vote: Vec<u8>, done: Done) -> Result<(), WalError> {
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         let op = Op::small(self.id, Kind::Vote, vote.clone(), Some(done));
         self.shared().submit(&mut g, op)?;
         g.vote = Some(vote);
@@ -104,11 +98,8 @@ impl GroupWal {
     }
 
     /// Notes the newest committed position. It becomes durable with what is written next.
-    ///
-    /// # Errors
-    /// [`WalError::Stopped`].
     pub fn set_committed(&self, committed: Option<LogPos>) -> Result<(), WalError> {
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         if !g.committed_dirty {
             self.shared().submit(&mut g, Op::small(self.id, Kind::Committed, Vec::new(), None))?;
             g.committed_dirty = true;
@@ -117,16 +108,12 @@ impl GroupWal {
         Ok(())
     }
 
-    /// Voids entries after `keep`; `done` is called when that is durable. Past
-    /// the end it does nothing and calls `done` at once.
+    /// Removes the entries after `keep`, and calls `done` when that is durable.
     ///
-    /// It must be durable before a snapshot over the same indexes counts: else a
-    /// crash brings back entries that contradict the snapshot.
-    ///
-    /// # Errors
-    /// [`WalError::Stopped`].
+    /// Wait for it before installing a snapshot over the same indexes. Otherwise a crash could
+    /// bring back entries that contradict the snapshot.
     pub fn truncate_after(&self, keep: Option<LogPos>, done: Done) -> Result<(), WalError> {
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         if g.range(keep.map_or(0, |k| k.index + 1), u64::MAX).is_empty() {
             drop(g);
             done(Ok(()));
@@ -138,24 +125,18 @@ impl GroupWal {
         Ok(())
     }
 
-    /// Drops entries up to `upto`. The disk follows as far as the floor allows.
-    ///
-    /// # Errors
-    /// [`WalError::Stopped`].
+    /// Removes entries up to `upto`. On disk, the purge waits until the floor allows it.
     pub fn purge(&self, upto: LogPos) -> Result<(), WalError> {
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         match g.purge(upto) {
             Some(p) => self.purge_on_disk(&mut g, p),
             None => Ok(()),
         }
     }
 
-    /// Says up to where the state machine holds what the log says, durably.
-    ///
-    /// # Errors
-    /// [`WalError::Stopped`].
+    /// Sets the index up to which the state machine is durable.
     pub fn set_floor(&self, floor: Floor) -> Result<(), WalError> {
-        let mut g = lock(&self.slot);
+        let mut g = self.slot.lock();
         g.floor = floor;
         match g.purge_allowed() {
             Some(p) => self.purge_on_disk(&mut g, p),
@@ -170,38 +151,33 @@ impl GroupWal {
         Ok(())
     }
 
-    /// The vote, as it was set.
     pub fn vote(&self) -> Option<Vec<u8>> {
-        lock(&self.slot).vote.clone()
+        self.slot.lock().vote.clone()
     }
 
-    /// The newest committed position noted.
     pub fn committed(&self) -> Option<LogPos> {
-        lock(&self.slot).committed
+        self.slot.lock().committed
     }
 
     /// Positions of the last purged and of the last entry.
     pub fn bounds(&self) -> (Option<LogPos>, Option<LogPos>) {
-        let g = lock(&self.slot);
+        let g = self.slot.lock();
         (g.purged, g.last())
     }
 
     /// Whether all of `start..end` that the log holds is in memory.
     pub fn in_memory(&self, start: u64, end: u64) -> bool {
-        lock(&self.slot).range(start, end).iter().all(|c| c.place().data.is_some())
+        self.slot.lock().range(start, end).iter().all(|c| c.place().data.is_some())
     }
 
-    /// Entries with `start <= index < end`: those the log holds, up to about `bytes_max` bytes.
-    ///
-    /// # Errors
-    /// [`WalError`] when a file cannot be read or does not match its checksum.
+    /// Reads the entries in `start..end`, up to `bytes_max` bytes but at least one.
     pub fn read(
         &self,
         start: u64,
         end: u64,
         bytes_max: usize,
     ) -> Result<Vec<(EntryHead, Bytes)>, WalError> {
-        let cells = lock(&self.slot).range(start, end);
+        let cells = self.slot.lock().range(start, end);
         let mut out = Vec::with_capacity(cells.len());
         let mut bytes = 0;
         for c in cells {

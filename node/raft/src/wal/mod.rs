@@ -7,14 +7,11 @@
 //!                  └── acknowledged ┘        ledger: what is durable, oldest segment
 //! ```
 //!
-//! One log instead of one per group because an fdatasync costs the same for
-//! one record as for a hundred: eight groups share it instead of queueing
-//! eight. A single writer, no timed wait: what gathers while one sync runs is
-//! the next batch. The format is in [`mod@format`] and `docs/format.md`, the rule
-//! of what a restart may cut and what it must refuse in [`recovery`].
+//! Groups share one log because an fdatasync costs about the same for one record as for a hundred.
+//! Records that arrive during a sync form the next batch. See [`mod@format`] for the layout and
+//! [`recovery`] for restarts.
 //!
-//! Deliberately not here: anything about raft beyond positions and opaque
-//! bytes (`raft::log_store` adapts it), and any retry of a failed write.
+//! The log knows only positions and opaque bytes, and never retries a failed write.
 
 pub mod disk;
 pub mod dump;
@@ -42,14 +39,14 @@ use self::format::WalId;
 use self::group::{Cell, GroupLog, LogOrderError};
 use self::writer::{GroupSlot, Op, Start, Writer};
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, RwLock};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A raft group on a node.
 pub type GroupId = u32;
 
 /// Bytes that may be queued for the writer before `append` waits.
@@ -57,74 +54,34 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Payload bytes put into one record before the next one is begun.
 pub const RECORD_BYTES_MAX: usize = 32 << 20;
 
-/// Why the log cannot be used. Each says what to do next.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    /// The system refused a file operation.
-    #[error("log: cannot {what} {file}: {reason}; check the disk, its free space and permissions", file = file.display())]
-    Io {
-        /// What was tried.
-        what: &'static str,
-        /// On which file.
-        file: PathBuf,
-        /// What the system said.
-        reason: String,
-    },
+    #[error("log: cannot {what} {file}: {reason}; check the disk, its free space and permissions")]
+    Io { what: &'static str, file: PathBuf, reason: String },
     /// Records that were durable cannot be read any more.
     #[error(
         "log: {file} is damaged at offset {offset}: record {seq} is invalid, yet records up to {durable} \
          were durable; acknowledged data is lost on this disk. Do not repair it: take this node out of its \
-         cluster and replace it with a new one under a new id", file = file.display()
+         cluster and replace it with a new one under a new id"
     )]
-    Damaged {
-        /// The file.
-        file: PathBuf,
-        /// Where in it the valid part ends.
-        offset: u64,
-        /// The record expected there.
-        seq: u64,
-        /// What was durable.
-        durable: u64,
-    },
-    /// A segment is not there.
-    #[error("log: segment {file} is missing; restore the file if it was moved away, else replace this node", file = file.display())]
-    MissingSegment {
-        /// The file that should be there.
-        file: PathBuf,
-    },
-    /// A file in the log's directory has a segment's extension but not its name.
-    #[error("log: {file} is not a segment of this log; move it away", file = file.display())]
-    Stray {
-        /// The file.
-        file: PathBuf,
-    },
+    Damaged { file: PathBuf, offset: u64, seq: u64, durable: u64 },
+    #[error(
+        "log: segment {file} is missing; restore the file if it was moved away, else replace this node"
+    )]
+    MissingSegment { file: PathBuf },
+    #[error("log: {file} is not a segment of this log; move it away")]
+    Stray { file: PathBuf },
     /// A record passes its checksum but makes no sense.
-    #[error("log: {file} at offset {offset}: {reason}; this is a bug or a forged file: keep a copy and replace the node", file = file.display())]
-    Corrupt {
-        /// The file.
-        file: PathBuf,
-        /// Offset of the record.
-        offset: u64,
-        /// What is wrong.
-        reason: String,
-    },
-    /// Written by a newer build.
-    #[error("log: {file} has format version {version}, this build reads up to {max}; start the newer build again", file = file.display(), max = format::FORMAT_VERSION)]
-    Newer {
-        /// The file.
-        file: PathBuf,
-        /// Its version.
-        version: u16,
-    },
-    /// An operation that does not fit the log.
+    #[error(
+        "log: {file} at offset {offset}: {reason}; this is a bug or a forged file: keep a copy and replace the node"
+    )]
+    Corrupt { file: PathBuf, offset: u64, reason: String },
+    #[error("log: {file} has format version {version}, this build reads up to {max}; start the newer build again", max = format::FORMAT_VERSION)]
+    Newer { file: PathBuf, version: u16 },
     #[error("log: {0}")]
     Order(#[from] LogOrderError),
-    /// An entry too large for a record.
     #[error("log: an entry of {bytes} bytes is over the limit of {RECORD_BYTES_MAX}")]
-    TooLarge {
-        /// Its size.
-        bytes: usize,
-    },
+    TooLarge { bytes: usize },
     /// The log was closed or has failed before.
     #[error("log: stopped: {0}")]
     Stopped(String),
@@ -142,21 +99,18 @@ impl From<WalError> for io::Error {
     }
 }
 
-/// How a log is run.
 #[derive(Clone)]
 pub struct WalOptions {
     /// Size at which a new segment is begun, in bytes.
     pub segment_bytes: u64,
-    /// Most zeros written ahead of the records, in bytes: a record that takes their place
-    /// changes no length and no block map, so its fdatasync has only data to write.
+    /// Maximum zeros preallocated after the records. Overwriting them changes no file metadata,
+    /// which makes fdatasync cheaper.
     pub ahead_bytes: u64,
     /// Entry payloads kept in memory after they were written, in bytes, for all groups together.
     pub cache_bytes: usize,
-    /// What to do when a durable write fails.
     pub fatal: Fatal,
-    /// A disk that has not answered one write for so long has failed.
+    /// A write that takes this long counts as a disk failure.
     pub hung_after: Duration,
-    /// The files.
     pub disk: Arc<dyn Disk>,
 }
 
@@ -176,15 +130,11 @@ impl Default for WalOptions {
 /// Counters since the log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Records written.
     pub records: u64,
-    /// Bytes written, headers included.
     pub bytes: u64,
-    /// fdatasync calls for records.
     pub syncs: u64,
-    /// Waiters told that their record is durable.
+    /// Completion callbacks that reported success.
     pub acks: u64,
-    /// Segments removed because nobody needs them.
     pub segments_removed: u64,
 }
 
@@ -196,7 +146,7 @@ struct Queue {
     failed: Option<String>,
 }
 
-/// What the writer and the handles share.
+/// The state that the writer shares with the handles.
 pub struct Shared {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
@@ -208,19 +158,20 @@ pub struct Shared {
     wake: Condvar,
     room: tokio::sync::Notify,
     stats: Mutex<Stats>,
-    /// Batches begun and ended: odd while the writer waits for the disk.
+    /// Incremented before and after each batch, so it is odd while one is being written.
     turns: AtomicU64,
 }
 
-/// Looks of the watcher at one batch before its disk counts as hung.
-const LOOKS: u32 = 30;
+/// How many checks in a row must see the same batch before the disk counts as hung.
+const HANG_CHECKS: u32 = 30;
 
-/// Ends the node when one write takes longer than [`WalOptions::hung_after`]: whoever waits for it would wait for
-/// ever. What is counted are looks, not time: a process that was stopped meanwhile proves nothing about its disk.
-/// Ends it as well when its files are removed: they take what is written, and are gone with the process.
+/// Stops the node if a write hangs, or if the log's files were deleted.
+///
+/// Counts checks instead of time, so that a paused process does not blame its disk. Writes to
+/// deleted files succeed, but would be lost when the process ends.
 fn watch(shared: &Weak<Shared>, every: Duration) {
-    let (mut seen, mut looks) = (0, 0);
-    // `None` until its files are there.
+    let (mut seen, mut checks) = (0, 0);
+    // `None` until the ledger has been seen.
     let mut missed: Option<u32> = None;
     loop {
         std::thread::sleep(every);
@@ -228,7 +179,7 @@ fn watch(shared: &Weak<Shared>, every: Duration) {
             return;
         };
         let turn = shared.turns.load(Ordering::Acquire);
-        looks = if turn % 2 == 1 && turn == seen { looks + 1 } else { 0 };
+        checks = if turn % 2 == 1 && turn == seen { checks + 1 } else { 0 };
         seen = turn;
         let ledger = shared.dir.join(recovery::LEDGER_FILE);
         let there = shared.disk.open(&ledger);
@@ -237,14 +188,14 @@ fn watch(shared: &Weak<Shared>, every: Duration) {
             true => missed.map(|times| times + 1),
             false => Some(0),
         };
-        // Whoever is just closing has a moment to be gone as well.
+        // Wait for a second miss, in case the log is just being closed.
         if missed == Some(2) {
-            let why = io::Error::new(io::ErrorKind::NotFound, "somebody removed it");
+            let why = io::Error::new(io::ErrorKind::NotFound, "the file was removed");
             shared.fail(&WalError::io("keep", &ledger, why));
             return;
         }
-        if looks >= LOOKS {
-            let why = format!("the disk has not answered for {:?}", every * LOOKS);
+        if checks >= HANG_CHECKS {
+            let why = format!("the disk has not answered for {:?}", every * HANG_CHECKS);
             shared.fail(&WalError::io(
                 "write to",
                 &shared.dir,
@@ -255,46 +206,43 @@ fn watch(shared: &Weak<Shared>, every: Duration) {
     }
 }
 
-fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
-    m.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Shared {
     fn group_slot(&self, id: GroupId) -> GroupSlot {
-        lock(&self.groups)
+        self.groups
+            .lock()
             .entry(id)
             .or_insert_with(|| Arc::new(Mutex::new(GroupLog::new(id))))
             .clone()
     }
 
     fn all_groups(&self) -> Vec<(GroupId, GroupSlot)> {
-        lock(&self.groups).iter().map(|(k, v)| (*k, v.clone())).collect()
+        self.groups.lock().iter().map(|(k, v)| (*k, v.clone())).collect()
     }
 
     fn file(&self, segment: u64) -> Option<Arc<dyn DiskFile>> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner).get(&segment).cloned()
+        self.files.read().get(&segment).cloned()
     }
 
     fn add_file(&self, segment: u64, file: Arc<dyn DiskFile>) {
-        self.files.write().unwrap_or_else(PoisonError::into_inner).insert(segment, file);
+        self.files.write().insert(segment, file);
     }
 
     fn forget_file(&self, segment: u64) {
-        self.files.write().unwrap_or_else(PoisonError::into_inner).remove(&segment);
+        self.files.write().remove(&segment);
     }
 
     fn count(&self, f: impl FnOnce(&mut Stats)) {
-        f(&mut lock(&self.stats));
+        f(&mut self.stats.lock());
     }
 
     /// Waits for operations and takes up to `bytes_max` bytes of them. `None` once closed and empty.
     fn next_batch(&self, bytes_max: usize) -> Option<Vec<Op>> {
-        let mut q = lock(&self.queue);
+        let mut q = self.queue.lock();
         while q.ops.is_empty() {
             if q.closed {
                 return None;
             }
-            q = self.wake.wait(q).unwrap_or_else(PoisonError::into_inner);
+            self.wake.wait(&mut q);
         }
         let mut out = Vec::with_capacity(q.ops.len());
         let mut bytes = 0;
@@ -312,20 +260,20 @@ impl Shared {
     }
 
     fn drain(&self) -> Vec<Op> {
-        let mut q = lock(&self.queue);
+        let mut q = self.queue.lock();
         q.bytes = 0;
         q.ops.drain(..).collect()
     }
 
-    /// Marks the log as failed for good and tells the handler.
+    /// Marks the log as permanently failed and calls the fatal handler.
     fn fail(&self, e: &WalError) {
-        lock(&self.queue).failed = Some(e.to_string());
+        self.queue.lock().failed = Some(e.to_string());
         self.room.notify_waiters();
         self.options.fatal.report(&e.to_string());
     }
 
     fn submit(&self, g: &mut GroupLog, op: Op) -> Result<(), WalError> {
-        let mut q = lock(&self.queue);
+        let mut q = self.queue.lock();
         if let Some(reason) = &q.failed {
             return Err(WalError::Stopped(reason.clone()));
         }
@@ -372,17 +320,17 @@ impl Shared {
     }
 }
 
-struct Inner {
+struct WriterThread {
     shared: Arc<Shared>,
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     report: Report,
 }
 
-impl Inner {
+impl WriterThread {
     fn close(&self) {
-        lock(&self.shared.queue).closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake.notify_all();
-        let Some(t) = lock(&self.thread).take() else {
+        let Some(t) = self.thread.lock().take() else {
             return;
         };
         // A callback may hold the last handle: the writer cannot wait for itself.
@@ -392,7 +340,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for WriterThread {
     fn drop(&mut self) {
         // Only ends the thread. Everything acknowledged is durable already.
         self.close();
@@ -401,7 +349,7 @@ impl Drop for Inner {
 
 /// An open log. Clones are handles to the same one.
 #[derive(Clone)]
-pub struct Wal(Arc<Inner>);
+pub struct Wal(Arc<WriterThread>);
 
 impl std::fmt::Debug for Wal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -411,10 +359,6 @@ impl std::fmt::Debug for Wal {
 
 impl Wal {
     /// Opens the log in `dir`, which is created if missing, and recovers it.
-    ///
-    /// # Errors
-    /// [`WalError`] when acknowledged records are damaged or missing, the
-    /// format is newer, or the disk fails.
     pub fn open(dir: &Path, options: WalOptions) -> Result<Self, WalError> {
         let disk = options.disk.clone();
         disk.create_dir(dir).map_err(|e| WalError::io("create", dir, e))?;
@@ -429,11 +373,11 @@ impl Wal {
             }
         }
         let r = match recovery::recover(&*disk, dir) {
-            // Cut off while the ledger of a new log was written: nothing was ever in it.
+            // A crash interrupted the creation of the ledger, so the log is still empty.
             Err(WalError::Damaged { seq: 0, durable: 0, offset: 0, file })
                 if file.ends_with(recovery::LEDGER_FILE)
                     && recovery::list_segments(&*disk, dir)?.is_empty()
-                    && young_ledger(&*disk, &file)? =>
+                    && is_unfinished_ledger(&*disk, &file)? =>
             {
                 disk.remove(&file).map_err(|e| WalError::io("remove", &file, e))?;
                 return Self::open(dir, options);
@@ -456,38 +400,34 @@ impl Wal {
             .name("wal".into())
             .spawn(move || writer.run())
             .map_err(|e| WalError::io("start the writer of", dir, e))?;
-        let (watched, every) = (Arc::downgrade(&shared), shared.options.hung_after / LOOKS);
+        let (watched, every) = (Arc::downgrade(&shared), shared.options.hung_after / HANG_CHECKS);
         std::thread::Builder::new()
             .name("wal-watch".into())
             .spawn(move || watch(&watched, every))
             .map_err(|e| WalError::io("start the watcher of", dir, e))?;
         let report = r.report;
-        Ok(Self(Arc::new(Inner { shared, thread: Mutex::new(Some(thread)), report })))
+        Ok(Self(Arc::new(WriterThread { shared, thread: Mutex::new(Some(thread)), report })))
     }
 
-    /// The log of one group.
     pub fn group(&self, id: GroupId) -> GroupWal {
         GroupWal { slot: self.0.shared.group_slot(id), wal: self.clone(), id }
     }
 
-    /// Groups that have anything in the log.
     pub fn groups(&self) -> Vec<GroupId> {
         self.0.shared.all_groups().into_iter().map(|(id, _)| id).collect()
     }
 
-    /// What opening it found and did.
+    /// Returns the result of the recovery at start.
     pub fn report(&self) -> Report {
         self.0.report.clone()
     }
 
-    /// Counters since it was opened.
     pub fn stats(&self) -> Stats {
-        *lock(&self.0.shared.stats)
+        *self.0.shared.stats.lock()
     }
 
-    /// Number of segment files.
     pub fn segments(&self) -> usize {
-        self.0.shared.files.read().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.shared.files.read().len()
     }
 
     /// Writes and syncs what is queued, then ends the writer. Later operations are refused.
@@ -496,8 +436,8 @@ impl Wal {
     }
 }
 
-/// Whether the ledger is shorter than a finished new one, so that no log can have used it.
-fn young_ledger(disk: &dyn Disk, path: &Path) -> Result<bool, WalError> {
+/// Whether the ledger's creation was interrupted, so that no log can have used it.
+fn is_unfinished_ledger(disk: &dyn Disk, path: &Path) -> Result<bool, WalError> {
     let io = |e| WalError::io("read", path, e);
     let bytes = disk::read_all(&*disk.open(path).map_err(io)?).map_err(io)?;
     Ok(bytes.iter().all(|b| *b == 0) || bytes.len() <= format::LEDGER_SLOT_BYTES)

@@ -1,14 +1,11 @@
-//! Reading the log back after a stop, clean or not.
+//! Reads the log after a clean or unclean stop.
 //!
-//! The rule: an invalid tail is cut only above the highest sequence that
-//! anything on this disk says was durable. What may say so: the ledger, every
-//! segment header, every valid record header, *including those that lie behind
-//! the damage*. Damage at or below that point is a disk that lost acknowledged
-//! data; a node must not guess, so it refuses and is replaced.
+//! An invalid tail is truncated only above the highest sequence recorded as durable by the ledger
+//! or by any valid header, *including headers after the damage*. Damage at or below that sequence
+//! means that acknowledged data is lost, and the node refuses to start.
 //!
-//! Zeros up to the end of a file are what the writer puts ahead of records. In
-//! the newest segment they end the log by the same rule; in an older one they
-//! are fine only if the next segment goes on with the very next sequence.
+//! Trailing zeros are preallocated space. In the newest segment, the same rule applies to them. In
+//! an older one, the next segment must continue with the next sequence.
 
 use super::disk::{Disk, DiskFile, read_all};
 use super::format::{
@@ -21,12 +18,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Name of the ledger inside the log's directory.
 pub const LEDGER_FILE: &str = "ledger";
-/// Extension of segment files.
 pub const SEGMENT_EXT: &str = "wal";
 
-/// File name of a segment.
 pub fn segment_path(dir: &Path, segment: u64) -> PathBuf {
     dir.join(format!("{segment:016x}.{SEGMENT_EXT}"))
 }
@@ -39,42 +33,29 @@ fn segment_number(path: &Path) -> Option<u64> {
     (stem.len() == 16).then(|| u64::from_str_radix(stem, 16).ok())?
 }
 
-/// What a recovery found and did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Records read.
     pub records: u64,
     /// Bytes of an unfinished tail that were cut.
     pub cut_bytes: u64,
 }
 
-/// A log read back.
-pub struct Recovered {
-    /// Identity of the log.
+pub struct RecoveredLog {
     pub wal_id: WalId,
-    /// Groups found.
     pub groups: BTreeMap<GroupId, GroupLog>,
-    /// Open segment files by number.
     pub files: BTreeMap<u64, Arc<dyn DiskFile>>,
     /// Length of the newest segment.
     pub active_len: u64,
-    /// Sequence of the next record.
     pub next_seq: u64,
-    /// Turn of the newest ledger slot.
     pub ledger_turn: u64,
-    /// What was found and done.
     pub report: Report,
 }
 
-/// One record met while scanning.
 pub struct Record<'a> {
-    /// Its header.
     pub header: RecordHeader,
-    /// The segment it stands in.
     pub segment: u64,
     /// Offset of its header in the segment file.
     pub offset: u64,
-    /// Its body.
     pub body: &'a [u8],
 }
 
@@ -82,16 +63,13 @@ pub struct Record<'a> {
 pub enum ScanEnd {
     /// At the end of the file.
     Clean,
-    /// At nothing but zeros up to the end of the file, as the writer puts them ahead of records.
+    /// At preallocated zeros that extend to the end of the file.
     Zeros(u64),
     /// At bytes that are not the expected record.
     Invalid(u64),
 }
 
 /// Reads the records of one segment's bytes in order, from sequence `seq`.
-///
-/// # Errors
-/// What `each` returns.
 pub fn scan_segment<E>(
     bytes: &[u8],
     header: &SegmentHeader,
@@ -124,7 +102,7 @@ pub fn scan_segment<E>(
 }
 
 /// Highest `durable` in any valid record header of `bytes` from `from` on, at whatever offset.
-fn claims_behind(bytes: &[u8], from: usize, wal_id: &WalId, segment: u64) -> Option<u64> {
+fn max_durable_after(bytes: &[u8], from: usize, wal_id: &WalId, segment: u64) -> Option<u64> {
     let mut best = None;
     let mut at = from;
     while at + RECORD_HEADER_BYTES <= bytes.len() {
@@ -145,9 +123,6 @@ fn claims_behind(bytes: &[u8], from: usize, wal_id: &WalId, segment: u64) -> Opt
 }
 
 /// Reads the ledger: the newer of its two slots.
-///
-/// # Errors
-/// [`WalError`] when it cannot be read or no slot is valid.
 pub fn read_ledger(disk: &dyn Disk, dir: &Path) -> Result<Ledger, WalError> {
     let path = dir.join(LEDGER_FILE);
     let io = |e| WalError::io("read", &path, e);
@@ -170,9 +145,6 @@ pub fn read_ledger(disk: &dyn Disk, dir: &Path) -> Result<Ledger, WalError> {
 }
 
 /// The segment files in `dir`, by number.
-///
-/// # Errors
-/// [`WalError`] when the directory cannot be read or holds a stray file.
 pub fn list_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(u64, PathBuf)>, WalError> {
     let mut out: Vec<(u64, PathBuf)> = Vec::new();
     for path in disk.list(dir).map_err(|e| WalError::io("list", dir, e))? {
@@ -197,14 +169,11 @@ fn check_numbers(dir: &Path, segments: &[(u64, PathBuf)], oldest: u64) -> Result
 }
 
 /// Reads the log in `dir`, cuts an unfinished tail, and makes what remains durable.
-///
-/// # Errors
-/// [`WalError`] when acknowledged records are damaged or missing, or the disk fails.
-pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, WalError> {
+pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<RecoveredLog, WalError> {
     let ledger = read_ledger(disk, dir)?;
     let mut segments = list_segments(disk, dir)?;
-    // Left over from a collection that was cut off after the ledger moved on.
-    // Removals reach the disk in any order, so there may be holes among them.
+    // A crash during garbage collection can leave segments older than the ledger's oldest. Removals
+    // reach the disk in any order, so there may be gaps among them.
     for (n, path) in &segments {
         if *n < ledger.oldest {
             disk.remove(path).map_err(|e| WalError::io("remove", path, e))?;
@@ -218,7 +187,7 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, WalError> {
     let mut scan = Scan {
         disk,
         ledger,
-        state: Recovered {
+        state: RecoveredLog {
             wal_id: ledger.wal_id,
             groups: BTreeMap::new(),
             files: BTreeMap::new(),
@@ -240,7 +209,7 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, WalError> {
         let (offset, seq) = (scan.state.active_len, scan.state.next_seq);
         return Err(WalError::Damaged { file, offset, seq, durable: ledger.durable });
     }
-    // What was read may have been in memory only: make it durable before relying on it.
+    // The data may have come from the page cache. Sync it before relying on it.
     if let Some((n, f)) = scan.state.files.last_key_value() {
         f.sync_data().map_err(|e| WalError::io("sync", &segment_path(dir, *n), e))?;
     }
@@ -251,7 +220,7 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, WalError> {
 struct Scan<'a> {
     disk: &'a dyn Disk,
     ledger: Ledger,
-    state: Recovered,
+    state: RecoveredLog,
 }
 
 impl Scan<'_> {
@@ -300,7 +269,7 @@ impl Scan<'_> {
         self.state.report.records += seq - header.first_seq;
         let mut len = bytes.len() as u64;
         if let ScanEnd::Zeros(offset) = end {
-            // Only the next segment can say that no record stood where zeros are now.
+            // In an older segment, only the next one proves that the zeros replaced no record.
             let complete = if is_last {
                 claimed < seq
             } else {
@@ -313,7 +282,7 @@ impl Scan<'_> {
             len = offset;
         }
         if let ScanEnd::Invalid(offset) = end {
-            let behind = claims_behind(&bytes, offset as usize, &header.wal_id, number);
+            let behind = max_durable_after(&bytes, offset as usize, &header.wal_id, number);
             claimed = claimed.max(behind.unwrap_or(0));
             // A newer segment exists only if this one was durable to its end.
             if !is_last || claimed >= seq {
@@ -330,7 +299,7 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Sequence with which the segment behind `number` begins, if its header is valid.
+    /// Returns the first sequence of the segment after `number`, if its header is valid.
     fn first_seq_after(&self, path: &Path, number: u64) -> Result<Option<u64>, WalError> {
         let next = segment_path(path.parent().unwrap_or(Path::new("")), number + 1);
         let io = |e| WalError::io("read", &next, e);

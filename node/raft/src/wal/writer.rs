@@ -1,11 +1,10 @@
 //! The one thread that writes the log.
 //!
-//! It takes whatever has queued, writes it in one go, syncs once, then tells
-//! everybody: while one fdatasync runs the next batch gathers, so no wait is
-//! ever needed (group commit). Order of durable steps: records, fdatasync,
-//! acknowledgements, ledger; for a new segment: fdatasync of the old one,
-//! header, fdatasync, directory; for a collection: carried records, fdatasync,
-//! both ledger slots, fdatasync, removal.
+//! It writes all queued records and syncs once (group commit). The order of steps matters:
+//!
+//! - Batch: records, fdatasync, acknowledgements, ledger.
+//! - New segment: fdatasync of the old one, header, fdatasync, directory.
+//! - Garbage collection: rewritten records, fdatasync, both ledger slots, fdatasync, removal.
 
 use super::disk::DiskFile;
 use super::format::{
@@ -16,36 +15,34 @@ use super::group::{Cell, GroupLog, Loc};
 use super::recovery::{LEDGER_FILE, segment_path};
 use super::{GroupId, Shared, WalError};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_core::planted::planted;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// Bytes that are written before one fdatasync, at most.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Zeros are written ahead for so many batches of the size just written.
+/// Space is preallocated for this many batches of the size just written.
 const AHEAD_BATCHES: u64 = 16;
-/// Segments kept before small groups' live entries are moved to let old ones go.
+/// Above this many old segments, live entries are rewritten so that they can be deleted.
 pub const PINNED_SEGMENTS_MAX: usize = 3;
-/// Live bytes of a group that are still moved; a busier group purges by itself.
+/// Larger groups are not rewritten: they are busy enough to purge soon.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
 
-/// Told the outcome once it is certain.
+/// Called when a record is durable or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// One record to be written.
 pub struct Op {
-    /// Its group.
     pub group: GroupId,
-    /// What it says.
     pub kind: Kind,
-    /// Its body.
     pub body: Bytes,
     /// CRC-32 of the body, computed by the submitter.
     pub crc: u32,
     /// Entries in it, with each payload's offset in the body.
     pub cells: Vec<(Arc<Cell>, usize)>,
-    /// Whoever waits for it to be durable. `None`: nobody; it rides along.
+    /// Without a callback, the record does not trigger a sync.
     pub done: Option<Done>,
 }
 
@@ -57,7 +54,6 @@ impl Op {
     }
 }
 
-/// The writer's own state.
 pub struct Writer {
     shared: Arc<Shared>,
     ledger_file: Arc<dyn DiskFile>,
@@ -76,7 +72,6 @@ pub struct Writer {
     collect_due: bool,
 }
 
-/// Creates the ledger of a new log.
 pub fn create_ledger(shared: &Shared) -> Result<(), WalError> {
     let path = shared.dir.join(LEDGER_FILE);
     let io = |e| WalError::io("create", &path, e);
@@ -88,22 +83,17 @@ pub fn create_ledger(shared: &Shared) -> Result<(), WalError> {
     shared.disk.sync_dir(&shared.dir).map_err(io)
 }
 
-/// What recovery hands to the writer.
+/// The position at which recovery ended.
 pub struct Start {
-    /// Turn of the newest ledger slot.
     pub ledger_turn: u64,
-    /// Oldest segment.
     pub oldest: u64,
     /// Newest segment, if there is one.
     pub active: Option<u64>,
-    /// Its length.
     pub len: u64,
-    /// Sequence of the next record.
     pub next_seq: u64,
 }
 
 impl Writer {
-    /// A writer that continues where recovery ended.
     pub fn new(shared: Arc<Shared>, start: &Start) -> Result<Self, WalError> {
         let path = shared.dir.join(LEDGER_FILE);
         let ledger_file = shared.disk.open(&path).map_err(|e| WalError::io("open", &path, e))?;
@@ -168,7 +158,7 @@ impl Writer {
         for op in batch.iter_mut().filter(|op| op.kind == Kind::Committed) {
             // The newest value at the time of writing: many updates, one record.
             let slot = self.shared.group_slot(op.group);
-            let mut g = slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut g = slot.lock();
             g.committed_dirty = false;
             op.body = Bytes::from(format::encode_body(&g.committed));
             op.crc = crc32fast::hash(&op.body);
@@ -230,7 +220,7 @@ impl Writer {
         let mut at = self.len;
         for op in ops {
             at += RECORD_HEADER_BYTES as u64;
-            self.placed(op, at);
+            self.record_location(op, at);
             at += op.body.len() as u64;
         }
         self.next_seq = seq;
@@ -242,9 +232,9 @@ impl Writer {
         self.write_ahead(buf.len())
     }
 
-    /// Writes zeros behind the records once these have used up the last ones.
-    /// They reach the disk with the sync that the records need anyway. As many
-    /// as batches like this one will use: a disk that fills up is soon noticed.
+    /// Preallocates zeros once the previous ones are used up. They are synced with the records.
+    ///
+    /// The amount follows the batch size, so that a full disk is noticed soon.
     fn write_ahead(&mut self, batch: usize) -> Result<(), WalError> {
         if self.len <= self.file_len {
             return Ok(());
@@ -253,15 +243,14 @@ impl Writer {
         let ahead = (batch as u64 * AHEAD_BATCHES).min(options.ahead_bytes);
         let to = (self.len + ahead).min(options.segment_bytes);
         self.file_len = self.len.max(to);
-        // Below `usize`: at most the segment's and the option's size, both memory-sized.
+        // The cast is safe: the length is at most `ahead_bytes`.
         let zeros = vec![0; (self.file_len - self.len) as usize];
         self.file
             .write_all_at(&zeros, self.len)
             .map_err(|e| WalError::io("extend", &segment_path(&self.shared.dir, self.active), e))
     }
 
-    /// Cuts the zeros off a segment that gets no more records. Not synced: where
-    /// a power cut brings them back, recovery knows them for what they are.
+    /// Removes the zeros from a finished segment. Needs no sync, as recovery accepts them.
     fn trim(&mut self) -> Result<(), WalError> {
         if self.file_len > self.len {
             let path = || segment_path(&self.shared.dir, self.active);
@@ -271,10 +260,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Records where an operation's parts now lie.
-    fn placed(&mut self, op: &Op, body_at: u64) {
+    /// Records where an operation was written.
+    fn record_location(&mut self, op: &Op, body_at: u64) {
         let slot = self.shared.group_slot(op.group);
-        let mut g = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut g = slot.lock();
         for (cell, at) in &op.cells {
             cell.set_loc(Loc { segment: self.active, offset: body_at + *at as u64 });
         }
@@ -306,7 +295,7 @@ impl Writer {
             std::io::Error::other("failpoint")
         )));
         if planted("flush-not-awaited") {
-            // What nobody waits for is not urgent.
+            // Widen the window in which the planted fault loses data.
             std::thread::sleep(std::time::Duration::from_millis(150));
         }
         if !planted("skip-fsync") {
@@ -364,7 +353,7 @@ impl Writer {
         }
     }
 
-    /// Removes segments that nobody needs, moving what little still pins them.
+    /// Deletes old segments, after rewriting the few records that are still needed.
     fn collect(&mut self) -> Result<(), WalError> {
         self.collect_due = false;
         if self.oldest == self.active {
@@ -375,9 +364,9 @@ impl Writer {
         let mut target = active;
         let (mut move_all, mut move_meta) = (Vec::new(), Vec::new());
         for (id, slot) in self.shared.all_groups() {
-            let g = slot.lock().unwrap_or_else(PoisonError::into_inner);
-            // Memory has dropped entries that the file still has to hold: a cut
-            // of power now must bring them back. Wait for the next batch.
+            let g = slot.lock();
+            // A truncation or purge is not written yet, so recovery would still need its entries.
+            // Try again after the next batch.
             if g.cuts_queued != 0 {
                 self.collect_due = true;
                 return Ok(());
@@ -388,7 +377,7 @@ impl Writer {
                     move_all.push((id, e));
                 } else {
                     target = target.min(e);
-                    // An operation under way now frees it in the next round.
+                    // The group has queued operations. Retry in the next round.
                     self.collect_due |= crowded && g.live_bytes <= CHECKPOINT_BYTES_MAX;
                 }
             }
@@ -397,7 +386,7 @@ impl Writer {
         if target <= self.oldest {
             return Ok(());
         }
-        // Moving is worth it only where it lets a segment go.
+        // Rewrite only records that would keep a segment from being deleted.
         move_all.retain(|(_, e)| *e < target);
         move_meta.retain(|(id, m)| *m < target && !move_all.iter().any(|(i, _)| i == id));
         for (id, _) in &move_all {
@@ -408,7 +397,7 @@ impl Writer {
         }
         for (id, _) in &move_meta {
             let slot = self.shared.group_slot(*id);
-            let meta = slot.lock().unwrap_or_else(PoisonError::into_inner).meta();
+            let meta = slot.lock().meta();
             let op = Op::small(*id, Kind::Meta, format::encode_body(&meta), None);
             self.write(&[op])?;
         }
@@ -416,13 +405,13 @@ impl Writer {
         self.remove_below(target)
     }
 
-    /// Writes a group's whole state anew. False when it is busy just now.
+    /// Writes a checkpoint of a group. Returns false if it has queued operations.
     fn move_group(&mut self, id: GroupId) -> Result<bool, WalError> {
         let slot = self.shared.group_slot(id);
-        // What is submitted after this lock is released lands behind the
-        // checkpoint in the file, so replaying both gives the same log.
+        // Operations submitted after this lock is released follow the checkpoint in the file, so a
+        // replay gives the same log.
         let (prefix, cells) = {
-            let g = slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let g = slot.lock();
             if g.queued != 0 {
                 return Ok(false);
             }
@@ -482,5 +471,4 @@ fn create_segment(
     Ok(file)
 }
 
-/// A group's place among the log's groups.
 pub type GroupSlot = Arc<Mutex<GroupLog>>;

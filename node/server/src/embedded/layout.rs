@@ -161,7 +161,7 @@ fn entity_of(
     dir: &Path,
     deployment: DeploymentId,
     role: ClusterRole,
-    spec: &topology::EntitySpec,
+    spec: &topology::ClusterSpec,
     ports: &mut Ports,
 ) -> Result<(Entity, ClusterLayout), LayoutError> {
     let options = &topology.options;

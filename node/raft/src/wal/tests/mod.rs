@@ -355,7 +355,7 @@ fn a_failed_sync_reports_once_and_acknowledges_nothing() {
     let disk = TestDisk::default();
     let why = Arc::new(Mutex::new(Vec::new()));
     let seen = why.clone();
-    let fatal = Fatal::new(move |r| seen.lock().unwrap().push(r.to_owned()));
+    let fatal = Fatal::new(move |r| seen.lock().push(r.to_owned()));
     let wal = Wal::open(Path::new(DIR), WalOptions { fatal, ..options(&disk, 1 << 20) }).unwrap();
     let g = wal.group(0);
     append(&g, vec![entry(1, 1, b"a")]);
@@ -369,7 +369,7 @@ fn a_failed_sync_reports_once_and_acknowledges_nothing() {
         assert!(!rx.recv().unwrap_or(false));
     }
     wal.close();
-    let why = why.lock().unwrap();
+    let why = why.lock();
     assert_eq!(why.len(), 1, "{why:?}");
     assert!(why[0].contains("injected EIO"), "{why:?}");
 }
@@ -379,7 +379,7 @@ fn a_disk_that_hangs_is_reported_and_acknowledges_nothing() {
     let disk = TestDisk::default();
     let (told, why) = mpsc::channel();
     let told = Mutex::new(told);
-    let fatal = Fatal::new(move |r| told.lock().unwrap().send(r.to_owned()).unwrap());
+    let fatal = Fatal::new(move |r| told.lock().send(r.to_owned()).unwrap());
     let options =
         WalOptions { fatal, hung_after: Duration::from_millis(300), ..options(&disk, 1 << 20) };
     let wal = Wal::open(Path::new(DIR), options).unwrap();
@@ -468,7 +468,7 @@ fn sixty_four_writers_over_eight_groups_share_syncs() {
                     for _ in 0..25 {
                         let (done, rx) = waiting();
                         {
-                            let mut next = order.lock().unwrap();
+                            let mut next = order.lock();
                             g.append(vec![entry(1, *next, &[7; 256])], done).unwrap();
                             *next += 1;
                         }

@@ -1,97 +1,71 @@
-//! A node's data directory: one lock, one format mark, one log, a state per group.
+//! A node's data directory, and openraft's storage traits on top of it.
 //!
 //! ```text
-//! DATA/FORMAT              what this directory is, and of which version
+//! DATA/FORMAT              format version and kind of store
 //! DATA/LOCK                held while a process uses it
 //! DATA/wal/                the log of all groups
 //! DATA/group-N/state.*     the store of group N
 //! DATA/group-N/snapshots/  its newest snapshot
-//! DATA/group-N/incoming/   snapshots on their way in
+//! DATA/group-N/incoming/   snapshots being received
 //! DATA/objects/            sealed chunks of large objects, at a home
 //! ```
 
-use crate::log_store::LogStore;
-use crate::state_machine::{StateError, StateMachine, StateReader};
+pub mod log_store;
+pub mod snapshot;
+pub mod state_machine;
+
+use self::log_store::LogStore;
+use self::state_machine::{StateError, StateMachine, StateReader};
+use crate::GroupId;
 use crate::store::{self, StoreError, StoreKind};
 use crate::wal::disk::create_dir_durably;
-use crate::wal::{Fatal, Wal, WalError, WalOptions};
-use crate::{GroupId, snapshot};
+use crate::wal::{Wal, WalError, WalOptions};
+use parking_lot::Mutex;
 use quorate_core::types::kv::Machine;
+use quorate_net::pki::files;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Version of the directory's layout that this build writes and the newest it reads.
 pub const FORMAT_VERSION: u32 = 1;
-/// Where a home's chunks lie; they are no part of any group's log or snapshots.
+/// A home's chunks of large objects, which are not in any log or snapshot.
 pub const OBJECTS_DIR: &str = "objects";
-/// Its name in the data directory.
 pub const VAULT_FILE: &str = "keys.vault";
 const FORMAT_FILE: &str = "FORMAT";
 const LOCK_FILE: &str = "LOCK";
 const FORMAT_TITLE: &str = "quorate data directory";
 
-/// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The system refused a file operation.
-    #[error("data directory {dir}: cannot {what}: {source}", dir = dir.display())]
-    Io {
-        /// The directory.
-        dir: PathBuf,
-        /// What was tried.
-        what: &'static str,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Another process has it.
-    #[error("data directory {dir} is in use by another process; a node runs once: stop the other one, or give this one its own directory", dir = dir.display())]
-    InUse {
-        /// The directory.
-        dir: PathBuf,
-    },
-    /// It is not empty and not ours.
-    #[error("{dir} is not empty and not a data directory of this program; give an empty one", dir = dir.display())]
-    Foreign {
-        /// The directory.
-        dir: PathBuf,
-    },
-    /// Written by a newer build.
-    #[error("data directory {dir} has format {version}, this build reads up to {FORMAT_VERSION}; start the newer build again", dir = dir.display())]
-    Newer {
-        /// The directory.
-        dir: PathBuf,
-        /// Its version.
-        version: u32,
-    },
-    /// Its state lies in another kind of store.
-    #[error("data directory {dir} was made with store {was:?}, configured is {now:?}; set it back, or replace the node", dir = dir.display())]
-    OtherStore {
-        /// The directory.
-        dir: PathBuf,
-        /// Kind in the directory.
-        was: String,
-        /// Kind asked for.
-        now: &'static str,
-    },
-    /// The log cannot be used.
+    #[error("data directory {dir}: cannot {what}: {source}")]
+    Io { dir: PathBuf, what: &'static str, source: io::Error },
+    #[error("data directory {dir} is in use by another process; stop it, or use another directory")]
+    InUse { dir: PathBuf },
+    #[error("{dir} is not empty and not a data directory of Quorate; use an empty one")]
+    Foreign { dir: PathBuf },
+    #[error(
+        "data directory {dir} has format {version}, this build reads up to {FORMAT_VERSION}; start the newer build again"
+    )]
+    Newer { dir: PathBuf, version: u32 },
+    #[error(
+        "data directory {dir} uses store {was:?}, but {now:?} is configured; change the setting \
+         back, or replace the node"
+    )]
+    OtherStore { dir: PathBuf, was: String, now: &'static str },
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// A store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A group's state cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
 }
 
-/// How a data directory is used.
 #[derive(Clone, Default)]
 pub struct StorageOptions {
-    /// Kind of the state stores.
     pub store: StoreKind,
-    /// The log's options; its handler also serves the stores.
+    /// Its fatal handler also applies to the stores.
     pub wal: WalOptions,
     /// Cache of all state stores together, in bytes; 0 for [`STORE_CACHE_BYTES`].
     pub cache_bytes: usize,
@@ -99,9 +73,7 @@ pub struct StorageOptions {
     pub groups: usize,
 }
 
-/// Cache of all state stores of a node together, in bytes, unless configured.
 pub const STORE_CACHE_BYTES: usize = 64 << 20;
-/// Least cache of one store, in bytes.
 const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
 
 /// An open data directory.
@@ -114,21 +86,14 @@ pub struct Storage {
     _lock: File,
 }
 
-/// One group, opened.
 pub struct OpenGroup {
-    /// Its log.
     pub log: LogStore,
-    /// Its state machine.
     pub state: StateMachine,
-    /// For reading its state.
     pub reader: StateReader,
 }
 
 impl Storage {
     /// Opens `dir`, which is created if missing: takes its lock, checks its format, recovers the log.
-    ///
-    /// # Errors
-    /// [`StorageError`]; each says what to do.
     pub fn open(dir: &Path, options: StorageOptions) -> Result<Self, StorageError> {
         let io = |what| move |source| StorageError::Io { dir: dir.to_owned(), what, source };
         create_dir_durably(dir).map_err(io("create it"))?;
@@ -137,16 +102,12 @@ impl Storage {
         let wal = Wal::open(&dir.join("wal"), options.wal.clone())?;
         let report = wal.report();
         if report.cut_bytes > 0 {
-            tracing::warn!(bytes = report.cut_bytes, "an unfinished tail of the log was cut");
+            tracing::warn!(bytes = report.cut_bytes, "truncated an unfinished tail of the log");
         }
         tracing::info!(records = report.records, "log recovered");
         Ok(Self { dir: dir.to_owned(), wal, options, readers: Mutex::default(), _lock: held })
     }
 
-    /// Opens one group with the machine that understands its commands.
-    ///
-    /// # Errors
-    /// [`StorageError`] when its store or state cannot be used.
     pub fn group(&self, id: GroupId, machine: Arc<dyn Machine>) -> Result<OpenGroup, StorageError> {
         let dir = group_dir(&self.dir, id);
         let cache = match self.options.cache_bytes {
@@ -158,27 +119,19 @@ impl Storage {
         let fatal = self.options.wal.fatal.clone();
         let state = StateMachine::open(store, machine, &dir, id, self.wal.group(id), fatal)?;
         let reader = state.reader();
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner).push(reader.clone());
+        self.readers.lock().push(reader.clone());
         Ok(OpenGroup { log: LogStore::new(self.wal.group(id)), state, reader })
     }
 
-    /// The log.
     pub fn wal(&self) -> &Wal {
         &self.wal
     }
 
-    /// What to do when a durable write fails.
-    pub fn fatal(&self) -> &Fatal {
-        &self.options.wal.fatal
-    }
-
-    /// Ends a clean stop: raft must have shut down before. What was
-    /// acknowledged is durable without it; it spares the next start work.
+    /// Flushes and closes everything. Raft must have shut down first.
     ///
-    /// # Errors
-    /// [`StorageError::Store`] when a state could not be written.
+    /// This only speeds up the next start: acknowledged writes are already durable.
     pub fn close(&self) -> Result<(), StorageError> {
-        for r in self.readers.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for r in self.readers.lock().drain(..) {
             r.close()?;
         }
         self.wal.close();
@@ -186,15 +139,11 @@ impl Storage {
     }
 }
 
-/// Directory of one group.
 pub fn group_dir(data: &Path, id: GroupId) -> PathBuf {
     data.join(format!("group-{id}"))
 }
 
 /// Groups that have a directory in `data`, ascending.
-///
-/// # Errors
-/// As the system reports them.
 pub fn groups_in(data: &Path) -> io::Result<Vec<GroupId>> {
     let mut out = Vec::new();
     for e in std::fs::read_dir(data)? {
@@ -205,26 +154,7 @@ pub fn groups_in(data: &Path) -> io::Result<Vec<GroupId>> {
     Ok(out)
 }
 
-/// Snapshot files of one group, finished ones only.
-///
-/// # Errors
-/// As the system reports them.
-pub fn snapshots_in(data: &Path, id: GroupId) -> io::Result<Vec<PathBuf>> {
-    let mut out = Vec::new();
-    for e in std::fs::read_dir(group_dir(data, id).join("snapshots"))? {
-        let path = e?.path();
-        if path.extension().is_some_and(|x| x == snapshot::EXT) {
-            out.push(path);
-        }
-    }
-    out.sort();
-    Ok(out)
-}
-
 /// Takes the directory's lock, held until the file is dropped.
-///
-/// # Errors
-/// [`StorageError::InUse`] when another process has it.
 pub fn lock(dir: &Path) -> Result<File, StorageError> {
     let io = |source| StorageError::Io { dir: dir.to_owned(), what: "take its lock", source };
     let file = File::options()
@@ -240,10 +170,7 @@ pub fn lock(dir: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// Reads the format mark: version and store kind. `None` when there is none.
-///
-/// # Errors
-/// [`StorageError::Foreign`] when there is another file in its place.
+/// Returns the format version and the store kind, or `None` if the file is missing.
 pub fn read_format(dir: &Path) -> Result<Option<(u32, String)>, StorageError> {
     let text = match std::fs::read_to_string(dir.join(FORMAT_FILE)) {
         Ok(t) => t,
@@ -275,20 +202,16 @@ fn check_format(dir: &Path, kind: StoreKind) -> Result<(), StorageError> {
             Err(StorageError::OtherStore { dir: dir.to_owned(), was, now: kind.as_str() })
         }
         None => {
-            // A log or a state without the mark is none of ours to write over.
+            // Never overwrite a log or state that has no format file.
             if dir.join("wal").exists() || !groups_in(dir).map_err(io("list it"))?.is_empty() {
                 return Err(StorageError::Foreign { dir: dir.to_owned() });
             }
             let text =
                 format!("{FORMAT_TITLE}\nformat {FORMAT_VERSION}\nstore {}\n", kind.as_str());
             let tmp = dir.join("FORMAT.tmp");
-            let write = || -> io::Result<()> {
-                std::fs::write(&tmp, &text)?;
-                File::open(&tmp)?.sync_all()?;
-                std::fs::rename(&tmp, dir.join(FORMAT_FILE))?;
-                File::open(dir)?.sync_all()
-            };
-            write().map_err(io("write its format"))
+            let written = std::fs::write(&tmp, text)
+                .and_then(|()| files::rename_durably(&tmp, &dir.join(FORMAT_FILE)));
+            written.map_err(io("write its format"))
         }
     }
 }

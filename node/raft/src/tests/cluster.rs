@@ -1,13 +1,13 @@
 //! Clusters of real nodes in one process: real TLS on loopback, real WAL, the
 //! memory store unless a node restarts.
 
-use super::cluster::{Cluster, ClusterOptions};
-use super::group::{Group, ProposeError, ReadError};
-use super::membership::MembershipError;
-use super::{GroupId, recover};
+use crate::cluster::{Cluster, ClusterOptions};
+use crate::group::{Group, ProposeError, ReadError};
+use crate::membership::MembershipError;
 use crate::storage::{Storage, StorageOptions};
 use crate::store::StoreKind;
 use crate::wal::Fatal;
+use crate::{GroupId, recover};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
 use quorate_net::config::{ClusterRole, RaftOptions};
@@ -254,7 +254,7 @@ async fn eight_groups_elect_commit_lose_a_node_and_go_on() {
     // A batch larger than one message goes in parts; a command over the limit not at all.
     let large = at.group(0).propose_many((0..6).map(|_| vec![9; 2 << 20]).collect()).await;
     assert!(large.iter().all(Result::is_ok), "{large:?}");
-    let e = at.group(0).propose(vec![0; super::group::COMMAND_BYTES_MAX + 1]).await.unwrap_err();
+    let e = at.group(0).propose(vec![0; crate::group::COMMAND_BYTES_MAX + 1]).await.unwrap_err();
     assert!(matches!(e, ProposeError::TooLarge(_)), "{e}");
 
     let dead = nodes.remove(0);
@@ -314,7 +314,7 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
     for node in &nodes {
         // Also by who never led anything: it may have to ask when the newcomer leads.
-        let seen = node.cluster.inner().router.status(4, 0).await;
+        let seen = node.cluster.0.router.status(4, 0).await;
         assert_eq!(seen.expect("it is reached").voters.len(), 4);
     }
     nodes.push(four);

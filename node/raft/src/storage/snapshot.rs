@@ -1,21 +1,19 @@
 //! Snapshot files: one group's whole state, checksummed, written once.
 //!
-//! Header with the position and members it stands for, rows in blocks with a
-//! CRC each, a trailer with the row count and a BLAKE3 hash of everything
-//! before it (`docs/format.md` has the byte tables). A file is written beside
-//! its final name, synced, renamed, and the directory synced; it is verified
-//! to its last byte before a store is replaced by it.
+//! A file has a header with the applied position and members, blocks of rows with a CRC each, and a
+//! trailer with the row count and a BLAKE3 hash; see `docs/format.md`. It is written under a
+//! temporary name, and verified completely before it replaces a store.
 
-use super::{GroupId, LogId, SnapshotFile, SnapshotMeta, StoredMembership};
 use crate::store::{StoreError, View, walk};
+use crate::{GroupId, LogId, SnapshotFile, SnapshotMeta, StoredMembership};
 use quorate_core::types::codec;
 use quorate_core::types::kv::{KvError, Row};
+use quorate_net::pki::files;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// First bytes of a snapshot file.
 pub const MAGIC: [u8; 8] = *b"QRTSNAP\n";
 /// Format version that this build writes and the newest it reads.
 pub const VERSION: u16 = 1;
@@ -23,41 +21,21 @@ pub const VERSION: u16 = 1;
 pub const EXT: &str = "snap";
 /// Row bytes gathered before a block is written.
 const BLOCK_BYTES: usize = 128 << 10;
-/// Largest block that is read, in bytes.
 const BLOCK_BYTES_MAX: usize = 64 << 20;
-/// Largest encoded position and members, in bytes.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 const HEAD_FIXED_BYTES: usize = 24;
 const HEAD_VERSION: u8 = 1;
 
-/// Why a snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The system refused a file operation.
-    #[error("snapshot {file}: {source}; check the disk", file = file.display())]
-    Io {
-        /// The file.
-        file: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The bytes are not a whole snapshot.
-    #[error("snapshot {file}: {reason}; delete it: the node fetches another from its leader", file = file.display())]
-    Damaged {
-        /// The file.
-        file: PathBuf,
-        /// What is wrong.
-        reason: String,
-    },
-    /// Written by a newer build.
-    #[error("snapshot {file}: format version {version}, this build reads up to {VERSION}; start the newer build again", file = file.display())]
-    Newer {
-        /// The file.
-        file: PathBuf,
-        /// Its version.
-        version: u16,
-    },
-    /// The state to be written cannot be read.
+    #[error("snapshot {file}: {source}; check the disk")]
+    Io { file: PathBuf, source: io::Error },
+    #[error("snapshot {file}: {reason}; delete it: the node fetches another from its leader")]
+    Damaged { file: PathBuf, reason: String },
+    #[error(
+        "snapshot {file}: format version {version}, this build reads up to {VERSION}; start the newer build again"
+    )]
+    Newer { file: PathBuf, version: u16 },
     #[error(transparent)]
     State(#[from] KvError),
 }
@@ -68,37 +46,28 @@ impl From<SnapshotError> for io::Error {
     }
 }
 
-/// What a snapshot, or a store, stands for. Also the record kept beside a store's rows.
+/// The last applied entry and membership. Stored in snapshots and as a store's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
-    /// Last log entry applied.
+pub struct AppliedState {
     pub applied: Option<LogId>,
-    /// Last members applied.
     pub members: StoredMembership,
 }
 
-impl Standing {
-    /// Its bytes.
+impl AppliedState {
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(HEAD_VERSION, self)
     }
-    /// Reads it.
-    ///
-    /// # Errors
-    /// [`codec::CodecError`] when the bytes are not it.
     pub fn decode(bytes: &[u8]) -> Result<Self, codec::CodecError> {
         codec::decode("applied position", HEAD_VERSION, bytes)
     }
-    /// openraft's form.
     pub fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() }
     }
 }
 
-/// A fresh id for a snapshot of `group` at `standing`.
-pub fn new_id(group: GroupId, standing: &Standing) -> String {
+pub fn new_id(group: GroupId, state: &AppliedState) -> String {
     let (term, node, index) =
-        standing.applied.map_or((0, 0, 0), |l| (l.leader_id.term, l.leader_id.node_id, l.index));
+        state.applied.map_or((0, 0, 0), |l| (l.leader_id.term, l.leader_id.node_id, l.index));
     format!("{group}-{term}-{node}-{index}-{:016x}", rand::random::<u64>())
 }
 
@@ -108,13 +77,13 @@ pub fn is_id(id: &str) -> bool {
         && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-struct Hashing<W> {
+struct HashingWriter<W> {
     to: W,
     hash: blake3::Hasher,
     len: u64,
 }
 
-impl<W: Write> Hashing<W> {
+impl<W: Write> HashingWriter<W> {
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.hash.update(bytes);
         self.len += bytes.len() as u64;
@@ -122,23 +91,20 @@ impl<W: Write> Hashing<W> {
     }
 }
 
-/// Writes `view` as a snapshot into `dir` under a temporary name, synced. [`publish`] finishes it.
-///
-/// # Errors
-/// [`SnapshotError`] when the state cannot be read or the file not written.
+/// Writes and syncs a snapshot under a temporary name. Call [`publish`] to finish it.
 pub fn write(
     dir: &Path,
     group: GroupId,
-    standing: &Standing,
+    state: &AppliedState,
     view: &dyn View,
 ) -> Result<SnapshotFile, SnapshotError> {
-    let id = new_id(group, standing);
+    let id = new_id(group, state);
     let path = dir.join(format!("{id}.tmp"));
     let io = |source| SnapshotError::Io { file: path.clone(), source };
     let file = File::create(&path).map_err(io)?;
     let to = BufWriter::with_capacity(BLOCK_BYTES, file);
-    let mut out = Hashing { to, hash: blake3::Hasher::new(), len: 0 };
-    let head = standing.encode();
+    let mut out = HashingWriter { to, hash: blake3::Hasher::new(), len: 0 };
+    let head = state.encode();
     let mut fixed = Vec::with_capacity(HEAD_FIXED_BYTES);
     fixed.extend_from_slice(&MAGIC);
     fixed.extend_from_slice(&VERSION.to_le_bytes());
@@ -176,7 +142,7 @@ pub fn write(
 }
 
 fn put_block<W: Write>(
-    out: &mut Hashing<W>,
+    out: &mut HashingWriter<W>,
     block: &mut Vec<u8>,
     rows: &mut u32,
 ) -> io::Result<()> {
@@ -189,46 +155,36 @@ fn put_block<W: Write>(
     Ok(())
 }
 
-/// Gives a synced file its final name in `dir`, durably. Copies it when it lies on another file system.
-///
-/// # Errors
-/// [`SnapshotError::Io`].
+/// Durably moves a snapshot to its final name in `dir`, copying across file systems.
 pub fn publish(dir: &Path, file: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
     let id =
         if is_id(&file.id) { file.id.clone() } else { format!("x-{:016x}", rand::random::<u64>()) };
     let path = dir.join(format!("{id}.{EXT}"));
     let io = |source| SnapshotError::Io { file: path.clone(), source };
     if file.path != path {
-        File::open(&file.path).and_then(|f| f.sync_all()).map_err(io)?;
+        files::sync(&file.path).map_err(io)?;
         if std::fs::rename(&file.path, &path).is_err() {
             let tmp = dir.join(format!("{id}.tmp"));
             std::fs::copy(&file.path, &tmp).map_err(io)?;
-            File::open(&tmp).and_then(|f| f.sync_all()).map_err(io)?;
-            std::fs::rename(&tmp, &path).map_err(io)?;
+            files::rename_durably(&tmp, &path).map_err(io)?;
         }
     }
-    File::open(dir).and_then(|d| d.sync_all()).map_err(io)?;
+    files::sync(dir).map_err(io)?;
     Ok(SnapshotFile { id, path, len: file.len })
 }
 
-/// An open snapshot file, read row chunk by row chunk.
+/// Reads a snapshot file block by block.
 pub struct Reader {
     path: PathBuf,
     from: BufReader<File>,
     hash: blake3::Hasher,
-    /// The group it is of.
     pub group: GroupId,
-    /// What it stands for.
-    pub standing: Standing,
+    pub state: AppliedState,
     rows: u64,
     ended: bool,
 }
 
 impl Reader {
-    /// Opens a file and reads its header.
-    ///
-    /// # Errors
-    /// [`SnapshotError`] when it cannot be read or is not a snapshot of this format.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let io = |source| SnapshotError::Io { file: path.to_owned(), source };
         let from = BufReader::with_capacity(BLOCK_BYTES, File::open(path).map_err(io)?);
@@ -237,7 +193,7 @@ impl Reader {
             from,
             hash: blake3::Hasher::new(),
             group: 0,
-            standing: Standing::default(),
+            state: AppliedState::default(),
             rows: 0,
             ended: false,
         };
@@ -260,7 +216,7 @@ impl Reader {
             return Err(r.damaged("the header does not match its checksum"));
         }
         r.group = word(12);
-        r.standing = Standing::decode(&head).map_err(|e| r.damaged(&e.to_string()))?;
+        r.state = AppliedState::decode(&head).map_err(|e| r.damaged(&e.to_string()))?;
         Ok(r)
     }
 
@@ -270,7 +226,7 @@ impl Reader {
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), SnapshotError> {
         self.from.read_exact(bytes).map_err(|e| match e.kind() {
-            io::ErrorKind::UnexpectedEof => self.damaged("cut short"),
+            io::ErrorKind::UnexpectedEof => self.damaged("the file is truncated"),
             _ => SnapshotError::Io { file: self.path.clone(), source: e },
         })
     }
@@ -292,10 +248,7 @@ impl Reader {
         Ok(out)
     }
 
-    /// The next block's rows; empty at the end, once count and hash were found right.
-    ///
-    /// # Errors
-    /// [`SnapshotError`] when anything does not match.
+    /// Returns the next block's rows. At the end, verifies the trailer and returns none.
     pub fn next_rows(&mut self) -> Result<Vec<Row>, SnapshotError> {
         if self.ended {
             return Ok(Vec::new());
@@ -310,8 +263,7 @@ impl Reader {
         if crc32fast::hash(&body) != crc {
             return Err(self.damaged("a block does not match its checksum"));
         }
-        let rows =
-            split_rows(&body, count).ok_or_else(|| self.damaged("a block's rows do not fit"))?;
+        let rows = split_rows(&body, count).ok_or_else(|| self.damaged("a block is malformed"))?;
         self.rows += rows.len() as u64;
         Ok(rows)
     }
@@ -326,16 +278,13 @@ impl Reader {
         }
         let mut more = [0u8; 1];
         if self.from.read(&mut more).unwrap_or(1) != 0 {
-            return Err(self.damaged("bytes left over"));
+            return Err(self.damaged("trailing bytes"));
         }
         self.ended = true;
         Ok(())
     }
 
     /// Reads to the end. Returns the number of rows.
-    ///
-    /// # Errors
-    /// [`SnapshotError`] when anything does not match.
     pub fn verify(mut self) -> Result<u64, SnapshotError> {
         while !self.next_rows()?.is_empty() {}
         Ok(self.rows)

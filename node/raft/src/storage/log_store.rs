@@ -1,13 +1,11 @@
 //! openraft's log storage on the node's write-ahead log.
 //!
-//! One [`LogStore`] per group; clones are readers. Votes and truncations wait
-//! for the disk, appends report when they are durable, committed positions
-//! and purges ride along with what is written next. The last is safe because
-//! of what they say: a lost committed position is learnt again from the
-//! leader, a lost purge leaves entries that nobody minds.
+//! Votes, truncations and appends complete only when they are durable. Committed positions and
+//! purges are synced with the next write. That is safe: the leader repeats a lost committed
+//! position, and a lost purge only leaves extra entries.
 
-use super::{Command, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 use crate::wal::{EntryHead, EntryKind, GroupWal, LogPos, WalError};
+use crate::{Command, Entry, LeaderId, LogId, TypeConfig, Vote};
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
@@ -21,7 +19,7 @@ use std::ops::{Bound, RangeBounds};
 const PAYLOAD_VERSION: u8 = 1;
 /// Payload bytes that one limited read returns at most.
 pub const READ_BYTES_MAX: usize = 4 << 20;
-/// Largest encoded command that can be logged, in bytes: what the codec decodes, less its framing.
+/// The codec's limit, less room for framing.
 pub const COMMAND_BYTES_MAX: usize = codec::DECODE_BYTES_MAX - 1024;
 
 /// The log of one raft group.
@@ -30,28 +28,18 @@ pub struct LogStore {
     wal: GroupWal,
 }
 
-/// openraft's form of a position.
 pub fn to_log_id(p: LogPos) -> LogId {
     let leader = LeaderId { term: p.term, node_id: p.node };
     openraft::LogId::new(leader, p.index)
 }
 
-/// The log's form of a position.
 pub fn to_pos(id: &LogId) -> LogPos {
     LogPos { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
-fn kind_of(p: &Payload) -> EntryKind {
-    match p {
-        EntryPayload::Blank => EntryKind::Blank,
-        EntryPayload::Normal(_) => EntryKind::Command,
-        EntryPayload::Membership(_) => EntryKind::Membership,
-    }
-}
-
 fn decode_entry((head, bytes): (EntryHead, Bytes)) -> io::Result<Entry> {
     let payload = match head.kind {
-        // A command's bytes stand in the log as they are.
+        // Commands are stored without further encoding.
         EntryKind::Command => EntryPayload::Normal(Command(bytes.to_vec())),
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Membership => EntryPayload::Membership(
@@ -62,11 +50,11 @@ fn decode_entry((head, bytes): (EntryHead, Bytes)) -> io::Result<Entry> {
 }
 
 fn encode_entry(e: Entry) -> io::Result<(LogPos, EntryKind, Vec<u8>)> {
-    let (pos, kind) = (to_pos(&e.log_id), kind_of(&e.payload));
-    let bytes = match e.payload {
-        EntryPayload::Blank => Vec::new(),
-        EntryPayload::Normal(c) => c.0,
-        EntryPayload::Membership(m) => codec::encode(PAYLOAD_VERSION, &m),
+    let pos = to_pos(&e.log_id);
+    let (kind, bytes) = match e.payload {
+        EntryPayload::Blank => (EntryKind::Blank, Vec::new()),
+        EntryPayload::Normal(c) => (EntryKind::Command, c.0),
+        EntryPayload::Membership(m) => (EntryKind::Membership, codec::encode(PAYLOAD_VERSION, &m)),
     };
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(WalError::TooLarge { bytes: bytes.len() }.into());
@@ -74,37 +62,22 @@ fn encode_entry(e: Entry) -> io::Result<(LogPos, EntryKind, Vec<u8>)> {
     Ok((pos, kind, bytes))
 }
 
-/// A pair: call the first when durable, await the second.
-fn waiter() -> (crate::wal::Done, tokio::sync::oneshot::Receiver<Result<(), WalError>>) {
+/// Submits a write and waits until it is durable.
+async fn durably(submit: impl FnOnce(crate::wal::Done) -> Result<(), WalError>) -> io::Result<()> {
     let (tx, rx) = tokio::sync::oneshot::channel();
-    let done = Box::new(move |r| {
-        let _ = tx.send(r);
-    });
-    (done, rx)
-}
-
-async fn settled(rx: tokio::sync::oneshot::Receiver<Result<(), WalError>>) -> io::Result<()> {
-    match rx.await {
-        Ok(r) => Ok(r?),
-        Err(_) => Err(WalError::Stopped("the writer ended".into()).into()),
-    }
+    submit(Box::new(move |result| drop(tx.send(result))))?;
+    Ok(rx.await.map_err(|_| WalError::Stopped("the writer ended".into()))??)
 }
 
 impl LogStore {
-    /// The log of the group that `wal` is the part of.
     pub fn new(wal: GroupWal) -> Self {
         Self { wal }
     }
 
-    /// The group's part of the write-ahead log.
     pub fn wal(&self) -> &GroupWal {
         &self.wal
     }
 
-    /// The newest vote that was saved.
-    ///
-    /// # Errors
-    /// When it cannot be decoded.
     pub fn vote(&self) -> io::Result<Option<Vote>> {
         let read = |bytes: Vec<u8>| codec::decode("vote", PAYLOAD_VERSION, &bytes);
         let vote = self.wal.vote().map(read).transpose();
@@ -127,7 +100,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(i) => *i,
             Bound::Excluded(i) => i.saturating_add(1),
@@ -141,15 +114,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, usize::MAX).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         self.vote()
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end, READ_BYTES_MAX).await
     }
 }
@@ -157,7 +126,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let (purged, last) = self.wal.bounds();
         Ok(LogState { last_purged_log_id: purged.map(to_log_id), last_log_id: last.map(to_log_id) })
     }
@@ -166,28 +135,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         if planted("vote-not-kept") {
             return Ok(());
         }
-        let (done, rx) = waiter();
-        self.wal.set_vote(codec::encode(PAYLOAD_VERSION, vote), done)?;
-        settled(rx).await
+        durably(|done| self.wal.set_vote(codec::encode(PAYLOAD_VERSION, vote), done)).await
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         Ok(self.wal.set_committed(committed.as_ref().map(to_pos))?)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.wal.committed().map(to_log_id))
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: IOFlushed<TypeConfig>,
-    ) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -204,13 +167,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.wal.append(entries, done)?)
     }
 
-    async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        let (done, rx) = waiter();
-        self.wal.truncate_after(last_log_id.as_ref().map(to_pos), done)?;
-        settled(rx).await
+    async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
+        durably(|done| self.wal.truncate_after(last_log_id.as_ref().map(to_pos), done)).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         Ok(self.wal.purge(to_pos(&log_id))?)
     }
 }

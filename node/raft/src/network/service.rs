@@ -1,32 +1,57 @@
-//! The serving side of raft's messages: a peer [`Service`] open to the own cluster
-//! only. A node may speak only for itself: the leader or candidate in a message
-//! must be the certificate's node.
+//! Handles raft messages from the other nodes of the cluster.
+//!
+//! The leader or candidate in a message must be the node named in the sender's certificate.
 
-use super::acknowledged::{Acknowledged, End, Ends, Rewound, Standing};
-use super::cluster::Member;
-use super::group::Group;
-use super::known::KnownNodes;
-use super::network::{Answer, Envelope, Message, WIRE_VERSION, no_part};
+use super::known_nodes::KnownNodes;
+use super::protocol::{Answer, Envelope, Message, WIRE_VERSION, exclusion_reason};
 use super::transfer::Incoming;
-use super::{GroupId, Snapshot, Vote};
+use crate::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
+use crate::group::Group;
+use crate::storage::log_store::{LogStore, to_log_id};
+use crate::storage::state_machine::StateReader;
+use crate::{GroupId, Snapshot, Vote};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
-/// Raft requests of one peer in flight here.
+/// Applies to each peer separately.
 pub const RAFT_IN_FLIGHT_MAX: usize = 512;
 
-/// The groups that run here, by id.
-pub(super) type Groups = Arc<RwLock<BTreeMap<GroupId, Arc<Member>>>>;
+/// A group that runs on this node, with its log and the snapshot it is receiving.
+pub struct Member {
+    pub group: Group,
+    pub log: LogStore,
+    pub incoming: tokio::sync::Mutex<Option<Incoming>>,
+}
 
-/// Answers raft messages of the own cluster.
-pub(super) struct RaftService {
-    pub(super) groups: Groups,
-    pub(super) known: Arc<KnownNodes>,
-    pub(super) acknowledged: Arc<Acknowledged>,
+impl Member {
+    pub fn end(&self) -> LogEnd {
+        log_end(&self.log, self.group.reader())
+    }
+}
+
+/// Returns the end of a group's log, including entries covered by an installed snapshot.
+pub fn log_end(log: &LogStore, reader: &StateReader) -> LogEnd {
+    let last = log.wal().bounds().1.map(to_log_id);
+    // An unreadable vote has already stopped the group.
+    let vote = log.vote().ok().flatten();
+    LogEnd { log: last.max(reader.applied()), leader: vote.map(|v| v.leader_id) }
+}
+
+fn failed(e: impl ToString) -> ServiceError {
+    ServiceError::Failed(e.to_string())
+}
+
+pub type Groups = Arc<RwLock<BTreeMap<GroupId, Arc<Member>>>>;
+
+pub struct RaftService {
+    pub groups: Groups,
+    pub known: Arc<KnownNodes>,
+    pub acknowledged: Arc<Acknowledged>,
 }
 
 impl Service for RaftService {
@@ -41,7 +66,7 @@ impl Service for RaftService {
             drop(body);
             let hello = matches!(request.body, Message::Hello);
             let met = if hello {
-                // Asked by nodes that are not members yet: nothing is remembered of it.
+                // The sender may not be a member yet, so do not store its incarnation.
                 self.known.may_join(from.node, request.incarnation)
             } else {
                 self.known.meet(from.node, request.incarnation)
@@ -59,7 +84,7 @@ impl Service for RaftService {
 
 impl RaftService {
     fn member(&self, id: GroupId) -> Result<Arc<Member>, ServiceError> {
-        let groups = self.groups.read().expect("no writer panics");
+        let groups = self.groups.read();
         groups.get(&id).cloned().ok_or_else(|| ServiceError::Invalid(format!("no group {id} here")))
     }
 
@@ -67,43 +92,38 @@ impl RaftService {
         Ok(self.member(id)?.group.clone())
     }
 
-    /// What a node that takes no part says to whoever counts on its log or its vote.
-    fn out(&self, message: &Message) -> Option<Answer> {
+    /// Refuses messages that rely on this node's log or vote while it is not taking part.
+    fn refuse_if_excluded(&self, message: &Message) -> Option<Answer> {
         let standing = self.acknowledged.standing();
         let asks = matches!(
             message,
             Message::Status(_)
                 | Message::MayJoin(..)
                 | Message::Acknowledged(..)
-                | Message::Back(_)
+                | Message::Rejoin(_)
         );
         match standing {
             Standing::Member => None,
             _ if asks => None,
             Standing::Rewound(why) => Some(Answer::Rewound(why)),
             Standing::Asking if matches!(message, Message::Hello) => None,
-            Standing::Asking => Some(Answer::Failed(no_part(standing))),
+            Standing::Asking => Some(Answer::Failed(exclusion_reason(standing))),
         }
     }
 
-    fn members(&self) -> Vec<(GroupId, Arc<Member>)> {
-        let groups = self.groups.read().expect("no writer panics");
-        groups.iter().map(|(id, m)| (*id, m.clone())).collect()
-    }
-
-    /// Whether `from`, which started with `has`, is as it was. Of the groups that this node
-    /// leads, it knows to the last entry.
-    fn judge(&self, from: NodeId, has: &Ends) -> Option<Rewound> {
-        for (id, member) in self.members() {
+    /// Checks `from` for a rollback, using current progress for the groups this node leads.
+    fn check_rollback(&self, from: NodeId, has: &LogEnds) -> Option<Rollback> {
+        let groups = self.groups.read().clone();
+        for (id, member) in groups {
             for (node, end) in member.group.acknowledged() {
                 self.acknowledged.learn(node, id, &end);
             }
         }
-        self.acknowledged.judge(from, has)
+        self.acknowledged.check_rollback(from, has)
     }
 
-    /// The leader of `group` says what each member acknowledged, this one among them.
-    fn told(&self, group: GroupId, ends: &[(NodeId, End)]) {
+    /// Records a leader's broadcast, and checks this node against it.
+    fn record_broadcast(&self, group: GroupId, ends: &[(NodeId, LogEnd)]) {
         for (node, end) in ends {
             self.acknowledged.learn(*node, group, end);
         }
@@ -114,27 +134,28 @@ impl RaftService {
             return;
         };
         let own = member.group.node();
-        if let Some(why) = self.acknowledged.judge(own, &Ends::from([(group, member.end())])) {
-            self.acknowledged.close(why);
+        if let Some(why) =
+            self.acknowledged.check_rollback(own, &LogEnds::from([(group, member.end())]))
+        {
+            self.acknowledged.exclude(why);
         }
     }
 
     async fn answer(&self, from: &PeerIdentity, message: Message) -> Result<Answer, ServiceError> {
-        let own_voice = |vote: &Vote| {
+        let check_sender = |vote: &Vote| {
             if vote.leader_id.node_id == from.node {
                 return Ok(());
             }
-            let why = format!("{from} spoke for node {}", vote.leader_id.node_id);
+            let why = format!("{from} sent a message as node {}", vote.leader_id.node_id);
             tracing::error!("refused a raft message: {why}");
             Err(ServiceError::Forbidden(why))
         };
-        let fatal = |e: String| ServiceError::Failed(e);
-        if let Some(out) = self.out(&message) {
+        if let Some(out) = self.refuse_if_excluded(&message) {
             return Ok(out);
         }
         Ok(match message {
             Message::Hello => {
-                let groups = self.groups.read().expect("no writer panics").clone();
+                let groups = self.groups.read().clone();
                 let initialized = groups
                     .iter()
                     .filter(|(_, m)| !m.group.status().voters.is_empty())
@@ -143,37 +164,33 @@ impl RaftService {
                 Answer::Hello { initialized }
             }
             Message::Append(g, r) => {
-                own_voice(&r.vote)?;
-                let done = self.group(g)?.raft().append_entries(r).await;
-                Answer::Append(done.map_err(|e| fatal(e.to_string()))?)
+                check_sender(&r.vote)?;
+                Answer::Append(self.group(g)?.raft().append_entries(r).await.map_err(failed)?)
             }
             Message::Vote(g, r) => {
-                own_voice(&r.vote)?;
-                if let Some(why) = self.acknowledged.shows(from.node, g, r.last_log_id) {
+                check_sender(&r.vote)?;
+                if let Some(why) = self.acknowledged.check_last_entry(from.node, g, r.last_log_id) {
                     return Ok(Answer::Failed(why.to_string()));
                 }
-                let done = self.group(g)?.raft().vote(r).await;
-                Answer::Vote(done.map_err(|e| fatal(e.to_string()))?)
+                Answer::Vote(self.group(g)?.raft().vote(r).await.map_err(failed)?)
             }
             Message::PreVote(g, r) => {
-                own_voice(&r.vote)?;
-                if let Some(why) = self.acknowledged.shows(from.node, g, r.last_log_id) {
+                check_sender(&r.vote)?;
+                if let Some(why) = self.acknowledged.check_last_entry(from.node, g, r.last_log_id) {
                     return Ok(Answer::Failed(why.to_string()));
                 }
-                let done = self.group(g)?.raft().pre_vote(r).await;
-                Answer::Vote(done.map_err(|e| fatal(e.to_string()))?)
+                Answer::Vote(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?)
             }
             Message::Transfer(g, r) => {
-                own_voice(r.from_leader())?;
+                check_sender(r.from_leader())?;
                 let done = self.group(g)?.raft().handle_transfer_leader(r).await;
-                Answer::Transfer(done.map_err(|e| fatal(e.to_string()))?)
+                Answer::Transfer(done.map_err(failed)?)
             }
             Message::SnapshotBegin { group, id, len } => {
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
-                let (new, offset) = Incoming::begin(member.group.reader().incoming_dir(), id, len)
-                    .await
-                    .map_err(ServiceError::Failed)?;
+                let dir = member.group.reader().incoming_dir();
+                let (new, offset) = Incoming::begin(dir, id, len).await.map_err(failed)?;
                 *incoming = Some(new);
                 Answer::Offset(offset)
             }
@@ -181,14 +198,12 @@ impl RaftService {
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 match incoming.as_mut().filter(|i| i.id() == id) {
-                    Some(i) => {
-                        Answer::Offset(i.take(offset, data).await.map_err(ServiceError::Failed)?)
-                    }
+                    Some(i) => Answer::Offset(i.take(offset, data).await.map_err(failed)?),
                     None => Answer::Failed("no such transfer; begin again".into()),
                 }
             }
             Message::SnapshotInstall { group, id, len, hash, vote, meta } => {
-                own_voice(&vote)?;
+                check_sender(&vote)?;
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 let Some(i) = incoming.take().filter(|i| i.id() == id) else {
@@ -199,7 +214,7 @@ impl RaftService {
                     Ok(snapshot) => {
                         let s = Snapshot { meta, snapshot };
                         let done = member.group.raft().install_full_snapshot(vote, s).await;
-                        Answer::Installed(done.map_err(|e| fatal(e.to_string()))?)
+                        Answer::Installed(done.map_err(failed)?)
                     }
                 }
             }
@@ -213,10 +228,10 @@ impl RaftService {
                 Err(e) => Answer::Failed(e.to_string()),
             },
             Message::Acknowledged(group, ends) => {
-                self.told(group, &ends);
+                self.record_broadcast(group, &ends);
                 Answer::Done
             }
-            Message::Back(has) => Answer::Judged(self.judge(from.node, &has)),
+            Message::Rejoin(has) => Answer::RollbackChecked(self.check_rollback(from.node, &has)),
         })
     }
 }

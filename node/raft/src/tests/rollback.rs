@@ -1,7 +1,7 @@
-//! Nodes that come back with less than they had acknowledged, and nodes that were merely away.
+//! Tests that rolled-back nodes are excluded, and that nodes that were only offline are not.
 
-use super::acknowledged::Standing;
-use super::cluster_tests::{Node, World, count, leader, propose, until};
+use super::cluster::{Node, World, count, leader, propose, until};
+use crate::acknowledged::Standing;
 use crate::store::StoreKind;
 use quorate_core::types::NodeId;
 use std::fs;
@@ -69,9 +69,9 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let mut w = World::new(3, 1, StoreKind::Redb).await;
     w.add_entity_node(4);
     let (mut nodes, id) = rewound(&mut w).await;
-    let back = w.start(id).await;
-    until("it finds out", || closed(&back)).await;
-    let why = back.cluster.status().rewound[&id].to_string();
+    let rejoin = w.start(id).await;
+    until("it finds out", || closed(&rejoin)).await;
+    let why = rejoin.cluster.status().rewound[&id].to_string();
     assert!(why.contains("comes back with"), "{why}");
     assert_eq!(propose(&nodes, 0, b"x").await, 31, "the others go on");
     until("all know of it", || nodes.iter().all(|n| n.cluster.status().rewound.contains_key(&id)))
@@ -82,8 +82,8 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let at = nodes.iter().position(|n| n.id == leads).unwrap();
     nodes.remove(at).kill().await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(!nodes[0].group(0).is_leader() && !back.group(0).is_leader());
-    assert!(count(&back.group(0)) <= 10, "nothing is sent to it");
+    assert!(!nodes[0].group(0).is_leader() && !rejoin.group(0).is_leader());
+    assert!(count(&rejoin.group(0)) <= 10, "nothing is sent to it");
     nodes.push(w.start(leads).await);
     assert_eq!(propose(&nodes, 0, b"x").await, 32);
 
@@ -92,7 +92,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     nodes[0].cluster.remove_node(id).await.unwrap();
     nodes[0].cluster.add_node(4, &four.address).await.unwrap();
     nodes.push(four);
-    back.kill().await;
+    rejoin.kill().await;
     let leads = leader(&nodes, 0).await.id;
     let at = nodes.iter().position(|n| n.id == leads).unwrap();
     nodes.remove(at).kill().await;
@@ -109,16 +109,16 @@ async fn a_leader_outlives_a_node_that_does_not_ask() {
     let (nodes, id) = rewound(&mut w).await;
     let leads = leader(&nodes, 0).await.id;
     w.asks = false;
-    let back = w.start(id).await;
-    until("it is told", || closed(&back)).await;
+    let rejoin = w.start(id).await;
+    until("it is told", || closed(&rejoin)).await;
     let group = leader(&nodes, 0).await.group(0);
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(group.status().stopped, None);
     assert_eq!(propose(&nodes, 0, b"x").await, 31);
     assert_eq!(leader(&nodes, 0).await.id, leads, "the same leader goes on");
     assert!(group.rewound().contains_key(&id));
-    assert!(count(&back.group(0)) <= 10);
-    for node in nodes.into_iter().chain([back]) {
+    assert!(count(&rejoin.group(0)) <= 10);
+    for node in nodes.into_iter().chain([rejoin]) {
         node.kill().await;
     }
 }

@@ -1,11 +1,12 @@
 //! The state machine with log and snapshots: restarts, installs, refusals.
 
-use super::snapshot::{self, Reader, SnapshotError};
-use super::state_machine::{StateError, StateMachine, StateReader};
-use super::{Command, Entry, LeaderId, LogId, LogStore, SnapshotFile};
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::{self, Reader, SnapshotError};
+use crate::storage::state_machine::{StateError, StateMachine, StateReader};
 use crate::store::crash::{CrashDisk, CrashStore};
 use crate::store::{self, Store, StoreKind};
 use crate::wal::{Fatal, Wal, WalOptions};
+use crate::{Command, Entry, LeaderId, LogId, SnapshotFile};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, StorageHelper};
 use quorate_core::types::kv::{Kv, KvError, KvRead, Machine, Position};
@@ -62,7 +63,7 @@ impl Node {
         let items = (from..=to).map(|i| Ok((entry(i), None)));
         self.sm.apply(futures::stream::iter(items)).await.unwrap();
     }
-    async fn snapshot(&mut self) -> super::Snapshot {
+    async fn snapshot(&mut self) -> crate::Snapshot {
         let mut b = self.sm.get_snapshot_builder().await;
         b.build_snapshot().await.unwrap()
     }

@@ -1,12 +1,13 @@
-//! Raft over the peer plane: all groups of a node share one connection per peer.
-//!
-//! Here is the calling side, openraft-multi's [`GroupRouter`]; `serving` is the other.
+//! Sends raft messages to the other nodes of the cluster.
 
-use super::acknowledged::{Acknowledged, End, Ends, Rewound, Standing};
-use super::group::GroupStatus;
-use super::known::KnownNodes;
-use super::transfer;
-use super::{GroupId, LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig, Vote};
+use super::known_nodes::KnownNodes;
+use super::protocol::{
+    Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, unexpected,
+};
+use super::transfer::{CHUNK_BYTES, blocking, hash_file};
+use crate::acknowledged::{Acknowledged, LogEnds, Rollback, Standing};
+use crate::group::GroupStatus;
+use crate::{GroupId, LogId, Snapshot, SnapshotFile, TypeConfig, Vote};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
@@ -15,121 +16,36 @@ use openraft::raft::{
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
 use openraft_multi::{GroupNetworkAdapter, GroupNetworkFactory, GroupRouter};
+use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{CallError, PeerClient, PeerIdentity, PeerTarget, ServiceError, services};
-use serde::{Deserialize, Serialize};
-use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Wire format of raft messages.
-pub(super) const WIRE_VERSION: u8 = 1;
 /// Commands in one append message, bytes; a longer batch is sent in parts.
 const APPEND_BYTES_MAX: usize = 4 << 20;
-/// Least wait for an append's answer: a busy disk is no reason to send everything again.
+/// Minimum timeout of an append, so that a busy disk does not cause retransmissions.
 const APPEND_WAIT_MIN: Duration = Duration::from_millis(2_000);
-/// Least wait for a vote.
 const VOTE_WAIT_MIN: Duration = Duration::from_millis(500);
-/// Wait for a short question.
-const ASK_WAIT_MAX: Duration = Duration::from_millis(2_000);
-/// Wait for a membership change at another node's group.
-const CHANGE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Pause before a peer that could not be reached is tried again.
+pub const ASK_WAIT_MAX: Duration = Duration::from_millis(2_000);
+const CHUNK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Allows for verifying, syncing and loading the whole state.
+const INSTALL_WAIT_MAX: Duration = Duration::from_secs(600);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// A membership step at a group's leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Change {
-    AddLearner(NodeId, String),
-    Promote(NodeId),
-    Remove(NodeId),
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Message {
-    Hello,
-    Append(GroupId, AppendEntriesRequest<TypeConfig>),
-    Vote(GroupId, VoteRequest<TypeConfig>),
-    PreVote(GroupId, VoteRequest<TypeConfig>),
-    Transfer(GroupId, TransferLeaderRequest<TypeConfig>),
-    SnapshotBegin {
-        group: GroupId,
-        id: String,
-        len: u64,
-    },
-    SnapshotChunk {
-        group: GroupId,
-        id: String,
-        offset: u64,
-        #[serde(with = "serde_bytes")]
-        data: Vec<u8>,
-    },
-    SnapshotInstall {
-        group: GroupId,
-        id: String,
-        len: u64,
-        hash: [u8; 32],
-        vote: Vote,
-        meta: SnapshotMeta,
-    },
-    Status(GroupId),
-    Change(GroupId, Change),
-    /// Whether a node with this id and incarnation may join.
-    MayJoin(NodeId, u64),
-    /// What each member acknowledged, by the word of the group's leader.
-    Acknowledged(GroupId, Vec<(NodeId, End)>),
-    /// The sender started and has this: is it all that it acknowledged?
-    Back(Ends),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
-    Hello {
-        initialized: Vec<GroupId>,
-    },
-    Append(AppendEntriesResponse<TypeConfig>),
-    Vote(VoteResponse<TypeConfig>),
-    Transfer(TransferLeaderResponse<TypeConfig>),
-    /// Bytes of the snapshot that are here.
-    Offset(u64),
-    Installed(SnapshotResponse<TypeConfig>),
-    Status(Box<GroupStatus>),
-    Done,
-    /// Not done, or not known: the words of the other side.
-    Failed(String),
-    /// What the sender of `Back` lost, if anything.
-    Judged(Option<Rewound>),
-    /// Not done, for ever: the other side lost what it had acknowledged.
-    Rewound(Rewound),
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct Envelope<T> {
-    pub(super) incarnation: u64,
-    pub(super) body: T,
-}
-
-/// Why a peer of the own cluster gave no usable answer.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum AskError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("{0}")]
-    Answer(String),
-}
-
-/// Calls nodes of the own cluster.
 #[derive(Clone)]
 pub struct Router {
     client: PeerClient,
     own: PeerIdentity,
-    known: Arc<KnownNodes>,
-    acknowledged: Arc<Acknowledged>,
+    pub known: Arc<KnownNodes>,
+    pub acknowledged: Arc<Acknowledged>,
     refused: Arc<Mutex<Option<String>>>,
 }
 
 impl Router {
-    pub(super) fn new(
+    pub fn new(
         client: PeerClient,
         known: Arc<KnownNodes>,
         acknowledged: Arc<Acknowledged>,
@@ -137,7 +53,7 @@ impl Router {
         Self { own: client.own(), client, known, acknowledged, refused: Arc::default() }
     }
 
-    /// Raft's own messages leave only a node that takes part.
+    /// Sends a raft RPC, unless this node is excluded or has not rejoined yet.
     async fn ask_raft(
         &self,
         node: NodeId,
@@ -146,7 +62,7 @@ impl Router {
     ) -> Result<Answer, RPCError<TypeConfig>> {
         match self.acknowledged.standing() {
             Standing::Member => self.ask(node, message, wait).await.map_err(rpc_error),
-            out => Err(rpc_error(AskError::Answer(no_part(out)))),
+            out => Err(rpc_error(RequestError::Answer(exclusion_reason(out)))),
         }
     }
 
@@ -160,24 +76,25 @@ impl Router {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let wait = option.soft_ttl().max(VOTE_WAIT_MIN);
         match self.ask_raft(node, message, wait).await? {
-            Answer::Vote(r) => match self.acknowledged.shows(node, group, r.last_log_id) {
+            Answer::Vote(r) => match self.acknowledged.check_last_entry(node, group, r.last_log_id)
+            {
                 None => Ok(r),
-                Some(why) => Err(rpc_error(AskError::Answer(why.to_string()))),
+                Some(why) => Err(rpc_error(RequestError::Answer(why.to_string()))),
             },
             other => Err(rpc_error(unexpected(&other))),
         }
     }
 
     /// Why another node of the cluster refused this one, if one did.
-    pub(super) fn refused(&self) -> Option<String> {
-        self.refused.lock().expect("no holder panics").clone()
+    pub fn refused(&self) -> Option<String> {
+        self.refused.lock().clone()
     }
 
-    pub(super) fn target(&self, node: NodeId) -> PeerTarget {
+    pub fn target(&self, node: NodeId) -> PeerTarget {
         PeerTarget { node, ..self.own.clone() }
     }
 
-    pub(super) fn set_address(&self, node: NodeId, address: &str) {
+    pub fn set_address(&self, node: NodeId, address: &str) {
         if !address.is_empty()
             && self.client.address(&self.target(node)).as_deref() != Some(address)
         {
@@ -185,125 +102,140 @@ impl Router {
         }
     }
 
-    pub(super) async fn ask(
+    async fn call(
+        &self,
+        node: NodeId,
+        body: Message,
+        wait: Duration,
+    ) -> Result<Envelope<Answer>, RequestError> {
+        let body = codec::encode(WIRE_VERSION, &Envelope { incarnation: self.known.own(), body });
+        let reply = self.client.call(&self.target(node), services::RAFT, body, wait).await?;
+        codec::decode("raft answer", WIRE_VERSION, &reply).map_err(|e| e.to_string().into())
+    }
+
+    pub async fn ask(
         &self,
         node: NodeId,
         message: Message,
         wait: Duration,
-    ) -> Result<Answer, AskError> {
-        let envelope = Envelope { incarnation: self.known.own(), body: message };
-        let body = codec::encode(WIRE_VERSION, &envelope);
-        let reply = self.client.call(&self.target(node), services::RAFT, body, wait).await;
-        if let Err(CallError::Refused(ServiceError::Forbidden(why))) = &reply {
-            *self.refused.lock().expect("no holder panics") =
-                Some(format!("by node {node}: {why}"));
+    ) -> Result<Answer, RequestError> {
+        let reply = self.call(node, message, wait).await;
+        if let Err(RequestError::Call(CallError::Refused(ServiceError::Forbidden(why)))) = &reply {
+            *self.refused.lock() = Some(format!("by node {node}: {why}"));
         }
         let reply = reply?;
-        let reply: Envelope<Answer> = codec::decode("raft answer", WIRE_VERSION, &reply)
-            .map_err(|e| AskError::Answer(e.to_string()))?;
         self.known.meet(node, reply.incarnation).map_err(|e| {
             tracing::error!("{e}");
-            AskError::Answer(e.to_string())
+            RequestError::Answer(e.to_string())
         })?;
         match reply.body {
-            Answer::Failed(why) => Err(AskError::Answer(why)),
+            Answer::Failed(why) => Err(RequestError::Answer(why)),
             Answer::Rewound(why) => {
                 self.acknowledged.mark(node, why);
-                Err(AskError::Answer(why.to_string()))
+                Err(RequestError::Answer(why.to_string()))
             }
             answer => Ok(answer),
         }
     }
 
-    /// Groups that run at `node`.
-    pub(super) async fn hello(&self, node: NodeId) -> Result<Vec<GroupId>, AskError> {
+    /// Returns the groups that are initialised at `node`.
+    pub async fn hello(&self, node: NodeId) -> Result<Vec<GroupId>, RequestError> {
         match self.ask(node, Message::Hello, ASK_WAIT_MAX).await? {
             Answer::Hello { initialized } => Ok(initialized),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// The incarnation of `node`, without remembering it; asked before it may join.
-    pub(super) async fn incarnation(&self, node: NodeId) -> Result<u64, AskError> {
-        let envelope = Envelope { incarnation: self.known.own(), body: Message::Hello };
-        let body = codec::encode(WIRE_VERSION, &envelope);
-        let reply =
-            self.client.call(&self.target(node), services::RAFT, body, ASK_WAIT_MAX).await?;
-        let reply: Envelope<Answer> = codec::decode("raft answer", WIRE_VERSION, &reply)
-            .map_err(|e| AskError::Answer(e.to_string()))?;
-        Ok(reply.incarnation)
+    /// Returns the incarnation of a node that wants to join, without storing it.
+    pub async fn incarnation(&self, node: NodeId) -> Result<u64, RequestError> {
+        Ok(self.call(node, Message::Hello, ASK_WAIT_MAX).await?.incarnation)
     }
 
-    /// Asks `node` whether `has` is all that this node acknowledged. `None`: as far as it knows.
-    pub(super) async fn back(&self, node: NodeId, has: Ends) -> Result<Option<Rewound>, AskError> {
-        match self.ask(node, Message::Back(has), ASK_WAIT_MAX).await {
-            Ok(Answer::Judged(lost)) => Ok(lost),
-            Ok(other) => Err(unexpected(&other)),
-            // A former build does not know the question, and remembers nothing.
-            Err(AskError::Call(CallError::Refused(ServiceError::Invalid(_)))) => Ok(None),
-            Err(e) => Err(e),
+    /// Asks `node` whether this node had acknowledged more than `has`.
+    pub async fn rejoin(
+        &self,
+        node: NodeId,
+        has: LogEnds,
+    ) -> Result<Option<Rollback>, RequestError> {
+        match self.ask(node, Message::Rejoin(has), ASK_WAIT_MAX).await? {
+            Answer::RollbackChecked(lost) => Ok(lost),
+            other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn status(
-        &self,
-        node: NodeId,
-        group: GroupId,
-    ) -> Result<GroupStatus, AskError> {
+    pub async fn status(&self, node: NodeId, group: GroupId) -> Result<GroupStatus, RequestError> {
         match self.ask(node, Message::Status(group), ASK_WAIT_MAX).await? {
             Answer::Status(s) => Ok(*s),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn change(
+    /// Sends a message whose only successful reply is `Done`.
+    pub async fn execute(
         &self,
         node: NodeId,
+        message: Message,
+        wait: Duration,
+    ) -> Result<(), RequestError> {
+        match self.ask(node, message, wait).await? {
+            Answer::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn send_snapshot(
+        &self,
+        target: NodeId,
         group: GroupId,
-        c: Change,
-    ) -> Result<(), AskError> {
-        match self.ask(node, Message::Change(group, c), CHANGE_WAIT_MAX).await? {
-            Answer::Done => Ok(()),
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> Result<SnapshotResponse<TypeConfig>, RequestError> {
+        let Snapshot { meta, snapshot: SnapshotFile { id, path, len } } = snapshot;
+        let send = |message| async move {
+            match self.ask(target, message, CHUNK_WAIT_MAX).await? {
+                Answer::Offset(at) => Ok(at),
+                other => Err(unexpected(&other)),
+            }
+        };
+        // The open file stays readable even if a newer snapshot replaces it.
+        let open = move || {
+            let file = File::open(&path)?;
+            Ok((hash_file(&file)?, Arc::new(file)))
+        };
+        let (hash, file) = blocking(open).await?;
+        let mut offset = send(Message::SnapshotBegin { group, id: id.clone(), len }).await?;
+        tracing::info!(group, target, id, len, offset, "sending a snapshot");
+        while offset < len {
+            let size = usize::try_from(len - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+            let (file, mut data) = (file.clone(), vec![0; size]);
+            let data =
+                blocking(move || file.read_exact_at(&mut data, offset).map(|()| data)).await?;
+            metrics::counter!("quorate_raft_snapshot_sent_bytes_total").increment(size as u64);
+            let now = send(Message::SnapshotChunk { group, id: id.clone(), offset, data }).await?;
+            if now <= offset || now > len {
+                return Err(format!("snapshot {id}: at {now} after a chunk at {offset}").into());
+            }
+            offset = now;
+        }
+        let install = Message::SnapshotInstall { group, id, len, hash, vote, meta };
+        match self.ask(target, install, INSTALL_WAIT_MAX).await? {
+            Answer::Installed(r) => Ok(r),
             other => Err(unexpected(&other)),
         }
     }
-
-    pub(super) async fn may_join(
-        &self,
-        at: NodeId,
-        node: NodeId,
-        incarnation: u64,
-    ) -> Result<(), AskError> {
-        match self.ask(at, Message::MayJoin(node, incarnation), ASK_WAIT_MAX).await? {
-            Answer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
-    }
 }
 
-/// Why a node sends and answers nothing of raft.
-pub(super) fn no_part(standing: Standing) -> String {
-    match standing {
-        Standing::Rewound(why) => format!("this node is out: {why}"),
-        _ => "this node started and waits for another's word on what it had acknowledged".into(),
-    }
-}
-
-pub(super) fn unexpected(answer: &Answer) -> AskError {
-    AskError::Answer(format!("unexpected answer {answer:?}"))
-}
-
-fn rpc_error(e: AskError) -> RPCError<TypeConfig> {
+fn rpc_error(e: RequestError) -> RPCError<TypeConfig> {
     match &e {
-        // Possibly done: raft repeats, and repeating is what it is made for.
-        AskError::Call(CallError::Unknown(_)) => {
+        // The RPC may have been executed. Raft RPCs are safe to repeat.
+        RequestError::Call(CallError::Unknown(_)) => {
             RPCError::Network(NetworkError::new(&AnyError::error(e)))
         }
         _ => RPCError::Unreachable(Unreachable::new(&AnyError::error(e))),
     }
 }
 
-pub(super) fn streaming_error(e: AskError) -> StreamingError<TypeConfig> {
+pub fn streaming_error(e: RequestError) -> StreamingError<TypeConfig> {
     match rpc_error(e) {
         RPCError::Network(e) => StreamingError::Network(e),
         RPCError::Unreachable(e) => StreamingError::Unreachable(e),
@@ -348,13 +280,15 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
             Answer::Append(AppendEntriesResponse::Success) if cut_at.is_some() => {
                 AppendEntriesResponse::PartialSuccess(cut_at)
             }
-            // What openraft would end its task over: a part taken that nobody offered, and a
-            // conflict with an empty log.
+            // These replies would be fatal to openraft: a partial success, which our nodes never
+            // send, and a conflict at the start of the log.
             Answer::Append(AppendEntriesResponse::PartialSuccess(_)) => {
-                return Err(rpc_error(AskError::Answer("took a part of a message".into())));
+                return Err(rpc_error(RequestError::Answer("unexpected partial append".into())));
             }
             Answer::Append(AppendEntriesResponse::Conflict) if before.is_none() => {
-                return Err(rpc_error(AskError::Answer("lacks nothing".into())));
+                return Err(rpc_error(RequestError::Answer(
+                    "conflict at the start of the log".into(),
+                )));
             }
             Answer::Append(r) => r,
             other => return Err(rpc_error(unexpected(&other))),
@@ -363,10 +297,10 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
                 known.matched(target, group, leader, upto);
             }
-            // Below what it counted openraft takes it for a bug of the store, and ends, too.
+            // A conflict below the matched index would also be fatal to openraft.
             AppendEntriesResponse::Conflict => {
-                if let Some(why) = known.contradicts(target, group, leader, before) {
-                    return Err(rpc_error(AskError::Answer(why.to_string())));
+                if let Some(why) = known.check_conflict(target, group, leader, before) {
+                    return Err(rpc_error(RequestError::Answer(why.to_string())));
                 }
             }
             AppendEntriesResponse::HigherVote(_) => {}
@@ -404,12 +338,12 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.acknowledged.standing() != Standing::Member {
-            let why = no_part(self.acknowledged.standing());
-            return Err(streaming_error(AskError::Answer(why)));
+            let why = exclusion_reason(self.acknowledged.standing());
+            return Err(streaming_error(RequestError::Answer(why)));
         }
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = transfer::send(self, target, group, vote, snapshot) => sent,
+            sent = self.send_snapshot(target, group, vote, snapshot) => sent.map_err(streaming_error),
         }
     }
 
@@ -431,8 +365,7 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
     }
 }
 
-/// Makes a group's network clients.
-pub(super) type Factory = GroupNetworkFactory<Router, GroupId>;
+pub type Factory = GroupNetworkFactory<Router, GroupId>;
 
 impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = GroupNetworkAdapter<TypeConfig, GroupId, Router>;

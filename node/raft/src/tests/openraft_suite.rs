@@ -1,6 +1,7 @@
 //! openraft's own storage suite on our log and state machine, for each store.
 
-use super::{LogStore, StateMachine, TypeConfig};
+use crate::TypeConfig;
+use crate::storage::{log_store::LogStore, state_machine::StateMachine};
 use crate::store::crash::{CrashDisk, CrashStore};
 use crate::store::{self, Store, StoreKind};
 use crate::wal::{Fatal, Wal, WalOptions};

@@ -1,81 +1,59 @@
 //! openraft's state machine: the engine's [`Machine`] over a state store.
 //!
-//! Entries are applied in batches, one transaction each, off the raft
-//! runtime; the applied position commits in the same transaction. Those
-//! commits are not durable. A snapshot is written from a consistent view while
-//! entries go on being applied; then the store commits durably, the file gets
-//! its name, and only then may the log forget what the snapshot covers.
+//! Each batch of entries is applied on a blocking thread, in one transaction that includes the
+//! applied position. These commits are not durable. A snapshot is written from a consistent view
+//! while applying continues. The log may be purged only after the store has committed durably and
+//! the snapshot has its final name.
 
-use super::log_store::to_pos;
-use super::snapshot::{self, Reader, SnapshotError, Standing};
-use super::{
-    GroupId, LogId, Reply, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig,
-};
+use super::snapshot::{self, AppliedState, Reader, SnapshotError};
 use crate::store::{Changes, Store, StoreError, Txn, View, walk};
 use crate::wal::disk::create_dir_durably;
-use crate::wal::{Fatal, Floor, GroupWal, LogPos, WalError};
+use crate::wal::{Fatal, Floor, GroupWal, WalError};
+use crate::{
+    GroupId, LogId, Reply, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig,
+};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
 use quorate_net::failpoints::sometimes;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Entries applied in one transaction, at most.
 pub const APPLY_ENTRIES_MAX: usize = 512;
 /// Command bytes applied in one transaction, at most (one entry may exceed it).
 pub const APPLY_BYTES_MAX: usize = 8 << 20;
 
-/// Why a group's state cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A snapshot failed.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The log failed.
     #[error(transparent)]
     Wal(#[from] WalError),
-    /// The store cannot be read.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// The record beside the rows cannot be decoded.
-    #[error("group {group}: {reason}; the store is damaged or of a newer build: replace this node")]
-    Standing {
-        /// The group.
-        group: GroupId,
-        /// What is wrong.
-        reason: String,
-    },
-    /// The log begins after what the state holds: entries between are lost here.
     #[error(
-        "group {group}: the state ends at {applied} but the log begins after {purged}; what lies between is lost \
-         on this node. Do not start it: replace this node", applied = shown(*applied)
+        "group {group}: {reason}; the store is damaged or from a newer build: replace this node"
     )]
-    Behind {
-        /// The group.
-        group: GroupId,
-        /// Last applied index, if any.
-        applied: Option<u64>,
-        /// Last purged index.
-        purged: u64,
-    },
+    AppliedState { group: GroupId, reason: String },
+    #[error(
+        "group {group}: the state ends at {applied} but the log begins after {purged}; the \
+         entries in between are lost on this node. Do not start it: replace this node", applied = describe_index(*applied)
+    )]
+    Behind { group: GroupId, applied: Option<u64>, purged: u64 },
 }
 
-fn shown(i: Option<u64>) -> String {
+fn describe_index(i: Option<u64>) -> String {
     i.map_or_else(|| "nothing".into(), |i| format!("index {i}"))
 }
 
-fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
-    m.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-struct Inner {
+struct MachineState {
     group: GroupId,
     store: Arc<dyn Store>,
     machine: Arc<dyn Machine>,
@@ -83,16 +61,15 @@ struct Inner {
     incoming: PathBuf,
     wal: GroupWal,
     fatal: Fatal,
-    standing: Mutex<Standing>,
-    current: Mutex<Option<(Standing, SnapshotFile)>>,
+    state: Mutex<AppliedState>,
+    current: Mutex<Option<(AppliedState, SnapshotFile)>>,
 }
 
-/// The state machine of one raft group.
-pub struct StateMachine(Arc<Inner>);
+pub struct StateMachine(Arc<MachineState>);
 
 /// Reads a group's applied state. Clones are handles to the same one.
 #[derive(Clone)]
-pub struct StateReader(Arc<Inner>);
+pub struct StateReader(Arc<MachineState>);
 
 impl std::fmt::Debug for StateReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -100,21 +77,26 @@ impl std::fmt::Debug for StateReader {
     }
 }
 
-fn standing_of(group: GroupId, view: &dyn View) -> Result<Standing, StateError> {
+/// Like [`Store::read`], but returns the result of `f`.
+fn read<R>(store: &dyn Store, f: impl FnOnce(&dyn View) -> R) -> Result<R, KvError> {
+    let (mut f, mut out) = (Some(f), None);
+    store.read(&mut |view| out = f.take().map(|f| f(view)))?;
+    out.ok_or_else(|| KvError("the store returned no view".into()))
+}
+
+fn applied_state(group: GroupId, view: &dyn View) -> Result<AppliedState, StateError> {
     match view.meta()? {
-        None => Ok(Standing::default()),
-        Some(bytes) => Standing::decode(&bytes)
-            .map_err(|e| StateError::Standing { group, reason: e.to_string() }),
+        None => Ok(AppliedState::default()),
+        Some(bytes) => AppliedState::decode(&bytes)
+            .map_err(|e| StateError::AppliedState { group, reason: e.to_string() }),
     }
 }
 
 impl StateMachine {
-    /// Opens a group's state: `store` with what it holds, the newest snapshot
-    /// under `dir` where the store holds less, and `wal` for the purge floor.
+    /// Opens a group's state, and loads the newest snapshot in `dir` if the store is older.
     ///
     /// # Errors
-    /// [`StateError`]; among them [`StateError::Behind`] when the log was
-    /// purged further than the state reaches.
+    /// [`StateError::Behind`] if the log was purged beyond the state.
     pub fn open(
         store: Arc<dyn Store>,
         machine: Arc<dyn Machine>,
@@ -129,14 +111,8 @@ impl StateMachine {
                 .map_err(|source| SnapshotError::Io { file: d.clone(), source })?;
         }
         let current = newest_snapshot(&snapshots, group)?;
-        let mut standing = Standing::default();
-        let mut found = Ok(());
-        store.read(&mut |v| match standing_of(group, v) {
-            Ok(s) => standing = s,
-            Err(e) => found = Err(e),
-        })?;
-        found?;
-        let inner = Inner {
+        let state = read(&*store, |view| applied_state(group, view))??;
+        let inner = MachineState {
             group,
             store,
             machine,
@@ -144,78 +120,55 @@ impl StateMachine {
             incoming,
             wal,
             fatal,
-            standing: Mutex::new(standing),
+            state: Mutex::new(state),
             current: Mutex::new(None),
         };
         if let Some((s, file)) = current {
-            if s.applied > lock(&inner.standing).applied {
+            if s.applied > inner.state.lock().applied {
                 tracing::info!(group, snapshot = %file.id, "rebuilding the state from a snapshot");
                 inner.load(&s, &file)?;
             }
-            *lock(&inner.current) = Some((s, file));
+            *inner.current.lock() = Some((s, file));
         }
         if planted("tombstone-forgotten") {
-            forget_tombstones(&*inner.store, &lock(&inner.standing))?;
+            forget_tombstones(&*inner.store, &inner.state.lock())?;
         }
-        let applied = lock(&inner.standing).applied.map(|l| l.index);
+        let applied = inner.state.lock().applied.map(|l| l.index);
         if let (Some(purged), _) = inner.wal.bounds()
             && applied.is_none_or(|a| a < purged.index)
         {
             return Err(StateError::Behind { group, applied, purged: purged.index });
         }
-        // Everything in the store came from something durable just now.
+        // The store was just opened or loaded, so all of it is durable.
         inner.wal.set_floor(Floor::Applied(applied))?;
         Ok(Self(Arc::new(inner)))
     }
 
-    /// A handle for reading.
     pub fn reader(&self) -> StateReader {
         StateReader(self.0.clone())
     }
 }
 
 impl StateReader {
-    /// The group.
-    pub fn group(&self) -> GroupId {
-        self.0.group
-    }
-
-    /// Name of the store under it.
-    pub fn store_name(&self) -> &'static str {
-        self.0.store.name()
-    }
-
     /// Runs `f` on a consistent view of the applied state.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     pub fn view<R>(&self, f: impl FnOnce(&dyn KvRead) -> R) -> Result<R, KvError> {
-        let (mut f, mut out) = (Some(f), None);
-        self.0.store.read(&mut |v| {
-            if let Some(f) = f.take() {
-                out = Some(f(v));
-            }
-        })?;
-        out.ok_or_else(|| KvError("the store gave no view".into()))
+        read(&*self.0.store, |view| f(view))
     }
 
-    /// The last applied log position.
     pub fn applied(&self) -> Option<LogId> {
-        lock(&self.0.standing).applied
+        self.0.state.lock().applied
     }
 
-    /// The last applied members.
     pub fn members(&self) -> StoredMembership {
-        lock(&self.0.standing).members.clone()
+        self.0.state.lock().members.clone()
     }
 
-    /// Applied index and BLAKE3 hash of all rows: equal on every node at one index. Walks everything.
+    /// Returns the applied index and a BLAKE3 hash of all rows, to compare nodes.
     ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
+    /// Reads the whole store, so call it on a blocking thread.
     pub fn state_hash(&self) -> Result<(Option<u64>, [u8; 32]), KvError> {
         let view = self.0.store.view()?;
-        let s = standing_of(self.0.group, &*view).map_err(|e| KvError(e.to_string()))?;
+        let s = applied_state(self.0.group, &*view).map_err(|e| KvError(e.to_string()))?;
         let mut h = blake3::Hasher::new();
         walk::<KvError>(&*view, |k, v| {
             for part in [k, v] {
@@ -227,28 +180,16 @@ impl StateReader {
         Ok((s.applied.map(|l| l.index), *h.finalize().as_bytes()))
     }
 
-    /// A consistent view of all rows, for tools.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
-    pub fn store_view(&self) -> Result<Arc<dyn View>, KvError> {
-        Ok(self.0.store.view()?)
-    }
-
-    /// Where snapshots that arrive from a leader are put together: same file system as their final place.
+    /// The directory for incoming snapshots, on the same file system as finished ones.
     pub fn incoming_dir(&self) -> &Path {
         &self.0.incoming
     }
 
-    /// The newest snapshot, if there is one.
     pub fn snapshot(&self) -> Option<SnapshotFile> {
-        lock(&self.0.current).as_ref().map(|(_, f)| f.clone())
+        self.0.current.lock().as_ref().map(|(_, f)| f.clone())
     }
 
     /// Makes the state durable and marks a clean stop. Nothing may be applied afterwards.
-    ///
-    /// # Errors
-    /// [`StoreError`] when it could not be written.
     pub fn close(&self) -> Result<(), StoreError> {
         self.0.store.close()
     }
@@ -258,9 +199,9 @@ impl StateReader {
 fn newest_snapshot(
     dir: &Path,
     group: GroupId,
-) -> Result<Option<(Standing, SnapshotFile)>, SnapshotError> {
+) -> Result<Option<(AppliedState, SnapshotFile)>, SnapshotError> {
     let io = |source| SnapshotError::Io { file: dir.to_owned(), source };
-    let mut best: Option<(Standing, SnapshotFile)> = None;
+    let mut best: Option<(AppliedState, SnapshotFile)> = None;
     for entry in std::fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
         if path.extension().is_some_and(|e| e == "tmp") {
@@ -277,11 +218,11 @@ fn newest_snapshot(
         let r = match Reader::open(&path) {
             Ok(r) if r.group == group => r,
             Ok(r) => {
-                let reason = format!("it is of group {}, not {group}", r.group);
+                let reason = format!("it belongs to group {}, not {group}", r.group);
                 return Err(SnapshotError::Damaged { file: path, reason });
             }
             Err(e @ SnapshotError::Damaged { .. }) => {
-                // Whether it is needed shows when the log is compared with the state.
+                // If this snapshot was needed, comparing the log with the state fails later.
                 tracing::error!(error = %e, "a snapshot cannot be used");
                 continue;
             }
@@ -289,20 +230,20 @@ fn newest_snapshot(
         };
         let len = std::fs::metadata(&path).map_err(io)?.len();
         let file = SnapshotFile { id: id.to_owned(), path: path.clone(), len };
-        if best.as_ref().is_none_or(|(s, _)| s.applied < r.standing.applied) {
-            best = Some((r.standing, file));
+        if best.as_ref().is_none_or(|(s, _)| s.applied < r.state.applied) {
+            best = Some((r.state, file));
         }
     }
     Ok(best)
 }
 
-/// Planted: what a custodian's state is when it was built from a snapshot that has no tombstones.
-fn forget_tombstones(store: &dyn Store, standing: &Standing) -> Result<(), StateError> {
+/// Planted fault: acts as if a custodian's snapshot had omitted the tombstones.
+fn forget_tombstones(store: &dyn Store, state: &AppliedState) -> Result<(), StateError> {
     let mut tables = quorate_custody::TABLES.iter();
     let tombstone = tables.find(|(_, name)| *name == "tombstone");
-    let mut changes = Changes { meta: Some(standing.encode()), ..Changes::default() };
+    let mut changes = Changes { meta: Some(state.encode()), ..Changes::default() };
     walk::<KvError>(&*store.view()?, |key, _| {
-        // A home's rows that begin so are longer.
+        // A home's keys with this prefix are longer.
         if key.len() == 17 && key.first() == tombstone.map(|(first, _)| first) {
             changes.rows.insert(key.to_vec(), None);
         }
@@ -311,8 +252,8 @@ fn forget_tombstones(store: &dyn Store, standing: &Standing) -> Result<(), State
     Ok(store.commit(changes, false)?)
 }
 
-impl Inner {
-    /// A failure of disk or store: reported to the handler, then to openraft.
+impl MachineState {
+    /// Reports a storage failure to the fatal handler and converts it for openraft.
     fn fatal<E: std::fmt::Display>(&self, what: &str) -> impl Fn(E) -> io::Error {
         move |e| {
             let reason = format!("group {}: {what}: {e}", self.group);
@@ -321,27 +262,23 @@ impl Inner {
         }
     }
 
-    /// Replaces the store by a snapshot that was verified.
-    fn load(&self, standing: &Standing, file: &SnapshotFile) -> Result<(), StateError> {
+    /// Verifies a snapshot and replaces the store with it.
+    fn load(&self, state: &AppliedState, file: &SnapshotFile) -> Result<(), StateError> {
         Reader::open(&file.path)?.verify()?;
         let mut r = Reader::open(&file.path)?;
-        self.store.replace(&mut || Ok(r.next_rows()?), standing.encode())?;
-        *lock(&self.standing) = standing.clone();
+        self.store.replace(&mut || Ok(r.next_rows()?), state.encode())?;
+        *self.state.lock() = state.clone();
         Ok(())
     }
 
     fn apply_batch(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let mut standing = lock(&self.standing).clone();
-        let mut done: Result<Option<(Changes, Vec<Reply>)>, KvError> = Ok(None);
-        self.store
-            .read(&mut |view| done = self.run(view, &batch, &mut standing).map(Some))
-            .map_err(self.fatal("reading the state"))?;
-        let Some((changes, replies)) = done.map_err(self.fatal("applying an entry"))? else {
-            return Err(self.fatal("applying an entry")("the store gave no view"));
-        };
+        let mut state = self.state.lock().clone();
+        let (changes, replies) = read(&*self.store, |view| self.run(view, &batch, &mut state))
+            .map_err(self.fatal("reading the state"))?
+            .map_err(self.fatal("applying an entry"))?;
         quorate_net::failpoint!("state::commit", |_| Err(io::Error::other("failpoint")));
         self.store.commit(changes, false).map_err(self.fatal("committing applied entries"))?;
-        *lock(&self.standing) = standing;
+        *self.state.lock() = state;
         for ((_, responder), reply) in batch.into_iter().zip(replies) {
             if let Some(r) = responder {
                 r.send(reply);
@@ -354,7 +291,7 @@ impl Inner {
         &self,
         view: &dyn View,
         batch: &[EntryResponder<TypeConfig>],
-        standing: &mut Standing,
+        state: &mut AppliedState,
     ) -> Result<(Changes, Vec<Reply>), KvError> {
         let mut txn = Txn::new(view);
         let mut replies = Vec::with_capacity(batch.len());
@@ -372,40 +309,40 @@ impl Inner {
                     Reply(self.machine.apply(&mut txn, at, &c.0)?)
                 }
                 EntryPayload::Membership(m) => {
-                    standing.members = StoredMembership::new(Some(id), m.clone());
+                    state.members = StoredMembership::new(Some(id), m.clone());
                     Reply::default()
                 }
             });
-            standing.applied = Some(id);
+            state.applied = Some(id);
         }
-        Ok((txn.into_changes(Some(standing.encode())), replies))
+        Ok((txn.into_changes(Some(state.encode())), replies))
     }
 
     fn build(&self, view: &dyn View) -> io::Result<Snapshot> {
-        let standing = standing_of(self.group, view).map_err(io::Error::other)?;
-        let tmp = snapshot::write(&self.snapshots, self.group, &standing, view)
+        let state = applied_state(self.group, view).map_err(io::Error::other)?;
+        let tmp = snapshot::write(&self.snapshots, self.group, &state, view)
             .map_err(self.fatal("writing a snapshot"))?;
         self.store
             .commit(Changes::default(), true)
             .map_err(self.fatal("making the state durable"))?;
         let file =
             snapshot::publish(&self.snapshots, tmp).map_err(self.fatal("publishing a snapshot"))?;
-        self.counts(standing.clone(), file.clone())?;
-        Ok(Snapshot { meta: standing.snapshot_meta(), snapshot: file })
+        self.set_current(state.clone(), file.clone())?;
+        Ok(Snapshot { meta: state.snapshot_meta(), snapshot: file })
     }
 
-    /// From here on `file` is the current snapshot, and the log may forget what it covers.
-    fn counts(&self, standing: Standing, file: SnapshotFile) -> io::Result<()> {
-        let floor = Floor::Applied(standing.applied.map(|l| l.index));
+    /// Makes `file` the current snapshot, and lets the log purge the entries it covers.
+    fn set_current(&self, state: AppliedState, file: SnapshotFile) -> io::Result<()> {
+        let floor = Floor::Applied(state.applied.map(|l| l.index));
         let keep = file.path.clone();
         {
-            let mut current = lock(&self.current);
+            let mut current = self.current.lock();
             // A snapshot that was installed while this one was built is newer.
-            if current.as_ref().is_some_and(|(s, _)| s.applied > standing.applied) {
+            if current.as_ref().is_some_and(|(s, _)| s.applied > state.applied) {
                 let _ = std::fs::remove_file(&file.path);
                 return Ok(());
             }
-            *current = Some((standing, file));
+            *current = Some((state, file));
         }
         for entry in std::fs::read_dir(&self.snapshots)? {
             let path = entry?.path();
@@ -418,23 +355,17 @@ impl Inner {
 
     fn install(&self, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
         let r = Reader::open(&file.path)?;
-        let standing = r.standing.clone();
-        if r.group != self.group || standing.snapshot_meta() != *meta {
-            return Err(SnapshotError::Damaged {
-                file: file.path,
-                reason: format!(
-                    "it does not stand for what was announced for group {}",
-                    self.group
-                ),
-            }
-            .into());
+        let state = r.state.clone();
+        if r.group != self.group || state.snapshot_meta() != *meta {
+            let reason = format!("it is not the snapshot announced for group {}", self.group);
+            return Err(SnapshotError::Damaged { file: file.path, reason }.into());
         }
         r.verify()?;
-        // The file first: a crash in between then finds it and goes on here.
+        // Publish first, so that a restart after a crash finds the file and loads it.
         let file =
             snapshot::publish(&self.snapshots, file).map_err(self.fatal("keeping a snapshot"))?;
-        self.load(&standing, &file).map_err(self.fatal("installing a snapshot"))?;
-        self.counts(standing, file)
+        self.load(&state, &file).map_err(self.fatal("installing a snapshot"))?;
+        self.set_current(state, file)
     }
 }
 
@@ -448,12 +379,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let s = lock(&self.0.standing).clone();
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let s = self.0.state.lock().clone();
         Ok((s.applied, s.members))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
@@ -477,10 +408,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
-        Some(self.get_snapshot_builder().await)
-    }
-
     async fn get_snapshot_builder(&mut self) -> Builder {
         let inner = self.0.clone();
         let view = off_runtime(move || Ok(inner.store.view()?)).await;
@@ -491,28 +418,30 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         &mut self,
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
-    ) -> Result<(), io::Error> {
+    ) -> io::Result<()> {
         let (inner, meta) = (self.0.clone(), meta.clone());
         off_runtime(move || inner.install(&meta, snapshot)).await
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(lock(&self.0.current)
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self
+            .0
+            .current
+            .lock()
             .clone()
             .map(|(s, snapshot)| Snapshot { meta: s.snapshot_meta(), snapshot }))
     }
 }
 
-/// Builds one snapshot from the view it was given.
 pub struct Builder {
-    inner: Arc<Inner>,
+    inner: Arc<MachineState>,
     view: io::Result<Arc<dyn View>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = match &self.view {
             Ok(v) => v.clone(),
             Err(e) => return Err(io::Error::other(e.to_string())),
@@ -520,9 +449,4 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let inner = self.inner.clone();
         off_runtime(move || inner.build(&*view)).await
     }
-}
-
-/// Position of the last applied entry, in the log's form.
-pub fn applied_pos(reader: &StateReader) -> Option<LogPos> {
-    reader.applied().as_ref().map(to_pos)
 }

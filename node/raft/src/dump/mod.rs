@@ -1,15 +1,12 @@
-//! `quorate-node dump`: what lies in a stopped node's data directory.
+//! `quorate-node dump`: describes the data directory of a stopped node without changing it.
 //!
-//! Structure only: sequences, groups, kinds, lengths, positions, row counts.
-//! Never a value, so the output may go into a bug report. It changes
-//! nothing, not even an unfinished tail. Identifiers are shown when asked for.
+//! The output shows structure, and identifiers on request, but no values. It is safe to attach to a
+//! bug report.
 
 mod names;
 
-use crate::snapshot;
-use crate::storage::{self, VAULT_FILE, group_dir};
-use crate::store::inspect::{self, Table};
-use crate::store::redb;
+use crate::storage::{self, VAULT_FILE, group_dir, snapshot};
+use crate::store::{redb, walk};
 use crate::wal;
 use quorate_core::types::kv::KvError;
 use serde_json::json;
@@ -17,27 +14,41 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// Why a directory cannot be dumped.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// It is no data directory, or cannot be read.
     #[error("{path}: {source}; name the data directory of a stopped node")]
-    Read {
-        /// Which file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The log cannot be read.
+    Read { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
     Wal(#[from] wal::WalError),
-    /// The output cannot be written.
     #[error("cannot write the output: {0}")]
     Output(std::io::Error),
 }
 
-/// Row counts by table, one per line.
-fn shown(tables: &BTreeMap<u8, Table>) -> String {
+/// The size of all rows whose keys start with the same byte.
+#[derive(Default, serde::Serialize)]
+struct TableSize {
+    rows: u64,
+    key_bytes: u64,
+    value_bytes: u64,
+}
+
+fn measure_tables(store: &Path) -> Result<BTreeMap<u8, TableSize>, KvError> {
+    let view = redb::read_only(store)?;
+    if let Some(bytes) = view.meta()? {
+        snapshot::AppliedState::decode(&bytes).map_err(|e| KvError(e.to_string()))?;
+    }
+    let mut tables = BTreeMap::<u8, TableSize>::new();
+    walk::<KvError>(&*view, |key, value| {
+        let table = tables.entry(key.first().copied().unwrap_or(0)).or_default();
+        table.rows += 1;
+        table.key_bytes += key.len() as u64;
+        table.value_bytes += value.len() as u64;
+        Ok(())
+    })?;
+    Ok(tables)
+}
+
+fn format_tables(tables: &BTreeMap<u8, TableSize>) -> String {
     tables
         .iter()
         .map(|(t, n)| {
@@ -54,21 +65,17 @@ struct PerGroup {
     last: String,
 }
 
-/// What is shown.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Shown {
-    /// Every record of the log.
+    /// List every record of the write-ahead log.
     pub records: bool,
-    /// Identifiers: entries of a custodian's log, keys and what became of them, a home's receipts.
+    /// List the identifiers of log entries, keys and receipts.
     pub names: bool,
-    /// JSON, one value a line.
+    /// Print one JSON value per line.
     pub json: bool,
 }
 
-/// Writes what `data` holds to `out`.
-///
-/// # Errors
-/// [`DumpError`]. Damage inside files is part of the output, not an error.
+/// Describes the directory `data`. Damage inside a file is part of the output, not an error.
 pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpError> {
     let read = |path: &Path| {
         let path = path.to_owned();
@@ -76,11 +83,14 @@ pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpEr
     };
     let format = data.join("FORMAT");
     let format = std::fs::read_to_string(&format).map_err(read(&format))?;
-    let mut say = |text: String, value: serde_json::Value| {
+    let mut print = |text: String, value: serde_json::Value| {
         let line = if show.json { value.to_string() } else { text };
         writeln!(out, "{line}").map_err(DumpError::Output)
     };
-    say(format!("format: {}", format.trim().replace('\n', " ")), json!({"format": format.trim()}))?;
+    print(
+        format!("format: {}", format.trim().replace('\n', " ")),
+        json!({"format": format.trim()}),
+    )?;
     let mut groups: BTreeMap<u32, PerGroup> = BTreeMap::new();
     let mut lines = Vec::new();
     let log = wal::dump::dump(&data.join("wal"), |record| {
@@ -99,20 +109,20 @@ pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpEr
         let damage =
             segment.invalid_at.map_or(String::new(), |at| format!(", invalid from byte {at}"));
         let text = format!("segment {}: {} bytes{damage}", segment.path.display(), segment.len);
-        say(
+        print(
             text,
             json!({"segment": segment.path, "bytes": segment.len, "invalid_at": segment.invalid_at}),
         )?;
     }
     for line in lines {
-        say(format!("  {line}"), json!({"record": line}))?;
+        print(format!("  {line}"), json!({"record": line}))?;
     }
     for (group, g) in &groups {
         let text = format!(
             "group {group} in the log: {} records, {} entries, {} bytes, last {}",
             g.records, g.entries, g.bytes, g.last
         );
-        say(
+        print(
             text,
             json!({"group": group, "records": g.records, "entries": g.entries, "bytes": g.bytes, "last": g.last}),
         )?;
@@ -120,16 +130,16 @@ pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpEr
     for group in storage::groups_in(data).map_err(read(data))? {
         let store = group_dir(data, group).join("state.redb");
         if store.exists() {
-            let (state, tables) = match inspect::redb_file(&store) {
-                Ok(h) => ("whole".to_owned(), h.tables),
+            let (state, tables) = match measure_tables(&store) {
+                Ok(tables) => ("whole".to_owned(), tables),
                 Err(e) => (format!("not readable: {e}"), BTreeMap::new()),
             };
-            say(
-                format!("store {}: {state}{}", store.display(), shown(&tables)),
+            print(
+                format!("store {}: {state}{}", store.display(), format_tables(&tables)),
                 json!({"store": store, "state": state, "tables": tables}),
             )?;
             if show.names {
-                name_all(data, &store, &mut say)?;
+                print_names(data, &store, &mut print)?;
             }
         }
         let dir = group_dir(data, group).join("snapshots");
@@ -143,22 +153,20 @@ pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpEr
                 Err(e) => (format!("not readable: {e}"), None),
             };
             let text = format!("snapshot {}: {state}, {} rows", path.display(), rows.unwrap_or(0));
-            say(text, json!({"snapshot": path, "state": state, "rows": rows}))?;
+            print(text, json!({"snapshot": path, "state": state, "rows": rows}))?;
         }
     }
     Ok(())
 }
 
-/// Names what one group's store holds.
-fn name_all(
+fn print_names(
     data: &Path,
     store: &Path,
-    say: &mut dyn FnMut(String, serde_json::Value) -> Result<(), DumpError>,
+    print: &mut dyn FnMut(String, serde_json::Value) -> Result<(), DumpError>,
 ) -> Result<(), DumpError> {
     let mut each = |value: serde_json::Value| {
-        let said = say(format!("  {value}"), value);
-        // An output that is gone is told again by the next line.
-        said.map_err(|e| KvError(e.to_string()))
+        // If the output is closed, printing the error below fails and reports that.
+        print(format!("  {value}"), value).map_err(|e| KvError(e.to_string()))
     };
     let named = redb::read_only(store).map_err(KvError::from).and_then(|view| {
         // Only a custodian has a vault.
@@ -169,7 +177,7 @@ fn name_all(
     });
     match named {
         Ok(()) => Ok(()),
-        Err(e) => say(
+        Err(e) => print(
             format!("  names of {}: {e}", store.display()),
             json!({"unnamed": store, "why": e.to_string()}),
         ),

@@ -1,0 +1,177 @@
+//! Ensures that a node id always refers to the same data directory.
+//!
+//! Each data directory has a random *incarnation*, which every raft message and reply carries.
+//! Nodes store the first incarnation they see for each id and refuse any other: a wiped or cloned
+//! node has forgotten votes and entries that its peers rely on. The ids of removed nodes are
+//! refused permanently.
+
+use parking_lot::Mutex;
+use quorate_core::types::NodeId;
+use quorate_net::pki::files::{self, Access};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+pub const KNOWN_FILE: &str = "nodes.json";
+const FORMAT: u32 = 1;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{path}: {reason}; this file identifies the node to its peers: restore it, or remove this \
+     node and add one with a new id"
+)]
+pub struct KnownNodesError {
+    pub path: PathBuf,
+    pub reason: String,
+}
+
+/// Why a node is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeRefusal {
+    #[error("node {0} was removed from the cluster; node ids are never reused")]
+    Removed(NodeId),
+    #[error(
+        "node {0} has another data directory than before: it lost its disk, or two nodes \
+         share the id. Remove it from the cluster and add it under a new id"
+    )]
+    Another(NodeId),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FileForm {
+    format: u32,
+    own: u64,
+    seen: BTreeMap<NodeId, u64>,
+    removed: BTreeSet<NodeId>,
+}
+
+#[derive(Debug)]
+pub struct KnownNodes {
+    path: Option<PathBuf>,
+    state: Mutex<FileForm>,
+    /// Held while the file is written: several groups meet the same node at once.
+    saving: Mutex<()>,
+}
+
+impl KnownNodes {
+    /// Loads or creates the file in `dir`. Without a directory, the list stays in memory.
+    pub fn open(dir: Option<&Path>) -> Result<Self, KnownNodesError> {
+        let path = dir.map(|d| d.join(KNOWN_FILE));
+        let fresh = FileForm {
+            format: FORMAT,
+            own: rand::random(),
+            seen: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        };
+        let state = match &path {
+            Some(path) if path.exists() => load(path)?,
+            _ => fresh,
+        };
+        let known = Self { path, state: Mutex::new(state), saving: Mutex::new(()) };
+        known.save().map_err(|reason| KnownNodesError {
+            path: known.path.clone().unwrap_or_default(),
+            reason,
+        })?;
+        Ok(known)
+    }
+
+    /// Blocks, but writes only a few hundred bytes a few times in a node's life.
+    fn save(&self) -> Result<(), String> {
+        let Some(path) = &self.path else {
+            return Ok(());
+        };
+        // Taken before the state is read, so that the newest state is written last.
+        let _saving = self.saving.lock();
+        let text = serde_json::to_vec_pretty(&*self.state.lock()).expect("numbers only");
+        files::replace(path, &text, Access::Public).map_err(|e| e.to_string())
+    }
+
+    fn save_or_warn(&self) {
+        if let Err(e) = self.save() {
+            // The list in memory lasts until a restart, and raft itself stops on a failing disk.
+            tracing::error!("the list of known nodes cannot be written: {e}");
+        }
+    }
+
+    /// This data directory's incarnation.
+    pub fn own(&self) -> u64 {
+        self.state.lock().own
+    }
+
+    /// Like [`Self::may_join`], and stores the incarnation if the node is new.
+    pub fn meet(&self, node: NodeId, incarnation: u64) -> Result<(), NodeRefusal> {
+        let mut state = self.state.lock();
+        state.check(node, incarnation)?;
+        if state.seen.insert(node, incarnation).is_none() {
+            drop(state);
+            self.save_or_warn();
+        }
+        Ok(())
+    }
+
+    pub fn mark_removed(&self, nodes: &BTreeSet<NodeId>) {
+        let mut state = self.state.lock();
+        if !nodes.is_subset(&state.removed) {
+            state.removed.extend(nodes);
+            drop(state);
+            self.save_or_warn();
+        }
+    }
+
+    /// Checks that `node` was never removed or seen with another incarnation.
+    pub fn may_join(&self, node: NodeId, incarnation: u64) -> Result<(), NodeRefusal> {
+        self.state.lock().check(node, incarnation)
+    }
+}
+
+impl FileForm {
+    fn check(&self, node: NodeId, incarnation: u64) -> Result<(), NodeRefusal> {
+        if self.removed.contains(&node) {
+            return Err(NodeRefusal::Removed(node));
+        }
+        match self.seen.get(&node) {
+            Some(seen) if *seen != incarnation => Err(NodeRefusal::Another(node)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn load(path: &Path) -> Result<FileForm, KnownNodesError> {
+    let bad = |reason: String| KnownNodesError { path: path.to_owned(), reason };
+    let bytes = files::read(path).map_err(|e| bad(e.to_string()))?;
+    let form: FileForm = serde_json::from_slice(&bytes).map_err(|e| bad(e.to_string()))?;
+    if form.format != FORMAT {
+        return Err(bad(format!("format {}, this build reads {FORMAT}", form.format)));
+    }
+    Ok(form)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_one_data_directory_for_ever() {
+        let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = KnownNodes::open(Some(a.path())).unwrap();
+        let two = KnownNodes::open(Some(b.path())).unwrap();
+        one.meet(2, two.own()).unwrap();
+        one.meet(2, two.own()).unwrap();
+        let wiped = KnownNodes::open(None).unwrap();
+        assert_eq!(one.meet(2, wiped.own()), Err(NodeRefusal::Another(2)));
+        assert_eq!(one.may_join(2, wiped.own()), Err(NodeRefusal::Another(2)));
+        assert_eq!(one.may_join(3, wiped.own()), Ok(()));
+        one.mark_removed(&BTreeSet::from([2]));
+        assert_eq!(one.meet(2, two.own()), Err(NodeRefusal::Removed(2)));
+
+        let own = one.own();
+        drop(one);
+        let again = KnownNodes::open(Some(a.path())).unwrap();
+        assert_eq!(again.own(), own, "a restart is the same incarnation");
+        assert_eq!(again.may_join(2, two.own()), Err(NodeRefusal::Removed(2)));
+
+        std::fs::write(a.path().join(KNOWN_FILE), "{}").unwrap();
+        assert!(KnownNodes::open(Some(a.path())).unwrap_err().to_string().contains("new id"));
+    }
+}

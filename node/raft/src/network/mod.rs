@@ -1,0 +1,8 @@
+//! Raft over the peer plane. All groups of a node share one connection per peer.
+
+pub mod known_nodes;
+pub mod protocol;
+pub mod rejoin;
+pub mod router;
+pub mod service;
+mod transfer;

@@ -1,0 +1,151 @@
+//! Receives snapshots in chunks. An interrupted transfer resumes where it stopped.
+//!
+//! ```text
+//!  leader                          follower
+//!  Begin{id, len}      ─▶  opens incoming/ID.part, returns its length
+//!  Chunk{offset, data} ─▶  appends, returns the new length   (repeated)
+//!  Install{hash, meta} ─▶  checks length and BLAKE3 of the whole, syncs, hands it to raft
+//! ```
+
+use crate::SnapshotFile;
+use crate::storage::snapshot;
+use std::fs::File;
+use std::io::Seek;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Small enough that heartbeats get through between chunks.
+pub const CHUNK_BYTES: usize = 1 << 20;
+pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
+const PART: &str = "part";
+
+/// Runs file work off the raft threads.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, String> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done.map_err(|e| e.to_string()),
+        Err(e) => Err(format!("file work stopped: {e}")),
+    }
+}
+
+pub fn hash_file(mut file: &File) -> std::io::Result<[u8; 32]> {
+    file.rewind()?;
+    Ok(*blake3::Hasher::new().update_reader(file)?.finalize().as_bytes())
+}
+
+#[derive(Debug)]
+pub struct Incoming {
+    id: String,
+    path: PathBuf,
+    file: Arc<File>,
+    have: u64,
+    len: u64,
+}
+
+impl Incoming {
+    /// Starts or resumes the transfer `id` and returns its offset. Deletes other transfers.
+    pub async fn begin(dir: &Path, id: String, len: u64) -> Result<(Self, u64), String> {
+        if !snapshot::is_id(&id) || len > SNAPSHOT_BYTES_MAX {
+            return Err(format!("snapshot id or length {len} is not allowed"));
+        }
+        let path = dir.join(format!("{id}.{PART}"));
+        let (dir, at) = (dir.to_owned(), path.clone());
+        let (file, have) = blocking(move || {
+            for entry in std::fs::read_dir(&dir)? {
+                let other = entry?.path();
+                if other != at && other.extension().is_some_and(|e| e == PART) {
+                    std::fs::remove_file(other)?;
+                }
+            }
+            let file =
+                File::options().create(true).truncate(false).read(true).write(true).open(&at)?;
+            let have = file.metadata()?.len();
+            if have > len {
+                file.set_len(0)?;
+                return Ok((file, 0));
+            }
+            Ok((file, have))
+        })
+        .await?;
+        Ok((Self { id, path, file: Arc::new(file), have, len }, have))
+    }
+
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Appends a chunk and returns the new length. Ignores chunks at any other offset.
+    pub async fn take(&mut self, offset: u64, data: Vec<u8>) -> Result<u64, String> {
+        let end = offset.checked_add(data.len() as u64).filter(|end| *end <= self.len);
+        let Some(end) = end else {
+            return Err(format!("snapshot {}: a chunk beyond its length", self.id));
+        };
+        if offset != self.have {
+            return Ok(self.have);
+        }
+        let file = self.file.clone();
+        blocking(move || file.write_all_at(&data, offset)).await?;
+        self.have = end;
+        Ok(end)
+    }
+
+    /// Syncs and verifies the complete file.
+    pub async fn finish(self, len: u64, hash: [u8; 32]) -> Result<SnapshotFile, String> {
+        if self.have != len || self.len != len {
+            return Err(format!("snapshot {}: received {} of {len} bytes", self.id, self.have));
+        }
+        let (file, path) = (self.file.clone(), self.path.clone());
+        let same = blocking(move || {
+            file.sync_all()?;
+            let same = hash_file(&file)? == hash;
+            if !same {
+                std::fs::remove_file(path)?;
+            }
+            Ok(same)
+        })
+        .await?;
+        if !same {
+            return Err(format!("snapshot {}: damaged in transit; begin again", self.id));
+        }
+        Ok(SnapshotFile { id: self.id, path: self.path, len })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_broken_transfer_resumes_and_damage_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let content: Vec<u8> = (0..50_000u32).flat_map(u32::to_le_bytes).collect();
+        let len = content.len() as u64;
+        let hash = *blake3::hash(&content).as_bytes();
+        let id = "0-1-2-3-abc";
+        std::fs::write(dir.path().join("0-1-1-1-old.part"), "x").unwrap();
+        let (mut first, at) = Incoming::begin(dir.path(), id.into(), len).await.unwrap();
+        assert_eq!(at, 0);
+        assert!(!dir.path().join("0-1-1-1-old.part").exists(), "older transfers are given up");
+        assert_eq!(first.take(0, content[..70_000].to_vec()).await.unwrap(), 70_000);
+        assert_eq!(first.take(0, content[..70_000].to_vec()).await.unwrap(), 70_000, "repeated");
+        assert_eq!(first.take(90_000, vec![1]).await.unwrap(), 70_000, "a gap is not taken");
+        assert!(first.take(len, vec![1]).await.is_err());
+        assert!(first.take(u64::MAX, vec![1]).await.is_err());
+        drop(first);
+        let (mut second, at) = Incoming::begin(dir.path(), id.into(), len).await.unwrap();
+        assert_eq!(at, 70_000, "goes on where it stopped");
+        second.take(at, content[70_000..].to_vec()).await.unwrap();
+        let done = second.finish(len, hash).await.unwrap();
+        assert_eq!(std::fs::read(&done.path).unwrap(), content);
+
+        let (third, _) = Incoming::begin(dir.path(), id.into(), len).await.unwrap();
+        let why = third.finish(len, [0; 32]).await.unwrap_err();
+        assert!(why.contains("damaged"), "{why}");
+        assert!(!done.path.exists(), "and begins from nothing");
+        for bad in ["../../etc/passwd", "a/b", ""] {
+            assert!(Incoming::begin(dir.path(), bad.into(), 1).await.is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests that span several modules of this crate.
+
+mod cluster;
+mod openraft_suite;
+mod rollback;
+mod state_machine;
