@@ -1,7 +1,7 @@
-//! What crosses borders between processes: the peer protocol and the JSON API.
+//! Messages between processes.
 //!
-//! [`peer`] is what homes and custodians say to each other, [`api`] is the JSON of the client and
-//! operator planes. Decisions about these messages are in the crates that receive them.
+//! [`peer`] is the binary protocol between homes and custodians, and [`api`] is the JSON of the HTTP
+//! planes. The crates that receive these messages decide what to do with them.
 #![forbid(unsafe_code)]
 
 #[macro_use]

@@ -1,8 +1,8 @@
-//! What defines an operation of the client plane, in one place.
+//! The single definition of a client operation.
 //!
-//! From an [`Operation`] follow the client's call, the home's route and the entry in the OpenAPI
-//! document. Declare one with `operation!`, next to its body and reply in [`api`](crate::api); the home's
-//! part is in `node/home/src/operations`.
+//! The client's call, the home's route and the OpenAPI entry are derived from an [`Operation`].
+//! Declare one with `operation!` in `api/client`, and implement it in `node/home/src/operations`.
+//! CONTRIBUTING.md has an example.
 
 use quorate_authz::grant::Action;
 use quorate_core::types::{AccountId, BlobId, ChatId, Revision};
@@ -18,56 +18,47 @@ pub use http::Method;
 
 /// Most items in a page of any list.
 pub const PAGE_ITEMS_MAX: usize = 256;
-/// Longest idempotency key, in characters.
 pub const IDEMPOTENCY_KEY_CHARS_MAX: usize = 64;
 
-/// One thing that a client can ask of a home.
+/// A request that a client can send to a home.
 pub trait Operation: Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Query parameters; [`Nothing`] for none.
     type Query: Serialize + DeserializeOwned + IntoParams + Send;
     /// The request's JSON; [`Nothing`] for none.
     type Body: RequestBody;
-    /// The reply's JSON; [`Nothing`] when the status says it all.
+    /// The reply's JSON; [`Nothing`] for none.
     type Reply: Serialize + DeserializeOwned + ToSchema + Send + 'static;
 
-    /// HTTP method.
     const METHOD: Method;
     /// Path with its parameters in braces.
     const PATH: &'static str;
     /// HTTP status of success.
     const STATUS: u16;
-    /// Whether a grant must be shown.
     const NEEDS_GRANT: bool;
     /// Whether `If-Match` must name the revision that is replaced.
     const REPLACES: bool;
-    /// Whether a browser's session cookie is taken in place of a grant.
+    /// Whether a session cookie is accepted instead of a grant.
     const TAKES_COOKIE: bool;
     /// Whether the reply has a revision, for its `ETag`.
     const HAS_REVISION: bool;
-    /// What the OpenAPI document says.
     const DESCRIPTION: Description;
 
-    /// Puts the operation together from an HTTP request.
-    ///
-    /// # Errors
-    /// [`InvalidRequest`] about a path parameter.
+    /// Builds the operation from an HTTP request. Fails if a path parameter is invalid.
     fn from_parts(parts: Parts<Self>) -> Result<Self, InvalidRequest>;
     /// The path with its parameters filled in.
     fn path(&self) -> String;
-    /// Query parameters, if the operation has any.
     fn query(&self) -> Option<&Self::Query>;
     /// The revision that is replaced, for `If-Match`.
     fn replaced(&self) -> Option<Revision>;
-    /// The request's body, if the operation has one.
     fn body(&self) -> Option<&Self::Body>;
-    /// The grant that the caller must show; `None`: the operation is open to everybody.
+    /// The grant that the caller needs, or `None` for a public operation.
     fn access(&self) -> Option<Access>;
-    /// The revision of what was replied, for its `ETag`.
+    /// The value of the reply's `ETag` header.
     fn revision(reply: &Self::Reply) -> Option<Revision>;
-    /// Where the thing that was created is found, for `Location`.
+    /// The value of the reply's `Location` header.
     fn location(reply: &Self::Reply) -> Option<String>;
 
-    /// Path and query, as a request line carries them.
+    /// The path followed by the query string.
     fn uri(&self) -> String {
         let query = self.query().map(serde_urlencoded::to_string);
         match query {
@@ -80,24 +71,21 @@ pub trait Operation: Clone + Debug + Serialize + DeserializeOwned + Send + Sync 
 /// The grant that an operation needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Access {
-    /// To read or to write.
     pub action: Action,
     /// The chats that the grant must name; none for lists and statements.
     pub chats: Vec<ChatId>,
 }
 
 impl Access {
-    /// To read these chats.
     pub fn read(chats: Vec<ChatId>) -> Self {
         Self { action: Action::Read, chats }
     }
-    /// To write in these chats.
     pub fn write(chats: Vec<ChatId>) -> Self {
         Self { action: Action::Write, chats }
     }
 }
 
-/// What the OpenAPI document says of an operation, beside its types.
+/// The texts of an operation in the OpenAPI document.
 #[derive(Clone, Copy, Debug)]
 pub struct Description {
     /// `operationId`.
@@ -108,55 +96,43 @@ pub struct Description {
     pub text: &'static [&'static str],
     /// Path parameters in order.
     pub parameters: &'static [PathParameter],
-    /// What the reply is.
+    /// Describes the successful reply.
     pub reply: &'static str,
-    /// What the header `authorization` carries.
+    /// Describes the `authorization` header.
     pub authorization: &'static str,
 }
 
-/// One parameter in a path.
 #[derive(Clone, Copy, Debug)]
 pub struct PathParameter {
-    /// Its name.
     pub name: &'static str,
-    /// What it is.
     pub text: &'static str,
-    /// Whether it is a number.
     pub is_number: bool,
 }
 
-/// Parts of an HTTP request, parsed as far as their types say.
+/// The parsed parts of an HTTP request.
 #[derive(Debug)]
 pub struct Parts<O: Operation> {
     /// Path parameters by name.
     pub path: HashMap<String, String>,
-    /// Query parameters.
     pub query: O::Query,
-    /// The revision in `If-Match`; 0 where the operation takes none.
+    /// The revision in `If-Match`, or 0 if the operation replaces nothing.
     pub revision: Revision,
-    /// The body.
     pub body: O::Body,
 }
 
 impl<O: Operation> Parts<O> {
-    /// A path parameter.
-    ///
-    /// # Errors
-    /// [`InvalidRequest`] when it does not parse.
+    /// Parses the path parameter `name`.
     pub fn segment<T: PathValue>(&self, name: &str) -> Result<T, InvalidRequest> {
         let text = self.path.get(name).map_or("", String::as_str);
         text.parse().map_err(|e: T::Err| InvalidRequest {
             code: "path_invalid",
-            detail: format!(
-                "{name} {:?} in the path: {e}",
-                text.chars().take(80).collect::<String>()
-            ),
+            detail: format!("{name} \"{text:.80}\" in the path: {e}"),
             next_step: "a chat id is 64 hex characters, a message id a decimal number",
         })
     }
 }
 
-/// A value that can stand in a path.
+/// A type that can be a path parameter.
 pub trait PathValue: FromStr<Err: Display> {
     /// Whether the OpenAPI document calls it an integer.
     const IS_NUMBER: bool = false;
@@ -169,20 +145,18 @@ impl PathValue for u64 {
     const IS_NUMBER: bool = true;
 }
 
-/// A request that is wrong whichever home it is sent to.
+/// An error that is found by looking at the request alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub struct InvalidRequest {
     /// Stable code, as in [`Problem`](crate::api::Problem).
     pub code: &'static str,
-    /// What is wrong, and where.
     pub detail: String,
-    /// What to do.
     pub next_step: &'static str,
 }
 
 impl InvalidRequest {
-    /// A body whose JSON has the right types and wrong values.
+    /// Reports a well-formed body with an invalid value.
     pub fn body(detail: impl Into<String>, next_step: &'static str) -> Self {
         Self { code: "body_invalid", detail: detail.into(), next_step }
     }
@@ -190,14 +164,10 @@ impl InvalidRequest {
 
 /// A request's JSON.
 pub trait RequestBody: Serialize + DeserializeOwned + ToSchema + Send {
-    /// Largest body, in bytes; 0: the request has none.
+    /// The size limit, or 0 if the request has no body.
     const BYTES_MAX: usize;
-    /// Checks what the types do not say. `bytes`: the length of the body's JSON.
-    ///
-    /// # Errors
-    /// [`InvalidRequest`].
-    fn check(&self, bytes: usize) -> Result<(), InvalidRequest> {
-        let _ = bytes;
+    /// Checks the rules that types cannot express, given the length of the body's JSON.
+    fn check(&self, _bytes: usize) -> Result<(), InvalidRequest> {
         Ok(())
     }
 }
@@ -207,7 +177,7 @@ pub trait RequestBody: Serialize + DeserializeOwned + ToSchema + Send {
 pub struct Nothing;
 
 impl<'de> Deserialize<'de> for Nothing {
-    /// Whatever is there is not looked at.
+    /// Accepts and ignores any value.
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         serde::de::IgnoredAny::deserialize(d).map(|_| Self)
     }
@@ -233,7 +203,7 @@ impl<const DEFAULT: usize> Default for PageLimit<DEFAULT> {
 }
 
 impl<'de, const DEFAULT: usize> Deserialize<'de> for PageLimit<DEFAULT> {
-    /// Refuses what is too large: a page that is silently shorter would look like the end.
+    /// Refuses a limit that is too large, because a silently shortened page would look like the end.
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         match usize::deserialize(d)? {
             n @ 1..=PAGE_ITEMS_MAX => Ok(Self(n)),
@@ -243,9 +213,6 @@ impl<'de, const DEFAULT: usize> Deserialize<'de> for PageLimit<DEFAULT> {
 }
 
 /// Refuses an idempotency key that is empty, too long or not printable.
-///
-/// # Errors
-/// [`InvalidRequest`] naming `place`.
 pub fn check_idempotency_key(place: &str, key: &str) -> Result<(), InvalidRequest> {
     let chars = key.chars().count();
     if (1..=IDEMPOTENCY_KEY_CHARS_MAX).contains(&chars) && !key.chars().any(char::is_control) {
@@ -256,7 +223,7 @@ pub fn check_idempotency_key(place: &str, key: &str) -> Result<(), InvalidReques
         detail: format!(
             "{place} must be 1 to {IDEMPOTENCY_KEY_CHARS_MAX} printable characters, it has {chars}"
         ),
-        next_step: "use a fresh random text such as a UUID for every intended change",
+        next_step: "use a new random text, such as a UUID, for every change",
     })
 }
 
@@ -280,20 +247,20 @@ macro_rules! value_or {
     };
 }
 
-/// Declares an [`Operation`]: a struct with the parameters of its path as fields, and `query`, the
-/// replaced revision and `body` where it has them.
+/// Declares a struct that implements [`Operation`].
 ///
-/// Sections come in this order; all but `tag` and `reply` may be left out:
+/// Its fields are the path parameters, plus `query`, the replaced revision and `body` if present.
+/// The sections must be in this order. Only `tag` and `reply` are required:
 ///
 /// - `tag`: the group in the OpenAPI document
 /// - `query`: the type of the query parameters
 /// - `replaces`: the field for the revision that `If-Match` names
 /// - `body`: the type of the JSON body
 /// - `grant`: `Read` or `Write`, and the chats that the grant must name
-/// - `authorization`: what the header carries, if not an ordinary grant
-/// - `cookie`: `true` where a browser's session cookie will do
+/// - `authorization`: the description of this header, if it is not an ordinary grant
+/// - `cookie`: `true` to accept a session cookie
 /// - `reply`: status, type and description
-/// - `revision`, `location`: what the headers `ETag` and `Location` say of the reply
+/// - `revision`, `location`: compute the headers `ETag` and `Location` from the reply
 macro_rules! operation {
     (
         $(#[doc = $text:literal])*
@@ -315,12 +282,9 @@ macro_rules! operation {
         #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
         pub struct $name {
             $( $(#[doc = $param_text])* pub $param: $param_type, )*
-            $( /// Query parameters.
-            pub query: $query, )?
-            $( /// The revision that is replaced.
-            pub $replaced: quorate_core::types::Revision, )?
-            $( /// The request's JSON.
-            pub body: $body, )?
+            $( pub query: $query, )?
+            $( pub $replaced: quorate_core::types::Revision, )?
+            $( pub body: $body, )?
         }
 
         impl $crate::operation::Operation for $name {

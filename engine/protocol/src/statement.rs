@@ -1,4 +1,4 @@
-//! Signing and checking what a custodian states: sealing keys and receipts.
+//! Signs and verifies a custodian's sealing keys, receipts and chain tips.
 
 use crate::peer::{ChainId, Receipt, SealingKeyStatement, SignedHead};
 use quorate_core::crypto::seal::RecipientPublic;
@@ -6,39 +6,26 @@ use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::types::{CustodianId, DeploymentId, RequestId, WallMs};
 use quorate_log::EntryRef;
 
-/// Longest life of a sealing version, in milliseconds (7 days).
+/// Longest lifetime of a sealing key version.
 pub const SEALING_LIFE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Why a statement or receipt is not to be believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StatementError {
-    /// The signature is not by the key in the custodian's descriptor.
     #[error("custodian {0}: the signature does not verify under the key in its descriptor")]
     Signature(CustodianId),
-    /// It speaks for another custodian.
-    #[error("a statement of custodian {got} where {expected} was asked")]
-    Custodian {
-        /// Named in it.
-        got: CustodianId,
-        /// Asked.
-        expected: CustodianId,
-    },
-    /// Its time is over.
+    #[error("expected a statement of custodian {expected}, but got one of {got}")]
+    Custodian { got: CustodianId, expected: CustodianId },
     #[error("custodian {0}: the sealing key has expired; ask again")]
     Expired(CustodianId),
-    /// It would live longer than allowed.
-    #[error("custodian {0}: the sealing key states a life over seven days")]
+    #[error("custodian {0}: the sealing key is valid for more than seven days")]
     TooLong(CustodianId),
-    /// It is about another chain.
     #[error("custodian {0}: the acknowledgement is about another chat or account")]
     Chain(CustodianId),
-    /// It answers another request.
     #[error("custodian {0}: the receipt answers another request")]
     Request(CustodianId),
 }
 
 impl SealingKeyStatement {
-    /// Signs a statement with the log key, which the descriptor names.
     pub fn sign(
         deployment: &DeploymentId,
         custodian: CustodianId,
@@ -52,10 +39,7 @@ impl SealingKeyStatement {
         out
     }
 
-    /// Checks who signed it, for whom it speaks, and that it lives at `now_ms`.
-    ///
-    /// # Errors
-    /// [`StatementError`].
+    /// Checks the custodian, the signature, and that the key is valid at `now_ms`.
     pub fn verify(
         &self,
         deployment: &DeploymentId,
@@ -63,12 +47,12 @@ impl SealingKeyStatement {
         log_key: &[u8; 32],
         now_ms: WallMs,
     ) -> Result<(), StatementError> {
-        named(&self.custodian, custodian)?;
-        signed(log_key, &self.signed_bytes(deployment), &self.signature, custodian)?;
+        check_custodian(&self.custodian, custodian)?;
+        check_signature(log_key, &self.signed_bytes(deployment), &self.signature, custodian)?;
         if self.expires_ms <= now_ms {
             return Err(StatementError::Expired(custodian.clone()));
         }
-        // A minute for clocks that differ.
+        // Allow one minute of clock skew.
         if self.expires_ms > now_ms.saturating_add(SEALING_LIFE_MS_MAX + 60_000) {
             return Err(StatementError::TooLong(custodian.clone()));
         }
@@ -77,7 +61,6 @@ impl SealingKeyStatement {
 }
 
 impl Receipt {
-    /// Signs a receipt with the log key.
     pub fn sign(
         deployment: &DeploymentId,
         custodian: CustodianId,
@@ -97,10 +80,7 @@ impl Receipt {
         out
     }
 
-    /// Checks who signed it and which request it answers.
-    ///
-    /// # Errors
-    /// [`StatementError`].
+    /// Checks the custodian, the request id and the signature.
     pub fn verify(
         &self,
         deployment: &DeploymentId,
@@ -108,16 +88,16 @@ impl Receipt {
         request: &RequestId,
         log_key: &[u8; 32],
     ) -> Result<(), StatementError> {
-        named(&self.custodian, custodian)?;
+        check_custodian(&self.custodian, custodian)?;
         if self.request != *request {
             return Err(StatementError::Request(custodian.clone()));
         }
-        signed(log_key, &self.signed_bytes(deployment), &self.signature, custodian)
+        check_signature(log_key, &self.signed_bytes(deployment), &self.signature, custodian)
     }
 }
 
 impl SignedHead {
-    /// Signs that a chain ends here, as `entry` of the log found it.
+    /// Signs the tip of a chain as of the log entry `entry`.
     pub fn sign(
         deployment: &DeploymentId,
         custodian: CustodianId,
@@ -139,10 +119,7 @@ impl SignedHead {
         out
     }
 
-    /// Checks who signed it and which chain it is about.
-    ///
-    /// # Errors
-    /// [`StatementError`].
+    /// Checks the custodian, the chain and the signature.
     pub fn verify(
         &self,
         deployment: &DeploymentId,
@@ -150,22 +127,22 @@ impl SignedHead {
         chain: &ChainId,
         log_key: &[u8; 32],
     ) -> Result<(), StatementError> {
-        named(&self.custodian, custodian)?;
+        check_custodian(&self.custodian, custodian)?;
         if self.chain != *chain {
             return Err(StatementError::Chain(custodian.clone()));
         }
-        signed(log_key, &self.signed_bytes(deployment), &self.signature, custodian)
+        check_signature(log_key, &self.signed_bytes(deployment), &self.signature, custodian)
     }
 }
 
-fn named(got: &CustodianId, expected: &CustodianId) -> Result<(), StatementError> {
+fn check_custodian(got: &CustodianId, expected: &CustodianId) -> Result<(), StatementError> {
     if got == expected {
         return Ok(());
     }
     Err(StatementError::Custodian { got: got.clone(), expected: expected.clone() })
 }
 
-fn signed(
+fn check_signature(
     key: &[u8; 32],
     bytes: &[u8],
     signature: &[u8],

@@ -248,7 +248,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let dates = |d: &Path| rewritten(d, "\\\"epoch\\\":0", "\\\"epoch\\\":1");
     change("another-epoch", &dates, signature);
     let gone = |d: &Path| std::fs::remove_file(d.join("part-000001.json")).unwrap();
-    change("a-part-less", &gone, "not whole");
+    change("a-part-less", &gone, "incomplete");
     let part: Value = serde_json::from_str(&sealed).unwrap();
     let record = part["part"]["records"][0].as_str().unwrap();
     let flipped = if record.starts_with('A') { "B" } else { "A" };

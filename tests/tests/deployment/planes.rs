@@ -92,7 +92,10 @@ fn all_routes() -> Vec<(String, String, String)> {
         out.extend(found.into_iter().map(named));
     }
     // Operations are not written as `.route(…)`, but the OpenAPI document lists them all.
-    let document = serde_json::to_value(quorate_home_node::client_plane().document()).unwrap();
+    let document = serde_json::to_value(
+        quorate_home_node::client_plane::<quorate_home_node::Home>().document(),
+    )
+    .unwrap();
     for (path, methods) in document["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().keys();
         out.extend(methods.map(|method| ("client".into(), method.to_uppercase(), path.clone())));

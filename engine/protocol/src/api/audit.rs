@@ -1,4 +1,4 @@
-//! The audit plane's JSON. Checkpoints, tiles and bundles are as their standards say.
+//! The audit plane's JSON. Checkpoints, tiles and bundles use the C2SP formats instead.
 
 pub use quorate_log::publish::{BundleOpenings, EntryOpenings};
 

@@ -1,11 +1,9 @@
-//! The operator plane's JSON of a disclosure order's execution, and what its
-//! recipient checks.
+//! The format of a disclosure order's result, and the checks that its recipient runs.
 //!
-//! A result comes in parts: so much of one chat each. Every part has a manifest
-//! of all its records and of every key that was opened for it, signed by the
-//! home. The parts of a chat follow each other from its beginning to its end,
-//! so none can be left out or added, and each record is sealed to its place.
-//! Large objects have parts of their own ([`objects`]).
+//! A result consists of parts, each with a range of one chat. The home signs a manifest for each
+//! part that lists its records and the keys that were opened. The parts of a chat link to each other,
+//! so none can be omitted or added, and each record is bound to its position. Large objects have
+//! their own parts ([`objects`]).
 
 pub mod objects;
 
@@ -27,13 +25,12 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Most records in one part; also bounds the keys that are asked for at once.
+/// Most records in one part. This also limits the keys in one release.
 pub const PART_RECORDS_MAX: usize = 256;
-/// Sealed bytes of records in one part; the record that goes over it ends the part.
+/// A part ends with the record that exceeds this size.
 pub const PART_BYTES_MAX: usize = 2 << 20;
-/// Most records looked at for one part, in the order's dates or not.
+/// Most records scanned for one part, including those outside the order's dates.
 pub const PART_LOOKED_AT_MAX: usize = 8192;
-/// Longest signed part as JSON, in bytes.
 pub const PART_JSON_BYTES_MAX: usize = 16 << 20;
 
 /// `POST /v1/orders/{order}/execute`
@@ -42,31 +39,27 @@ pub const PART_JSON_BYTES_MAX: usize = 16 << 20;
 pub struct ExecuteOrder {
     /// The order, as its submitter signed it.
     pub statement: Statement,
-    /// One chat of its scope, hex; none: the part that lists the chats of the order's accounts.
+    /// A chat in the order's scope. `None` requests the [`Listing`].
     pub chat: Option<ChatId>,
     /// Message to begin at; 0 is the chat's profile.
     pub from: MessageId,
-    /// What of the chat's large objects is asked for, instead of messages.
+    /// Requests the chat's objects instead of its messages.
     #[serde(default)]
     pub objects: Option<ObjectsOf>,
 }
 
-/// The manifest of the first part of a result whose order names accounts: which chats custodians
-/// say these lead to. A part for each of them follows, and one for each chat that the order names.
+/// The chats of an order's accounts. This is the first manifest if the order names accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listing {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The home.
     pub home: HomeId,
-    /// The order.
     pub order: OrderId,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
-    /// The chats that at least one custodian says so of.
+    /// The chats that at least one custodian reported.
     pub chats: BTreeSet<ChatId>,
-    /// The custodians that said so.
+    /// The custodians that answered.
     pub told: BTreeSet<CustodianId>,
 }
 
@@ -74,17 +67,16 @@ pub struct Listing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordsOf {
-    /// Everybody's: the order names the chat.
+    /// All records, because the order names the chat.
     #[default]
     Everybody,
-    /// Those that a device of the order's accounts wrote, and nobody else's: the order names accounts.
+    /// Only the records that devices of the order's accounts wrote.
     Accounts,
 }
 
-/// Of every manifest, of whichever kind: who signed it, and when.
+/// The fields that all kinds of manifest share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedBy {
-    /// The home.
     pub home: HomeId,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
@@ -94,7 +86,7 @@ pub struct SignedBy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
-    /// A [`Manifest`] as JSON: the very text that is signed.
+    /// The exact JSON of the [`Manifest`] that is signed.
     pub manifest: String,
     /// Base64 of the encapsulation to the recipient.
     pub encapsulated: String,
@@ -106,7 +98,6 @@ pub struct Part {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignedPart {
-    /// What is signed.
     pub part: Part,
     /// Base64 of the certificate (DER) of the home's node that signed.
     pub certificate: String,
@@ -114,24 +105,18 @@ pub struct SignedPart {
     pub signature: String,
 }
 
-/// What a part holds, and what was opened for it.
+/// Lists the records of a part, and the keys that were opened for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The home.
     pub home: HomeId,
-    /// The order.
     pub order: OrderId,
-    /// The chat.
     pub chat: ChatId,
-    /// Whose records it holds.
-    #[serde(default)]
     pub records_of: RecordsOf,
     /// Whether this home holds the chat at all.
     pub held: bool,
-    /// The first message that was looked at.
+    /// The first message that was scanned.
     pub from: MessageId,
     /// Where the next part begins; `None`: the chat ends here.
     pub next: Option<MessageId>,
@@ -151,11 +136,9 @@ pub struct Manifest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenedEpoch {
-    /// Its number in the chat.
     pub epoch: EpochNo,
-    /// The dealing.
     pub key: KeyId,
-    /// The custodians whose shares opened it, and the entry of each one's log.
+    /// The custodians that released shares, each with its log entry.
     pub releases: Vec<(CustodianId, u64)>,
 }
 
@@ -163,13 +146,10 @@ pub struct OpenedEpoch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WithheldEpoch {
-    /// Its number in the chat.
     pub epoch: EpochNo,
-    /// The dealing.
     pub key: KeyId,
-    /// Why.
     pub why: Withheld,
-    /// How many records of this part it has in the order's dates.
+    /// The number of records that are withheld from this part.
     pub records: usize,
 }
 
@@ -177,12 +157,11 @@ pub struct WithheldEpoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Withheld {
-    /// It is still being written; released once its successor is stored.
+    /// The epoch is still open. It can be released once the next epoch is stored.
     StillWritten,
-    /// So many custodians destroyed their share that nothing opens it any more.
+    /// Too many custodians have destroyed their shares.
     Destroyed,
-    /// By so many custodians' clocks it is not of the order's dates, or not yet over, or by their
-    /// statements of members no account's of the order, that the others do not suffice.
+    /// Too many custodians consider it outside the order's dates or accounts, or still open.
     OutsideThere,
 }
 
@@ -190,83 +169,64 @@ pub enum Withheld {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listed {
-    /// Its number in the chat.
     pub message: MessageId,
-    /// Its revision.
     pub revision: Revision,
     /// The epoch it was sealed under.
     pub epoch: EpochNo,
-    /// When it was last written: what the order's dates are compared with.
+    /// The time of the last write, which must be within the order's dates.
     pub written_ms: WallMs,
     /// Hash of the record as it is sealed to the recipient.
     pub sealed: HexBytes<32>,
     /// Length of the record before it was sealed, as JSON.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 
-/// What is in a sealed record.
+/// A decrypted record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Disclosed {
-    /// The chat.
     pub chat: ChatId,
-    /// Its number there; 0 is the chat's profile.
+    /// Message 0 is the chat's profile.
     pub message: MessageId,
-    /// Its revision.
     pub revision: Revision,
-    /// When it was first written.
     pub sent_ms: WallMs,
-    /// When it was last edited.
     pub edited_ms: Option<WallMs>,
     /// Device that wrote it first.
     pub device: String,
-    /// What it says.
     pub content: Content,
 }
 
-/// Why an order cannot be executed, or a result is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DisclosureError {
-    /// The order.
     #[error("the order: {0}")]
     Order(String),
-    /// A part is not what it should be.
     #[error("part {part}: {why}")]
     Part {
-        /// Its number, from 1.
+        /// Starts at 1.
         part: usize,
-        /// What is wrong with it.
         why: String,
     },
-    /// Something is missing.
-    #[error("the result is not whole: {0}")]
+    #[error("the result is incomplete: {0}")]
     Missing(String),
 }
 
-/// What a home's node signs.
+/// Returns the bytes that a home node signs for a manifest.
 pub fn signed_bytes(deployment: &DeploymentId, manifest: &str) -> Vec<u8> {
-    let mut out = labels::SIGN_DISCLOSURE.as_bytes().to_vec();
-    out.push(0);
-    out.extend_from_slice(&deployment.0);
-    out.extend_from_slice(manifest.as_bytes());
-    out
+    [labels::SIGN_DISCLOSURE.as_bytes(), &[0], &deployment.0, manifest.as_bytes()].concat()
 }
 
-/// The order in `paper`, its id, and whom results are sealed to. Its submitter signed it.
-///
-/// # Errors
-/// [`DisclosureError::Order`].
+/// Parses an order, and checks the submitter's signature and the recipient's key.
 pub fn read_order(
-    paper: &Envelope,
+    statement: &Envelope,
     deployment: &DeploymentId,
 ) -> Result<(OrderId, Order, RecipientPublic), DisclosureError> {
     let wrong = |e: &dyn std::fmt::Display| DisclosureError::Order(e.to_string());
-    let signers = paper.signers(labels::SIGN_OFFICER, deployment);
+    let signers = statement.signers(labels::SIGN_OFFICER, deployment);
     let signers = signers.map_err(|e| wrong(&e))?;
-    let order = match Signed::read(paper).map_err(|e| wrong(&e))? {
+    let order = match Signed::read(statement).map_err(|e| wrong(&e))? {
         Signed::Order(order) => order,
-        _ => return Err(wrong(&"the statement is another")),
+        _ => return Err(wrong(&"the statement is not an order")),
     };
     if !signers.contains(&order.submitted_by.0) {
         return Err(wrong(&"it is not signed by the submitter it names"));
@@ -276,16 +236,13 @@ pub fn read_order(
     let usable = recipient.validate();
     usable.map_err(|e| {
         wrong(&format_args!(
-            "its recipient's key cannot be sealed to ({e}); a new order is needed, with a key of `quorate order recipient-key`"
+            "its recipient's key cannot be sealed to ({e}); submit a new order with a key from `quorate order recipient-key`"
         ))
     })?;
-    Ok((order_id(paper), order, recipient))
+    Ok((order_id(statement), order, recipient))
 }
 
-/// The first part of a result whose order names accounts.
-///
-/// # Errors
-/// [`DisclosureError`], when it is none, or of another order.
+/// Parses the [`Listing`] of a result, and checks that it belongs to the order.
 pub fn read_listing(
     id: &OrderId,
     deployment: &DeploymentId,
@@ -295,20 +252,18 @@ pub fn read_listing(
     let listing: Listing = serde_json::from_str(&part.manifest)
         .map_err(|e| wrong(format!("the list of the accounts' chats cannot be read: {e}")))?;
     if listing.order != *id || listing.deployment != *deployment {
-        return Err(wrong(format!("it is of order {}", listing.order)));
+        return Err(wrong(format!("it belongs to order {}", listing.order)));
     }
     if !part.records.is_empty() {
-        return Err(wrong("it lists chats, and has records".into()));
+        return Err(wrong("a list of chats must not have records".into()));
     }
     Ok(listing)
 }
 
-/// The result in `parts`, opened with the recipient's key: the listing if the order names accounts,
-/// then each chat's parts in order, from its beginning to its end. Whoever calls this has verified each part's signature.
+/// Decrypts a result and checks that it is complete. One invalid part fails the whole result.
 ///
-/// # Errors
-/// [`DisclosureError`], at the first thing that is not as it should be: nothing of such a result
-/// is given out.
+/// `parts` has the listing, if the order names accounts, and then all parts of each chat in order.
+/// The caller must have verified the signature of each part.
 pub fn open_result(
     (id, order): (&OrderId, &Order),
     deployment: &DeploymentId,
@@ -334,15 +289,13 @@ pub fn open_result(
         let manifest: Manifest = serde_json::from_str(&part.manifest)
             .map_err(|e| wrong(format!("the manifest cannot be read: {e}")))?;
         if manifest.order != *id || manifest.deployment != *deployment {
-            return Err(wrong(format!("it is of order {}", manifest.order)));
+            return Err(wrong(format!("it belongs to order {}", manifest.order)));
         }
-        if listing.as_ref().is_some_and(|l| l.home != manifest.home) {
-            return Err(wrong(format!("it is home {}'s", manifest.home)));
+        let home = listing.as_ref().map(|l| &l.home).or(manifests.last().map(|m| &m.home));
+        if home.is_some_and(|home| *home != manifest.home) {
+            return Err(wrong(format!("it is from another home, {}", manifest.home)));
         }
         let expected = match manifests.last() {
-            Some(before) if before.home != manifest.home => {
-                return Err(wrong(format!("it is home {}'s", manifest.home)));
-            }
             Some(Manifest { chat, next: Some(next), .. }) => (*chat, *next),
             _ => (manifest.chat, 0),
         };
@@ -350,16 +303,10 @@ pub fn open_result(
         if (manifest.chat, manifest.from) != expected || !fresh {
             let (chat, from) = (manifest.chat, manifest.from);
             return Err(wrong(format!(
-                "chat {chat} from message {from} is out of order: a part is missing, doubled or not of this result"
+                "chat {chat} from message {from} is out of order: a part is missing, repeated or from another result"
             )));
         }
-        let named = order.scope.chats.contains(&manifest.chat);
-        if named != (manifest.records_of == RecordsOf::Everybody) {
-            let chat = manifest.chat;
-            return Err(wrong(format!(
-                "it says other than the order whose records of chat {chat} are in scope"
-            )));
-        }
+        check_scope(order, manifest.chat, manifest.records_of, "records").map_err(wrong)?;
         if manifest.next.is_none() {
             ended.insert(manifest.chat);
         }
@@ -367,10 +314,17 @@ pub fn open_result(
         manifests.push(manifest);
     }
     if let Some(chat) = chats.iter().find(|c| !ended.contains(*c)) {
-        let why = format!("the end of chat {chat} is not there");
-        return Err(DisclosureError::Missing(why));
+        return Err(DisclosureError::Missing(format!("the end of chat {chat} is missing")));
     }
     Ok((manifests, out))
+}
+
+/// Checks that a part covers all members of a chat exactly if the order names that chat.
+fn check_scope(order: &Order, chat: ChatId, of: RecordsOf, items: &str) -> Result<(), String> {
+    if order.scope.chats.contains(&chat) == (of == RecordsOf::Everybody) {
+        return Ok(());
+    }
+    Err(format!("it disagrees with the order about whose {items} of chat {chat} are in scope"))
 }
 
 fn open_part(
@@ -415,21 +369,20 @@ fn open_part(
         }
         let sealed = listed_bytes(sealed, &listed.sealed).map_err(|why| of(&why))?;
         let plain = receiver.open(message, listed.revision, &sealed);
-        let plain =
-            plain.map_err(|_| of("does not open: it was sealed to another key or place"))?;
+        let plain = plain.map_err(|_| of("cannot be decrypted: wrong key or position"))?;
         let record: Disclosed = serde_json::from_slice(&plain).map_err(|e| of(&e.to_string()))?;
-        let said = (record.chat, record.message, record.revision);
-        if said != (m.chat, message, listed.revision)
+        let decrypted = (record.chat, record.message, record.revision);
+        if decrypted != (m.chat, message, listed.revision)
             || record.edited_ms.unwrap_or(record.sent_ms) != listed.written_ms
         {
-            return Err(of("says another place than the manifest"));
+            return Err(of("has another position than in the manifest"));
         }
         out.push(record);
     }
     Ok(out)
 }
 
-/// What opens a part, from the encapsulation that its manifest lists.
+/// Prepares to decrypt a part, after checking its encapsulation against the manifest.
 fn receiver(
     at: PartBinding,
     part: &Part,
@@ -444,7 +397,7 @@ fn receiver(
     PartReceiver::new(key, at, &encapsulated).map_err(|e| e.to_string())
 }
 
-/// A sealed record, if it is the one that the manifest lists.
+/// Decodes a sealed record, and checks its hash against the manifest.
 fn listed_bytes(sealed: &str, listed: &HexBytes<32>) -> Result<Vec<u8>, String> {
     let sealed = STANDARD.decode(sealed).map_err(|e| e.to_string())?;
     match hash(&sealed) == listed.0 {

@@ -1,11 +1,10 @@
-//! The operator plane's JSON about a node's own keys: slots, ceremonies, locks.
+//! Key slots and key ceremonies of a custodian node. Each `reason` is recorded in the log.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::Zeroize;
 
-/// A secret on its way between an operator and a node, over TLS: wiped when
-/// dropped, printed by nobody.
+/// A secret in a JSON body. It is wiped on drop and hidden from `Debug`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretText(pub String);
@@ -21,79 +20,70 @@ impl fmt::Debug for SecretText {
     }
 }
 
-/// `GET /v1/keys`, and part of every answer under it.
+/// The reply to `GET /v1/keys`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysView {
-    /// The node.
     pub node: u64,
-    /// Whether its root and keys are loaded.
+    /// Whether the node is unlocked.
     pub open: bool,
-    /// Whether nothing was set up yet: the first slot opens it.
+    /// Whether the node has no key slot yet. Adding the first one unlocks it.
     pub new: bool,
     /// The provider in its configuration.
     pub provider: String,
-    /// Whether the root's memory is locked and left out of core dumps.
+    /// Whether the root key is in locked memory that core dumps exclude.
     pub memory_locked: bool,
-    /// What opens its root.
     pub slots: Vec<SlotView>,
-    /// Holders who are bringing their shares.
     pub gathering: Option<GatheringView>,
-    /// New shares being dealt.
     pub rekey: Option<RekeyView>,
 }
 
-/// One key slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotView {
-    /// Its name.
     pub name: String,
     /// `key-file`, `passphrase`, `shares` or `pkcs11`.
     pub provider: String,
-    /// Who must come together, for shares.
+    /// For `shares`: which holders are needed.
     pub holders: Option<String>,
-    /// The ceremony that dealt the shares, hex.
+    /// Id of the ceremony that created the shares, hex.
     pub ceremony: Option<String>,
-    /// Everything public of it, hex, for other nodes of the custodian.
+    /// The slot's public data, hex. It can be copied to the custodian's other nodes.
     pub public: String,
 }
 
-/// Holders who are bringing their shares.
+/// A ceremony in which holders submit their shares to open a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatheringView {
-    /// Its nonce, hex; each holder's step names it.
+    /// A random id, hex, that each holder's request must include.
     pub ceremony: String,
-    /// The slot.
     pub slot: String,
-    /// `unlock` or `check`.
     pub purpose: Purpose,
-    /// Who must come together.
+    /// Which holders are needed.
     pub holders: String,
-    /// Who has come.
+    /// The holders who have submitted their shares.
     pub have: Vec<String>,
 }
 
-/// New shares being dealt.
+/// A ceremony that gives new shares to holders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RekeyView {
-    /// Its nonce, hex.
+    /// A random id, hex.
     pub ceremony: String,
-    /// What holders prove possession to, hex.
+    /// The challenge for the holders' proofs of possession, hex.
     pub challenge: String,
-    /// The slot.
     pub slot: String,
-    /// Who will hold shares.
+    /// The holders of the new shares.
     pub holders: String,
-    /// Who has proved possession.
+    /// The holders who have proved possession.
     pub confirmed: Vec<String>,
 }
 
-/// What a slot is opened for.
+/// Why a slot is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
-    /// To load the keys.
+    /// Load the keys.
     Unlock,
-    /// To see that it would open, and keep nothing.
+    /// Only test that the slot can be opened.
     Check,
 }
 
@@ -101,17 +91,15 @@ pub enum Purpose {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenRequest {
-    /// What for.
     pub purpose: Purpose,
-    /// Why; stands in the log.
     pub reason: String,
-    /// The slot; not needed with a share, which names its own.
+    /// Not needed with a share, which names its slot.
     pub slot: Option<String>,
-    /// The slot's unlock key, hex, as a passphrase gives it.
+    /// The key derived from the slot's passphrase, hex.
     pub unlock_key: Option<SecretText>,
-    /// A holder's share, as in its file.
+    /// The content of a holder's share file.
     pub share: Option<SecretText>,
-    /// The gathering joined; the first holder names none and begins one.
+    /// The ceremony to join. The first holder omits it to start one.
     pub ceremony: Option<String>,
 }
 
@@ -119,7 +107,6 @@ pub struct OpenRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LockRequest {
-    /// Why; stands in the log.
     pub reason: String,
 }
 
@@ -127,15 +114,14 @@ pub struct LockRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RekeyRequest {
-    /// The slot to put in or replace; not needed with `public`.
+    /// The slot to add or replace. Not needed with `public`.
     pub slot: Option<String>,
-    /// Why; stands in the log.
     pub reason: String,
-    /// Deal shares to these: a ceremony begins.
+    /// Starts a ceremony that gives shares to these holders.
     pub holders: Option<String>,
-    /// A slot made elsewhere: of a passphrase, or from another node.
+    /// Installs a slot that was derived from a passphrase or copied from another node.
     pub public: Option<String>,
-    /// A slot of the provider that the node is configured with (`key-file`, `pkcs11`).
+    /// Uses the node's configured provider (`key-file` or `pkcs11`).
     #[serde(default)]
     pub own: bool,
 }
@@ -144,9 +130,7 @@ pub struct RekeyRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {
-    /// The ceremony.
     pub ceremony: String,
-    /// Whose share.
     pub holder: String,
 }
 
@@ -154,9 +138,7 @@ pub struct CollectRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmRequest {
-    /// The ceremony.
     pub ceremony: String,
-    /// Who proves possession.
     pub holder: String,
     /// The proof, hex.
     pub proof: String,
@@ -168,7 +150,6 @@ pub struct ConfirmRequest {
 pub struct RotateRequest {
     /// `sealing` or `wrapping`.
     pub kind: String,
-    /// Why; stands in the log.
     pub reason: String,
 }
 
@@ -178,39 +159,35 @@ pub struct RotateRequest {
 pub struct NamedRequest {
     /// The ceremony or slot.
     pub name: String,
-    /// Why; stands in the log.
     pub reason: String,
 }
 
-/// What a step about keys led to.
+/// The reply to a [`KeysStep`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysDone {
-    /// What is so now, in words.
     pub detail: String,
-    /// The keys after it.
     pub view: KeysView,
-    /// A holder's share, for the holder's file; `collect` only.
+    /// The holder's new share. Only `collect` returns it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<SecretText>,
 }
 
-/// What an operator asks about a node's keys.
+/// An operator's request about a node's keys.
 #[derive(Clone, Debug)]
 pub enum KeysStep {
-    /// Open or check a slot.
     Open(OpenRequest),
-    /// Drop the keys.
+    /// Wipes the keys from memory.
     Lock(LockRequest),
-    /// Put a slot in or replace it.
+    /// Adds or replaces a slot.
     Rekey(RekeyRequest),
-    /// Take a new share.
+    /// Fetches a holder's new share.
     Collect(CollectRequest),
-    /// Prove that it was taken.
+    /// Proves that the holder has the new share.
     Confirm(ConfirmRequest),
-    /// Give a ceremony up.
+    /// Cancels a ceremony.
     Cancel(NamedRequest),
-    /// Take a slot out.
+    /// Removes a slot.
     Remove(NamedRequest),
-    /// Bring the next version of a key into use.
+    /// Switches to the next version of a key.
     Rotate(RotateRequest),
 }

@@ -1,52 +1,43 @@
-//! The operator plane's JSON about officers, what they decide, and disclosure orders.
+//! The operator plane's JSON for officers, proposals and disclosure orders.
 //!
-//! Signed statements go over it as they are. Whoever signs one reads the
-//! statement itself and not what a node says beside it.
+//! Statements are passed on unchanged. An officer must read the statement itself before signing,
+//! because the other fields are only the node's claims. Ids are hex, and times are Unix milliseconds.
 
 use super::registry::Statement;
 use quorate_authz::officers::{Floor, ProposalOutcome};
 use quorate_authz::orders::OrderStatus;
 use serde::{Deserialize, Serialize};
 
-/// Largest body of a handed-in statement, in bytes.
 pub const STATEMENT_BODY_BYTES_MAX: usize = 40 << 10;
 
 /// `GET /v1/officers`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfficersView {
-    /// Deployment id, hex.
     pub deployment: String,
-    /// The custodian.
     pub custodian: String,
-    /// Entries in its log that this answer includes.
+    /// The size of the custodian's log that this reply reflects.
     pub position: u64,
     /// Who they are; `None`: nobody yet, operators decide alone.
     pub roster: Option<RosterView>,
-    /// What the custodian was built with, or what its officers raised it to.
+    /// The minimum requirements for policies: built in, or raised by the officers.
     pub floor: Floor,
-    /// How long an approved order waits at least, in milliseconds.
+    /// Minimum wait between an order's approval and its first release.
     pub cool_off_ms: u64,
-    /// How long a recovery that begins now waits at least, in milliseconds.
+    /// Minimum wait for an account recovery that starts now.
     pub recovery_wait_ms: u64,
-    /// Proposals that take decisions, the soonest to expire first.
+    /// Open proposals, in order of expiry.
     pub proposals: Vec<ProposalView>,
-    /// Auditors who may read the log's entries and openings, each until its time is over.
-    #[serde(default)]
+    /// Auditors who may read the log's entries and disclosed fields.
     pub auditors: Vec<AuditorView>,
-    /// Homes, identity authorities and other custodians: who counts, and who waits for officers.
-    #[serde(default)]
+    /// Homes, identity authorities and peer custodians, whether approved or not.
     pub trusted: Vec<TrustedView>,
 }
 
-/// Whose descriptor it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrustedRole {
-    /// A home.
     Home,
-    /// An identity authority.
     Authority,
-    /// Another custodian.
     Custodian,
 }
 
@@ -60,62 +51,52 @@ impl std::fmt::Display for TrustedRole {
     }
 }
 
-/// Whether anything follows from a descriptor.
+/// Whether the custodian trusts an entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrustedState {
-    /// It counts here.
     InEffect,
-    /// In the trust directory, and not approved by the officers: nothing follows from it.
+    /// Its descriptor is in the trust directory, but the officers have not approved it.
     Waits,
-    /// It would count, and the node that answers has no descriptor of it.
+    /// It is approved, but this node does not have its descriptor.
     NoDescriptor,
 }
 
 /// A home, an identity authority or another custodian, as one node of the custodian sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrustedView {
-    /// What it is.
     pub role: TrustedRole,
-    /// Its name.
     pub id: String,
     /// The legal entity that runs it.
     pub entity: String,
-    /// What officers approve, hex: of a home the hash of its CA, of an authority its identity
-    /// key, of a custodian the hash of its identity key.
+    /// The hex value that officers approve: the hash of a home's CA, an authority's identity key,
+    /// or the hash of a custodian's identity key.
     pub key: String,
-    /// Whether it counts.
     pub state: TrustedState,
 }
 
-/// One auditor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditorView {
     /// Hex id: the hash of the key.
     pub id: String,
-    /// For people.
     pub name: String,
     /// Ed25519 key, hex.
     pub public: String,
-    /// Unix milliseconds.
     pub expires_ms: u64,
 }
 
 /// A custodian's officers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterView {
-    /// How many must agree.
+    /// How many officers must agree.
     pub quorum: usize,
-    /// Who they are, by id.
     pub officers: Vec<OfficerView>,
 }
 
-/// One officer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfficerView {
     /// Hex id: the hash of the key.
     pub id: String,
-    /// For people.
     pub name: String,
     /// Ed25519 key, hex.
     pub public: String,
@@ -126,45 +107,35 @@ pub struct OfficerView {
 pub struct ProposalView {
     /// Hex id: the hash of the statement's payload.
     pub id: String,
-    /// As it was signed.
     pub statement: Statement,
-    /// What became of it.
     pub outcome: ProposalOutcome,
-    /// Not decided from then on, Unix milliseconds.
     pub expires_ms: u64,
-    /// Officers for it, hex.
     pub approvals: Vec<String>,
-    /// Officers against it, hex.
     pub rejections: Vec<String>,
 }
 
 /// `GET /v1/orders`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrdersView {
-    /// Entries in the custodian's log that this answer includes.
+    /// The size of the custodian's log that this reply reflects.
     pub position: u64,
     /// Every order submitted here, up to 1,024, by id.
     pub orders: Vec<OrderView>,
 }
 
-/// One order, as it stands at one custodian.
+/// The state of an order at one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderView {
     /// Hex id: the hash of the statement's payload, the same everywhere.
     pub id: String,
-    /// As it was signed.
     pub statement: Statement,
-    /// Where it stands now.
     pub status: OrderStatus,
-    /// Who submitted it, hex.
     pub submitter: String,
-    /// When, Unix milliseconds.
     pub submitted_ms: u64,
-    /// Nothing is released from then on.
     pub expires_ms: u64,
-    /// Officers for it, hex, and when each said so.
+    /// The officers who approved, each with the time.
     pub approvals: Vec<(String, u64)>,
-    /// Officers against it, hex, and why.
+    /// The officers who rejected, each with the reason.
     pub rejections: Vec<(String, String)>,
     /// Log entry of the first release.
     pub executed: Option<u64>,
@@ -173,47 +144,39 @@ pub struct OrderView {
 /// `GET /v1/orders/{id}`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderDetail {
-    /// Entries in the custodian's log that this answer includes.
+    /// The size of the custodian's log that this reply reflects.
     pub position: u64,
-    /// The order.
     pub order: OrderView,
-    /// Every chat and epoch that would open at this custodian.
+    /// The chats and epochs whose shares this custodian would release.
     pub scope: Vec<ChatScope>,
 }
 
-/// What an order would open of one chat.
+/// The epochs of one chat that an order covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatScope {
-    /// The chat, hex.
     pub chat: String,
-    /// Whether the order names it: then records of everybody in it are in scope, else only those
-    /// of the order's accounts.
+    /// Whether the order names the chat. If not, it covers only the records of its accounts.
     pub named: bool,
     /// Epochs that overlap the order's dates and whose share is still held, oldest first.
     pub epochs: Vec<EpochView>,
-    /// Whether there are more than could be listed.
+    /// Whether the list is truncated.
     pub more: bool,
 }
 
 /// One key epoch in an order's scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochView {
-    /// Its number in the chat.
     pub epoch: u32,
-    /// The dealing, hex.
     pub key: String,
-    /// When it counts as begun, Unix milliseconds.
     pub from_ms: u64,
-    /// When it counts as ended.
     pub to_ms: u64,
-    /// Whether it is over; until then it is not released.
+    /// Whether the epoch has ended. Open epochs are not released.
     pub closed: bool,
 }
 
-/// `POST /v1/officers/statements`: what officers signed, of any type.
+/// `POST /v1/officers/statements`: submits any statement that officers signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HandIn {
-    /// The statement; it decides on its own, whoever hands it in.
     pub statement: Statement,
 }

@@ -1,6 +1,6 @@
-//! The operator plane's JSON. Only an operator certificate of the very cluster
-//! gets this far; what the officers' quorum will have to sign later stands as
-//! `reason` in the custodian's log for now.
+//! The operator plane's JSON for status, freezes and cluster membership.
+//!
+//! Times in `_ms` are Unix milliseconds.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,61 +9,45 @@ use utoipa::ToSchema;
 pub const SHRED_KEYS_MAX: usize = 256;
 /// Longest reason, in characters.
 pub const REASON_CHARS_MAX: usize = 500;
-/// Largest body on the operator plane, in bytes.
 pub const OPERATOR_BODY_BYTES_MAX: usize = 256 << 10;
 
-/// `GET /v1/status` on the operator plane: this node, in its cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// The reply to `GET /v1/status`. The fields from `freezes` to `closed` are empty at a home.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorStatus {
-    /// Deployment id.
     pub deployment: String,
     /// `home` or `custodian`.
     pub role: String,
-    /// The cluster's name.
     pub cluster: String,
-    /// This node's id.
     pub node: u64,
-    /// This build's version.
     pub version: String,
-    /// Whether this node's keys are loaded; false means it is locked.
     pub unlocked: bool,
-    /// Its raft groups.
     pub groups: Vec<GroupStatus>,
-    /// Freezes in force; always empty at a home.
     pub freezes: Vec<FreezeStatus>,
-    /// Key versions and how far a rotation has come; a custodian's only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions: Option<VersionsStatus>,
-    /// The log: how long it is, and how far it was audited; a custodian's only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
-    /// How far other custodians have cosigned this one's log; a custodian's only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub witnesses: Vec<WitnessStatus>,
-    /// Whose cosignatures are waited for, and with what; a custodian's only.
+    /// Describes which cosignatures this custodian waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cosignatures: Option<String>,
-    /// What each node runs, as it declared when it started; a custodian's only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub programs: Vec<ProgramStatus>,
-    /// Permissions that were decided and wait for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<WaitingStatus>,
-    /// The log entry since which this custodian is closed, because it lost a part of its log.
+    /// The log entry at which this custodian closed, because it lost a part of its log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<u64>,
-    /// When this node's peer certificate expires, Unix milliseconds.
     pub certificate_expires_ms: Option<u64>,
-    /// Things to act on.
+    /// Problems that need an operator.
     pub warnings: Vec<String>,
 }
 
-/// What a node runs, as it declared when it started. Nothing proves it.
+/// The program that a node reported at its start. This is not verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProgramStatus {
-    /// The node.
     pub node: u64,
-    /// The build's version.
     pub version: String,
     /// SHA-256 of the program, hex.
     pub binary: String,
@@ -78,100 +62,89 @@ pub struct ProgramStatus {
 /// A custodian's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LogStatus {
-    /// Entries.
+    /// Number of entries.
     pub size: u64,
-    /// RFC 6962 root over them, hex.
+    /// RFC 6962 root hash, hex.
     pub root: String,
-    /// Time of the newest, Unix milliseconds.
+    /// Time of the newest entry.
     pub time_ms: u64,
-    /// What an auditor signed for last; absent when none ever did.
+    /// The latest signed audit.
     pub audited: Option<AuditStatus>,
-    /// The first entry that is kept; of those before, hashes are left.
+    /// The first entry that is still stored. Only hashes remain of earlier ones.
     pub kept_from: u64,
 }
 
-/// An audit of a log, as its auditor signed for it.
+/// An audit that its auditor has signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditStatus {
-    /// Who, as the officers call the auditor.
+    /// The auditor's name.
     pub by: String,
     /// How many entries were audited.
     pub size: u64,
-    /// When it was told here, Unix milliseconds.
+    /// When the custodian received the signature.
     pub time_ms: u64,
 }
 
 /// How far one custodian has cosigned another's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WitnessStatus {
-    /// Who cosigns.
     pub witness: String,
-    /// Entries of the checkpoint that it cosigned last; absent when it never did.
+    /// Size of the last checkpoint that it cosigned.
     pub size: Option<u64>,
-    /// When it did, Unix seconds, by its own clock.
+    /// Time of that cosignature in Unix seconds, by the witness's clock.
     pub time_s: Option<u64>,
     /// Entries that it has not cosigned.
     pub lag_entries: u64,
     /// Age of the first of them, in seconds.
     pub lag_s: u64,
-    /// Why it does not cosign, where the answering node leads and knows.
+    /// Why it does not cosign. Only the leader knows this.
     pub why: Option<String>,
 }
 
-/// A permission that acts once enough other custodians have cosigned its log entry.
+/// A permission that takes effect once enough peer custodians have cosigned its log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WaitingStatus {
-    /// The entry.
     pub entry: u64,
-    /// What it permits, as officers' acts are called: `thaw`, `approve_policy` …
+    /// The name of the officers' action, such as `thaw` or `approve_policy`.
     pub what: String,
-    /// Since when, Unix milliseconds.
     pub since_ms: u64,
-    /// How many have cosigned it.
+    /// Number of cosignatures so far.
     pub have: usize,
-    /// How many must.
     pub needed: usize,
-    /// Who has not.
+    /// The custodians that have not cosigned.
     pub missing: Vec<String>,
 }
 
 /// A custodian's key versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VersionsStatus {
-    /// The wrapping version in use: what shares lie under.
+    /// The current version of the key that wraps stored shares.
     pub wrapping: Option<u32>,
     /// Wrapping versions whose keys this node has.
     pub wrapping_here: Vec<u32>,
-    /// The sealing version in use: what homes seal shares to.
+    /// The current version of the key that homes seal shares to.
     pub sealing: Option<u32>,
-    /// When it expires, Unix milliseconds.
     pub sealing_expires_ms: Option<u64>,
     /// Sealing versions whose keys this node has.
     pub sealing_here: Vec<u32>,
-    /// Shares held.
     pub shares: u64,
-    /// Those of them that are still to be wrapped anew, under the wrapping version in use.
+    /// Number of shares that are still wrapped under an older version.
     pub shares_left: u64,
-    /// Voters that have not attested the wrapping version in use; until then no former one is dropped.
+    /// Voters that have not confirmed the current wrapping version. Older ones are kept until then.
     pub lacking: Vec<u64>,
 }
 
 /// One raft group as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupStatus {
-    /// Its number.
     pub group: u32,
-    /// Its leader, when one is known.
     pub leader: Option<u64>,
-    /// Raft term.
     pub term: u64,
     /// Last entry in this node's log.
     pub last: u64,
     /// Last entry this node has applied.
     pub applied: u64,
-    /// Nodes that vote.
     pub voters: Vec<u64>,
-    /// Nodes that only learn.
     pub learners: Vec<u64>,
 }
 
@@ -180,9 +153,8 @@ pub struct GroupStatus {
 pub struct FreezeStatus {
     /// `all`, or a chat id.
     pub scope: String,
-    /// Log position it began at.
+    /// The log position at which it began.
     pub position: u64,
-    /// Why, as it was given.
     pub reason: String,
 }
 
@@ -192,7 +164,7 @@ pub struct FreezeStatus {
 pub struct FreezeRequest {
     /// `all`, or a chat id.
     pub scope: String,
-    /// Why; stands in the log. 1 to 500 characters.
+    /// 1 to 500 characters, recorded in the log.
     pub reason: String,
 }
 
@@ -233,13 +205,12 @@ pub struct ShredKey {
 /// What an operator's change led to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperatorDone {
-    /// What is so now, in words.
     pub detail: String,
-    /// Index of the custodian's log entry that records it, where there is one.
+    /// The entry of the custodian's log that records the change.
     pub entry: Option<u64>,
-    /// Raft index it was committed at, where there is one.
+    /// The raft index at which it was committed.
     pub index: Option<u64>,
-    /// Whose cosignatures it waits for still; absent: it is in effect, and confirmed.
+    /// Describes the missing cosignatures. Absent if the change is in effect and confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
 }
@@ -258,7 +229,6 @@ pub struct AddNode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
-    /// The node to remove.
     pub node: u64,
 }
 
@@ -266,33 +236,28 @@ pub struct RemoveNode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeader {
-    /// The raft group.
     pub group: u32,
-    /// The voter that shall lead it.
+    /// The voter that should become leader.
     pub to: u64,
 }
 
 /// `GET /v1/cluster`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
-    /// The cluster's name.
     pub cluster: String,
-    /// Its members.
     pub members: Vec<Member>,
     /// Its raft groups, as the node that answers sees them.
     pub groups: Vec<GroupStatus>,
 }
 
-/// One member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Member {
-    /// Node id.
     pub node: u64,
     /// `host:port` of its peer plane.
     pub address: String,
-    /// Votes in every group.
+    /// Whether it votes in every group.
     pub voter: bool,
-    /// How it lost what it had acknowledged, if it did: it is out, and has to be replaced.
+    /// For a rolled-back node: how the rollback was detected. The node must be replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewound: Option<String>,
 }

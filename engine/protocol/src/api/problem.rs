@@ -16,29 +16,29 @@ pub struct Problem {
     pub status: u16,
     /// Stable code, for programs (`quorum_unreachable`, `revision_mismatch`, …).
     pub code: String,
-    /// What happened, to what.
+    /// What failed, and why.
     pub detail: String,
     /// What to do next.
     pub next_step: String,
-    /// Whether repeating the same request may succeed, and after how many milliseconds.
+    /// If present, repeating the request after this many milliseconds may succeed.
     pub retry_ms: Option<u64>,
-    /// What may be concluded about the effect.
+    /// Whether the request may have had an effect.
     #[schema(value_type = String)]
     pub outcome: Outcome,
     /// Echo of the request id.
     pub request: String,
-    /// For a failed opening: who refused and why, who is unreachable, and what would suffice.
+    /// Present if too few custodians released their shares.
     pub quorum: Option<QuorumProblem>,
 }
 
-/// Why a quorum could not be had.
+/// Why too few custodians released their shares.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuorumProblem {
     /// Custodians that answered with a good share.
     pub answered: Vec<String>,
     /// Custodians that refused, with the reason.
     pub refused: Vec<(String, String)>,
-    /// Custodians whose share did not match its commitment: blamed by name.
+    /// Custodians whose share did not match its commitment.
     pub lied: Vec<String>,
     /// Custodians that could not be reached in time.
     pub unreachable: Vec<String>,

@@ -1,4 +1,4 @@
-//! A home's register of metadata disclosures, as its operator plane takes and shows it.
+//! A home's register of metadata disclosures, on the operator plane.
 
 use crate::peer::DisclosureSeen;
 use quorate_authz::officers::DocumentHash;
@@ -7,68 +7,59 @@ use quorate_core::types::{CustodianId, DeploymentId, HomeId, StatementHash, Wall
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest entry, in bytes of its JSON.
 const PAYLOAD_BYTES_MAX: usize = 8 << 10;
-/// Longest certificate or signature beside it, in characters.
+/// Longest certificate or signature of an entry.
 const SIGNED_CHARS_MAX: usize = 16 << 10;
-/// Longest legal basis, in bytes.
 const BASIS_BYTES_MAX: usize = 500;
-/// Most categories of one disclosure.
 const CATEGORIES_MAX: usize = 32;
-/// Longest name of a category, in bytes.
 const CATEGORY_BYTES_MAX: usize = 64;
-/// Largest body of an entry, in bytes.
 pub const DISCLOSURE_BODY_BYTES_MAX: usize = 16 << 10;
 
-/// `GET /v1/disclosures/{after}`, and the answer to `POST /v1/disclosures` with a [`DisclosedMetadata`].
+/// The reply to `GET /v1/disclosures/{after}` and `POST /v1/disclosures`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterPage {
-    /// How many entries there are in all.
+    /// The total number of entries.
     pub number: u64,
-    /// Hash of the newest; zeros where there is none.
+    /// Hash of the newest entry, or zeros if there is none.
     pub hash: StatementHash,
-    /// Entries behind the one asked for, in order, up to 256.
+    /// Up to 256 entries that follow `after`, in order.
     pub disclosures: Vec<SignedDisclosure>,
-    /// How far each custodian's log has the register.
+    /// The newest entry that each custodian has recorded.
     pub seen: BTreeMap<CustodianId, DisclosureSeen>,
 }
 
-/// One disclosure of metadata, as the home's operator enters it. Its JSON is what is signed and hashed.
+/// One entry of the register. Its JSON is signed and hashed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Disclosure {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The home.
     pub home: HomeId,
-    /// Its number; the first is 1.
+    /// Starts at 1.
     pub number: u64,
-    /// Hash of the one before; zeros for the first.
+    /// Hash of the previous entry, or zeros for the first.
     pub previous: StatementHash,
     /// When it was entered, by the home's clock.
     pub entered_ms: WallMs,
-    /// The operator who entered it, as the certificate names one.
+    /// The name in the operator's certificate.
     pub by: String,
-    /// What was disclosed.
     pub told: DisclosedMetadata,
 }
 
-/// What was disclosed, in numbers: nobody is named.
+/// A summary of a disclosure that identifies nobody.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DisclosedMetadata {
     /// When it was disclosed.
     pub at_ms: WallMs,
-    /// Which law and which file demanded it.
+    /// The law and the case number.
     pub legal_basis: String,
-    /// The document that was served, by hash.
+    /// Hash of the legal demand.
     pub document_hash: DocumentHash,
-    /// What kinds of metadata: `times`, `addresses`, `members`, …
+    /// The kinds of metadata, such as `times`, `addresses` or `members`.
     pub categories: BTreeSet<String>,
-    /// How many accounts it was about.
+    /// The number of affected accounts.
     pub accounts: u64,
-    /// How many records.
     pub records: u64,
 }
 
@@ -76,7 +67,7 @@ pub struct DisclosedMetadata {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignedDisclosure {
-    /// A [`Disclosure`] as JSON: the very text that is signed.
+    /// The exact JSON of the [`Disclosure`] that is signed.
     pub payload: String,
     /// Base64 of the certificate (DER) of the home's node that signed.
     pub certificate: String,
@@ -85,10 +76,7 @@ pub struct SignedDisclosure {
 }
 
 impl DisclosedMetadata {
-    /// Whether it can be entered.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Checks the limits of the legal basis and the categories.
     pub fn check(&self) -> Result<(), String> {
         let printable = |text: &str, max: usize| {
             (1..=max).contains(&text.len()) && !text.chars().any(char::is_control)
@@ -108,25 +96,16 @@ impl DisclosedMetadata {
 }
 
 impl SignedDisclosure {
-    /// What a home's node signs.
     pub fn signed_bytes(deployment: &DeploymentId, payload: &str) -> Vec<u8> {
-        let mut out = labels::SIGN_METADATA.as_bytes().to_vec();
-        out.push(0);
-        out.extend_from_slice(&deployment.0);
-        out.extend_from_slice(payload.as_bytes());
-        out
+        [labels::SIGN_METADATA.as_bytes(), &[0], &deployment.0, payload.as_bytes()].concat()
     }
 
-    /// What the next entry carries, and custodians record.
+    /// Returns the hash that the next entry links to and that custodians record.
     pub fn hash(&self) -> StatementHash {
-        let hash = blake3::derive_key(labels::STATEMENT_HASH, self.payload.as_bytes());
-        StatementHash(hash)
+        StatementHash(blake3::derive_key(labels::STATEMENT_HASH, self.payload.as_bytes()))
     }
 
-    /// What it says. Nothing of it is believed for that.
-    ///
-    /// # Errors
-    /// In words, when it is of another form.
+    /// Parses the entry and checks its limits. Does not verify the signature.
     pub fn read(&self) -> Result<Disclosure, String> {
         let signed = [&self.certificate, &self.signature];
         let long = signed.iter().any(|s| s.len() > SIGNED_CHARS_MAX);

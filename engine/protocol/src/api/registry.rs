@@ -1,20 +1,18 @@
-//! The registry plane's JSON: what identity authorities bring to a custodian,
-//! and what it shows them of the accounts that rely on them.
+//! The registry plane's JSON: signed statements, and accounts as identity authorities see them.
 
 use quorate_authz::envelope::{Envelope, Signature};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Largest body on the registry plane, in bytes.
 pub const REGISTRY_BODY_BYTES_MAX: usize = 32 << 10;
 
-/// A signed statement: the very text that was signed, and by whom. `docs/format.md` has the layout.
+/// A signed statement. `docs/format.md` describes the payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Statement {
-    /// JSON, as text.
+    /// The exact JSON text that was signed.
     pub payload: String,
-    /// By distinct keys.
+    /// At most one for each key.
     pub signatures: Vec<StatementSignature>,
 }
 
@@ -54,16 +52,15 @@ impl From<&Envelope> for Statement {
     }
 }
 
-/// A custodian's signed word that its chain of an account ends here.
+/// The tip of an account chain, signed by a custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AccountHead {
     /// The account, hex.
     pub account: String,
-    /// The custodian.
     pub custodian: String,
     /// Number of the last statement; the genesis is 0.
     pub number: u64,
-    /// Hash of it, hex.
+    /// Hash of the last statement, hex.
     pub hash: String,
     /// Entry of the custodian's log.
     pub entry: u64,
@@ -80,17 +77,17 @@ pub struct Account {
     pub id: String,
     /// Number of the last statement; the genesis is 0.
     pub number: u64,
-    /// Hash of it, hex: what the next statement carries as `previous`.
+    /// Hash of the last statement, hex. The next statement has it as `previous`.
     pub hash: String,
-    /// Two statements of one number were signed: nothing changes until officers acted.
+    /// Whether two statements have the same number. The account cannot change until officers act.
     pub forked: bool,
     /// The authorities the account relies on.
     pub authorities: Vec<String>,
-    /// Every device it ever had.
+    /// All devices, including expired and revoked ones.
     pub devices: Vec<AccountDevice>,
     /// Whether an account secret is set.
     pub secret: bool,
-    /// A recovery in its wait.
+    /// A pending recovery.
     pub recovery: Option<AccountRecovery>,
 }
 
@@ -103,13 +100,13 @@ pub struct AccountDevice {
     pub public: String,
     /// When it was added, Unix milliseconds.
     pub added_ms: u64,
-    /// It may act before this time.
+    /// When it expires, Unix milliseconds.
     pub expires_ms: u64,
     /// When it was revoked, if it was.
     pub revoked_ms: Option<u64>,
 }
 
-/// A recovery in its wait.
+/// An account recovery in its waiting period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AccountRecovery {
     /// The key of the device that is to be added, hex.

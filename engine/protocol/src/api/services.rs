@@ -1,33 +1,29 @@
-//! Service credentials, as a home's operator plane enrols and lists them.
+//! Service credentials on a home's operator plane. Times are Unix milliseconds.
 
 use quorate_authz::service::ServiceKey;
 use quorate_core::types::{AccountId, IdError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Largest body about a service credential, in bytes.
 pub const SERVICE_BODY_BYTES_MAX: usize = 32 << 10;
 
 /// `POST /v1/service-credentials`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EnrolService {
-    /// What it is called in lists; 1 to 64 bytes.
+    /// A display name of 1 to 64 bytes.
     pub name: String,
     /// Ed25519 public key, 64 hex characters.
     pub public: String,
-    /// The accounts it may write for; absent: everybody.
+    /// The accounts it may write for. Absent means all accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Vec<String>>,
-    /// It counts until then, Unix milliseconds; at most 366 days.
+    /// At most 366 days from now.
     pub expires_ms: u64,
 }
 
 impl EnrolService {
-    /// The key that is meant.
-    ///
-    /// # Errors
-    /// [`IdError`], for what is no id.
+    /// Parses the key and the account ids.
     pub fn key(&self) -> Result<ServiceKey, IdError> {
         let accounts = self.accounts.as_ref().map(|all| {
             let ids = all.iter().map(|a| a.parse::<AccountId>());
@@ -45,25 +41,21 @@ impl EnrolService {
 /// `GET /v1/service-credentials`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServicesView {
-    /// All that were ever enrolled, in order of id.
+    /// In order of id, including expired and revoked credentials.
     pub services: Vec<ServiceView>,
 }
 
-/// One service credential.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceView {
-    /// Its id, 64 hex characters; messages it writes carry it as their device.
+    /// 64 hex characters. Appears as the `device` of the messages that the service writes.
     pub id: String,
-    /// What it is called.
     pub name: String,
-    /// The accounts it may write for; absent: everybody.
+    /// The accounts it may write for. Absent means all accounts.
     pub accounts: Option<Vec<String>>,
-    /// When it was enrolled, Unix milliseconds.
     pub enrolled_ms: u64,
     /// The operator who enrolled it.
     pub by: String,
-    /// It counts until then.
     pub expires_ms: u64,
-    /// When an operator ended it.
+    /// When an operator revoked it.
     pub ended_ms: Option<u64>,
 }

@@ -1,5 +1,5 @@
 "use strict";
-// Reads the operator plane's JSON every few seconds and shows it. Nothing that was read becomes markup.
+// Polls the operator plane and renders its JSON. Data is inserted as text, never as markup.
 const EVERY_MS = 5000, ANSWER_MS_MAX = 10000;
 const WIDE = new Set(["orders", "clusters"]);
 const byId = (id) => document.getElementById(id);
@@ -26,7 +26,7 @@ const span = (ms) => {
 };
 const ago = (ms) => {
   const past = Date.now() - ms;
-  // Coarse, so that the page stands still while nothing happens.
+  // Rounded, so that an idle page does not change every second.
   return past < 60000 ? "less than a minute ago" : span(past) + " ago";
 };
 
@@ -44,15 +44,15 @@ const payload = (statement) => {
   try { return JSON.parse(statement.payload); } catch { return {}; }
 };
 
-// What an operator has to know at a glance, the worst first. The line that says what authorises releases is no warning.
+// Summarises the node's health, worst first. The "release authority" line is information, not a warning.
 const verdict = (status, more) => {
   const warnings = [...status.warnings, ...more].filter((w) => !w.startsWith("release authority:"));
-  const dark = status.closed != null || !status.unlocked;
-  const kind = dark ? "bad" : warnings.length ? "warn" : "good";
+  const unavailable = status.closed != null || !status.unlocked;
+  const kind = unavailable ? "bad" : warnings.length ? "warn" : "good";
   const text = status.closed != null ? "Closed: this custodian lost a part of its log"
     : !status.unlocked ? "Locked: the keys of this node are not loaded"
-    : warnings.length ? many(warnings.length, "thing needs", "things need") + " somebody"
-    : "Nothing needs anybody";
+    : warnings.length ? many(warnings.length, "problem needs", "problems need") + " attention"
+    : "No problems";
   return el("div", {id: "verdict", class: "verdict " + kind}, el("strong", {}, text),
     warnings.length ? el("ul", {}, warnings.map((w) => el("li", {}, w))) : null);
 };
@@ -64,9 +64,9 @@ const cluster = (view, status) => {
   const behind = status.groups.reduce((most, g) => Math.max(most, g.last - g.applied), 0);
   return panel("cluster", "Nodes of " + view.cluster,
     table("Nodes", ["node", "address", "", ""], view.members.map((m) =>
-      [String(m.node), el("code", {}, m.address), m.voter ? "votes" : "learns", leads(m.node)])),
+      [String(m.node), el("code", {}, m.address), m.voter ? "voter" : "learner", leads(m.node)])),
     leaderless ? el("p", {class: "bad"}, many(leaderless, "group has", "groups have") + " no leader") : null,
-    behind > 100 ? el("p", {class: "warn"}, "this node has still to apply " + many(behind, "entry", "entries")) : null);
+    behind > 100 ? el("p", {class: "warn"}, "this node still has to apply " + many(behind, "entry", "entries")) : null);
 };
 
 const custodian = async (read, status) => {
@@ -84,34 +84,34 @@ const custodian = async (read, status) => {
     el("ul", {id: "tiles", class: "tiles"},
       tile("", count(log.size), "entries in the log"),
       tile(lag > 60 ? "bad" : "good", span(lag * 1000), "cosigning lag"),
-      tile(waiting ? "warn" : "", count(waiting), "wait for officers"),
+      tile(waiting ? "warn" : "", count(waiting), "waiting for officers"),
       tile(status.freezes.length ? "warn" : "", count(status.freezes.length), status.freezes.length === 1 ? "freeze in force" : "freezes in force"),
       tile("", count(shares), "shares held"),
-      tile(audited ? "" : "warn", audited ? span(Date.now() - audited.time_ms) : "never", audited ? "since the last signed audit" : "an audit was signed")),
+      tile(audited ? "" : "warn", audited ? span(Date.now() - audited.time_ms) : "never", audited ? "since the last signed audit" : "audited")),
     panel("log", "Log", facts([
       ["newest entry", ago(log.time_ms)],
       ["root", el("code", {}, log.root)],
       ["last audit", audited ? `${audited.by} signed for the first ${count(audited.size)} entries, ${day(audited.time_ms)}` : "no auditor has signed for this log"],
-      ["kept", log.kept_from ? `from entry ${count(log.kept_from)} on; of those before, hashes` : "every entry"],
+      ["kept", log.kept_from ? `from entry ${count(log.kept_from)}; only hashes of earlier entries` : "every entry"],
     ])),
     panel("witnesses", "Cosigned by", status.witnesses.length ? table("Witnesses", ["custodian", "entries", "behind", ""], status.witnesses.map((w) => [
       w.witness,
       w.size == null ? "nothing yet" : count(w.size),
       w.lag_entries ? many(w.lag_entries, "entry", "entries") + ", " + span(w.lag_s * 1000) : "",
       w.why ? el("span", {class: "warn"}, w.why) : w.lag_s > 60 ? pill("bad", "late") : pill("good", "up to date"),
-    ])) : none("No other custodian is believed here.")),
-    panel("orders", "Disclosure orders", open.length ? table("Orders", ["order", "from", "state", "approved by", "until"], open.map((o) => {
-      const state = stateOf(o), paper = payload(o.statement);
-      const said = state === "open" ? pill("warn", "needs " + many(o.status.open.missing, "approval"))
+    ])) : none("No peer custodian is trusted.")),
+    panel("orders", "Disclosure orders", open.length ? table("Orders", ["order", "from", "state", "approved by", "expires"], open.map((o) => {
+      const state = stateOf(o), statement = payload(o.statement);
+      const badge = state === "open" ? pill("warn", "needs " + many(o.status.open.missing, "approval"))
         : state === "cooling_off" ? pill("warn", "cooling off until " + day(o.status.cooling_off.until_ms))
-        : pill(state === "executed" ? "bad" : "warn", state === "executed" ? "shares went out" : "shares may go out");
-      return [short(o.id), paper.issuer || "", said, who(o.approvals.map((a) => a[0])), whole(day(o.expires_ms))];
-    })) : none(orders.orders.length ? "None is open. " + many(orders.orders.length, "order") + " came in so far." : "None ever came in.")),
-    panel("proposals", "Before the officers", officers.proposals.length ? table("Proposals", ["proposal", "to do", "for it", "until"], officers.proposals.map((p) => {
-      const paper = payload(p.statement), act = (paper.act && paper.act.do || "").replaceAll("_", " ");
-      return [short(p.id), [act, paper.reason ? el("div", {class: "soft"}, paper.reason) : null].filter(Boolean), who(p.approvals), whole(day(p.expires_ms))];
-    })) : none(officers.roster ? `Nothing. ${many(officers.roster.officers.length, "officer")}, ${officers.roster.quorum} must agree.` : "There are no officers yet: operators decide alone.")),
-    status.freezes.length ? panel("freezes", "Frozen", table("Freezes", ["what", "since entry", "why"], status.freezes.map((f) =>
+        : pill(state === "executed" ? "bad" : "warn", state === "executed" ? "shares released" : "ready for release");
+      return [short(o.id), statement.issuer || "", badge, who(o.approvals.map((a) => a[0])), whole(day(o.expires_ms))];
+    })) : none(orders.orders.length ? "No open orders. " + many(orders.orders.length, "order") + " submitted so far." : "No orders were submitted.")),
+    panel("proposals", "Open proposals", officers.proposals.length ? table("Proposals", ["proposal", "action", "approved by", "expires"], officers.proposals.map((p) => {
+      const statement = payload(p.statement), act = (statement.act && statement.act.do || "").replaceAll("_", " ");
+      return [short(p.id), [act, statement.reason ? el("div", {class: "soft"}, statement.reason) : null].filter(Boolean), who(p.approvals), whole(day(p.expires_ms))];
+    })) : none(officers.roster ? `No open proposals. ${many(officers.roster.officers.length, "officer")}, ${officers.roster.quorum} must agree.` : "No officers are registered yet.")),
+    status.freezes.length ? panel("freezes", "Frozen", table("Freezes", ["scope", "since entry", "reason"], status.freezes.map((f) =>
       [f.scope === "all" ? "everything" : short(f.scope), count(f.position), f.reason]))) : null,
     cluster(view, status),
   ];
@@ -119,45 +119,45 @@ const custodian = async (read, status) => {
 
 const home = async (read, status) => {
   const [view, all, register] = await Promise.all([read("/v1/cluster"), read("/v1/deployment"), read("/v1/disclosures/0")]);
-  const policy = all.policy, keepers = all.clusters.filter((c) => c.role === "custodian");
-  const there = keepers.filter((c) => c.available).length, leases = all.leases;
+  const policy = all.policy, custodians = all.clusters.filter((c) => c.role === "custodian");
+  const reachable = custodians.filter((c) => c.available).length, leases = all.leases;
   const margin = policy.margin;
   const seen = Object.entries(register.seen).filter(([, s]) => s.number >= register.number).map(([name]) => name);
   return [
     verdict(status, all.warnings),
     el("ul", {id: "tiles", class: "tiles"},
-      tile(margin == null ? "bad" : policy.thin ? "warn" : "good", margin == null ? "dark" : count(margin), margin == null ? "nothing can be opened" : "more custodians may be lost"),
-      tile(there < keepers.length ? "warn" : "good", there + " of " + keepers.length, "custodians answer"),
+      tile(margin == null ? "bad" : policy.under_replicated ? "warn" : "good", margin == null ? "unavailable" : count(margin), margin == null ? "no quorum of custodians" : "more custodians may be lost"),
+      tile(reachable < custodians.length ? "warn" : "good", reachable + " of " + custodians.length, "custodians answer"),
       tile("", count(leases.live), "keys leased"),
-      tile(all.thin_epochs ? "warn" : "", count(all.thin_epochs), "epochs below their margin"),
-      tile(all.outbox ? "warn" : "", count(all.outbox), "shares on their way"),
+      tile(all.under_replicated_epochs ? "warn" : "", count(all.under_replicated_epochs), "under-replicated epochs"),
+      tile(all.outbox ? "warn" : "", count(all.outbox), "undelivered shares"),
       tile("", count(register.number), "disclosures of metadata")),
-    panel("clusters", "Clusters", table("Clusters", ["name", "run by", "nodes", "", "answers in", "proved log"], all.clusters.map((c) => [
+    panel("clusters", "Clusters", table("Clusters", ["name", "run by", "nodes", "", "latency", "proved log"], all.clusters.map((c) => [
       c.name, [c.entity, el("div", {class: "soft"}, c.jurisdiction.toUpperCase())],
       c.nodes.filter((n) => n.up).length + " of " + c.nodes.length,
-      !c.available ? pill("bad", "does not answer") : c.freezes.length ? pill("warn", "frozen: " + c.freezes.length) : pill("good", "available"),
+      !c.available ? pill("bad", "unreachable") : c.freezes.length ? pill("warn", "frozen: " + c.freezes.length) : pill("good", "available"),
       c.latency_ms == null ? "" : Math.round(c.latency_ms) + " ms",
       c.log ? [many(c.log.size, "entry", "entries"), el("div", {class: "soft", title: c.log.root}, "cosigned " + ago(c.log.cosigned_ms))]
         : c.role === "home" ? "" : el("span", {class: "soft"}, "nothing yet"),
     ]))),
-    panel("margin", "What opens a key", el("p", {}, policy.text),
-      el("ul", {class: "keepers"}, keepers.map((c) => el("li", {}, el("b", {}, c.name),
-        policy.available.includes(c.name) ? pill("good", "counts") : pill("bad", c.freezes.includes("everything") ? "frozen" : "missing")))),
-      margin == null && policy.would_suffice.length ? el("p", {class: "bad"}, "It would take " + policy.would_suffice.map((s) => s.join(" and ")).join(", or ")) : null),
+    panel("margin", "Key policy", el("p", {}, policy.text),
+      el("ul", {class: "custodians"}, custodians.map((c) => el("li", {}, el("b", {}, c.name),
+        policy.available.includes(c.name) ? pill("good", "available") : pill("bad", c.freezes.includes("everything") ? "frozen" : "missing")))),
+      margin == null && policy.would_suffice.length ? el("p", {class: "bad"}, "Needed for a quorum: " + policy.would_suffice.map((s) => s.join(" and ")).join(", or ")) : null),
     panel("leases", "Keys in memory", facts([
       ["live", many(leases.live, "key") + " of at most " + count(leases.max)],
-      ["oldest", !leases.live ? "none" : span(leases.oldest_ms) + "; each goes after " + span(leases.age_ms_max)],
+      ["oldest", !leases.live ? "none" : span(leases.oldest_ms) + "; leases expire after " + span(leases.age_ms_max)],
       ["memory", leases.memory_locked ? pill("good", "locked") : pill("bad", "not locked: keys may reach a swap file")],
     ])),
-    panel("register", "Metadata that was disclosed", register.number ? facts([
+    panel("register", "Metadata disclosures", register.number ? facts([
       ["entries", count(register.number)],
       ["recorded by", seen.join(", ") || "nobody yet"],
-    ]) : none("Nothing was entered. `quorate home disclosure enter` does, after a legal demand.")),
+    ]) : none("No disclosures. Record one with `quorate home disclosure enter`.")),
     cluster(view, status),
   ];
 };
 
-// What is as it was stays where it is: whoever reads or selects something is not disturbed.
+// Replaces only the panels that changed, which preserves scrolling and text selection.
 const show = (parts) => {
   const main = byId("main"), wanted = parts.filter((part) => part);
   const ids = new Set(wanted.map((part) => part.id));
@@ -197,9 +197,9 @@ const refresh = async () => {
   }
 };
 
-const turn = async () => {
+const poll = async () => {
   if (!document.hidden) await refresh();
-  setTimeout(turn, EVERY_MS);
+  setTimeout(poll, EVERY_MS);
 };
 document.addEventListener("visibilitychange", () => { if (!document.hidden) refresh(); });
-turn();
+poll();

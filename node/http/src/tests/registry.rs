@@ -1,4 +1,4 @@
-//! The registry plane over the very TLS that nodes use: authorities reach it, nobody else does.
+//! The registry plane with the TLS configuration of real nodes: only authorities reach it.
 
 use super::fixture::{Reply, request, send, start};
 use crate::registry::{self, FromAuthority, RegistryApi, RegistryError, RegistryResult};

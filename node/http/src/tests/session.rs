@@ -117,8 +117,7 @@ async fn events_are_a_stream_for_headers_and_cookies_alike() {
         assert_eq!(told.status, 200, "{told:?}");
         assert_eq!(told.header("content-type"), "text/event-stream");
         let text = String::from_utf8(told.body.clone()).unwrap();
-        let first =
-            "event: dark\ndata: {\"event\":\"dark\",\"chat\":\"phone\",\"dark\":true}\nid: x:1\n\n";
+        let first = "event: unavailable\ndata: {\"event\":\"unavailable\",\"chat\":\"phone\",\"unavailable\":true}\nid: x:1\n\n";
         assert!(text.starts_with(first), "{text}");
         // The second one has no id: the one before still counts.
         assert_eq!(text.matches("id: ").count(), 1, "{text}");

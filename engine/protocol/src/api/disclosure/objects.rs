@@ -2,14 +2,16 @@
 //!
 //! ```text
 //!  home: object's own key, name, list of chunks ─▶ sealed to the recipient, listed in a signed manifest
-//!        chunks ─▶ as they lie there, sealed under that key
+//!        chunks ─▶ sent as they are stored, encrypted under that key
 //! ```
 //!
-//! An object has a key of its own that opens nothing else, so films need not be
-//! opened and sealed again. A chat's objects come in parts in order of their
-//! ids, from the first to the last.
+//! Each object has its own key, so the home does not have to re-encrypt large files. The parts of a
+//! chat list its objects in order of id.
 
-use super::{DisclosureError, OpenedEpoch, Part, RecordsOf, WithheldEpoch, listed_bytes, receiver};
+use super::{
+    DisclosureError, OpenedEpoch, Part, RecordsOf, WithheldEpoch, check_scope, listed_bytes,
+    receiver,
+};
 use crate::api::keys::SecretText;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,42 +24,32 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most objects looked at for one part; also bounds the keys that are asked for at once.
+/// Most objects scanned for one part. This also limits the keys in one release.
 pub const PART_OBJECTS_MAX: usize = 64;
 
-/// What of a chat's objects is asked for.
+/// Selects a list of objects or one chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ObjectsOf {
-    /// The part behind this object; of none: the first.
+    /// The part that follows this object, or the first part.
     After(Option<BlobId>),
-    /// One chunk, sealed as it lies at the home: the part's only record. Its manifest is empty,
-    /// since the object's own list of chunks says which one is right.
-    Chunk {
-        /// The object.
-        object: BlobId,
-        /// Its place, from 0.
-        index: u32,
-    },
+    /// One encrypted chunk, as the part's only record. The manifest is empty, because the object's
+    /// own list of chunks authenticates it.
+    Chunk { object: BlobId, index: u32 },
 }
 
-/// Which objects a part holds, and what was opened for it.
+/// Lists the objects of a part, and the keys that were opened for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObjectsManifest {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The home.
     pub home: HomeId,
-    /// The order.
     pub order: OrderId,
-    /// The chat.
     pub chat: ChatId,
-    /// Whose objects it holds.
     pub records_of: RecordsOf,
-    /// The object behind which was looked.
+    /// This part starts after this object.
     pub after: Option<BlobId>,
-    /// The object behind which the next part begins; `None`: there are no more.
+    /// The `after` of the next part, or `None` at the end.
     pub next: Option<BlobId>,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
@@ -75,35 +67,30 @@ pub struct ObjectsManifest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ListedObject {
-    /// The object.
     pub object: BlobId,
-    /// The epoch that its key lies under.
+    /// The epoch whose data key wraps the object's key.
     pub epoch: EpochNo,
-    /// When it was complete: what the order's dates are compared with.
+    /// The time of completion, which must be within the order's dates.
     pub at_ms: WallMs,
     /// Its length in bytes.
     pub length: u64,
     /// Bytes of each chunk but the last.
     pub chunk_bytes: u32,
-    /// Hash of what is said of it, as that is sealed to the recipient.
+    /// Hash of the sealed [`DisclosedObject`].
     pub sealed: HexBytes<32>,
 }
 
-/// What is said of an object, sealed to the recipient.
+/// The metadata and key of an object. The home seals them to the recipient.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DisclosedObject {
-    /// The chat.
     pub chat: ChatId,
-    /// The object.
     pub object: BlobId,
-    /// When it was complete.
+    /// When the upload was completed.
     pub at_ms: WallMs,
     /// Device that uploaded it.
     pub device: String,
-    /// What it is called, as the uploader said.
     pub name: Option<String>,
-    /// Its media type, as the uploader said.
     pub media_type: Option<String>,
     /// Hex of the key that opens this object's chunks, and nothing else.
     pub key: SecretText,
@@ -112,14 +99,11 @@ pub struct DisclosedObject {
 }
 
 impl DisclosedObject {
-    /// The object's key and its list of chunks.
-    ///
-    /// # Errors
-    /// In words, when they do not belong together.
+    /// Decodes the object's key and decrypts its list of chunks.
     pub fn open(&self) -> Result<(BlobKey, blob::Manifest), String> {
         let key = hex::decode(&self.key.0).map(zeroize::Zeroizing::new);
         let key = key.ok().and_then(|key| Secret::from_slice(&key));
-        let key = BlobKey(key.ok_or("its key is none")?);
+        let key = BlobKey(key.ok_or("its key is malformed")?);
         let sealed = STANDARD.decode(&self.manifest);
         let sealed = sealed.map_err(|e| format!("its list of chunks: {e}"))?;
         let manifest = blob::Manifest::open(&key, &self.object, &sealed);
@@ -127,11 +111,9 @@ impl DisclosedObject {
     }
 }
 
-/// The objects of `chats` in `parts`: each chat's parts in order, from its first object to its last. Whoever
-/// calls this has verified each part's signature and opened the records of the same result.
+/// Decrypts the object lists of `chats`, and checks that they are complete and in order.
 ///
-/// # Errors
-/// [`DisclosureError`], at the first thing that is not as it should be.
+/// The caller must have verified each part's signature, and opened the records of the same result.
 pub fn open_objects(
     (id, order): (&OrderId, &Order),
     (deployment, home): (&DeploymentId, &HomeId),
@@ -149,7 +131,7 @@ pub fn open_objects(
         let m: ObjectsManifest = serde_json::from_str(&part.manifest)
             .map_err(|e| wrong(format!("the manifest cannot be read: {e}")))?;
         if (&m.order, &m.deployment, &m.home) != (id, deployment, home) {
-            return Err(wrong(format!("it is home {}'s, of order {}", m.home, m.order)));
+            return Err(wrong(format!("it belongs to order {} at home {}", m.order, m.home)));
         }
         let place = places.get_mut(&m.chat);
         let place = place.filter(|place| **place == Some(m.after));
@@ -157,22 +139,16 @@ pub fn open_objects(
         let (Some(place), true) = (place, ordered) else {
             let chat = m.chat;
             return Err(wrong(format!(
-                "chat {chat} is out of order: a part is missing, doubled or not of this result"
+                "chat {chat} is out of order: a part is missing, repeated or from another result"
             )));
         };
         *place = m.next.map(Some);
-        let named = order.scope.chats.contains(&m.chat);
-        if named != (m.records_of == RecordsOf::Everybody) {
-            let chat = m.chat;
-            return Err(wrong(format!(
-                "it says other than the order whose objects of chat {chat} are in scope"
-            )));
-        }
+        check_scope(order, m.chat, m.records_of, "objects").map_err(wrong)?;
         objects.extend(open_part(order, &m, part, key).map_err(wrong)?);
         manifests.push(m);
     }
     if let Some((chat, _)) = places.iter().find(|(_, place)| place.is_some()) {
-        let why = format!("the end of chat {chat}'s objects is not there");
+        let why = format!("the end of chat {chat}'s objects is missing");
         return Err(DisclosureError::Missing(why));
     }
     Ok((manifests, objects))
@@ -213,18 +189,17 @@ fn open_part(
         }
         let sealed = listed_bytes(sealed, &listed.sealed).map_err(|why| of(&why))?;
         let plain = receiver.open_object(&object, &sealed);
-        let plain =
-            plain.map_err(|_| of("does not open: it was sealed to another key or place"))?;
-        let said: DisclosedObject =
+        let plain = plain.map_err(|_| of("cannot be decrypted: wrong key or position"))?;
+        let decrypted: DisclosedObject =
             serde_json::from_slice(&plain).map_err(|e| of(&e.to_string()))?;
-        if (said.chat, said.object, said.at_ms) != (m.chat, object, listed.at_ms) {
-            return Err(of("says another place than the manifest"));
+        if (decrypted.chat, decrypted.object, decrypted.at_ms) != (m.chat, object, listed.at_ms) {
+            return Err(of("has another position than in the manifest"));
         }
-        let (_, chunks) = said.open().map_err(|why| of(&why))?;
+        let (_, chunks) = decrypted.open().map_err(|why| of(&why))?;
         if (chunks.length(), chunks.chunk_bytes()) != (listed.length, listed.chunk_bytes) {
             return Err(of("has another length than the manifest says"));
         }
-        out.push(said);
+        out.push(decrypted);
     }
     Ok(out)
 }

@@ -1,4 +1,4 @@
-//! A result of two chats, and every way it could be changed on its way.
+//! Tampers with a result of two chats in every possible way.
 
 use super::*;
 use quorate_authz::officers::{DocumentHash, OfficerKey};
@@ -135,8 +135,8 @@ fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
     };
     refused(&|p| drop(p.remove(0)), "out of order");
     refused(&|p| drop(p.remove(1)), "out of order");
-    refused(&|p| drop(p.remove(2)), "not whole");
-    refused(&|p| p.truncate(1), "not whole");
+    refused(&|p| drop(p.remove(2)), "incomplete");
+    refused(&|p| p.truncate(1), "incomplete");
     refused(&|p| p.swap(0, 1), "out of order");
     refused(&|p| p.push(p[2].clone()), "out of order");
     refused(&|p| p.push(part(&id, 3, (0, None), &[])), "out of order");
@@ -152,16 +152,16 @@ fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
     );
     refused(
         &|p| p[1].manifest = p[1].manifest.replace("\"revision\":0", "\"revision\":1"),
-        "does not open",
+        "cannot be decrypted",
     );
     refused(
         &|p| p[1].manifest = p[1].manifest.replace("1999", "1998"),
-        "another place than the manifest",
+        "another position than in the manifest",
     );
     let other = OrderId([8; 32]);
-    refused(&|p| p[2] = part(&other, 2, (0, None), &[]), "is of order");
+    refused(&|p| p[2] = part(&other, 2, (0, None), &[]), "belongs to order");
     let e = open(&whole(&id), 2).unwrap_err().to_string();
-    assert!(e.contains("does not open"), "{e}");
+    assert!(e.contains("cannot be decrypted"), "{e}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Two objects of one chat, and every way their parts could be changed on their way.
+//! Tampers with the parts for two objects in every possible way.
 
 use super::*;
 use quorate_authz::officers::{DocumentHash, OfficerKey};
@@ -125,8 +125,8 @@ fn objects_open_whole_and_in_order_or_not_at_all() {
         part.manifest = part.manifest.replacen(from, to, 1);
     };
     refused(&|p| drop(p.remove(0)), "out of order");
-    refused(&|p| drop(p.remove(1)), "not whole");
-    refused(&|p| p.clear(), "not whole");
+    refused(&|p| drop(p.remove(1)), "incomplete");
+    refused(&|p| p.clear(), "incomplete");
     refused(&|p| p.swap(0, 1), "out of order");
     refused(&|p| p.push(p[1].clone()), "out of order");
     refused(&|p| p[0].records.swap(0, 1), "not the record that was signed");
@@ -137,10 +137,10 @@ fn objects_open_whole_and_in_order_or_not_at_all() {
         &|p| rewritten(&mut p[1], "\"epoch\":3,\"key\"", "\"epoch\":4,\"key\""),
         "not listed as opened",
     );
-    refused(&|p| rewritten(&mut p[1], "1999", "1998"), "another place than the manifest");
+    refused(&|p| rewritten(&mut p[1], "1999", "1998"), "another position than in the manifest");
     refused(&|p| rewritten(&mut p[1], "\"length\":5", "\"length\":6"), "another length");
     refused(&|p| rewritten(&mut p[0], "everybody", "accounts"), "in scope");
-    refused(&|p| rewritten(&mut p[0], "\"home\":\"ae\"", "\"home\":\"af\""), "home af's");
+    refused(&|p| rewritten(&mut p[0], "\"home\":\"ae\"", "\"home\":\"af\""), "at home af");
     let e = open(&whole(), 2).unwrap_err().to_string();
-    assert!(e.contains("does not open"), "{e}");
+    assert!(e.contains("cannot be decrypted"), "{e}");
 }

@@ -1,13 +1,13 @@
-//! Signed statements about chats and accounts, on their way to the custodians.
+//! Signed statements about chats and accounts, which the home forwards to custodians.
 
-use super::registry;
+use crate::api::registry;
 use crate::operation::RequestBody;
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
 use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Largest body that carries one signed statement: its payload escaped, and its signatures, in bytes.
+/// Largest body with one signed statement. Escaping can double the size of the payload.
 pub const ONE_STATEMENT_BODY_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (16 << 10);
 
 /// `POST /v1/chats/{chat}/statements` and `POST /v1/accounts/{account}/statements`
@@ -18,11 +18,11 @@ pub struct PostStatement {
     pub statement: registry::Statement,
 }
 
-/// What the custodians say to a statement. The client counts: it took effect where
-/// the acknowledgements that verify are from a blocking set.
+/// The custodians' answers to a statement. It is in effect once the client has verified
+/// acknowledgements from a blocking set.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct StatementAcks {
-    /// Custodians that took it.
+    /// Custodians that accepted it.
     pub acks: Vec<StatementAck>,
     /// Custodians that refused it, each with code and reason.
     pub refused: Vec<(String, String, String)>,
@@ -30,16 +30,15 @@ pub struct StatementAcks {
     pub unreachable: Vec<String>,
 }
 
-/// One custodian's signed word that its chain ends with the statement.
+/// The tip of a chain, signed by one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StatementAck {
-    /// Who.
     pub custodian: String,
     /// Number of the chain's last statement.
     pub number: u64,
     /// Its hash, hex.
     pub hash: String,
-    /// Entry of the custodian's log at which it stood so.
+    /// The entry of the custodian's log at which this was the tip.
     pub entry: u64,
     /// Unix milliseconds of that entry.
     pub time_ms: u64,
@@ -47,17 +46,16 @@ pub struct StatementAck {
     pub signature: String,
 }
 
-/// `GET /v1/accounts/{account}/statements?from=N`: what custodians hold of the account's chain. The caller
-/// checks the links and counts the heads.
+/// An account chain as custodians store it. The client must verify its links and signed tips.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccountChain {
     /// Number of the last statement at the custodian with the longest chain; the genesis is 0.
     pub number: u64,
     /// Its hash, hex.
     pub hash: String,
-    /// That custodian's statements from `from` on, in order, as many as fit an answer.
+    /// That custodian's statements starting at `from`, as many as fit into one reply.
     pub statements: Vec<registry::Statement>,
-    /// Every custodian's signed word about where its own chain ends.
+    /// Each custodian's signed tip.
     pub acks: Vec<StatementAck>,
     /// Custodians that did not answer in time.
     pub unreachable: Vec<String>,
@@ -68,7 +66,7 @@ impl RequestBody for PostStatement {
 }
 
 operation! {
-    /// Pass a signed statement about a chat's members on to every custodian. Repeating it is safe.
+    /// Submit a signed statement about a chat's members to every custodian. Safe to repeat.
     SubmitChatStatement "chat_statement" POST "/v1/chats/{chat}/statements" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -76,11 +74,11 @@ operation! {
     tag: "members",
     body: PostStatement,
     grant: Write, |_| Vec::new(),
-    reply: 200 StatementAcks, "What each custodian said; count the acknowledgements",
+    reply: 200 StatementAcks, "Each custodian's answer; count the acknowledgements",
 }
 
 operation! {
-    /// Pass a signed statement about an account on to every custodian. Repeating it is safe.
+    /// Submit a signed statement about an account to every custodian. Safe to repeat.
     SubmitAccountStatement "account_statement" POST "/v1/accounts/{account}/statements" {
         /// Account id, 64 hex characters
         account: AccountId,
@@ -88,10 +86,9 @@ operation! {
     tag: "members",
     body: PostStatement,
     grant: Write, |_| Vec::new(),
-    reply: 200 StatementAcks, "What each custodian said; count the acknowledgements",
+    reply: 200 StatementAcks, "Each custodian's answer; count the acknowledgements",
 }
 
-/// Which statements.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -101,7 +98,7 @@ pub struct ChainQuery {
 }
 
 operation! {
-    /// Statements of the caller's own account, as custodians hold them.
+    /// Get the caller's own account chain from the custodians.
     GetAccountChain "account_chain" GET "/v1/accounts/{account}/statements" {
         /// Account id, 64 hex characters
         account: AccountId,
@@ -109,5 +106,5 @@ operation! {
     tag: "members",
     query: ChainQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 AccountChain, "The longest chain, and each custodian's word; count them",
+    reply: 200 AccountChain, "The longest chain, and each custodian's signed tip",
 }

@@ -1,7 +1,7 @@
 //! Chats: create, list and show them.
 
-use super::registry;
-use super::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
+use super::content::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
+use crate::api::registry;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
@@ -13,27 +13,28 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateChat {
-    /// 1 to 64 printable characters, fresh per intended chat; repeating it returns the same chat.
+    /// 1 to 64 printable characters, new for each chat. Repeating it returns the same chat.
     pub idempotency_key: String,
-    /// The chat's profile: title and whatever else. Sealed like a message, as message 0.
+    /// The title and any other fields. Stored encrypted, as message 0.
     #[schema(value_type = Object)]
     pub profile: Content,
     /// The chat's genesis, signed by the creating device. The chat's id is the hash of its payload.
     pub genesis: registry::Statement,
 }
 
-/// A chat's visible metadata, and its profile when it was asked for and could be opened.
+/// A chat's unencrypted metadata, and its profile if that was requested and could be decrypted.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Chat {
     /// Hex id.
     pub id: String,
     /// Unix milliseconds.
     pub created_ms: u64,
-    /// Messages, without the profile record.
+    /// Number of messages, not counting the profile.
     pub messages: u64,
     /// Key epochs opened so far.
     pub epochs: u32,
-    /// The open epoch runs with less than its policy's write margin.
+    /// Whether the current epoch has less fault tolerance than the policy's write margin.
+    #[serde(rename = "under_replicated")]
     pub thin: bool,
     /// The profile, when asked for with `?profile=true`.
     #[schema(value_type = Option<Object>)]
@@ -74,7 +75,7 @@ impl RequestBody for CreateChat {
 }
 
 operation! {
-    /// Create a chat with its sealed profile. Repeating the idempotency key returns the same chat.
+    /// Create a chat. Repeating the idempotency key returns the same chat.
     AddChat "create_chat" POST "/v1/chats" {}
     tag: "chats",
     body: CreateChat,
@@ -83,25 +84,24 @@ operation! {
     location: |chat| Some(format!("/v1/chats/{}", chat.id)),
 }
 
-/// Which chats.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ChatsQuery {
-    /// Only chats with a greater id: `next` of the page before.
+    /// Start after this chat id. Use `next` from the previous page.
     #[param(value_type = Option<String>)]
     pub after: Option<ChatId>,
     /// Chats in the page, 1 to 256; 50 when omitted.
     #[param(value_type = Option<usize>)]
     #[serde(default)]
     pub limit: PageLimit<50>,
-    /// Open the profiles too. Needs a lease or a quorum of custodians for each.
+    /// Also decrypt the profiles. Each needs a lease or a quorum of custodians.
     #[serde(default)]
     pub profile: bool,
 }
 
 operation! {
-    /// Chats in order of id.
+    /// List chats in order of id.
     ListChats "list_chats" GET "/v1/chats" {}
     tag: "chats",
     query: ChatsQuery,
@@ -109,18 +109,17 @@ operation! {
     reply: 200 ChatList, "A page of chats",
 }
 
-/// Whether to open the profile.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ChatQuery {
-    /// Open the profile too. Needs a lease or a quorum of custodians.
+    /// Also decrypt the profile. Needs a lease or a quorum of custodians.
     #[serde(default)]
     pub profile: bool,
 }
 
 operation! {
-    /// One chat's visible metadata.
+    /// Get a chat's metadata.
     GetChat "show_chat" GET "/v1/chats/{chat}" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -131,18 +130,17 @@ operation! {
     reply: 200 Chat, "The chat",
 }
 
-/// By what right.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct HeadQuery {
-    /// Public key of an invite's link, 64 hex characters; a public chat takes none.
+    /// Public key of an invitation, 64 hex characters. Not needed for a public chat.
     #[param(value_type = Option<String>)]
     pub invite: Option<PublicKey>,
 }
 
 operation! {
-    /// Where a chat's chain of statements ends, for who wants to join and cannot list its members yet.
+    /// Get the tip of a chat chain, in order to join the chat.
     GetChatHead "head" GET "/v1/chats/{chat}/head" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -150,5 +148,5 @@ operation! {
     tag: "members",
     query: HeadQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 ChatHead, "What the next statement is signed on",
+    reply: 200 ChatHead, "The tip that the next statement must follow",
 }

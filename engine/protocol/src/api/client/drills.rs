@@ -1,6 +1,6 @@
-//! Reading a chat through custodians that the caller names: `POST /v1/chats/{chat}/drills`.
+//! Drills read a chat through chosen custodians, to test that they still have their shares.
 
-use super::Message;
+use super::messages::Message;
 use crate::operation::RequestBody;
 use quorate_core::types::ChatId;
 use serde::{Deserialize, Serialize};
@@ -10,78 +10,74 @@ use utoipa::ToSchema;
 pub const DRILL_KEYS_MAX: usize = 64;
 /// Most custodians that a drill names.
 pub const DRILL_CUSTODIANS_MAX: usize = 64;
-/// Largest body, in bytes.
 pub const DRILL_BODY_BYTES_MAX: usize = 8 << 10;
 
-/// Whom to ask, and what for. Nothing is taken from leases.
+/// The options of a drill. A drill never uses leased keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PostDrill {
-    /// The custodians that may be asked, and nobody else; none: whoever suffices.
+    /// Ask only these custodians. If empty, ask any quorum.
     #[serde(default)]
     pub custodians: Vec<String>,
-    /// Their logs give `drill` as the reason, not `read`.
+    /// Have custodians log the reason `drill` instead of `read`.
     #[serde(default)]
     pub drill: bool,
-    /// 64 hex characters. With it the answer has a proof for each share that came, to be compared with
-    /// what its custodian told an auditor.
+    /// 64 hex characters. Adds a proof for each received share, which an auditor can compare with
+    /// the result of a possession check.
     #[serde(default)]
     pub nonce: Option<String>,
 }
 
-/// What came of it.
+/// The result of a drill.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Drilled {
-    /// The chat's keys, the newest 64, oldest first.
+    /// The chat's newest 64 keys, oldest first.
     pub keys: Vec<DrilledKey>,
-    /// The first messages that those keys opened, as many as fit a page.
+    /// The first page of messages that these keys decrypt.
     pub messages: Vec<Message>,
 }
 
 /// One key epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrilledKey {
-    /// The dealing, 32 hex characters.
+    /// Key id, 32 hex characters.
     pub key: String,
-    /// The epoch.
     pub epoch: u32,
-    /// The policy it was dealt under, 64 hex characters.
+    /// Id of the key's policy, 64 hex characters.
     pub policy: String,
-    /// Whether the shares that came opened it.
+    /// Whether the received shares reconstructed the key.
     pub opened: bool,
-    /// Why not, in words.
+    /// The reason, if they did not.
     pub why: Option<String>,
     /// One for each custodian that was asked.
     pub shares: Vec<DrilledShare>,
 }
 
-/// What one custodian gave.
+/// The answer of one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrilledShare {
-    /// Who.
     pub custodian: String,
     /// `good`, `false`, `lost`, `refused` or `unreachable`.
     #[schema(value_type = String)]
     pub told: ShareAnswer,
     /// The entry of its log that records it.
     pub entry: Option<u64>,
-    /// With a `nonce`, of a good share of a key that opened: 64 hex characters.
+    /// 64 hex characters. Present if `nonce` was set, the share is good and the key was opened.
     pub proof: Option<String>,
 }
 
-/// What became of one custodian's share when a home asked for it.
+/// The result of asking a custodian for a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShareAnswer {
-    /// It came, and fits its commitment.
+    /// The share matches its commitment.
     Good,
-    /// Something else came.
+    /// The share does not match its commitment.
     False,
-    /// The custodian says that it has none that opens.
+    /// The custodian reports that it has no usable share.
     Lost,
-    /// It refused for another reason, which may pass.
+    /// The custodian refused for another, possibly temporary, reason.
     Refused,
-    /// No answer.
     Unreachable,
 }
 
@@ -90,7 +86,7 @@ impl RequestBody for PostDrill {
 }
 
 operation! {
-    /// Read a chat through the custodians named, past every lease. Each attempt is a release in their logs.
+    /// Read a chat through chosen custodians, ignoring leases. They log each attempt as a release.
     DrillChat "drill" POST "/v1/chats/{chat}/drills" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -98,5 +94,5 @@ operation! {
     tag: "messages",
     body: PostDrill,
     grant: Read, |o| vec![o.chat],
-    reply: 200 Drilled, "Which keys opened, by whose shares",
+    reply: 200 Drilled, "The result for each key and custodian",
 }

@@ -1,6 +1,7 @@
 //! Signed deletion statements about messages.
 
-use super::{ONE_STATEMENT_BODY_BYTES_MAX, registry};
+use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
+use crate::api::registry;
 use crate::operation::RequestBody;
 use quorate_core::types::ChatId;
 use serde::{Deserialize, Serialize};
@@ -12,13 +13,13 @@ use utoipa::ToSchema;
 pub struct PostDeletion {
     /// The deletion statement (`docs/grants.md`).
     pub statement: registry::Statement,
-    /// Also ask custodians for the keys under its mandate, open the messages, and forget both: whether
-    /// they honour it. Costs one of the eight releases that each custodian allows.
+    /// Also test that custodians honour the mandate: fetch the keys, decrypt the messages and
+    /// discard both. This uses one of the eight releases that each custodian allows.
     #[serde(default)]
     pub check: bool,
 }
 
-/// The answer to [`PostDeletion`]: the statement is kept. Nothing is erased by that.
+/// A recorded deletion statement. Recording it erases nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Deletion {
     /// The hash of the statement, 64 hex characters.
@@ -27,22 +28,21 @@ pub struct Deletion {
     pub messages: u64,
     /// Their key epochs.
     pub epochs: Vec<u32>,
-    /// Unix milliseconds of its recording.
+    /// When it was recorded, Unix milliseconds.
     pub recorded_ms: u64,
-    /// Custodians release nothing under it from then on, Unix milliseconds.
+    /// When the mandate expires, Unix milliseconds.
     pub mandate_ends_ms: u64,
-    /// It was recorded before.
+    /// Whether an earlier request already recorded it.
     pub repeated: bool,
-    /// What `check` found, when it was asked for.
+    /// The result of `check`, if it was requested.
     pub checked: Option<Vec<CheckedEpoch>>,
 }
 
-/// One epoch whose key custodians gave under a deletion's mandate.
+/// An epoch whose key custodians released under the mandate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckedEpoch {
-    /// The epoch.
     pub epoch: u32,
-    /// How many of the messages named opened under it.
+    /// How many of the statement's messages this key decrypted.
     pub messages: u64,
     /// The custodians whose shares opened it.
     pub custodians: Vec<String>,
@@ -53,7 +53,7 @@ impl RequestBody for PostDeletion {
 }
 
 operation! {
-    /// Keep a signed deletion statement about messages of a chat. Nothing is erased by it. Repeating it is safe.
+    /// Record a signed request to delete messages. This erases nothing, and is safe to repeat.
     SubmitDeletion "delete" POST "/v1/chats/{chat}/deletions" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -61,5 +61,5 @@ operation! {
     tag: "messages",
     body: PostDeletion,
     grant: Write, |o| vec![o.chat],
-    reply: 201 Deletion, "It is recorded",
+    reply: 201 Deletion, "The recorded statement",
 }

@@ -1,6 +1,6 @@
 //! Messages: append, read and edit them.
 
-use super::{
+use super::content::{
     APPEND_BODY_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, ONE_CONTENT_BODY_BYTES_MAX,
     check_content,
 };
@@ -24,22 +24,20 @@ pub struct Append {
 pub struct NewMessage {
     /// 1 to 64 printable characters, unique per device and chat for seven days.
     pub idempotency_key: String,
-    /// The content.
     #[schema(value_type = Object)]
     pub content: Content,
 }
 
-/// The answer to [`Append`].
+/// The appended messages.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Appended {
     /// One per message, in order.
     pub messages: Vec<Written>,
 }
 
-/// Where a message stands.
+/// The id and revision of a written message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Written {
-    /// Message id.
     pub id: u64,
     /// Revision; also its `ETag`.
     pub revision: u32,
@@ -60,7 +58,7 @@ pub struct Edit {
     pub content: Content,
 }
 
-/// A message, opened.
+/// A decrypted message.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Message {
     /// Message id; 0 is the profile.
@@ -73,9 +71,8 @@ pub struct Message {
     pub edited_ms: Option<u64>,
     /// Device that wrote it first.
     pub device: String,
-    /// Key epoch it is sealed under now.
+    /// The epoch whose key encrypts this revision.
     pub epoch: u32,
-    /// The content.
     #[schema(value_type = Object)]
     pub content: Content,
 }
@@ -83,7 +80,7 @@ pub struct Message {
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page {
-    /// In order of id, from `from` (default 1) on.
+    /// In order of id, starting at `from`.
     pub messages: Vec<Message>,
     /// Pass as `from` for the next page; absent at the end.
     pub next: Option<u64>,
@@ -125,10 +122,9 @@ operation! {
     tag: "messages",
     body: Append,
     grant: Write, |o| vec![o.chat],
-    reply: 201 Appended, "Where each message stands",
+    reply: 201 Appended, "The id of each message",
 }
 
-/// Which messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -143,7 +139,7 @@ pub struct PageQuery {
 }
 
 operation! {
-    /// Messages in order of id.
+    /// List messages in order of id.
     ListMessages "page" GET "/v1/chats/{chat}/messages" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -156,7 +152,7 @@ operation! {
 }
 
 operation! {
-    /// One message. Its `ETag` is its revision; with `If-None-Match` an unchanged one is 304.
+    /// Get a message. The `ETag` is its revision, and can be used in `If-None-Match`.
     GetMessage "message" GET "/v1/chats/{chat}/messages/{id}" {
         /// Chat id, 64 hex characters
         chat: ChatId,

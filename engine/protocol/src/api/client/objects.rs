@@ -5,34 +5,31 @@ use quorate_core::types::{BlobId, ChatId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Bytes of a chunk, unless the object is so large that it needs larger ones or its uploader asks for others.
+/// The default chunk size.
 pub const CHUNK_BYTES: u32 = 1 << 20;
-/// Least bytes of a chunk of an object that has several.
+/// The smallest chunk size for an object with several chunks.
 pub const CHUNK_BYTES_MIN: u32 = 64 << 10;
-/// Longest name, in characters.
 pub const NAME_CHARS_MAX: usize = 255;
-/// Longest media type, in characters.
 pub const MEDIA_TYPE_CHARS_MAX: usize = 127;
 pub use crate::operation::PAGE_ITEMS_MAX as OBJECTS_PER_PAGE_MAX;
-/// Largest body that begins an upload, in bytes.
 const BEGIN_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// `POST /v1/chats/{chat}/uploads`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginUpload {
-    /// 1 to 64 printable characters, unique per device and chat; it leads to the upload, and later to the object,
-    /// as long as there is one.
+    /// 1 to 64 printable characters, unique per device and chat. Repeating it returns the same
+    /// upload, for as long as the upload or its object exists.
     pub idempotency_key: String,
     /// Bytes of the whole object.
     pub length: u64,
     /// Bytes of a chunk, 65,536 to 4,194,304; a mebibyte when omitted, more for objects over 64 GiB.
     #[serde(default)]
     pub chunk_bytes: Option<u32>,
-    /// What the object is called, at most 255 characters. Sealed.
+    /// File name, at most 255 characters. Stored encrypted.
     #[serde(default)]
     pub name: Option<String>,
-    /// Its media type, such as `image/jpeg`. Sealed.
+    /// Media type, such as `image/jpeg`. Stored encrypted.
     #[serde(default)]
     pub media_type: Option<String>,
 }
@@ -40,7 +37,7 @@ pub struct BeginUpload {
 /// An upload in progress, or one that became an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Upload {
-    /// Its id, 32 hex characters; the object's too.
+    /// Id of the upload and of the resulting object, 32 hex characters.
     pub id: String,
     /// Bytes of the whole object.
     pub length: u64,
@@ -48,28 +45,28 @@ pub struct Upload {
     pub chunk_bytes: u32,
     /// How many chunks there are, at least one.
     pub chunks: u32,
-    /// Chunks that are there, as runs of first and last index.
+    /// The stored chunks, as ranges of first and last index.
     #[schema(value_type = Vec<Vec<u32>>)]
     pub stored: Vec<(u32, u32)>,
-    /// When it ends if it is not complete, Unix milliseconds; absent when it is.
+    /// When an incomplete upload expires, Unix milliseconds.
     pub expires_ms: Option<u64>,
-    /// It is an object.
+    /// Whether the upload has become an object.
     pub complete: bool,
 }
 
 impl Upload {
-    /// Whether chunk `index` is there.
+    /// Whether chunk `index` is stored.
     pub fn has(&self, index: u32) -> bool {
         self.stored.iter().any(|(first, last)| (*first..=*last).contains(&index))
     }
 }
 
-/// An object.
+/// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Object {
     /// Its id, 32 hex characters.
     pub id: String,
-    /// Bytes.
+    /// Size in bytes.
     pub length: u64,
     /// Bytes of a chunk: reads that begin and end at multiples of it are the cheapest.
     pub chunk_bytes: u32,
@@ -79,11 +76,11 @@ pub struct Object {
     pub epoch: u32,
     /// Unix milliseconds of its completion.
     pub at_ms: u64,
-    /// Whether name and media type could be opened under the caller's grant. Always, of a single object.
+    /// Whether the grant allowed decrypting name and media type. Can be false only in lists.
     pub opened: bool,
-    /// What it is called, if that was said.
+    /// File name, if the uploader gave one.
     pub name: Option<String>,
-    /// Its media type, if that was said.
+    /// Media type, if the uploader gave one.
     pub media_type: Option<String>,
 }
 
@@ -109,7 +106,7 @@ impl RequestBody for BeginUpload {
         }
         if !self.media_type.as_deref().is_none_or(is_media_type) {
             return Err(InvalidRequest::body(
-                "media_type is no media type",
+                "media_type is not a valid media type",
                 "send a type and a subtype such as image/jpeg, without parameters, or leave it out",
             ));
         }
@@ -128,7 +125,7 @@ pub fn is_media_type(text: &str) -> bool {
 }
 
 operation! {
-    /// Begin an upload, or find the one begun under the same idempotency key: so an interrupted one goes on.
+    /// Start an upload. Repeat the idempotency key to resume an interrupted one.
     StartUpload "begin" POST "/v1/chats/{chat}/uploads" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -136,11 +133,11 @@ operation! {
     tag: "objects",
     body: BeginUpload,
     grant: Write, |o| vec![o.chat],
-    reply: 201 Upload, "The upload, with the chunks that are there",
+    reply: 201 Upload, "The upload and its stored chunks",
 }
 
 operation! {
-    /// How far an upload of the caller's device is.
+    /// Get the progress of an upload that the caller's device started.
     GetUpload "upload" GET "/v1/chats/{chat}/uploads/{object}" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -149,11 +146,11 @@ operation! {
     }
     tag: "objects",
     grant: Write, |o| vec![o.chat],
-    reply: 200 Upload, "The upload, with the chunks that are there",
+    reply: 200 Upload, "The upload and its stored chunks",
 }
 
 operation! {
-    /// Make an upload an object. Repeating it is safe.
+    /// Turn an upload into an object. Safe to repeat.
     CompleteUpload "complete" POST "/v1/chats/{chat}/uploads/{object}/complete" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -166,7 +163,7 @@ operation! {
 }
 
 operation! {
-    /// End an upload that is not complete. Its chunks are deleted; repeating it is safe.
+    /// Cancel an incomplete upload and delete its chunks. Safe to repeat.
     AbandonUpload "abandon" DELETE "/v1/chats/{chat}/uploads/{object}" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -175,15 +172,14 @@ operation! {
     }
     tag: "objects",
     grant: Write, |o| vec![o.chat],
-    reply: 204 Nothing, "There is no such upload any more",
+    reply: 204 Nothing, "The upload no longer exists",
 }
 
-/// Which objects.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ObjectsQuery {
-    /// Only objects with a greater id: `next` of the page before.
+    /// Start after this object id. Use `next` from the previous page.
     #[param(value_type = Option<String>)]
     pub after: Option<BlobId>,
     /// Objects in the page, 1 to 256; 50 when omitted.
@@ -193,7 +189,7 @@ pub struct ObjectsQuery {
 }
 
 operation! {
-    /// Objects of a chat in order of id.
+    /// List a chat's objects in order of id.
     ListObjects "objects" GET "/v1/chats/{chat}/objects" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -206,7 +202,7 @@ operation! {
 }
 
 operation! {
-    /// What an object is: name, media type, length.
+    /// Get an object's name, media type and size.
     GetObject "object" GET "/v1/chats/{chat}/objects/{object}" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -29,12 +29,11 @@ pub struct Member {
     pub from_epoch: u32,
 }
 
-/// Which members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct MembersQuery {
-    /// Only members with a greater account: `next` of the page before.
+    /// Start after this account id. Use `next` from the previous page.
     #[param(value_type = Option<String>)]
     pub after: Option<AccountId>,
     /// Members in the page, 1 to 256; 256 when omitted.
@@ -44,7 +43,7 @@ pub struct MembersQuery {
 }
 
 operation! {
-    /// A chat's members, and where its chain of statements ends.
+    /// List a chat's members, with the tip of its chain.
     ListMembers "members" GET "/v1/chats/{chat}/members" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -1,0 +1,93 @@
+//! The events of `GET /v1/events`. They never contain message content.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Longest `Last-Event-ID`. It has a position for each of up to 64 chats.
+pub const EVENT_ID_BYTES_MAX: usize = 8 << 10;
+
+/// An event. The field `event` is also its name in the stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Event {
+    /// The first event of a stream.
+    Opened {
+        /// Names the stream for `POST /v1/events/{stream}/grant`.
+        stream: String,
+        /// The chats that the stream covers.
+        chats: Vec<String>,
+        /// When the stream ends unless it is renewed, Unix milliseconds.
+        ends_ms: u64,
+    },
+    /// A message was written or edited.
+    Message {
+        chat: String,
+        /// The message; 0 is the chat's profile.
+        id: u64,
+        /// 0 when it was written, higher when it was edited.
+        revision: u32,
+        /// The chat's position after this event: its counts of messages, edits and statements.
+        position: String,
+    },
+    /// There were too many edits to list. Read the chat again.
+    Missed {
+        chat: String,
+        /// The chat's position after the edits.
+        position: String,
+    },
+    /// The members or the rules for joining changed.
+    Members {
+        chat: String,
+        /// Number of the newest statement.
+        number: u64,
+        /// The chat's position after this event.
+        position: String,
+    },
+    /// Freezes made the chat unreadable, or thaws made it readable again.
+    #[serde(rename = "unavailable")]
+    Dark {
+        chat: String,
+        #[serde(rename = "unavailable")]
+        dark: bool,
+    },
+    /// The last event of a stream.
+    End {
+        /// A stable code for the reason.
+        code: String,
+        detail: String,
+        next_step: String,
+    },
+}
+
+impl Event {
+    /// Returns the event's name in the stream.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Opened { .. } => "opened",
+            Self::Message { .. } => "message",
+            Self::Missed { .. } => "missed",
+            Self::Members { .. } => "members",
+            Self::Dark { .. } => "unavailable",
+            Self::End { .. } => "end",
+        }
+    }
+}
+
+/// A renewed stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StreamRenewed {
+    /// When the stream ends unless it is renewed again, Unix milliseconds.
+    pub ends_ms: u64,
+}
+
+operation! {
+    /// Renew a stream, on any node. The grant must be from the same device and cover the same chats.
+    RenewStream "renew" POST "/v1/events/{stream}/grant" {
+        /// Stream id from the event `opened`
+        stream: String,
+    }
+    tag: "events",
+    grant: Read, |_| Vec::new(),
+    authorization: "Bearer and the new grant",
+    reply: 200 StreamRenewed, "The new end of the stream",
+}

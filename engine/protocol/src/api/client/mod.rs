@@ -1,0 +1,14 @@
+//! The operations of the client plane, with their bodies and replies.
+
+mod chats;
+mod content;
+mod deletions;
+pub mod drills;
+pub mod events;
+mod members;
+mod messages;
+pub mod objects;
+mod statements;
+mod status;
+
+pub use {chats::*, content::*, deletions::*, members::*, messages::*, statements::*, status::*};
