@@ -1,14 +1,11 @@
-//! Fetching what an audit needs into a directory: logs from custodians,
-//! receipts from the home, descriptors from here.
+//! Collects an audit's input in a directory: logs, the home's journal, and local descriptors.
 //!
-//! What cannot be had is written down with its reason, and the rest is fetched
-//! all the same: an audit of five custodians is worth more than none.
+//! If a source is unavailable, the reason is recorded and the others are still fetched.
 
 use super::client::{LogClient, is_pruned};
 use super::files::Dir;
 use super::key::AuditorKey;
-use super::logs::{LogPlace, Logs};
-use super::shelf::Shelf;
+use super::logs::{LogSource, Logs, clock};
 use quorate_client::deployment::{Deployment, read_limited};
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -17,8 +14,8 @@ use quorate_log::publish::{TlogPolicy, TrustedHead, WIDTH};
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_review::{
-    ABOUT, About, DOCUMENTS, DRILL, Files, HOME_POLICIES, HomePolicies, JournalPage, POLICY_FILE,
-    RECEIPTS_PER_FILE, REGISTER, ReceiptLine, descriptor_file, log_file, log_files,
+    ABOUT, AuditInfo, DOCUMENTS, DRILL, Files, HOME_POLICIES, HomePolicies, JournalPage,
+    POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine, descriptor_file, log_file, log_files,
     possession_file, receipts_file,
 };
 use serde::{Deserialize, Serialize};
@@ -27,22 +24,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How far ahead of this clock a witness's time may lie, in seconds.
-pub const AHEAD_S_MAX: u64 = 300;
-
-/// How often a log is looked at, a second apart, that does not have what it promised yet.
+/// Polls, a second apart, while a log lacks entries that it has signed receipts for.
 const PUBLISHED_TRIES: u32 = 10;
 
-/// Everything that a home journalled, as one file that its operator hands over.
+/// A home's receipts, policies and register, in one file that its operator gives to auditors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Journal {
     pub policies: HomePolicies,
-    /// In order, each once.
     pub receipts: BTreeSet<ReceiptLine>,
-    /// The register of metadata disclosures; absent in journals of earlier versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub register: Option<Vec<SignedDisclosure>>,
+    pub register: Vec<SignedDisclosure>,
 }
 
 pub struct Collector<'a> {
@@ -51,19 +42,11 @@ pub struct Collector<'a> {
     pub logs: &'a Logs,
     pub policy: &'a TlogPolicy,
     pub key: Option<Arc<AuditorKey>>,
-    /// What the home's operator handed over; else its operator plane is asked.
+    /// If `None`, the journal is fetched from the home's operator plane.
     pub journal: Option<Journal>,
 }
 
-fn json<T: Serialize>(dir: &Dir, name: &str, value: &T) -> Result<(), Failure> {
-    let bytes = serde_json::to_vec(value).map_err(|e| {
-        let next = "report it";
-        Failure::new(quorate_client::exit::Exit::Failed, "internal", e.to_string(), next)
-    })?;
-    dir.write(name, &bytes)
-}
-
-/// Asks a home's operator plane for all that it journalled.
+/// Fetches the whole journal from the home's operator plane.
 pub async fn journal(deployment: &Deployment) -> Result<Journal, Failure> {
     let home = deployment.operator(&deployment.file.home)?;
     let mut receipts = BTreeSet::new();
@@ -76,17 +59,14 @@ pub async fn journal(deployment: &Deployment) -> Result<Journal, Failure> {
             Some(next) => after = next,
             None if shard + 1 < page.shards => (shard, after) = (shard + 1, "00".to_owned()),
             None => {
-                return Ok(Journal {
-                    policies: page.policies,
-                    receipts,
-                    register: Some(register(deployment).await?.disclosures),
-                });
+                let register = register(deployment).await?.disclosures;
+                return Ok(Journal { policies: page.policies, receipts, register });
             }
         }
     }
 }
 
-/// Asks a home's operator plane for its whole register of metadata disclosures.
+/// Fetches the whole register of metadata disclosures from the home's operator plane.
 pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> {
     let home = deployment.operator(&deployment.file.home)?;
     let mut all: Vec<SignedDisclosure> = Vec::new();
@@ -96,29 +76,35 @@ pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> 
         let (got, number) = (page.disclosures.len(), page.number);
         all.extend(page.disclosures.iter().cloned());
         if got == 0 || all.len() as u64 >= number {
-            let disclosures = all;
-            return Ok(RegisterPage { disclosures, ..page });
+            return Ok(RegisterPage { disclosures: all, ..page });
         }
     }
 }
 
 impl Collector<'_> {
-    /// Fetches everything into `dir`, over what lies there from the last time; the names of its files.
+    /// Updates `dir`, and returns the names of the files that belong to the audit.
     pub async fn run(&self, dir: &Dir) -> Result<Vec<String>, Failure> {
         let mut missing = BTreeMap::new();
-        // What was tried before, beside logs: shares, sets of custodians, documents.
+        // Include the results of earlier drills, document checks and possession checks.
         let mut names = [ABOUT, POLICY_FILE, DRILL, DOCUMENTS].map(str::to_owned).to_vec();
         let answers = (0..).map(possession_file);
         names.extend(answers.take_while(|name| dir.path(name).exists()));
         let parties = self.descriptors(dir, &mut names)?;
-        self.policy_file(dir, &mut missing)?;
-        // First what custodians promised to the home, then whether their logs have it.
-        let told = match &self.journal {
+        match self.deployment.policy_file(self.trust)?.map(|path| read_limited(&path)) {
+            Some(Ok(text)) => dir.write(POLICY_FILE, &text)?,
+            Some(Err(e)) => {
+                missing.insert("policy file".into(), e.to_string());
+                dir.remove(POLICY_FILE)?;
+            }
+            None => {}
+        }
+        // Fetch receipts before logs, so that the logs must contain all their entries.
+        let fetched_journal = match &self.journal {
             Some(journal) => Ok(journal.clone()),
             None => journal(self.deployment).await,
         };
         let mut promised: BTreeMap<&CustodianId, u64> = BTreeMap::new();
-        for line in told.iter().flat_map(|journal| &journal.receipts) {
+        for line in fetched_journal.iter().flat_map(|journal| &journal.receipts) {
             let most = promised.entry(&line.custodian).or_default();
             *most = (*most).max(line.entry.saturating_add(1));
         }
@@ -131,15 +117,22 @@ impl Collector<'_> {
             });
             names.extend(log_files(&place.custodian, size));
         }
-        match told {
-            Ok(journal) => names.extend(self.home(&journal, dir)?),
+        match fetched_journal {
+            Ok(journal) => {
+                dir.write_json(HOME_POLICIES, &journal.policies)?;
+                dir.write_json(REGISTER, &journal.register)?;
+                names.extend([HOME_POLICIES, REGISTER].map(str::to_owned));
+                let receipts = Vec::from_iter(journal.receipts);
+                names.extend(dir.write_series(receipts_file, receipts.chunks(RECEIPTS_PER_FILE))?);
+            }
             Err(e) => {
                 dir.remove(HOME_POLICIES)?;
                 missing.insert("home".into(), e.what);
             }
         }
-        let about = About { deployment: self.logs.deployment, made_ms: now_ms(), parties, missing };
-        json(dir, ABOUT, &about)?;
+        let about =
+            AuditInfo { deployment: self.logs.deployment, made_ms: now_ms(), parties, missing };
+        dir.write_json(ABOUT, &about)?;
         Ok(names)
     }
 
@@ -159,33 +152,16 @@ impl Collector<'_> {
         Ok(parties)
     }
 
-    fn policy_file(
-        &self,
-        dir: &Dir,
-        missing: &mut BTreeMap<String, String>,
-    ) -> Result<(), Failure> {
-        let path = self.deployment.policy_file(self.trust)?;
-        let read = path.as_ref().map(|path| read_limited(path));
-        match read {
-            Some(Ok(text)) => dir.write(POLICY_FILE, &text),
-            Some(Err(e)) => {
-                missing.insert("policy file".into(), e.to_string());
-                dir.remove(POLICY_FILE).map(drop)
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// One custodian's log; how many entries it has. One with less than `least` is waited for: what was committed is
-    /// published a second or so later.
-    async fn log(&self, place: &LogPlace, least: u64, dir: &Dir) -> Result<u64, Failure> {
+    /// Fetches one log and returns its size.
+    ///
+    /// Waits until it has `least` entries, because publishing lags about a second behind commits.
+    async fn log(&self, place: &LogSource, least: u64, dir: &Dir) -> Result<u64, Failure> {
         let custodian = &place.custodian;
         let client = LogClient::new(place, self.logs.deployment, self.key.clone())?;
         let mut tries = PUBLISHED_TRIES;
         let (note, head) = loop {
             let note = client.checkpoint().await?;
-            let now = Some((now_ms() / 1000, AHEAD_S_MAX));
-            let head = self.policy.verify(&note, now);
+            let head = self.policy.verify(&note, clock());
             let behind = |h: &TrustedHead| h.checkpoint.size < least;
             tries -= 1;
             if tries == 0 || !head.as_ref().is_ok_and(behind) {
@@ -194,79 +170,43 @@ impl Collector<'_> {
             tokio::time::sleep(Duration::from_secs(1)).await;
         };
         dir.write(&log_file(custodian, "checkpoint"), note.to_string().as_bytes())?;
-        // What is signed by nobody is kept as evidence; its size is anybody's word.
+        // An untrusted checkpoint is kept as evidence, but its size cannot be used.
         let Ok(head) = head else {
             return Ok(0);
         };
         let size = head.checkpoint.size;
-        let shelf = Shelf::open(&dir.path(&log_file(custodian, "")))?;
-        client.fill(&shelf, size, 0).await?;
-        if client.reads_entries() {
-            self.opened(&client, custodian, size, dir).await?;
+        let dir = Dir::open(&dir.path(&log_file(custodian, "")))?;
+        client.fill(&dir, size, 0).await?;
+        if !client.reads_entries() {
+            return Ok(size);
         }
-        Ok(size)
-    }
-
-    /// Openings may have been erased since the last time, so they are asked for again.
-    async fn opened(
-        &self,
-        client: &LogClient,
-        custodian: &CustodianId,
-        size: u64,
-        dir: &Dir,
-    ) -> Result<(), Failure> {
+        // Disclosed fields may have been erased since the last audit, so fetch them all again.
         for bundle in 0..size.div_ceil(WIDTH.into()) {
-            let rest = format!("openings/{bundle}");
-            match client.given(&rest).await {
-                Ok(bytes) => dir.write(&log_file(custodian, &rest), &bytes)?,
-                // What was kept of them the last time is all there is.
+            let name = format!("openings/{bundle}");
+            match client.get(&name, true).await {
+                Ok(bytes) => dir.write(&name, &bytes)?,
+                // Keep the copy from an earlier audit.
                 Err(e) if is_pruned(&e) => {}
                 Err(e) => return Err(e),
             }
         }
-        let orders = client.given("orders").await?;
-        dir.write(&log_file(custodian, "orders"), &orders)
-    }
-
-    fn home(&self, journal: &Journal, dir: &Dir) -> Result<Vec<String>, Failure> {
-        json(dir, HOME_POLICIES, &journal.policies)?;
-        let mut names = vec![HOME_POLICIES.to_owned(), REGISTER.to_owned()];
-        match &journal.register {
-            Some(register) => json(dir, REGISTER, register)?,
-            None => drop(dir.remove(REGISTER)?),
-        }
-        let all: Vec<&ReceiptLine> = journal.receipts.iter().collect();
-        for (n, some) in all.chunks(RECEIPTS_PER_FILE).enumerate() {
-            json(dir, &receipts_file(n), &some)?;
-            names.push(receipts_file(n));
-        }
-        // There were more the last time: homes forget them after a while.
-        let mut n = all.len().div_ceil(RECEIPTS_PER_FILE);
-        while dir.remove(&receipts_file(n))? {
-            n += 1;
-        }
-        Ok(names)
+        dir.write("orders", &client.get("orders", true).await?)?;
+        Ok(size)
     }
 }
 
-/// The checkpoint that the next audit is compared with. It becomes `former` only when that begins, so that
-/// a bundle made in between shows what this audit was compared with.
+/// The baseline for the next audit. It becomes `former` only when that audit starts, so that a
+/// bundle exported in between still contains the baseline of this one.
 const ACCEPTED: &str = "accepted";
 
-/// The logs of this audit are those that the next one is compared with.
-pub fn remember<'a>(
-    dir: &Dir,
-    mut custodians: impl Iterator<Item = &'a CustodianId>,
-) -> Result<(), Failure> {
-    custodians.try_for_each(|c| copy(dir, c, "checkpoint", ACCEPTED))
+/// Saves the current checkpoint as the baseline for the next audit.
+pub fn save_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> {
+    copy(dir, custodian, "checkpoint", ACCEPTED)
 }
 
-/// An audit begins: what the last one accepted is what it is compared with.
-pub fn recall<'a>(
-    dir: &Dir,
-    mut custodians: impl Iterator<Item = &'a CustodianId>,
-) -> Result<(), Failure> {
-    custodians.try_for_each(|c| copy(dir, c, ACCEPTED, "former"))
+/// Activates the saved baseline at the start of an audit.
+pub fn load_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> {
+    copy(dir, custodian, ACCEPTED, "former")
 }
 
 fn copy(dir: &Dir, custodian: &CustodianId, from: &str, to: &str) -> Result<(), Failure> {

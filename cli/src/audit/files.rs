@@ -1,17 +1,20 @@
-//! An audit's files on disk: a directory that is kept, or one bundle.
+//! An audit's files on disk, as a directory or as a bundle.
 
 use quorate_client::exit::{Exit, Failure};
-use quorate_review::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, Listed, Packer};
+use quorate_log::publish::{Published, Tile};
+use quorate_review::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, ManifestEntry, Packer};
+use serde::Serialize;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+/// A directory with an audit's files, or with the tiles of one log.
 #[derive(Clone, Debug)]
 pub struct Dir(PathBuf);
 
 impl Dir {
-    /// In this directory; made when it is missing.
+    /// Creates the directory if it is missing.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         std::fs::create_dir_all(path).map_err(|e| Failure::file("make", path, &e))?;
         Ok(Self(path.to_owned()))
@@ -21,7 +24,30 @@ impl Dir {
         self.0.join(name)
     }
 
-    /// Writes a file, whole or not at all.
+    pub fn has_tile(&self, tile: &Tile) -> bool {
+        self.path(&tile.to_string()).is_file()
+    }
+
+    pub fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+        self.write(name, &to_json(value)?)
+    }
+
+    /// Replaces a series of numbered JSON files, and returns their names.
+    pub fn write_series(
+        &self,
+        name: fn(usize) -> String,
+        values: impl IntoIterator<Item = impl Serialize>,
+    ) -> Result<Vec<String>, Failure> {
+        let write = |(n, value)| self.write_json(&name(n), &value).map(|()| name(n));
+        let names: Vec<_> = values.into_iter().enumerate().map(write).collect::<Result<_, _>>()?;
+        let mut stale = names.len();
+        while self.remove(&name(stale))? {
+            stale += 1;
+        }
+        Ok(names)
+    }
+
+    /// Writes a file atomically.
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
         let path = self.path(name);
         let failed = |e: &std::io::Error| Failure::file("write", &path, e);
@@ -34,7 +60,7 @@ impl Dir {
         std::fs::rename(&part, &path).map_err(|e| failed(&e))
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file, and returns whether it existed.
     pub fn remove(&self, name: &str) -> Result<bool, Failure> {
         let path = self.path(name);
         match std::fs::remove_file(&path) {
@@ -62,13 +88,24 @@ impl Files for Dir {
     }
 }
 
-pub struct OnDisk {
+impl Published for Dir {
+    fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
+        self.read(&tile.to_string())?.ok_or_else(|| "there is no such file".into())
+    }
+}
+
+pub fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
+    serde_json::to_vec(value)
+        .map_err(|e| Failure::new(Exit::Failed, "internal", e.to_string(), "report it"))
+}
+
+struct OnDisk {
     file: File,
     len: u64,
 }
 
 impl Bytes for OnDisk {
-    fn len(&self) -> u64 {
+    fn size(&self) -> u64 {
         self.len
     }
     fn at(&self, from: u64, len: usize) -> Result<Vec<u8>, String> {
@@ -78,65 +115,28 @@ impl Bytes for OnDisk {
     }
 }
 
-pub enum Given {
-    Dir(Dir),
-    /// A bundle, whose hashes hold.
-    Bundle(Bundle<OnDisk>),
-}
-
-fn bundle_failure(path: &Path, e: &BundleError) -> Failure {
-    let exit = match e {
-        BundleError::Read(_) => Exit::Usage,
-        BundleError::Form(_) | BundleError::Damaged(_) => Exit::Failed,
-    };
-    Failure::new(
-        exit,
-        "bundle",
-        format!("{}: {e}", path.display()),
-        "nothing of it is to be believed; ask whoever made it for the last 32 bytes' hash, and compare",
-    )
-}
-
-impl Given {
-    /// Opens a directory or a bundle, and reads a bundle whole.
-    pub fn open(path: &Path) -> Result<Self, Failure> {
-        if path.is_dir() {
-            return Dir::open(path).map(Self::Dir);
-        }
-        let opened = File::open(path).and_then(|file| {
-            let len = file.metadata()?.len();
-            Ok(OnDisk { file, len })
-        });
-        let bytes = opened.map_err(|e| Failure::file("read", path, &e))?;
-        let bundle = Bundle::open(bytes).map_err(|e| bundle_failure(path, &e))?;
-        Ok(Self::Bundle(bundle))
+/// Opens a directory or a bundle. A bundle is verified, and its hash is returned as well.
+pub fn open(path: &Path) -> Result<(Box<dyn Files + Send + Sync>, Option<String>), Failure> {
+    if path.is_dir() {
+        return Ok((Box::new(Dir::open(path)?), None));
     }
-
-    /// The bundle's hash; a directory has none.
-    pub fn id(&self) -> Option<String> {
-        match self {
-            Self::Dir(_) => None,
-            Self::Bundle(bundle) => Some(hex::encode(bundle.id())),
-        }
-    }
+    let file = File::open(path).and_then(|file| Ok(OnDisk { len: file.metadata()?.len(), file }));
+    let bundle = Bundle::open(file.map_err(|e| Failure::file("read", path, &e))?).map_err(|e| {
+        let exit = if matches!(e, BundleError::Read(_)) { Exit::Usage } else { Exit::Failed };
+        let next = "do not trust it; ask its author for the bundle's hash, and compare";
+        Failure::new(exit, "bundle", format!("{}: {e}", path.display()), next)
+    })?;
+    let id = hex::encode(bundle.id());
+    Ok((Box::new(bundle), Some(id)))
 }
 
-impl Files for Given {
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
-        match self {
-            Self::Dir(dir) => dir.read(name),
-            Self::Bundle(bundle) => bundle.read(name),
-        }
-    }
-}
-
-/// Packs those of `names` that are in `dir` into a new bundle; its hash.
+/// Packs the named files into a new bundle and returns its hash. Missing files are skipped.
 pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure> {
     let unread = |what: String| Failure::new(Exit::Failed, "file", what, "run the export again");
     let mut listed = Vec::new();
     for name in names {
         if let Some(bytes) = dir.read(&name).map_err(unread)? {
-            listed.push(Listed::of(name, &bytes));
+            listed.push(ManifestEntry::of(name, &bytes));
         }
     }
     let failed = |e: &std::io::Error| Failure::file("write", out, e);
@@ -146,7 +146,7 @@ pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure
     let mut file = File::create(&part).map_err(|e| failed(&e))?;
     let (mut packer, head) = Packer::begin(listed).map_err(|e| wrong(&e))?;
     file.write_all(&head).map_err(|e| failed(&e))?;
-    while let Some(name) = packer.wants().map(str::to_owned) {
+    while let Some(name) = packer.next_name().map(str::to_owned) {
         let bytes = dir.read(&name).map_err(unread)?.unwrap_or_default();
         packer.file(&bytes).map_err(|e| wrong(&e))?;
         file.write_all(&bytes).map_err(|e| failed(&e))?;

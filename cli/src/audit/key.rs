@@ -9,7 +9,7 @@ use quorate_core::types::{AuditorId, CustodianId, DeploymentId, PublicKey};
 use quorate_log::publish::{KeyName, Note, SignatureLine, auditor_name};
 use std::path::Path;
 
-/// Life of a token; each request gets a new one.
+/// Each request gets a new token.
 const TOKEN_LIFE_S: u64 = 300;
 /// How far a custodian's clock may be behind this one.
 const CLOCK_LAG_S: u64 = 60;
@@ -26,7 +26,6 @@ impl AuditorKey {
         Ok(Self(key))
     }
 
-    /// Reads a key file.
     pub fn load(path: &Path) -> Result<Self, Failure> {
         key_file::read(path, "auditor", |seed| {
             let key = SigningKey::from_seed(seed);
@@ -35,26 +34,24 @@ impl AuditorKey {
         })
     }
 
-    /// Its public half.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.public())
     }
-    /// Its id.
     pub fn id(&self) -> AuditorId {
         auditor_id(&self.public())
     }
 
-    /// A signature for a note. Tokens, which this key signs, too, never begin as notes do.
+    /// Signs a note. Tokens use the same key, but their prefix keeps the two apart.
     pub fn sign(&self, note: &Note, name: &KeyName) -> SignatureLine {
         note.sign(name, &self.0)
     }
 
-    /// A cosignature for a checkpoint: the log was audited up to there.
+    /// Cosigns a checkpoint to state that the log was audited up to it.
     pub fn cosign(&self, note: &Note) -> SignatureLine {
         note.cosign(&auditor_name(&self.id()), &self.0, now_ms() / 1000)
     }
 
-    /// A token for one custodian.
+    /// Creates a bearer token for one custodian.
     pub fn token(
         &self,
         deployment: DeploymentId,

@@ -1,4 +1,4 @@
-//! Which custodians publish logs where, and the keys that their words are verified with.
+//! The addresses and verification keys of the custodians' logs, and log policies.
 
 use quorate_client::accounts::trust;
 use quorate_client::deployment::{Deployment, read_limited};
@@ -9,12 +9,24 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+/// Returns the current time and the allowed skew, for [`TlogPolicy::verify`].
+pub fn clock() -> Option<(u64, u64)> {
+    Some((quorate_client::now_ms() / 1000, quorate_review::AHEAD_S_MAX))
+}
+
+pub fn read_policy(path: &Path) -> Result<TlogPolicy, Failure> {
+    parse_policy(&read_limited(path).map_err(|e| Failure::file("read", path, &e))?)
+}
+
+pub fn parse_policy(text: &[u8]) -> Result<TlogPolicy, Failure> {
+    TlogPolicy::parse(text).map_err(|e| Failure::usage(e.to_string(), "correct the log policy"))
+}
+
 #[derive(Clone, Debug)]
-pub struct LogPlace {
+pub struct LogSource {
     pub custodian: CustodianId,
-    /// `https://HOST:PORT` of each node's audit plane; none where they are not known here.
+    /// `https://HOST:PORT` of each node's audit plane. Empty if none is configured.
     pub endpoints: Vec<String>,
-    /// The CA its planes are verified under, PEM.
     pub ca_pem: String,
     pub log: VerifierKey,
     pub witness: VerifierKey,
@@ -23,11 +35,11 @@ pub struct LogPlace {
 #[derive(Clone, Debug)]
 pub struct Logs {
     pub deployment: DeploymentId,
-    pub places: BTreeMap<CustodianId, LogPlace>,
+    pub places: BTreeMap<CustodianId, LogSource>,
 }
 
 impl Logs {
-    /// What descriptors, compared by people, say of the custodians, and where `client.toml` says they publish.
+    /// Takes keys from the trusted descriptors, and addresses from `client.toml`.
     pub fn of(deployment: &Deployment, trust: Option<&Path>) -> Result<Self, Failure> {
         let store = deployment.trust(trust)?.ok_or_else(|| {
             Failure::usage("the custodians' descriptors are not known here", trust::TRUST_NEXT)
@@ -39,7 +51,7 @@ impl Logs {
                 continue;
             };
             let endpoints = deployment.file.audit.get(custodian.as_str());
-            let place = LogPlace {
+            let place = LogSource {
                 log: log_vkey(&id, &custodian, log.0),
                 witness: witness_vkey(&id, &custodian, witness.0),
                 endpoints: endpoints.cloned().unwrap_or_default(),
@@ -48,12 +60,10 @@ impl Logs {
             };
             places.insert(custodian, place);
         }
-        let deployment = id;
-        Ok(Self { deployment, places })
+        Ok(Self { deployment: id, places })
     }
 
-    /// One of them.
-    pub fn get(&self, name: &str) -> Result<&LogPlace, Failure> {
+    pub fn get(&self, name: &str) -> Result<&LogSource, Failure> {
         let found = self.places.values().find(|p| p.custodian.as_str() == name);
         found.ok_or_else(|| {
             let all: Vec<_> = self.places.keys().map(CustodianId::as_str).collect();
@@ -64,17 +74,12 @@ impl Logs {
         })
     }
 
-    /// The log policy in `path`; else one that needs `quorum` cosignatures.
+    /// Reads the log policy at `path`. The default requires `quorum` cosignatures.
     pub fn policy(&self, path: Option<&Path>, quorum: usize) -> Result<TlogPolicy, Failure> {
-        let text = match path {
-            Some(path) => read_limited(path).map_err(|e| Failure::file("read", path, &e))?,
-            None => self.policy_text(quorum)?.into_bytes(),
-        };
-        TlogPolicy::parse(&text)
-            .map_err(|e| Failure::usage(e.to_string(), "correct the log policy file"))
+        path.map_or_else(|| parse_policy(self.policy_text(quorum)?.as_bytes()), read_policy)
     }
 
-    /// More than half of the custodians that can cosign one log: what they ask of one another.
+    /// Returns the quorum that custodians use themselves: more than half of the others.
     pub fn majority(&self) -> usize {
         match self.places.len().saturating_sub(1) {
             0 => 0,
@@ -82,13 +87,12 @@ impl Logs {
         }
     }
 
-    /// A log policy (C2SP tlog-policy) that believes these logs once so many custodians cosigned. A
-    /// custodian does not cosign its own log.
+    /// Writes a C2SP tlog-policy that requires `quorum` cosignatures from other custodians.
     pub fn policy_text(&self, quorum: usize) -> Result<String, Failure> {
         let others = self.places.len().saturating_sub(1);
         if quorum > others {
             return Err(Failure::usage(
-                format!("{quorum} cosignatures, where {others} others could cosign"),
+                format!("cannot require {quorum} cosignatures from {others} other custodians"),
                 format!("choose 0 to {others}"),
             ));
         }

@@ -1,29 +1,21 @@
-//! Auditing: published logs, read and checked from outside.
+//! Fetches, stores and presents the data that `quorate-review` audits.
 //!
 //! ```text
-//!  Logs (who publishes where, under which keys) ─▶ LogClient ─HTTPS─▶ audit planes
-//!                                                      │
-//!                    Shelf: tiles as files ─▶ engine::audit::publish
-//!                                                      │
-//!  Collector: logs, receipts, descriptors ─▶ Dir ─pack─▶ bundle
-//!                                              └─▶ Case ─▶ engine::review ─▶ words, page
+//!  audit planes ─▶ LogClient ─▶ Collector ─▶ Dir or bundle ─▶ Case ─▶ text, html
 //! ```
 //!
-//! What is believed comes from descriptors and log policies, never from a node
-//! that is asked.
+//! Trust comes from descriptors and log policies, never from the node that answers.
 
 pub(crate) mod case;
 mod client;
 pub(crate) mod collect;
 pub(crate) mod files;
+pub(crate) mod html;
 mod key;
-mod logs;
-pub(crate) mod page;
-mod plots;
+pub(crate) mod logs;
 pub(crate) mod possession;
 pub(crate) mod results;
-mod shelf;
-pub(crate) mod words;
+pub(crate) mod text;
 
 pub(crate) use case::Case;
 pub(crate) use client::LogClient;
@@ -31,4 +23,3 @@ pub(crate) use collect::Collector;
 pub(crate) use files::Dir;
 pub use key::AuditorKey;
 pub(crate) use logs::Logs;
-pub(crate) use shelf::Shelf;

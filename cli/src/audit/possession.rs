@@ -1,15 +1,13 @@
-//! Having custodians look for their shares, and reading decoys to see whether they did.
+//! Sends possession checks, and reads decoys to verify the answers.
 //!
-//! Decoys are chats of a canary's account, made as anybody makes chats. Custodians are
-//! asked about them among other keys; only then are they read, with `read` as the reason
-//! as for anybody. Which they are stands in `decoys.json` of the kept directory, and in no
-//! bundle's logs; but a bundle has what came of them, so whoever has it knows them.
+//! Decoys are ordinary chats of the auditor's account. They are read only after all answers have
+//! arrived, with the usual reason `read`. Logs do not identify them, but an exported bundle does,
+//! because it contains the results.
 
 use super::client::LogClient;
 use super::files::Dir;
 use super::key::AuditorKey;
 use super::logs::Logs;
-use crate::commands::new_chat;
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
 use futures::future::join_all;
@@ -23,50 +21,15 @@ use quorate_log::HexBytes;
 use quorate_protocol::api::drills::ShareAnswer;
 use quorate_protocol::api::drills::{Drilled, PostDrill};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
-use quorate_review::{
-    ANSWERS_PER_FILE, DecoyShare, Files, HeldKey, PossessionPaper, possession_file,
-};
+use quorate_review::{ANSWERS_PER_FILE, DecoyShare, HeldKey, PossessionReport, possession_file};
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-/// Where a kept directory has its decoys' chats.
-const DECOYS: &str = "decoys.json";
-/// How many readings are tried for the sake of one custodian.
+/// Sets of custodians to try in order to get one custodian's shares.
 const READINGS_MAX: usize = 4;
 
-/// Titles and words that a decoy begins with: nobody but the home sees them.
-const TITLES: [&str; 6] = ["Sunday", "Flat", "Trip", "Books", "Football", "Garden"];
-
-/// The canary's chats, made where there are fewer than `wanted`.
-pub async fn decoys(
-    dir: &Dir,
-    client: &Client,
-    wanted: usize,
-) -> Result<BTreeSet<ChatId>, Failure> {
-    let unusable = |e: String| Failure::usage(e, "remove decoys.json there, and new ones are made");
-    let bytes = dir.read(DECOYS).map_err(unusable)?;
-    let known: Option<BTreeSet<ChatId>> = bytes
-        .map(|bytes| serde_json::from_slice(&bytes).map_err(|e| unusable(e.to_string())))
-        .transpose()?;
-    let mut known = known.unwrap_or_default();
-    let before = known.len();
-    while known.len() < wanted {
-        let title = TITLES[known.len() % TITLES.len()];
-        let chat = new_chat(client, title, &format!("{title}?")).await?;
-        known.insert(chat.parse::<ChatId>().map_err(|e| unusable(e.to_string()))?);
-        let text = serde_json::to_vec(&known).map_err(|e| unusable(e.to_string()))?;
-        dir.write(DECOYS, &text)?;
-    }
-    if known.len() > before {
-        // Custodians publish every 250 ms which shares they have stored.
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Ok(known)
-}
-
-/// Which keys are asked for: those of decoys, and `sample` others (`None`: all), in no order.
+/// Selects all decoy keys and `sample` other keys (all if `None`), in random order.
 pub fn chosen(
     held: Vec<HeldKey>,
     decoys: &BTreeSet<ChatId>,
@@ -81,33 +44,33 @@ pub fn chosen(
     out
 }
 
-pub struct Asked {
+pub struct PossessionCheck {
     nonce: HexBytes<32>,
     answers: Vec<PossessionAnswer>,
     missing: BTreeMap<String, String>,
 }
 
-/// Asks every custodian for its shares of `keys`.
+/// Asks every custodian to prove possession of its shares of `keys`.
 pub async fn ask(
     logs: &Logs,
     key: &Arc<AuditorKey>,
     keys: &[HeldKey],
     progress: &Progress,
-) -> Result<Asked, Failure> {
+) -> Result<PossessionCheck, Failure> {
     let nonce = HexBytes(rand::random());
     let mut clients = Vec::new();
     for place in logs.places.values() {
         clients.push(LogClient::new(place, logs.deployment, Some(key.clone()))?);
     }
     let asked = clients.iter().map(|client| async move {
-        let place = client.place();
+        let place = &client.place;
         let own = keys.iter().filter(|k| k.by.contains(&place.custodian));
         let own: Vec<KeyId> = own.map(|k| k.key).collect();
         let (mut answers, mut failed) = (Vec::new(), None);
         for keys in own.chunks(KEYS_PER_REQUEST_MAX) {
             let keys = keys.to_vec();
             let count = keys.len() as u64;
-            match client.possession(&PossessionAsked { nonce, keys }, place.log.public()).await {
+            match client.possession(&PossessionAsked { nonce, keys }).await {
                 Ok(answer) => answers.push(answer),
                 Err(e) => {
                     failed = Some(e.what);
@@ -118,7 +81,7 @@ pub async fn ask(
         }
         (place.custodian.to_string(), answers, failed)
     });
-    let mut out = Asked { nonce, answers: Vec::new(), missing: BTreeMap::new() };
+    let mut out = PossessionCheck { nonce, answers: Vec::new(), missing: BTreeMap::new() };
     for (name, answers, failed) in join_all(asked).await {
         out.answers.extend(answers);
         out.missing.extend(failed.map(|why| (name, why)));
@@ -128,7 +91,7 @@ pub async fn ask(
 
 type Shares = BTreeMap<(CustodianId, KeyId), (ShareAnswer, Option<HexBytes<32>>)>;
 
-/// A proof is worth more than a refusal, and that more than silence.
+/// Ranks results by how conclusive they are, so that the best of several reads is kept.
 fn weight((told, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
     match (told, proof) {
         (_, Some(_)) => 4,
@@ -139,16 +102,17 @@ fn weight((told, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
     }
 }
 
-fn note(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> {
-    let odd = |e: String| Failure::new(Exit::Failed, "bad_answer", e, "report it");
+fn record_shares(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> {
+    let malformed = |e: String| Failure::new(Exit::Failed, "bad_answer", e, "report it");
     for key in &drilled.keys {
-        let id: KeyId = key.key.parse().map_err(|e| odd(format!("{e}")))?;
+        let id: KeyId = key.key.parse().map_err(|e| malformed(format!("{e}")))?;
         for share in &key.shares {
-            let custodian = CustodianId::new(&share.custodian).map_err(|e| odd(e.to_string()))?;
+            let custodian =
+                CustodianId::new(&share.custodian).map_err(|e| malformed(e.to_string()))?;
             let proof = share.proof.as_ref().map(|text| {
                 let mut out = [0; 32];
                 let read = hex::decode_to_slice(text, &mut out);
-                read.map(|()| HexBytes(out)).map_err(|e| odd(e.to_string()))
+                read.map(|()| HexBytes(out)).map_err(|e| malformed(e.to_string()))
             });
             let new = (share.told, proof.transpose()?);
             let old = shares.entry((custodian, id)).or_insert(new);
@@ -160,8 +124,8 @@ fn note(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> {
     Ok(())
 }
 
-impl Asked {
-    /// Reads the decoys through releases of every custodian, now that all have answered.
+impl PossessionCheck {
+    /// Reads the decoys until every custodian has released its shares or has failed to.
     pub async fn read_decoys(
         &self,
         client: &Client,
@@ -182,7 +146,7 @@ impl Asked {
                     nonce: Some(hex::encode(self.nonce.0)),
                 };
                 for chat in decoys {
-                    note(&mut shares, &client.drill(&chat.to_string(), &asked).await?)?;
+                    record_shares(&mut shares, &client.drill(&chat.to_string(), &asked).await?)?;
                 }
                 let settled = |c: &CustodianId| {
                     let own = || shares.iter().filter(|((of, _), _)| of == c);
@@ -198,33 +162,14 @@ impl Asked {
         Ok(shares.into_iter().map(one).collect())
     }
 
-    /// Writes everything down, over what lies there from the last time.
+    /// Replaces the previous possession check in `dir`.
     pub fn keep(self, dir: &Dir, decoys: Vec<DecoyShare>) -> Result<(), Failure> {
-        let made_ms = now_ms();
-        let mut papers: Vec<PossessionPaper> = self
-            .answers
-            .chunks(ANSWERS_PER_FILE)
-            .map(|answers| PossessionPaper {
-                made_ms,
-                answers: answers.to_vec(),
-                ..PossessionPaper::default()
-            })
-            .collect();
-        if papers.is_empty() {
-            papers.push(PossessionPaper { made_ms, ..PossessionPaper::default() });
-        }
-        papers[0].decoys = decoys;
-        papers[0].missing = self.missing;
-        for (n, paper) in papers.iter().enumerate() {
-            let text = serde_json::to_vec(paper)
-                .map_err(|e| Failure::new(Exit::Failed, "internal", e.to_string(), "report it"))?;
-            dir.write(&possession_file(n), &text)?;
-        }
-        let mut n = papers.len();
-        while dir.remove(&possession_file(n))? {
-            n += 1;
-        }
-        Ok(())
+        let empty = PossessionReport { made_ms: now_ms(), ..PossessionReport::default() };
+        let file = |answers: &[_]| PossessionReport { answers: answers.to_vec(), ..empty.clone() };
+        let mut files = self.answers.chunks(ANSWERS_PER_FILE).map(file);
+        let mut first = files.next().unwrap_or_else(|| file(&[]));
+        (first.decoys, first.missing) = (decoys, self.missing);
+        dir.write_series(possession_file, [first].into_iter().chain(files)).map(drop)
     }
 }
 

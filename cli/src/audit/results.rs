@@ -1,29 +1,23 @@
-//! Results of disclosure orders in an audit: the manifests that the home signed,
-//! without the sealed records.
+//! Verifies the home's signatures on the manifests of disclosure results and on its register.
 
 use super::files::Dir;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::CustodianId;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::{Attestation, attested_by};
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
-use quorate_protocol::api::disclosure::{
-    Manifest, OpenedEpoch, SignedBy, SignedPart, signed_bytes,
-};
+use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::api::register::SignedDisclosure;
-use quorate_review::{Files, REGISTER, RegisterLine, ResultPart, Volume};
+use quorate_review::{Files, REGISTER, RegisterLine, ResultPart, Volume, read_json};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Most parts of all results of one audit.
 const PARTS_MAX: usize = 100_000;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Signed {
+struct SignedManifest {
     manifest: String,
     certificate: String,
     signature: String,
@@ -34,56 +28,38 @@ fn name(n: usize) -> String {
 }
 
 fn wrong(n: usize, why: impl std::fmt::Display) -> Failure {
-    Failure::new(
-        Exit::Failed,
-        "result",
-        format!("part {n} of the orders' results is not to be believed: {why}"),
-        "take the directory that `quorate order execute` wrote, unchanged",
-    )
+    let what = format!("part {n} of the orders' results is invalid: {why}");
+    let next = "use the unchanged directory that `quorate order execute` wrote";
+    Failure::new(Exit::Failed, "result", what, next)
 }
 
-/// Copies the manifests out of directories that `quorate order execute` wrote; the names of the files.
+/// Copies the manifests, without the sealed records, into `dir`. Returns the new file names.
 pub fn copy(from: &[std::path::PathBuf], dir: &Dir) -> Result<Vec<String>, Failure> {
-    let mut names = Vec::new();
-    // Records, and behind them photos, videos and documents.
+    let mut manifests = Vec::new();
     let kinds = ["part", "objects"];
     for (result, kind) in from.iter().flat_map(|r| kinds.map(|kind| (r, kind))) {
         let parts = (1..PARTS_MAX).map(|n| result.join(format!("{kind}-{n:06}.json")));
         for path in parts.take_while(|path| path.exists()) {
             let bytes = std::fs::read(&path).map_err(|e| Failure::file("read", &path, &e))?;
-            let n = names.len();
-            let part: SignedPart = serde_json::from_slice(&bytes).map_err(|e| wrong(n, e))?;
-            let signed = Signed {
-                manifest: part.part.manifest,
-                certificate: part.certificate,
-                signature: part.signature,
-            };
-            let text = serde_json::to_vec(&signed).map_err(|e| wrong(n, e))?;
-            dir.write(&name(n), &text)?;
-            names.push(name(n));
+            let SignedPart { part, certificate, signature, .. } =
+                serde_json::from_slice(&bytes).map_err(|e| wrong(manifests.len(), e))?;
+            manifests.push(SignedManifest { manifest: part.manifest, certificate, signature });
         }
     }
-    let mut n = names.len();
-    while dir.remove(&name(n))? {
-        n += 1;
-    }
-    Ok(names)
+    dir.write_series(name, manifests)
 }
 
-/// What the home's manifests say, their signatures checked; `None` when there is none.
+/// Reads and verifies the manifests. Returns `None` if there are none.
 pub fn read(files: &dyn Files, home: &Descriptor) -> Result<Option<Vec<ResultPart>>, Failure> {
     let mut out = Vec::new();
     for n in 0..PARTS_MAX {
-        let Some(bytes) = files.read(&name(n)).map_err(|e| wrong(n, e))? else {
-            break;
-        };
-        let signed: Signed = serde_json::from_slice(&bytes).map_err(|e| wrong(n, e))?;
+        let Some(signed) = read_json(files, &name(n)).map_err(|e| wrong(n, e))? else { break };
         out.extend(part(home, n, &signed)?);
     }
     Ok((!out.is_empty()).then_some(out))
 }
 
-/// Whose node signed a manifest, with a certificate that was good then.
+/// Verifies that a node of the home signed a manifest, with a certificate valid at that time.
 pub fn signed_by(
     home: &Descriptor,
     manifest: &str,
@@ -99,7 +75,7 @@ pub fn signed_by(
     Ok(by)
 }
 
-/// The home whose node signed these bytes, with a certificate that was good at `made_ms`.
+/// Verifies a node's signature as of `made_ms`, and returns the name of its cluster.
 fn node_of(
     home: &Descriptor,
     made_ms: u64,
@@ -113,81 +89,52 @@ fn node_of(
     who.map(|who| who.cluster).map_err(|e| e.to_string())
 }
 
-/// The home's register of metadata disclosures, each entry with what is wrong with its signature; `None` when
-/// it was not given.
+/// Reads the register of metadata disclosures, if present, and verifies each signature.
 pub fn register(
     files: &dyn Files,
     home: &Descriptor,
 ) -> Result<Option<Vec<RegisterLine>>, Failure> {
-    let unread = |e: String| {
-        let next = "take the journal again from the home's operator";
-        Failure::new(Exit::Failed, "bundle", format!("{REGISTER}: {e}"), next)
-    };
-    let Some(bytes) = files.read(REGISTER).map_err(unread)? else {
-        return Ok(None);
-    };
-    let all: Vec<SignedDisclosure> =
-        serde_json::from_slice(&bytes).map_err(|e| unread(e.to_string()))?;
+    let next = "ask the home's operator for a new copy of the journal";
+    let all: Option<Vec<SignedDisclosure>> =
+        read_json(files, REGISTER).map_err(|e| Failure::new(Exit::Failed, "bundle", e, next))?;
     let line = |signed: SignedDisclosure| {
         let checked = signed.read().and_then(|d| {
             let bytes = SignedDisclosure::signed_bytes(&home.deployment, &signed.payload);
             let by = (signed.certificate.as_str(), signed.signature.as_str());
             node_of(home, d.entered_ms, &bytes, by)
         });
-        let unsigned = checked.err();
-        RegisterLine { signed, unsigned }
+        RegisterLine { signed, unsigned: checked.err() }
     };
-    Ok(Some(all.into_iter().map(line).collect()))
+    Ok(all.map(|all| all.into_iter().map(line).collect()))
 }
 
 /// `None` for the part that only lists chats.
-fn part(home: &Descriptor, n: usize, signed: &Signed) -> Result<Option<ResultPart>, Failure> {
+fn part(
+    home: &Descriptor,
+    n: usize,
+    signed: &SignedManifest,
+) -> Result<Option<ResultPart>, Failure> {
     let by = (signed.certificate.as_str(), signed.signature.as_str());
     signed_by(home, &signed.manifest, by).map_err(|e| wrong(n, e))?;
-    if let Ok(files) = serde_json::from_str::<ObjectsManifest>(&signed.manifest) {
-        let sizes = files.objects.iter().map(|o| ("files", Some(o.length)));
-        return Ok(Some(ResultPart {
-            order: files.order,
-            made_ms: files.made_ms,
-            volumes: counted(sizes),
-            releases: releases(files.opened),
-        }));
-    }
-    let Ok(manifest) = serde_json::from_str::<Manifest>(&signed.manifest) else {
-        return Ok(None);
-    };
-    // Message 0 is the chat's own description.
-    let category = |message| match message {
-        0 => "chat profiles",
-        _ => "messages",
-    };
-    let sizes = manifest.records.iter();
-    let sizes = sizes.map(|record| (category(record.message), record.bytes));
-    Ok(Some(ResultPart {
-        order: manifest.order,
-        made_ms: manifest.made_ms,
-        volumes: counted(sizes),
-        releases: releases(manifest.opened),
-    }))
+    let one = |bytes| Volume { records: 1, bytes };
+    let json = &signed.manifest;
+    let (order, made_ms, volumes, opened) =
+        if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
+            let sizes = m.objects.iter().map(|o| ("files", one(Some(o.length))));
+            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+        } else if let Ok(m) = serde_json::from_str::<Manifest>(json) {
+            // Message 0 is the chat's own description.
+            let category = |message| if message == 0 { "chat profiles" } else { "messages" };
+            let sizes = m.records.iter().map(|r| (category(r.message), one(r.bytes)));
+            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+        } else {
+            return Ok(None);
+        };
+    let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
+    Ok(Some(ResultPart { order, made_ms, volumes, releases }))
 }
 
-/// The log entries by which keys were released.
-fn releases(opened: Vec<OpenedEpoch>) -> BTreeSet<(CustodianId, u64)> {
-    opened.into_iter().flat_map(|o| o.releases).collect()
-}
-
-/// How many there are of each category, and their bytes where they are known.
-fn counted<'a>(all: impl Iterator<Item = (&'a str, Option<u64>)>) -> BTreeMap<String, Volume> {
-    let mut volumes: BTreeMap<String, Volume> = BTreeMap::new();
-    for (category, bytes) in all {
-        let none = Volume { records: 0, bytes: Some(0) };
-        let one = Volume { records: 1, bytes };
-        volumes.entry(category.into()).or_insert(none).add(&one);
-    }
-    volumes
-}
-
-/// Whether `path` is a result's directory.
+/// Fails unless `path` is the directory of an order's result.
 pub fn check(path: &Path) -> Result<(), Failure> {
     if path.join("part-000001.json").exists() {
         return Ok(());

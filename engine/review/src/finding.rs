@@ -1,35 +1,35 @@
-//! Findings: what is wrong, how sure that is, and what to do.
+//! Findings: their codes, severity, strength of evidence and recommended action.
 
+use quorate_core::types::CustodianId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::fmt;
 
-/// Findings of one audit that are kept in full; past these they are only counted.
+/// Further findings of an audit are only counted.
 const FINDINGS_MAX: usize = 10_000;
-/// Bytes of a finding's id.
 const ID_BYTES: usize = 8;
 
-/// How far a statement can be relied on.
+/// The strength of the evidence for a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Claim {
     /// Follows from signatures and hashes; anybody can check it.
     Proven,
-    /// Signed by somebody who has to answer for it; nobody else can check it.
+    /// Signed by an accountable party, but not verifiable by others.
     Attested,
-    /// Said by somebody, and signed by nobody.
+    /// Reported without a signature.
     Declared,
 }
 
-/// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// A rule was broken.
     Breach,
-    /// Something that has to be explained.
+    /// Needs an explanation.
     Warning,
-    /// Worth knowing; an audit is clean with it.
+    /// Informational. The audit is still clean.
     Note,
 }
 
@@ -52,21 +52,17 @@ macro_rules! codes {
         pub enum Code { $($(#[$doc])* #[serde(rename = $text)] $name),+ }
 
         impl Code {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name),+];
-            /// For programs.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text),+ }
             }
-            /// How bad it is.
             pub fn severity(self) -> Severity {
                 match self { $(Self::$name => Severity::$severity),+ }
             }
-            /// How sure it is.
             pub fn claim(self) -> Claim {
                 match self { $(Self::$name => Claim::$claim),+ }
             }
-            /// What to do.
+            /// Returns the recommended action.
             pub fn next(self) -> &'static str {
                 match self { $(Self::$name => $next),+ }
             }
@@ -75,136 +71,120 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Nobody who is believed signed the checkpoint, or too few cosigned it.
+    /// The checkpoint lacks a trusted signature or enough cosignatures.
     LogNotBelieved: "log_not_believed", Breach, Proven,
         "keep the checkpoint; ask another node, then the custodian's officers for a signed explanation";
-    /// The log of the last audit is not the beginning of this one.
+    /// The log of the previous audit is not a prefix of this one.
     LogRewritten: "log_rewritten", Breach, Proven,
-        "this is what audits are for: keep both checkpoints and tell the officers of the other custodians";
-    /// Hashes, root and entries do not belong together.
+        "keep both checkpoints as evidence and tell the officers of the other custodians";
+    /// Hashes, root and entries are inconsistent.
     LogBroken: "log_broken", Breach, Proven,
-        "fetch the log again into a new directory; if it stays so, do not believe this log";
+        "fetch the log again into a new directory; if the finding remains, do not trust this log";
     /// An entry is dated before its predecessor.
     LogBackdated: "log_backdated", Breach, Proven,
-        "ask the officers how an entry came to be made up after the fact";
-    /// An opening is not what an entry commits to.
+        "ask the officers why an entry was written after the fact";
+    /// A disclosed field does not match the entry's commitment.
     OpeningFalse: "opening_false", Breach, Proven,
-        "the custodian showed another person or chat than it recorded; ask its officers for the true one";
-    /// Openings are missing, and no entry says that they were erased.
+        "the custodian disclosed a different account or chat than it recorded; ask its officers for the right one";
+    /// Disclosed fields are missing, but no entry records their erasure.
     OpeningWithheld: "opening_withheld", Warning, Proven,
-        "ask the custodian for them; what they hide cannot be checked";
-    /// A release without a grant, mandate or order that could allow it.
+        "ask the custodian for the fields; without them the entry cannot be checked";
+    /// A release has no grant, mandate or order.
     ReleaseUnjustified: "release_unjustified", Breach, Proven,
-        "have the custodian stop releasing (freeze) until its officers explain the entry";
-    /// A grant or mandate was used after its longest life.
+        "freeze the custodian until its officers explain the entry";
+    /// A grant or mandate was used after its maximum lifetime.
     AuthorityOutlived: "authority_outlived", Breach, Proven,
-        "a custodian that releases under a paper that is over runs other software: have it frozen and inspected";
-    /// A mandate went out to more lease keys than it may.
+        "the custodian runs modified software: have it frozen and inspected";
+    /// Shares were released to more lease keys than a mandate allows.
     MandateExceeded: "mandate_exceeded", Breach, Proven,
-        "have the custodian frozen and its software compared with the release that it states";
-    /// To a device or an account that the same log does not know there.
+        "freeze the custodian and compare its software with the version it declares";
+    /// A release went to an unknown or revoked device, or to a non-member.
     ReleaseToStranger: "release_to_stranger", Breach, Proven,
         "tell the members of the chat; have the custodian frozen until its officers explain the entry";
-    /// While the custodian, or the chat, was frozen.
     ReleaseFrozen: "release_while_frozen", Breach, Proven,
-        "the freeze did not hold: treat what it was for as exposed";
-    /// Of a share that was destroyed before.
+        "the freeze failed: treat the frozen chats as exposed";
     ReleaseDestroyed: "release_after_destruction", Breach, Proven,
         "a destroyed share exists: treat the deletion as not done, and ask where the copy came from";
-    /// Of a share that this custodian never took in, or took in for another home or chat.
+    /// The released share was never stored, or belongs to another home or chat.
     ReleaseNotHeld: "release_of_foreign_share", Breach, Proven,
         "ask the officers where the share came from";
-    /// More keys than the budgets allow.
     BudgetExceeded: "budget_exceeded", Breach, Proven,
-        "have the custodian's software compared with the release that it states";
-    /// Under an order that was not in force at that entry.
+        "compare the custodian's software with the version it declares";
     OrderNotInForce: "order_not_in_force", Breach, Attested,
-        "tell the court and the officers; what was opened under it must not be used";
-    /// Of a chat or a time that the order does not name.
+        "tell the court and the officers; the disclosed data must not be used";
+    /// A release covers a chat or date outside the order.
     OrderWider: "order_wider_than_approved", Breach, Proven,
-        "tell the court and the officers; what was opened beyond the order must not be used";
-    /// Perhaps of a time that the order does not name: only a share that came late would explain it.
+        "tell the court and the officers; data outside the order must not be used";
+    /// A release is within the order's dates only if a share was delivered late.
     OrderDatesDoubtful: "order_dates_doubtful", Warning, Attested,
         "ask the home for the epoch's number, and compare";
-    /// An order that was executed, and whose paper nobody shows.
-    OrderPaperMissing: "order_paper_missing", Warning, Proven,
-        "ask the custodian for the signed order; its hash must be the number in the log";
-    /// A receipt that its custodian did not sign.
+    SignedOrderMissing: "order_paper_missing", Warning, Proven,
+        "ask the custodian for the signed order; its hash must equal the order id in the log";
+    /// A receipt lacks its custodian's signature.
     ReceiptInvented: "receipt_invented", Breach, Proven,
-        "the home made this receipt up: ask its operator, and believe nothing else that only the home says";
-    /// A signed receipt that the log contradicts.
+        "the home forged this receipt: ask its operator, and do not trust its unverified statements";
     ReceiptContradicted: "receipt_contradicted", Breach, Proven,
-        "the custodian released without this entry, or rewrote it: keep the receipt, it is the proof";
-    /// A receipt whose entry was not published in time.
+        "the custodian released without this entry, or rewrote it: keep the receipt as evidence";
+    /// A receipt's entry was not published in time.
     ReceiptUnproven: "receipt_unproven", Breach, Attested,
         "fetch the log again; if the entry still is not there, the custodian owes an explanation";
-    /// A release whose receipt the home does not show.
     ReceiptHidden: "release_without_receipt", Warning, Declared,
-        "one may be an answer that was lost on its way; many mean that the home hides what it got";
-    /// A result that the home signed names a release that is in no log.
+        "a single case may be a lost reply; many mean that the home hides releases";
+    /// An order's signed result cites a release that is not in the log.
     ResultContradicted: "result_contradicted", Breach, Proven,
-        "keep the result: one of the two, home or custodian, signed something untrue";
-    /// A home deals under a policy that a custodian of it never approved.
+        "keep the result as evidence: either the home or the custodian signed a false statement";
     PolicyNotApproved: "policy_not_approved", Warning, Proven,
-        "ask that custodian's officers to decide on the policy; until then it takes no shares";
-    /// Custodians that count several times and are one: one owner, one CA, one key.
+        "ask that custodian's officers to approve the policy; until then it accepts no shares";
+    /// Custodians count separately although they share an owner, CA or key.
     OneCustodian: "one_custodian", Breach, Attested,
-        "put them into one bloc, or replace one; until then the policy is weaker than it says";
-    /// A group that can open alone.
+        "put them into one failure domain, or replace one; until then the policy is weaker than it appears";
+    /// One failure domain satisfies the policy alone.
     OpensTogether: "opens_together", Breach, Attested,
         "raise the threshold or nest the group as one member; then move the keys to the new policy";
-    /// A custodian under the home's own law, owner or CA.
+    /// A custodian shares the home's jurisdiction, owner or CA.
     NearHome: "near_home", Breach, Attested,
-        "replace it: whoever compels the home compels this custodian, too";
-    /// Custodians that fail or are reached together.
+        "replace it: an authority that can compel the home can also compel this custodian";
+    /// Clusters share a jurisdiction, provider or network.
     SharedGround: "shared_ground", Note, Attested,
-        "know it; where there is a choice, spread them";
-    /// An epoch's key that fewer custodians hold than its policy wishes.
+        "separate them where possible";
+    /// A key's fault tolerance is below its policy's write margin.
     MarginLost: "margin_lost", Warning, Proven,
-        "see which custodian is missing and why; rewrite what must not be lost under a new key";
-    /// A key that can be opened no more.
+        "find out which custodian lacks its share and why; rewrite important data under a new key";
     KeyLost: "key_lost", Warning, Proven,
-        "see whether the home ever wrote under them; if so, have the missing custodians look for their shares now";
-    /// A cluster's descriptor in the bundle is of another identity than the one that is trusted here.
+        "check whether the home used these keys; if so, have the custodians search for the missing shares now";
+    /// A descriptor in the bundle has a different identity key than the trusted one.
     IdentityOther: "identity_other", Breach, Proven,
-        "compare fingerprints by telephone before anything else of this bundle is believed";
-    /// Shares that a custodian's log has, and that the custodian itself does not find whole.
+        "compare fingerprints by telephone before you trust anything in this bundle";
     ShareLost: "share_lost", Warning, Attested,
-        "have its operators replace the node whose disk it is; if all nodes lack them, rewrite what must not be lost under new keys";
-    /// A custodian signed that it opened shares that it cannot have opened.
+        "have its operators replace the affected node; if all nodes lack the shares, rewrite important data under new keys";
+    /// A custodian signed a false answer in a possession check.
     PossessionFalse: "possession_false", Breach, Attested,
-        "believe no answer of this custodian; keep this one, and ask its officers what its machines run";
-    /// A signed answer about shares whose question the log does not have.
+        "distrust this custodian's answers; keep this one as evidence, and ask its officers which software it runs";
     PossessionUnrecorded: "possession_unrecorded", Breach, Proven,
-        "keep the answer: the custodian opened shares without writing it down, or rewrote its log";
-    /// Custodians that may open together, and did not.
+        "keep the answer as evidence: the custodian unwrapped shares without a log entry, or rewrote its log";
+    /// An authorised set of custodians failed to decrypt.
     DrillFailed: "drill_failed", Breach, Declared,
-        "see who refused and why; until it is mended, chats are lost with the custodians outside this set";
-    /// Custodians that may not open together, and did.
+        "find out who refused and why; until it is fixed, chats depend on custodians outside this set";
+    /// An unauthorised set of custodians decrypted.
     DrillOpened: "drill_opened", Breach, Declared,
         "have the home stopped until its operators explain where the missing shares came from";
-    /// A home says that a drill was opened by a release that is in no log, or that was not asked for.
+    /// The home cites a release that is not in the log, or from outside the drill's set.
     DrillContradicted: "drill_contradicted", Breach, Proven,
-        "the home made up how it opened the chat: believe nothing else that only the home says";
-    /// An order that was executed, and no document that is kept has its hash.
+        "the home misreported the drill: do not trust its unverified statements";
     OrderDocumentMissing: "order_document_missing", Warning, Declared,
         "ask the officers for the document that was served; its hash must be the one in the order";
-    /// Entries were pruned that no auditor had signed for.
     PrunedUnaudited: "pruned_unaudited", Breach, Proven,
-        "a custodian that forgets what nobody audited runs other software: have it inspected, and ask for the entries";
-    /// The home's register of metadata disclosures is no chain that it signed.
+        "the custodian runs modified software: have it inspected, and ask for the entries";
+    /// The register of metadata disclosures is not a hash chain signed by the home.
     RegisterBroken: "register_broken", Breach, Proven,
-        "ask the home's operator for the register as it was signed; believe no figure of it until then";
-    /// A metadata disclosure that a custodian recorded is missing at the home, or is another one.
+        "ask the home's operator for the original register; until then do not trust its numbers";
     RegisterWithdrawn: "register_withdrawn", Breach, Proven,
-        "the home took back or changed what it had entered: ask what was disclosed, and to whom";
-    /// A metadata disclosure that a custodian never heard of.
+        "the home removed or changed an entry: ask what was disclosed, and to whom";
     RegisterUnwitnessed: "register_unwitnessed", Warning, Proven,
-        "see whether the home reaches that custodian; until it is recorded there, it could still be taken back";
+        "check that the home can reach this custodian; until the entry is recorded there, the home could remove it";
 }
 
 impl Code {
-    /// Whether it says that a log is not what it was, or not whole.
     pub fn is_of_logs(self) -> bool {
         matches!(
             self,
@@ -212,7 +192,6 @@ impl Code {
         )
     }
 
-    /// Whether it is about shares that should be there.
     pub fn is_of_possession(self) -> bool {
         matches!(
             self,
@@ -224,20 +203,18 @@ impl Code {
         )
     }
 
-    /// Whether it is about disclosure orders.
     pub fn is_of_orders(self) -> bool {
         matches!(
             self,
             Self::OrderNotInForce
                 | Self::OrderWider
                 | Self::OrderDatesDoubtful
-                | Self::OrderPaperMissing
+                | Self::SignedOrderMissing
                 | Self::OrderDocumentMissing
                 | Self::ResultContradicted
         )
     }
 
-    /// Whether it is about who custodians are.
     pub fn is_of_placement(self) -> bool {
         matches!(
             self,
@@ -256,30 +233,24 @@ impl fmt::Display for Code {
     }
 }
 
-/// One finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Finding {
-    /// The same as long as what was found is the same.
+    /// Stable across audits while the finding's content is unchanged.
     pub id: String,
-    /// Which kind.
     pub code: Code,
-    /// How bad.
     pub severity: Severity,
-    /// How sure.
     pub claim: Claim,
-    /// Whose: a custodian, `home`, or a policy.
+    /// The subject: a custodian, `home`, or a policy.
     pub whom: String,
-    /// Entries of that custodian's log that show it.
+    /// The evidence, as indexes into that custodian's log.
     pub entries: Vec<u64>,
-    /// What was found, in words.
     pub what: String,
-    /// What to do.
+    /// The recommended action.
     pub next: String,
 }
 
 impl Finding {
-    /// Of its parts.
     pub fn new(code: Code, whom: &str, entries: Vec<u64>, what: String) -> Self {
         let key = format!("{}|{whom}|{entries:?}|{what}", code.name());
         let id = hex::encode(&Sha256::digest(key)[..ID_BYTES]);
@@ -295,51 +266,74 @@ impl Finding {
         }
     }
 
-    /// Whether an audit with it is not clean.
+    /// Whether it prevents a clean audit.
     pub fn counts(&self) -> bool {
         self.severity != Severity::Note
     }
 }
 
-/// Findings as they come up.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     all: Vec<Finding>,
-    /// How many there were beyond those kept.
-    pub(super) more: u64,
+    /// Number of findings dropped because of [`FINDINGS_MAX`].
+    pub(crate) more: u64,
 }
 
 impl Findings {
-    pub(super) fn add(
-        &mut self,
-        code: Code,
-        whom: &str,
-        entries: Vec<u64>,
-        what: impl Into<String>,
-    ) {
+    pub(crate) fn add(&mut self, code: Code, whom: &str, at: Vec<u64>, what: impl Into<String>) {
         if self.all.len() < FINDINGS_MAX {
-            let found = Finding::new(code, whom, entries, what.into());
-            self.all.push(found);
+            self.all.push(Finding::new(code, whom, at, what.into()));
         } else {
             self.more += 1;
         }
     }
 
-    pub(super) fn extend(&mut self, found: Vec<Finding>) {
+    pub(crate) fn extend(&mut self, found: Vec<Finding>) {
         self.absorb(Findings { all: found, more: 0 });
     }
 
-    pub(super) fn absorb(&mut self, other: Findings) {
+    pub(crate) fn absorb(&mut self, other: Findings) {
         let room = FINDINGS_MAX - self.all.len();
         let over = other.all.len().saturating_sub(room) as u64;
         self.all.extend(other.all.into_iter().take(room));
         self.more += other.more + over;
     }
 
-    /// The worst first.
-    pub(super) fn sorted(mut self) -> Vec<Finding> {
+    /// Sorts the most severe findings first.
+    pub(crate) fn sorted(mut self) -> Vec<Finding> {
         let rank = |f: &Finding| (f.severity, f.whom.clone(), f.code, f.entries.clone());
         self.all.sort_by_cached_key(rank);
         self.all
     }
+}
+
+/// A check that could not be completed. An audit that has one is never clean.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Inconclusive {
+    pub whom: String,
+    pub what: String,
+}
+
+/// Collects findings and inconclusive checks during an audit.
+#[derive(Default)]
+pub(crate) struct Notes {
+    pub(crate) found: Findings,
+    pub(crate) inconclusive: Vec<Inconclusive>,
+}
+
+impl Notes {
+    pub(crate) fn inconclusive(&mut self, whom: &str, what: impl Into<String>) {
+        self.inconclusive.push(Inconclusive { whom: whom.to_owned(), what: what.into() });
+    }
+
+    /// Like `Result::ok`, but records an error as an inconclusive check.
+    pub(crate) fn ok<T>(&mut self, whom: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|e| self.inconclusive(whom, e)).ok()
+    }
+}
+
+/// Joins the names of custodians with commas.
+pub fn names(set: &BTreeSet<CustodianId>) -> String {
+    set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join(", ")
 }

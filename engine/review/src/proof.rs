@@ -1,7 +1,6 @@
-//! A receipt with the proof that its custodian kept the promise: one file, for
-//! whoever has a log policy and asks nobody.
+//! Inclusion proofs for receipts, which can be verified offline against a log policy.
 
-use super::given::ReceiptLine;
+use crate::input::ReceiptLine;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_log::publish::{
     Note, NoteError, TlogPolicy, TlogProof, TlogProofError, TrustedHead, log_name,
@@ -10,47 +9,34 @@ use quorate_log::{NodeSource, ProofError, inclusion_proof};
 use quorate_protocol::peer::Receipt;
 use std::fmt;
 
-/// A receipt and where it leads. In the form of C2SP tlog-proof, with the receipt as extra data.
+/// A C2SP tlog-proof that carries a receipt as its extra data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiptProof {
-    /// What the custodian signed when it released.
     pub receipt: ReceiptLine,
     proof: TlogProof,
 }
 
-/// Why a receipt's proof is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptProofError {
-    /// Not a proof.
     #[error(transparent)]
     Form(#[from] NoteError),
-    /// A proof of something else.
-    #[error("the proof is not one of a receipt: {0}")]
+    #[error("the proof does not contain a valid receipt: {0}")]
     Receipt(String),
-    /// Checkpoint or path.
     #[error(transparent)]
     Proof(#[from] TlogProofError),
-    /// The receipt was not signed by that log's key.
     #[error("the receipt is not signed by the key of log {0}")]
     Signature(String),
 }
 
-/// A receipt that holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProvenReceipt {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// Whose log.
     pub custodian: CustodianId,
-    /// What the policy believed.
     pub head: TrustedHead,
 }
 
 impl ReceiptProof {
-    /// Of a receipt and the tree that `checkpoint` states, whose hashes `source` has.
-    ///
-    /// # Errors
-    /// [`ProofError`] when the tree has no such entry, or a hash is missing.
+    /// Builds the proof. Fails if the entry is outside the tree or `source` lacks a hash.
     pub fn make(
         receipt: ReceiptLine,
         source: &dyn NodeSource,
@@ -63,10 +49,6 @@ impl ReceiptProof {
         Ok(Self { receipt, proof })
     }
 
-    /// Reads a file.
-    ///
-    /// # Errors
-    /// [`ReceiptProofError::Form`] and [`ReceiptProofError::Receipt`].
     pub fn parse(bytes: &[u8]) -> Result<Self, ReceiptProofError> {
         let proof = TlogProof::parse(bytes)?;
         let other = |why: String| ReceiptProofError::Receipt(why);
@@ -83,10 +65,7 @@ impl ReceiptProof {
         Ok(Self { receipt, proof })
     }
 
-    /// Checks all of it against a log policy. `now` as for [`TlogPolicy::verify`].
-    ///
-    /// # Errors
-    /// [`ReceiptProofError`].
+    /// Verifies the checkpoint, path and receipt. For `now`, see [`TlogPolicy::verify`].
     pub fn verify(
         &self,
         policy: &TlogPolicy,

@@ -1,219 +1,145 @@
-//! The transparency report: an audit's figures, each with how sure it is.
+//! The transparency report: an audit's statistics, each with the strength of its evidence.
 //!
-//! It follows from the files and a period alone, so whoever has the bundle
-//! works out the same one.
+//! It depends only on the input files and the period, so anyone with the bundle can reproduce it.
 
-use super::dark::Darkness;
-use super::examine::{Examined, Party, PolicyView, Untold, Volume};
-use super::finding::{Claim, Finding};
-use super::margins::MarginCount;
-use super::orders::OrderFate;
-use super::register::Metadata;
-use super::tally::{ByReason, Period, Running, Tally};
+use crate::checks::{fault_tolerance::ToleranceCount, freezes::FreezeSpan, register::Metadata};
+use crate::examine::{Audit, PolicyView};
+use crate::finding::{Claim, Finding, Inconclusive};
+use crate::input::{Party, Period, Volume};
+use crate::replay::orders::OrderProgress;
+use crate::replay::tally::{ByReason, NodeSoftware, Tally};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, OrderId, WallMs};
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Form of reports written by this build.
 const FORMAT: u32 = 2;
 
-/// A number of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Figure {
-    /// For programs.
+    /// Stable identifier.
     pub name: String,
-    /// For people.
+    /// Human-readable label.
     pub what: String,
-    /// How sure.
     pub claim: Claim,
-    /// In all; an order that came in at several custodians counts once. `None`: not known.
+    /// The total, if known. An order submitted to several custodians counts once.
     pub all: Option<u64>,
-    /// By custodian.
     pub each: BTreeMap<CustodianId, u64>,
 }
 
-/// What the report rests on, of one custodian's log.
+/// The state of a log that the report is based on. See [`LogView`](crate::LogView).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogPosition {
-    /// Whose law it is under, as it says itself.
     pub jurisdiction: String,
-    /// Who runs it, as it says itself.
     pub entity: String,
-    /// Entries in all.
     pub size: u64,
-    /// RFC 6962 root over them.
     pub root: HexBytes<32>,
     /// First and last entry of the period.
     pub entries: Option<(u64, u64)>,
-    /// Who cosigned.
     pub cosigned: Vec<String>,
-    /// The first entry that was read; those before were pruned.
     pub from: u64,
-    /// Whether entries were read, and not hashes alone.
     pub read: bool,
-    /// Shares held at the end.
     pub shares: u64,
-    /// What its nodes run, as they declared when they started.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub running: BTreeMap<NodeId, Running>,
+    pub running: BTreeMap<NodeId, NodeSoftware>,
 }
 
-/// A transparency report.
+/// A transparency report. See [`Audit`] for the fields that both have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Report {
-    /// 2.
     pub format: u32,
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// What it is about.
     pub period: Period,
-    /// When the files that it rests on were fetched.
+    /// When the input was fetched.
     pub made_ms: WallMs,
-    /// By custodian.
     pub logs: BTreeMap<CustodianId, LogPosition>,
-    /// The numbers.
     pub figures: Vec<Figure>,
-    /// Shares released by day (counted from 1970) and reason, all custodians together.
+    /// Shares released by all custodians, by day since 1970 and reason.
     pub by_day: BTreeMap<u64, ByReason>,
-    /// What was disclosed under orders, by category, as the home signed it.
     pub disclosed: Option<BTreeMap<String, Volume>>,
-    /// What the home says it disclosed of metadata.
     pub metadata: Option<Metadata>,
-    /// Freezes, and how long it took until nothing could be opened.
-    pub dark: Vec<Darkness>,
-    /// What epochs were dealt under.
+    pub unavailable: Vec<FreezeSpan>,
     pub policies: Vec<PolicyView>,
-    /// Keys by margin, at the end.
-    pub margins: Vec<MarginCount>,
-    /// What is wrong, the worst first.
+    pub margins: Vec<ToleranceCount>,
     pub findings: Vec<Finding>,
-    /// What could not be checked.
-    pub untold: Vec<Untold>,
+    #[serde(rename = "untold")]
+    pub inconclusive: Vec<Inconclusive>,
 }
 
-struct Writer<'a> {
-    audit: &'a Examined,
-    out: Vec<Figure>,
-}
-
-impl Writer<'_> {
-    fn add(&mut self, name: &str, what: &str, claim: Claim, of: impl Fn(&Tally) -> u64) {
-        let read = self.audit.logs.iter().filter(|(_, log)| log.read);
-        let each: BTreeMap<_, _> = read.map(|(c, log)| (c.clone(), of(&log.tally))).collect();
-        self.out.push(Figure {
-            name: name.to_owned(),
-            what: what.to_owned(),
-            claim,
-            all: Some(each.values().sum()),
-            each,
-        });
-    }
-
-    /// A number that no log has.
-    fn home(&mut self, name: &str, what: &str, claim: Claim, all: Option<u64>) {
-        self.out.push(Figure {
-            name: name.to_owned(),
-            what: what.to_owned(),
-            claim,
-            all,
-            each: BTreeMap::new(),
-        });
-    }
-
-    /// Those that count, also of the home and of policies, which are nobody's log.
-    fn findings(&mut self) {
-        let counted = || self.audit.findings.iter().filter(|f| f.counts());
-        let of = |c: &CustodianId| counted().filter(|f| f.whom == c.as_str()).count() as u64;
-        let each = self.audit.logs.keys().map(|c| (c.clone(), of(c)));
-        let figure = Figure {
-            name: "findings".into(),
-            what: "findings that have to be explained, of whatever time".into(),
-            claim: Claim::Proven,
-            all: Some(counted().count() as u64 + self.audit.more),
-            each: each.collect(),
-        };
-        self.out.push(figure);
-    }
-
-    fn released(&mut self, reason: &str, what: &str, claim: Claim) {
-        let name = format!("released_{reason}");
-        self.add(&name, what, claim, |t| t.released.get(reason).copied().unwrap_or(0));
-    }
-
-    /// Orders to which something happened in the period: distinct ones in all.
-    fn orders(&mut self, name: &str, what: &str, when: fn(&OrderFate) -> Option<WallMs>) {
-        let period = self.audit.period;
-        let of = |t: &Tally| -> BTreeSet<OrderId> {
-            let then = |o: &&OrderFate| when(o).is_some_and(|at| period.has(at));
-            let hit = t.orders.iter().filter(|(_, o)| then(o));
-            hit.map(|(id, _)| *id).collect()
-        };
-        self.add(name, what, Claim::Attested, |t| of(t).len() as u64);
-        let all: BTreeSet<_> = self.audit.logs.values().flat_map(|l| of(&l.tally)).collect();
-        if let Some(last) = self.out.last_mut() {
-            last.all = Some(all.len() as u64);
-        }
-    }
-}
-
-fn figures(audit: &Examined) -> Vec<Figure> {
+fn figures(audit: &Audit) -> Vec<Figure> {
     use Claim::{Attested, Declared, Proven};
-    let out = Vec::new();
-    let mut w = Writer { audit, out };
-    let total = |t: &Tally| -> u64 { t.released.values().sum() };
-    w.add("released", "shares of keys released", Proven, total);
-    w.released("read", "… for somebody who read", Declared);
-    w.released("write", "… for somebody who wrote", Declared);
-    w.released("deletion", "… to write anew what a deletion left", Proven);
-    w.released("order", "… under disclosure orders", Proven);
-    w.released("drill", "… for drills", Declared);
-    w.add("refused", "shares asked for and refused", Proven, |t| t.refused);
-    w.orders("orders_received", "disclosure orders received", |o| Some(o.received_ms));
-    w.orders("orders_approved", "… approved by two officers or more", |o| o.approved_ms);
-    w.orders("orders_refused", "… that an officer said no to", |o| o.refused_ms);
-    w.orders("orders_withdrawn", "… taken back", |o| o.withdrawn_ms);
-    w.orders("orders_executed", "… executed", |o| o.executed_ms);
-    let beyond = "shares released under orders whose epochs also ran outside the order's dates";
-    w.add("order_epochs_beyond", beyond, Attested, |t| t.order_keys_beyond);
+    let total = |name: &str, what: &str, claim, all| Figure {
+        name: name.into(),
+        what: what.into(),
+        claim,
+        all,
+        each: BTreeMap::new(),
+    };
+    let sum = |name: &str, what: &str, claim, of: &dyn Fn(&Tally) -> u64| {
+        let read = audit.logs.iter().filter(|(_, log)| log.read);
+        let each: BTreeMap<_, _> = read.map(|(c, log)| (c.clone(), of(&log.tally))).collect();
+        Figure { all: Some(each.values().sum()), each, ..total(name, what, claim, None) }
+    };
+    let released = |reason: &str, what, claim| {
+        let count = |t: &Tally| t.released.get(reason).copied().unwrap_or(0);
+        sum(&format!("released_{reason}"), what, claim, &count)
+    };
+    let orders = |name, what, when: fn(&OrderProgress) -> Option<WallMs>| {
+        let in_period = |o: &OrderProgress| when(o).is_some_and(|at| audit.period.has(at));
+        let ids = |t: &Tally| -> Vec<OrderId> {
+            t.orders.iter().filter(|(_, o)| in_period(o)).map(|(id, _)| *id).collect()
+        };
+        let distinct: BTreeSet<_> = audit.logs.values().flat_map(|l| ids(&l.tally)).collect();
+        let all = Some(distinct.len() as u64);
+        Figure { all, ..sum(name, what, Attested, &|t| ids(t).len() as u64) }
+    };
+    let metadata = |name, what, of: fn(&Metadata) -> u64| {
+        total(name, what, Declared, audit.metadata.as_ref().map(of))
+    };
     let volumes = audit.disclosed.as_ref().map(|all| all.values());
     let records = volumes.clone().map(|all| all.map(|v| v.records).sum());
-    w.home(
-        "records_disclosed",
-        "records disclosed under orders, by the manifests that the home signed",
-        Attested,
-        records,
-    );
     let bytes = volumes.and_then(|all| all.map(|v| v.bytes).sum());
-    w.home("bytes_disclosed", "… bytes of them", Attested, bytes);
-    let metadata = |of: fn(&Metadata) -> u64| audit.metadata.as_ref().map(of);
-    let told = "times that the home disclosed metadata (who wrote when), by its own register";
-    let n = metadata(|m| m.disclosures);
-    w.home("metadata_disclosures", told, Declared, n);
-    let n = metadata(|m| m.accounts);
-    w.home("metadata_accounts", "… accounts that it was about", Declared, n);
-    let n = metadata(|m| m.records);
-    w.home("metadata_records", "… records of it", Declared, n);
-    w.add("freezes", "freezes", Proven, |t| t.freezes);
-    w.add("thaws", "freezes ended", Proven, |t| t.thaws);
-    let dark = audit.dark.iter().filter(|d| d.dark_ms.is_some()).count() as u64;
-    let what = "times that freezes kept a chat, or everything, from being opened";
-    w.home("dark", what, Attested, Some(dark));
-    let begun = "recoveries of accounts begun";
-    w.add("recoveries", begun, Proven, |t| t.recoveries);
-    let ended = "devices let in by a recovery";
-    w.add("recovered", ended, Proven, |t| t.recovered);
-    w.add("stored", "shares taken in", Proven, |t| t.stored);
-    w.add("destroyed", "shares destroyed", Attested, |t| t.destroyed);
-    w.findings();
-    w.out
+    let beyond = "shares released under orders for epochs that extend beyond the order's dates";
+    let effective = audit.unavailable.iter().filter(|d| d.unavailable_ms.is_some()).count() as u64;
+    // The total includes findings about the home and about policies.
+    let findings = || audit.findings.iter().filter(|f| f.counts());
+    let all_findings = Some(findings().count() as u64 + audit.more);
+    let about = |c: &CustodianId| findings().filter(|f| f.whom == c.as_str()).count() as u64;
+    let each = audit.logs.keys().map(|c| (c.clone(), about(c))).collect();
+    vec![
+        sum("released", "shares of keys released", Proven, &|t| t.released.values().sum()),
+        released("read", "… for reads", Declared),
+        released("write", "… for writes", Declared),
+        released("deletion", "… to re-encrypt data after a deletion", Proven),
+        released("order", "… under disclosure orders", Proven),
+        released("drill", "… for drills", Declared),
+        sum("refused", "shares refused", Proven, &|t| t.refused),
+        orders("orders_received", "disclosure orders received", |o| Some(o.received_ms)),
+        orders("orders_approved", "… approved by two officers or more", |o| o.approved_ms),
+        orders("orders_refused", "… rejected by an officer", |o| o.refused_ms),
+        orders("orders_withdrawn", "… withdrawn", |o| o.withdrawn_ms),
+        orders("orders_executed", "… executed", |o| o.executed_ms),
+        sum("order_epochs_beyond", beyond, Attested, &|t| t.order_keys_beyond),
+        total("records_disclosed", "records disclosed under orders", Attested, records),
+        total("bytes_disclosed", "… their size in bytes", Attested, bytes),
+        metadata("metadata_disclosures", "metadata disclosures by the home", |m| m.disclosures),
+        metadata("metadata_accounts", "… accounts affected", |m| m.accounts),
+        metadata("metadata_records", "… records disclosed", |m| m.records),
+        sum("freezes", "freezes", Proven, &|t| t.freezes),
+        sum("thaws", "freezes ended", Proven, &|t| t.thaws),
+        total("unavailable", "freezes that made keys unavailable", Attested, Some(effective)),
+        sum("recoveries", "account recoveries started", Proven, &|t| t.recoveries),
+        sum("recovered", "devices added by a recovery", Proven, &|t| t.recovered),
+        sum("stored", "shares stored", Proven, &|t| t.stored),
+        sum("destroyed", "shares destroyed", Attested, &|t| t.destroyed),
+        Figure { each, ..total("findings", "findings, from any period", Proven, all_findings) },
+    ]
 }
 
-/// The report of an audit.
-pub fn report(audit: &Examined, parties: &[Party]) -> Report {
+pub fn report(audit: &Audit, parties: &[Party]) -> Report {
     let mut by_day: BTreeMap<u64, ByReason> = BTreeMap::new();
     for (day, reasons) in audit.logs.values().flat_map(|l| &l.tally.by_day) {
         let all = by_day.entry(*day).or_default();
@@ -248,10 +174,10 @@ pub fn report(audit: &Examined, parties: &[Party]) -> Report {
         by_day,
         disclosed: audit.disclosed.clone(),
         metadata: audit.metadata.clone(),
-        dark: audit.dark.clone(),
+        unavailable: audit.unavailable.clone(),
         policies: audit.policies.clone(),
         margins: audit.margins.clone(),
         findings: audit.findings.clone(),
-        untold: audit.untold.clone(),
+        inconclusive: audit.inconclusive.clone(),
     }
 }

@@ -217,9 +217,7 @@ fn pages_show_what_is_there_in_a_real_browser() {
     assert!(matches!(made.code, Some(0..=2)), "{made:?}");
     let url = format!("file://{}", report.display());
     let page = browser.page(&url);
-    for shown in
-        ["What was disclosed", "metadata: who wrote when", "Time to dark", "Who keeps the keys"]
-    {
+    for shown in ["Disclosed data", "metadata: who wrote when", "<h2>Freezes", "<h2>Custodians"] {
         assert!(page.contains(shown), "{shown}");
     }
     browser.pictures("report", &url);

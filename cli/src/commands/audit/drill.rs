@@ -1,24 +1,22 @@
 //! `quorate audit drill`: reads a chat with every smallest set of custodians that may decrypt it, and
 //! with every largest set that may not.
 
-use super::to_json;
-use crate::audit::{Dir, words};
+use super::known_policies;
+use crate::audit::{Dir, text};
 use crate::commands::{Context, new_chat};
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, PolicyId};
 use quorate_protocol::api::drills::{DrilledKey, PostDrill};
 use quorate_protocol::api::{Content, Message};
-use quorate_review::{DRILL, DrillPaper, DrillTry, drill_sets, judge_drill};
+use quorate_review::{DRILL, DrillAttempt, DrillReport, drill_sets, judge_drill};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Messages that are read and compared.
 const MESSAGES_MAX: usize = 256;
 
 #[derive(Debug, clap::Args)]
@@ -26,12 +24,12 @@ pub struct DrillArgs {
     /// A chat of the keystore in use [default: a new one]
     #[arg(long, value_name = "ID")]
     chat: Option<ChatId>,
-    /// Directory that `audit run` keeps, so that the next audit has the result, too
+    /// Save the result in the directory of `audit run`, for the next audit
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
 
-fn odd(e: impl std::fmt::Display) -> Failure {
+fn malformed(e: impl std::fmt::Display) -> Failure {
     let next = "check that client and home have the same version";
     Failure::new(Exit::Failed, "bad_answer", e.to_string(), next)
 }
@@ -43,16 +41,16 @@ fn request(set: &BTreeSet<CustodianId>) -> PostDrill {
 }
 
 fn policy_of(key: &DrilledKey) -> Result<PolicyId, Failure> {
-    key.policy.parse().map_err(odd)
+    key.policy.parse().map_err(malformed)
 }
 
-/// Whether the keys of one policy could be combined, and their messages were the ones written.
-fn judged(
+/// Checks that the keys of one policy were recovered and that their messages are intact.
+fn evaluate(
     policy: PolicyId,
     set: BTreeSet<CustodianId>,
     keys: &[DrilledKey],
     (written, read): (&[Message], &[Message]),
-) -> Result<DrillTry, Failure> {
+) -> Result<DrillAttempt, Failure> {
     let mut own = Vec::new();
     for key in keys {
         if policy_of(key)? == policy {
@@ -67,20 +65,19 @@ fn judged(
     let closed = own.iter().find(|k| !k.opened);
     let why = match closed {
         Some(key) => key.why.clone(),
-        None if text(written) != text(read) => Some("another text than was written".into()),
+        None if text(written) != text(read) => Some("the text differs from the original".into()),
         None => None,
     };
     let mut releases = BTreeSet::new();
     for share in own.iter().filter(|k| k.opened).flat_map(|k| &k.shares) {
-        let custodian = CustodianId::new(&share.custodian).map_err(odd)?;
+        let custodian = CustodianId::new(&share.custodian).map_err(malformed)?;
         releases.extend(share.entry.map(|entry| (custodian, entry)));
     }
-    Ok(DrillTry { policy, set, opened: closed.is_none() && why.is_none(), why, releases })
+    Ok(DrillAttempt { policy, set, opened: closed.is_none() && why.is_none(), why, releases })
 }
 
 pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
-    let known = context.deployment()?.known(context.global.trust.as_deref())?;
-    let policies: Vec<Policy> = known.map_or_else(Vec::new, |k| k.policies().to_vec());
+    let policies = known_policies(context)?;
     let client: Client = context.client()?;
     let chat = match &args.chat {
         Some(chat) => chat.to_string(),
@@ -88,7 +85,7 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     };
     let made_ms = now_ms();
     let written = client.page(&chat, 1, MESSAGES_MAX).await?.messages;
-    // With any custodians: it shows which policies the keys were split under.
+    // An unrestricted read shows which policies the keys were split under.
     let first = client.drill(&chat, &request(&BTreeSet::new())).await?;
     let used: BTreeSet<PolicyId> = first.keys.iter().map(policy_of).collect::<Result<_, _>>()?;
     let mut sets = Vec::new();
@@ -100,34 +97,40 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     for (policy, set) in sets {
         let drilled = client.drill(&chat, &request(&set)).await?;
         let texts = (written.as_slice(), drilled.messages.as_slice());
-        tries.push(judged(policy, set, &drilled.keys, texts)?);
+        tries.push(evaluate(policy, set, &drilled.keys, texts)?);
         progress.advance(1, 1);
     }
     progress.end();
-    let paper = DrillPaper { made_ms, chat: chat.parse().map_err(odd)?, tries };
+    let report = DrillReport { made_ms, chat: chat.parse().map_err(malformed)?, tries };
     if let Some(keep) = &args.keep {
-        Dir::open(keep)?.write(DRILL, &to_json(&paper)?)?;
+        Dir::open(keep)?.write_json(DRILL, &report)?;
     }
-    let (view, findings, mut untold) = judge_drill(&paper, &policies.iter().collect::<Vec<_>>());
+    let (view, findings, mut inconclusive) =
+        judge_drill(&report, &policies.iter().collect::<Vec<_>>());
     let unknown = used.iter().filter(|id| !policies.iter().any(|p| p.id() == **id));
-    untold.extend(unknown.map(|id| format!("policy {id} is not in the policy file known here")));
-    let tries = &paper.tries;
-    let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "untold": untold});
+    inconclusive
+        .extend(unknown.map(|id| format!("policy {id} is not in the policy file known here")));
+    let tries = &report.tries;
+    let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "untold": inconclusive});
     context.show(&value, || {
         let mut out = format!("chat {chat}");
         for (opened, verb) in [(true, "could read"), (false, "could not read")] {
             let sets = tries.iter().filter(|t| t.opened == opened);
-            let names =
-                |t: &DrillTry| t.set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join("+");
+            let names = |t: &DrillAttempt| {
+                t.set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join("+")
+            };
             let sets: Vec<_> = sets.map(names).collect();
             if !sets.is_empty() {
                 out += &format!("\n  {verb}: {}", sets.join(", "));
             }
         }
-        out += &format!("\n  {}{}", words::drill(&view), words::findings(findings.iter()));
-        out + &untold.iter().map(|what| format!("\n  INCONCLUSIVE  {what}")).collect::<String>()
+        out += &format!("\n  {}{}", text::drill(&view), text::findings(&findings));
+        out + &inconclusive
+            .iter()
+            .map(|what| format!("\n  INCONCLUSIVE  {what}"))
+            .collect::<String>()
     })?;
-    Ok(match (findings.is_empty(), untold.is_empty()) {
+    Ok(match (findings.is_empty(), inconclusive.is_empty()) {
         (false, _) => Exit::Failed,
         (true, false) => Exit::Usage,
         (true, true) => Exit::Ok,

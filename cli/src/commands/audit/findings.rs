@@ -1,9 +1,10 @@
 //! `quorate audit placement|orders|findings|acknowledge`.
 
-use super::run::{conclude, read_findings, write_findings};
-use super::{case, conclusion, examine, to_json};
+use super::run::{FINDINGS, conclude, read_findings};
+use super::{case, conclusion, examine};
 use crate::audit::case::party;
-use crate::audit::{Dir, words};
+use crate::audit::files::to_json;
+use crate::audit::{Dir, text};
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
 use crate::output::time;
@@ -15,7 +16,7 @@ use quorate_core::policy::{Facts, Policy, declared_blocs, load};
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::facts;
 use quorate_review::{
-    DOCUMENTS, Document, Examined, Finding, OrderView, Party, Period, State, lint_placement,
+    Audit, DOCUMENTS, Document, Finding, FindingState, OrderView, Party, Period, lint_placement,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -68,11 +69,11 @@ pub struct Acknowledge {
 fn listed(findings: &[Finding]) -> String {
     match findings.is_empty() {
         true => "\n  nothing is wrong".into(),
-        false => words::findings(findings.iter()),
+        false => text::findings(findings),
     }
 }
 
-/// Whether custodians are as independent as policies assume.
+/// Checks that custodians are as independent as the policies assume.
 pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
     let (parties, findings) = match &args.bundle {
         Some(path) => {
@@ -85,7 +86,7 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
             (case.parties, audit.findings)
         }
         None => {
-            let (policies, parties, text) = known_here(context)?;
+            let (policies, parties, text) = local_policies(context)?;
             let findings =
                 lint_placement(policies, &parties, &declared_blocs(&text).map_err(unreadable)?);
             (parties, findings)
@@ -114,11 +115,13 @@ fn unreadable(e: impl std::fmt::Display) -> Failure {
     Failure::usage(e.to_string(), "`quorate policy lint` says more about the file")
 }
 
-type KnownHere = (Vec<(Policy, u8)>, Vec<Party>, String);
+type LocalPolicies = (Vec<(Policy, u8)>, Vec<Party>, String);
 
-/// Policies of the file next to the descriptors. This check judges whether owners and countries
-/// differ, so the file is read as if they did.
-fn known_here(context: &Context) -> Result<KnownHere, Failure> {
+/// Loads the local descriptors and policy file.
+///
+/// Loading would reject shared owners and countries. They are masked here, so that the placement
+/// check can report them as findings.
+fn local_policies(context: &Context) -> Result<LocalPolicies, Failure> {
     let (deployment, trust) = (context.deployment()?, context.global.trust.as_deref());
     let none = || Failure::usage("no descriptors and no policy file are known here", TRUST_NEXT);
     let store = deployment.trust(trust)?.ok_or_else(none)?;
@@ -137,25 +140,25 @@ fn known_here(context: &Context) -> Result<KnownHere, Failure> {
     Ok((policies.map(|p| (p.policy, p.margins.write_margin)).collect(), parties, text))
 }
 
-/// What each order covered, who approved it, and what was released.
+/// Shows each order's scope, approvals and releases.
 pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
     let mut case = case(&args.bundle, context)?;
     let dir = args.bundle.is_dir().then(|| Dir::open(&args.bundle)).transpose()?;
     if let Some(documents) = &args.documents {
-        let text = to_json(&hashed(documents)?)?;
+        let text = to_json(&hash_documents(documents)?)?;
         if let Some(dir) = &dir {
             dir.write(DOCUMENTS, &text)?;
         }
-        case = case.with(DOCUMENTS, text);
+        case.overrides.insert(DOCUMENTS.into(), text);
     }
     let of = |f: &Finding| f.code.is_of_orders();
     let (mut audit, open) = match &dir {
         Some(dir) => {
             let (audit, kept) = conclude(dir, &case, args.policy.as_deref())?;
-            (audit, kept.iter().any(|k| k.waits() && of(&k.finding)))
+            (audit, kept.iter().any(|k| k.needs_attention() && of(&k.finding)))
         }
         None => {
-            let audit = case.examine(&case.log_policy(args.policy.as_deref())?, Period::ALL)?;
+            let audit = case.examine(args.policy.as_deref(), Period::ALL)?;
             let open = audit.findings.iter().any(|f| f.counts() && of(f));
             (audit, open)
         }
@@ -169,21 +172,20 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
         value
     };
     let orders: Vec<_> = audit.orders.iter().map(at).collect();
-    let value = json!({"orders": orders, "findings": audit.findings, "untold": audit.untold});
+    let value = json!({"orders": orders, "findings": audit.findings, "untold": audit.inconclusive});
     context.show(&value, || {
         let orders = audit.orders.iter().map(|o| order_text(o, &audit)).collect::<String>();
         let count = audit.orders.len();
         format!(
             "{count} disclosure orders{orders}{}{}",
             listed(&audit.findings),
-            words::untold(&audit)
+            text::inconclusive(&audit)
         )
     })?;
     Ok(conclusion(open, &audit))
 }
 
-/// The hashes of a directory's files.
-fn hashed(dir: &Path) -> Result<Vec<Document>, Failure> {
+fn hash_documents(dir: &Path) -> Result<Vec<Document>, Failure> {
     let failed = |e: std::io::Error| Failure::file("read", dir, &e);
     let mut out = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed)? {
@@ -197,7 +199,7 @@ fn hashed(dir: &Path) -> Result<Vec<Document>, Failure> {
     Ok(out)
 }
 
-fn order_text(o: &OrderView, audit: &Examined) -> String {
+fn order_text(o: &OrderView, audit: &Audit) -> String {
     let OrderView { order, issuer, legal_basis, chats, accounts, .. } = o;
     let document = match &o.kept {
         Some(name) => format!("found: {name}"),
@@ -223,17 +225,15 @@ fn order_text(o: &OrderView, audit: &Examined) -> String {
     out
 }
 
-/// Lists findings of earlier audits.
 pub(crate) fn list(args: &List, context: &Context) -> CommandResult {
     let mut kept = read_findings(&Dir::open(&args.keep)?)?;
-    kept.retain(|k| args.all || !matches!(k.state, State::Remedied { .. }));
+    kept.retain(|k| args.all || !matches!(k.state, FindingState::Remedied { .. }));
     context.done(&kept, || match kept.is_empty() {
         true => "No findings".into(),
-        false => kept.iter().map(words::kept).collect::<Vec<_>>().join("\n"),
+        false => kept.iter().map(text::tracked).collect::<Vec<_>>().join("\n"),
     })
 }
 
-/// Records who is responsible for a finding.
 pub(crate) fn acknowledge(args: &Acknowledge, context: &Context) -> CommandResult {
     let dir = Dir::open(&args.keep)?;
     let mut kept = read_findings(&dir)?;
@@ -242,7 +242,7 @@ pub(crate) fn acknowledge(args: &Acknowledge, context: &Context) -> CommandResul
     let n = n.map_err(|e| {
         Failure::new(Exit::Conflict, "finding_unknown", e, "`quorate audit findings` lists them")
     })?;
-    write_findings(&dir, &kept)?;
+    dir.write_json(FINDINGS, &kept)?;
     let value = json!({"acknowledged": n});
     context.done(&value, || format!("Acknowledged {n} findings. The next audit checks them again"))
 }

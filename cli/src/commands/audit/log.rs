@@ -1,16 +1,17 @@
 //! `quorate log`: the logs that custodians publish.
 
-use crate::audit::collect::AHEAD_S_MAX;
-use crate::audit::{AuditorKey, LogClient, Logs, Shelf};
+use super::logs;
+use crate::audit::logs::clock;
+use crate::audit::{AuditorKey, Dir, LogClient};
 use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::now_ms;
 use quorate_log::publish::{
-    Checkpoint, Found, LogRange, Note, Published, Tile, TileKind, TlogPolicy, TrustedHead,
-    check_entries, check_growth, check_log, decode_bundle, tiles_of,
+    Checkpoint, Found, LogRange, Note, Published, Tile, TlogPolicy, TrustedHead, check_entries,
+    check_growth, check_log, decode_bundle,
 };
 use quorate_log::{inclusion_proof, leaf_hash, verify_inclusion};
+use quorate_review::{Files, entry_tiles, load_hashes, signed_checkpoint};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,15 +22,15 @@ const SHOWN_MAX: usize = 20;
 #[derive(Debug, clap::Subcommand)]
 pub enum LogCommand {
     /// Verify a custodian's newest checkpoint and print it
-    Checkpoint(Which),
+    Checkpoint(LogArgs),
     /// Print entries of a custodian's log, and prove that they are in it
     Show {
         #[command(flatten)]
-        which: Which,
+        args: LogArgs,
         /// Your auditor's key, which this custodian's officers admitted
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
-        /// First entry [default: such that the newest ones are shown]
+        /// First entry [default: show the newest entries]
         #[arg(long, value_name = "N")]
         from: Option<u64>,
         /// Number of entries
@@ -39,7 +40,7 @@ pub enum LogCommand {
     /// Check a custodian's whole log: hashes, root, signature, and that nothing was rewritten
     Verify {
         #[command(flatten)]
-        which: Which,
+        args: LogArgs,
         /// Your auditor's key, to check entries as well
         #[arg(long, value_name = "FILE")]
         key: Option<PathBuf>,
@@ -56,7 +57,7 @@ pub enum LogCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Which {
+pub struct LogArgs {
     /// The custodian
     custodian: String,
     /// Its audit plane, as https://HOST:PORT; repeat for each node [default: from client.toml]
@@ -69,17 +70,17 @@ pub struct Which {
 
 pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
     match command {
-        LogCommand::Checkpoint(which) => {
-            let (note, head) = Log::open(&which, None, context)?.head().await?;
+        LogCommand::Checkpoint(args) => {
+            let (note, head) = Log::open(&args, None, context)?.head().await?;
             let mut value = head_value(&head);
             value["note"] = json!(note.to_string());
             context.done(&value, || note.to_string().trim_end().to_owned())
         }
-        LogCommand::Show { which, key, from, count } => {
-            show(&Log::open(&which, Some(&key), context)?, from, count, context).await
+        LogCommand::Show { args, key, from, count } => {
+            show(&Log::open(&args, Some(&key), context)?, from, count, context).await
         }
-        LogCommand::Verify { which, key, keep } => {
-            verify(&Log::open(&which, key.as_ref(), context)?, keep, context).await
+        LogCommand::Verify { args, key, keep } => {
+            verify(&Log::open(&args, key.as_ref(), context)?, keep, context).await
         }
         LogCommand::Policy { quorum } => {
             let logs = logs(context)?;
@@ -89,10 +90,6 @@ pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
     }
 }
 
-fn logs(context: &Context) -> Result<Logs, Failure> {
-    Logs::of(&context.deployment()?, context.global.trust.as_deref())
-}
-
 /// A custodian's log, and the policy that its checkpoints must meet.
 struct Log {
     client: LogClient,
@@ -100,19 +97,19 @@ struct Log {
 }
 
 impl Log {
-    fn open(which: &Which, key: Option<&PathBuf>, context: &Context) -> Result<Self, Failure> {
+    fn open(args: &LogArgs, key: Option<&PathBuf>, context: &Context) -> Result<Self, Failure> {
         let logs = logs(context)?;
-        let mut place = logs.get(&which.custodian)?.clone();
-        if !which.at.is_empty() {
-            place.endpoints = which.at.clone();
+        let mut place = logs.get(&args.custodian)?.clone();
+        if !args.at.is_empty() {
+            place.endpoints = args.at.clone();
         }
         let key = key.map(|k| AuditorKey::load(k)).transpose()?.map(Arc::new);
         let client = LogClient::new(&place, logs.deployment, key)?;
-        Ok(Self { client, policy: logs.policy(which.policy.as_deref(), 0)? })
+        Ok(Self { client, policy: logs.policy(args.policy.as_deref(), 0)? })
     }
 
     fn name(&self) -> &str {
-        self.client.place().custodian.as_str()
+        self.client.place.custodian.as_str()
     }
 
     fn refused(&self, why: impl std::fmt::Display) -> Failure {
@@ -124,39 +121,29 @@ impl Log {
     /// The newest checkpoint, if it meets the policy.
     async fn head(&self) -> Result<(Note, TrustedHead), Failure> {
         let note = self.client.checkpoint().await?;
-        let now = Some((now_ms() / 1000, AHEAD_S_MAX));
-        let head = self.policy.verify(&note, now).map_err(|e| self.refused(e))?;
-        if head.log.name() != self.client.place().log.name() {
-            return Err(self.refused(format!("it is of log {}", head.log.name())));
+        let head = self.policy.verify(&note, clock()).map_err(|e| self.refused(e))?;
+        if head.log.name() != self.client.place.log.name() {
+            return Err(self.refused(format!("it belongs to log {}", head.log.name())));
         }
         Ok((note, head))
     }
 
-    /// The checkpoint that was kept by an earlier run.
-    fn kept(&self, shelf: &Shelf) -> Result<Option<Checkpoint>, Failure> {
-        let Some(bytes) = shelf.checkpoint()? else {
-            return Ok(None);
-        };
-        let read = || -> Result<Checkpoint, String> {
-            let note = Note::parse(&bytes).map_err(|e| e.to_string())?;
-            // It was trusted when it was kept. This finds out if somebody changed the directory since.
-            match note.verify(&[self.client.place().log.clone()]) {
-                Ok(signed) if !signed.is_empty() => {}
-                _ => return Err("its signature is wrong".into()),
-            }
-            Checkpoint::parse(note.text()).map_err(|e| e.to_string())
-        };
-        read().map(Some).map_err(|e| {
-            let what = format!("cannot use the checkpoint of {} that was kept: {e}", self.name());
+    /// Reads the checkpoint of an earlier run, and verifies it again to detect tampering.
+    fn previous(&self, dir: &Dir) -> Result<Option<Checkpoint>, Failure> {
+        let unusable = |why: String| {
+            let what = format!("cannot use the saved checkpoint of {}: {why}", self.name());
             Failure::usage(what, "name another directory with --keep")
-        })
+        };
+        let Some(bytes) = dir.read("checkpoint").map_err(unusable)? else { return Ok(None) };
+        let checkpoint = signed_checkpoint(&bytes, self.client.place.log.clone());
+        checkpoint.map(Some).ok_or_else(|| unusable("its format or signature is wrong".into()))
     }
 }
 
 /// A custodian's newest checkpoint, as its log key signed it.
 pub(crate) async fn newest(custodian: &str, context: &Context) -> Result<Checkpoint, Failure> {
-    let which = Which { custodian: custodian.to_owned(), at: Vec::new(), policy: None };
-    Ok(Log::open(&which, None, context)?.head().await?.1.checkpoint)
+    let args = LogArgs { custodian: custodian.to_owned(), at: Vec::new(), policy: None };
+    Ok(Log::open(&args, None, context)?.head().await?.1.checkpoint)
 }
 
 fn head_value(TrustedHead { checkpoint, cosigned, .. }: &TrustedHead) -> Value {
@@ -168,26 +155,20 @@ fn head_value(TrustedHead { checkpoint, cosigned, .. }: &TrustedHead) -> Value {
     })
 }
 
-/// The bundles of entries of a tree.
-fn bundles(size: u64) -> impl Iterator<Item = Tile> {
-    let leaves = tiles_of(size).take_while(|t| t.kind == TileKind::Hashes(0));
-    leaves.map(|t| Tile { kind: TileKind::Entries, ..t })
-}
-
 async fn show(log: &Log, from: Option<u64>, count: u64, context: &Context) -> CommandResult {
     let head = log.head().await?.1.checkpoint;
     let from = from.unwrap_or(head.size.saturating_sub(count));
     let to = head.size.min(from.saturating_add(count));
     let dir = temporary_dir("quorate-log-")?;
-    let shelf = Shelf::open(dir.path())?;
-    if let Some(pruned) = log.client.fill(&shelf, head.size, from).await? {
+    let tiles = Dir::open(dir.path())?;
+    if let Some(pruned) = log.client.fill(&tiles, head.size, from).await? {
         return Err(pruned);
     }
-    let source = shelf.source(head.size);
+    let source = load_hashes(&tiles, head.size);
     let wanted = |t: &Tile| t.start() < to && t.start() + u64::from(t.width) > from;
-    for tile in bundles(head.size).filter(wanted) {
+    for tile in entry_tiles(head.size).filter(wanted) {
         let wrong = |e: &dyn std::fmt::Display| log.refused(format!("{tile}: {e}"));
-        let bytes = shelf.tile(&tile).map_err(|e| wrong(&e))?;
+        let bytes = tiles.tile(&tile).map_err(|e| wrong(&e))?;
         let entries = decode_bundle(&tile, &bytes).map_err(|e| wrong(&e))?;
         for (index, entry) in (tile.start()..).zip(entries) {
             if (from..to).contains(&index) {
@@ -206,25 +187,25 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
     let head = &trusted.checkpoint;
     let temporary = temporary_dir("quorate-log-")?;
     let dir = keep.as_deref().unwrap_or(temporary.path());
-    let shelf = Shelf::open(&dir.join(log.name()))?;
-    let before = log.kept(&shelf)?;
-    log.client.fill(&shelf, head.size, 0).await?;
-    let mut found = check_log(head, &shelf);
+    let tiles = Dir::open(&dir.join(log.name()))?;
+    let before = log.previous(&tiles)?;
+    log.client.fill(&tiles, head.size, 0).await?;
+    let mut found = check_log(head, &tiles);
     let (mut entries, mut from) = (None, 0);
     if log.client.reads_entries() {
-        // Of pruned entries only the hashes can be compared.
-        from = bundles(head.size).find(|t| shelf.has(t)).map_or(0, |t| t.start());
-        let custodian = &log.client.place().custodian;
+        // Only the hashes of pruned entries can be checked.
+        from = entry_tiles(head.size).find(|t| tiles.has_tile(t)).map_or(0, |t| t.start());
+        let custodian = &log.client.place.custodian;
         let range = LogRange { custodian, size: head.size, from, previous_ms: 0 };
         let mut read = 0u64;
-        found.extend(check_entries(&range, &shelf, |_, _, _| read += 1));
+        found.extend(check_entries(&range, &tiles, |_, _, _| read += 1));
         entries = Some(read);
     }
-    let source = shelf.source(head.size);
+    let source = load_hashes(&tiles, head.size);
     let rewritten = before.as_ref().and_then(|b| check_growth(b, head, &source).err());
     let clean = found.is_empty() && rewritten.is_none();
     if clean && keep.is_some() {
-        shelf.keep_checkpoint(&note.to_string())?;
+        tiles.write("checkpoint", note.to_string().as_bytes())?;
     }
     let mut value = head_value(&trusted);
     value["clean"] = json!(clean);

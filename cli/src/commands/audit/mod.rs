@@ -13,12 +13,14 @@ mod report;
 mod run;
 mod statement;
 
-use crate::audit::{AuditorKey, Case, collect};
+use crate::audit::files::to_json;
+use crate::audit::{AuditorKey, Case, Logs, collect};
 use crate::commands::Context;
 use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
-use quorate_review::{Examined, Finding, Period};
+use quorate_core::policy::Policy;
+use quorate_review::{Audit, Finding, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +37,7 @@ pub enum AuditCommand {
     Credential(credential::CredentialCommand),
     /// Fetch everything and check it
     Run(run::Run),
-    /// Check that custodians still have their shares: they open them, and decoy chats are read to test the answers
+    /// Check that custodians still have their shares, and verify their answers with decoy chats
     Possession(possession::PossessionArgs),
     /// Read a chat with every smallest set of custodians that may decrypt it, and with every largest set that may not
     Drill(drill::DrillArgs),
@@ -110,13 +112,17 @@ async fn journal(out: &Path, context: &Context) -> CommandResult {
     context.done(&value, || format!("Wrote {n} receipts to {}", out.display()))
 }
 
-pub(crate) fn to_json<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, Failure> {
-    serde_json::to_vec(value)
-        .map_err(|e| Failure::new(Exit::Failed, "internal", e.to_string(), "report it"))
+fn logs(context: &Context) -> Result<Logs, Failure> {
+    Logs::of(&context.deployment()?, context.global.trust.as_deref())
 }
 
-/// Opens a bundle or a kept directory. Descriptors that are trusted here decide who is who; without any,
-/// people compare fingerprints.
+/// Returns the policies of the local policy file, if there is one.
+fn known_policies(context: &Context) -> Result<Vec<Policy>, Failure> {
+    let known = context.deployment()?.known(context.global.trust.as_deref())?;
+    Ok(known.map_or_else(Vec::new, |k| k.policies().to_vec()))
+}
+
+/// Opens a bundle or audit directory, and compares its descriptors with locally trusted ones.
 fn case(path: &Path, context: &Context) -> Result<Case, Failure> {
     let known = match (&context.global.trust, context.deployment()) {
         (Some(dir), _) => Some(trust_of_dir(dir)?),
@@ -126,25 +132,23 @@ fn case(path: &Path, context: &Context) -> Result<Case, Failure> {
     Case::open(path, known.as_ref())
 }
 
-/// Opens and examines a bundle or a kept directory.
 fn examine(
     path: &Path,
     policy: Option<&Path>,
     period: Period,
     context: &Context,
-) -> Result<(Case, Examined), Failure> {
+) -> Result<(Case, Audit), Failure> {
     let case = case(path, context)?;
-    let audit = case.examine(&case.log_policy(policy)?, period)?;
+    let audit = case.examine(policy, period)?;
     Ok((case, audit))
 }
 
-/// Whether an audit has findings that count.
-fn has_findings(audit: &Examined) -> bool {
+fn has_findings(audit: &Audit) -> bool {
     audit.more > 0 || audit.findings.iter().any(Finding::counts)
 }
 
-fn conclusion(open: bool, audit: &Examined) -> Exit {
-    match (open, audit.untold.is_empty()) {
+fn conclusion(open: bool, audit: &Audit) -> Exit {
+    match (open, audit.inconclusive.is_empty()) {
         (true, _) => Exit::Failed,
         (false, false) => Exit::Usage,
         (false, true) => Exit::Ok,

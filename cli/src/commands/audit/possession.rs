@@ -1,18 +1,22 @@
 //! `quorate audit possession`: whether custodians still have their shares.
 
 use super::run::{Fetch, conclude, refresh};
-use super::{case, conclusion};
-use crate::audit::{AuditorKey, Case, Dir, Logs, possession, words};
-use crate::commands::Context;
+use super::{case, conclusion, known_policies, logs};
+use crate::audit::{AuditorKey, Case, Dir, possession, text};
+use crate::commands::{Context, new_chat};
 use crate::output::time;
 use crate::progress::Progress;
 use crate::telegram::import::Observer;
+use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::Policy;
-use quorate_review::{Examined, PossessionView};
+use quorate_core::types::ChatId;
+use quorate_review::{Audit, PossessionView, names, read_json};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, clap::Args)]
 pub struct PossessionArgs {
@@ -39,17 +43,16 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
     })?;
     let key = Arc::new(AuditorKey::load(key)?);
     let client = (args.decoys > 0).then(|| context.client()).transpose()?;
-    // Before the logs are fetched: they tell which keys the decoys have.
+    // Create decoys first, because their key ids are taken from the fetched logs.
     let decoys = match &client {
-        Some(client) => possession::decoys(&Dir::open(&args.keep)?, client, args.decoys).await?,
+        Some(client) => decoys(&Dir::open(&args.keep)?, client, args.decoys).await?,
         None => Default::default(),
     };
     let dir = refresh(&args.fetch, &args.keep, context).await?;
     let known = case(&args.keep, context)?;
-    let policy = known.log_policy(args.fetch.policy.as_deref())?;
     let sample = (!args.all).then_some(args.sample);
-    let keys = possession::chosen(known.held_keys(&policy)?, &decoys, sample);
-    let logs = Logs::of(&context.deployment()?, context.global.trust.as_deref())?;
+    let keys = possession::chosen(known.held_keys(args.fetch.policy.as_deref())?, &decoys, sample);
+    let logs = logs(context)?;
     let shares = keys.iter().map(|k| k.by.len() as u64).sum();
     let progress = Progress::of("possession", "shares", shares, context.output.json);
     let answers = possession::ask(&logs, &key, &keys, &progress).await?;
@@ -61,47 +64,40 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
     answers.keep(&dir, read)?;
     let case = case(&args.keep, context)?;
     let (mut audit, kept) = conclude(&dir, &case, args.fetch.policy.as_deref())?;
-    let open = kept.iter().filter(|k| k.waits() && k.finding.code.is_of_possession()).count();
+    let open =
+        kept.iter().filter(|k| k.needs_attention() && k.finding.code.is_of_possession()).count();
     audit.findings.retain(|f| f.code.is_of_possession());
     let value = json!({
-        "possession": audit.possession, "findings": audit.findings, "waiting": open, "untold": audit.untold,
+        "possession": audit.possession, "findings": audit.findings, "waiting": open, "untold": audit.inconclusive,
     });
     context.show(&value, || text(&audit))?;
     Ok(conclusion(open > 0, &audit))
 }
 
-/// The policies that keys are split under: from the home, else from the policy file known here.
+/// Returns the home's policies, or else those of the local policy file.
 fn policies(case: &Case, context: &Context) -> Result<Vec<Policy>, Failure> {
-    let told = case.policies()?;
-    if !told.is_empty() {
-        return Ok(told);
-    }
-    let known = context.deployment()?.known(context.global.trust.as_deref())?;
-    Ok(known.map_or_else(Vec::new, |k| k.policies().to_vec()))
+    let reported = case.policies()?;
+    if reported.is_empty() { known_policies(context) } else { Ok(reported) }
 }
 
 fn view(p: &PossessionView) -> String {
-    let mut out = format!("Shares that custodians opened at {}:", time(p.made_ms));
+    let mut out = format!("Possession check at {}:", time(p.made_ms));
     for (custodian, n) in &p.found {
         let (asked, whole, decoys) = (n.asked, n.whole, n.decoys);
         out += &format!(
             "\n  {custodian}: {whole} of {asked} are complete (attested), {decoys} of them were tested with decoys"
         );
     }
-    out += &words::margins(&p.margins);
+    out += &text::margins(&p.margins);
     if let Some(first) = p.lost.first() {
-        let lacking: Vec<_> = first.lacking.iter().map(ToString::to_string).collect();
-        let by = if lacking.is_empty() { "others".into() } else { lacking.join(", ") };
-        out += &format!(
-            "\n  first incomplete key: {} of {}, missing at {by}",
-            first.key,
-            time(first.stored_ms)
-        );
+        let by = if first.lacking.is_empty() { "others".into() } else { names(&first.lacking) };
+        let (key, stored) = (first.key, time(first.stored_ms));
+        out += &format!("\n  first incomplete key: {key} of {stored}, missing at {by}");
     }
     out
 }
 
-fn text(audit: &Examined) -> String {
+fn text(audit: &Audit) -> String {
     let mut out = match &audit.possession {
         Some(p) => view(p),
         None => "Fault tolerance is unknown: the home's policies were not given".into(),
@@ -109,5 +105,29 @@ fn text(audit: &Examined) -> String {
     if audit.possession.iter().flat_map(|p| p.found.values()).all(|n| n.decoys == 0) {
         out += "\n  no decoy was read: these numbers are only what the custodians say";
     }
-    out + &words::findings(audit.findings.iter()) + &words::untold(audit)
+    out + &text::findings(&audit.findings) + &text::inconclusive(audit)
+}
+
+/// The file in the audit directory that lists the decoy chats.
+const DECOYS: &str = "decoys.json";
+
+/// Titles and first messages of decoys. Only the home sees them.
+const TITLES: [&str; 6] = ["Sunday", "Flat", "Trip", "Books", "Football", "Garden"];
+
+/// Returns the decoy chats, and creates new ones until there are `wanted`.
+async fn decoys(dir: &Dir, client: &Client, wanted: usize) -> Result<BTreeSet<ChatId>, Failure> {
+    let unusable = |e: String| Failure::usage(e, "remove decoys.json there, and new ones are made");
+    let mut known: BTreeSet<ChatId> = read_json(dir, DECOYS).map_err(unusable)?.unwrap_or_default();
+    let before = known.len();
+    while known.len() < wanted {
+        let title = TITLES[known.len() % TITLES.len()];
+        let chat = new_chat(client, title, &format!("{title}?")).await?;
+        known.insert(chat.parse::<ChatId>().map_err(|e| unusable(e.to_string()))?);
+        dir.write_json(DECOYS, &known)?;
+    }
+    if known.len() > before {
+        // Wait until the logs show the new shares. Custodians publish every 250 ms.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(known)
 }

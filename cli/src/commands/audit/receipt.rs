@@ -1,19 +1,16 @@
 //! `quorate receipt`: a custodian's receipt of a release, and the proof that its log has the entry.
 
-use crate::audit::collect::{self, AHEAD_S_MAX};
-use crate::audit::{LogClient, Logs};
+use crate::audit::logs::{clock, read_policy};
+use crate::audit::{LogClient, collect};
 use crate::commands::Context;
 use crate::output::time;
 use quorate_client::deployment::read_limited;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_log::publish::TlogPolicy;
-use quorate_review::{ReceiptLine, ReceiptProof, ReceiptView};
+use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptView};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Custodians publish the entry of a receipt within this time.
-const PROOF_MS_MAX: u64 = 60_000;
 /// Attempts, a second apart, to get a checkpoint that more than half of the others have cosigned.
 const COSIGNED_TRIES: usize = 5;
 
@@ -30,7 +27,7 @@ pub enum ReceiptCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Check such a file offline
+    /// Verify a saved receipt offline
     Verify {
         /// The file
         file: PathBuf,
@@ -67,7 +64,7 @@ async fn prove(
     context: &Context,
 ) -> Result<ReceiptProof, Failure> {
     let deployment = context.deployment()?;
-    let logs = Logs::of(&deployment, context.global.trust.as_deref())?;
+    let logs = super::logs(context)?;
     let place = logs.get(custodian)?;
     let journal = collect::journal(&deployment).await?;
     let own =
@@ -77,7 +74,7 @@ async fn prove(
         Failure::new(Exit::Conflict, "not_found", what, "homes keep receipts for ninety days")
     })?;
     let policy = logs.policy(None, 0)?;
-    let now = Some((now_ms() / 1000, AHEAD_S_MAX));
+    let now = clock();
     // If the home has kept the proof, no custodian is needed.
     let path = format!("/v1/receipts/{custodian}/{}", receipt.entry);
     let kept: ReceiptView = deployment.operator(&deployment.file.home)?.get(&path).await?;
@@ -89,7 +86,7 @@ async fn prove(
     let client = LogClient::new(place, logs.deployment, None)?;
     let strict = logs.policy(None, logs.majority())?;
     let mut note = client.checkpoint().await?;
-    // If custodians are away, fewer cosignatures are better than no proof.
+    // If custodians are unreachable, a proof with fewer cosignatures is better than none.
     for _ in 0..COSIGNED_TRIES {
         if strict.verify(&note, now).is_ok() {
             break;
@@ -112,11 +109,10 @@ async fn prove(
 }
 
 fn verify(file: &Path, policy: &Path, context: &Context) -> CommandResult {
-    let read = |path: &Path| read_limited(path).map_err(|e| Failure::file("read", path, &e));
-    let policy = TlogPolicy::parse(&read(policy)?)
-        .map_err(|e| Failure::usage(e.to_string(), "correct the log policy file"))?;
-    let proof = ReceiptProof::parse(&read(file)?).map_err(wrong)?;
-    let proven = proof.verify(&policy, Some((now_ms() / 1000, AHEAD_S_MAX))).map_err(wrong)?;
+    let policy = read_policy(policy)?;
+    let bytes = read_limited(file).map_err(|e| Failure::file("read", file, &e))?;
+    let proof = ReceiptProof::parse(&bytes).map_err(wrong)?;
+    let proven = proof.verify(&policy, clock()).map_err(wrong)?;
     let (entry, time_ms, head) = (proof.receipt.entry, proof.receipt.time_ms, &proven.head);
     let (custodian, size) = (&proven.custodian, head.checkpoint.size);
     let cosigned: Vec<&str> = head.cosigned.iter().map(|(k, _)| k.name().as_str()).collect();

@@ -1,7 +1,7 @@
 //! `quorate audit report`: the transparency report as JSON and HTML, and its verification.
 
-use super::{conclusion, examine, has_findings, to_json};
-use crate::audit::page;
+use super::{conclusion, examine, has_findings};
+use crate::audit::{files::to_json, html};
 use crate::commands::Context;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &ReportArgs, context: &Context) -> CommandResult {
         write(path, &to_json(&made)?)?;
     }
     if let Some(path) = &args.html {
-        write(path, page::html(&made, case.id().as_deref()).as_bytes())?;
+        write(path, html::render(&made, case.id.as_deref()).as_bytes())?;
     }
     context.show(&made, || text(&made))?;
     Ok(conclusion(has_findings(&audit), &audit))
@@ -86,7 +86,6 @@ fn text(r: &Report) -> String {
     let mut out = format!("{from} to {to}, deployment {}", r.deployment);
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
     for (custodian, log) in &r.logs {
-        // Nothing proves what a node runs: it is what the node said.
         for (node, runs) in &log.running {
             let (binary, config) = (hex::encode(runs.binary.0), hex::encode(runs.config.0));
             let (build, since, claim) = (&runs.build, time(runs.since_ms), Claim::Declared);
@@ -96,33 +95,32 @@ fn text(r: &Report) -> String {
         }
     }
     let found = r.findings.iter().filter(|f| f.counts()).count();
-    out + &format!("\n{found} findings, {} inconclusive checks", r.untold.len())
+    out + &format!("\n{found} findings, {} inconclusive checks", r.inconclusive.len())
 }
 
-/// Where two reports differ.
-fn differences(said: &Report, own: &Report) -> Vec<String> {
+fn differences(claimed: &Report, own: &Report) -> Vec<String> {
     let mut out = Vec::new();
     for f in &own.figures {
-        let other = said.figures.iter().find(|s| s.name == f.name);
+        let other = claimed.figures.iter().find(|s| s.name == f.name);
         if other != Some(f) {
             let other = other.map_or_else(|| "nothing".into(), figure);
             out.push(format!("report: {}\n    bundle: {}", other.trim(), figure(f).trim()));
         }
     }
     let rest = [
-        ("logs", said.logs == own.logs),
-        ("releases by day", said.by_day == own.by_day),
-        ("fault tolerance", said.margins == own.margins),
-        ("policies", said.policies == own.policies),
-        ("findings", said.findings == own.findings),
-        ("disclosed records", said.disclosed == own.disclosed),
-        ("metadata", said.metadata == own.metadata),
-        ("freezes", said.dark == own.dark),
-        ("inconclusive checks", said.untold == own.untold),
+        ("logs", claimed.logs == own.logs),
+        ("releases by day", claimed.by_day == own.by_day),
+        ("fault tolerance", claimed.margins == own.margins),
+        ("policies", claimed.policies == own.policies),
+        ("findings", claimed.findings == own.findings),
+        ("disclosed records", claimed.disclosed == own.disclosed),
+        ("metadata", claimed.metadata == own.metadata),
+        ("freezes", claimed.unavailable == own.unavailable),
+        ("inconclusive checks", claimed.inconclusive == own.inconclusive),
     ];
     let others = rest.iter().filter(|(_, same)| !same);
     out.extend(others.map(|(what, _)| format!("{what}: different")));
-    if out.is_empty() && said != own {
+    if out.is_empty() && claimed != own {
         out.push("heading: different".into());
     }
     out
@@ -130,12 +128,12 @@ fn differences(said: &Report, own: &Report) -> Vec<String> {
 
 fn verify(path: &Path, bundle: &Path, policy: Option<&Path>, context: &Context) -> CommandResult {
     let bytes = std::fs::read(path).map_err(|e| Failure::file("read", path, &e))?;
-    let said: Report = serde_json::from_slice(&bytes).map_err(|e| {
+    let claimed: Report = serde_json::from_slice(&bytes).map_err(|e| {
         let what = format!("{} is not a report: {e}", path.display());
         Failure::usage(what, "give the JSON that `audit report --out` wrote")
     })?;
-    let (case, audit) = examine(bundle, policy, said.period, context)?;
-    let found = differences(&said, &report(&audit, &case.parties));
+    let (case, audit) = examine(bundle, policy, claimed.period, context)?;
+    let found = differences(&claimed, &report(&audit, &case.parties));
     let same = found.is_empty();
     context.show(&json!({"same": same, "differences": found}), || match same {
         true => "The bundle gives the same report".into(),

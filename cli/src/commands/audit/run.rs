@@ -1,18 +1,18 @@
 //! `quorate audit run|export|verify`.
 
-use super::statement::Signed;
-use super::{case, conclusion, examine, has_findings, to_json};
-use crate::audit::collect::{Journal, recall, remember};
-use crate::audit::{AuditorKey, Case, Collector, Dir, Logs, files, results, words};
+use super::statement::StatementArgs;
+use super::{case, conclusion, examine, has_findings, logs};
+use crate::audit::collect::{Journal, load_baseline, save_baseline};
+use crate::audit::{AuditorKey, Case, Collector, Dir, files, results, text};
 use crate::commands::Context;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_review::{Examined, Files, Kept, Period, renew};
+use quorate_review::{Audit, Period, TrackedFinding, read_json, renew};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// File with a kept directory's findings.
-const FINDINGS: &str = "findings.json";
+/// The file in the audit directory that tracks findings.
+pub(super) const FINDINGS: &str = "findings.json";
 const JOURNAL_BYTES_MAX: u64 = 4 << 30;
 
 #[derive(Debug, clap::Args)]
@@ -60,17 +60,15 @@ pub struct Verify {
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     #[command(flatten)]
-    signed: Signed,
+    signed: StatementArgs,
 }
 
 async fn fetch(args: &Fetch, dir: &Dir, context: &Context) -> Result<Vec<String>, Failure> {
-    let deployment = context.deployment()?;
-    let trust = context.global.trust.as_deref();
-    let logs = Logs::of(&deployment, trust)?;
+    let logs = logs(context)?;
     args.results.iter().try_for_each(|path| results::check(path))?;
     let collector = Collector {
-        deployment: &deployment,
-        trust,
+        deployment: &context.deployment()?,
+        trust: context.global.trust.as_deref(),
         policy: &logs.policy(args.policy.as_deref(), 0)?,
         logs: &logs,
         key: args.key.as_deref().map(AuditorKey::load).transpose()?.map(Arc::new),
@@ -91,35 +89,34 @@ fn read_journal(path: &Path) -> Result<Journal, Failure> {
     })
 }
 
-fn value(case: &Case, audit: &Examined) -> Value {
+fn value(case: &Case, audit: &Audit) -> Value {
     let mut out = json!(audit);
     out["clean"] = json!(audit.clean());
-    out["bundle"] = json!(case.id());
+    out["bundle"] = json!(case.id);
     out["to_compare"] = json!(case.to_compare);
     out
 }
 
-/// Fetches what is new into a kept directory.
+/// Starts a new audit in an audit directory, and fetches the new data.
 pub(crate) async fn refresh(args: &Fetch, keep: &Path, context: &Context) -> Result<Dir, Failure> {
     let dir = Dir::open(keep)?;
-    let logs = Logs::of(&context.deployment()?, context.global.trust.as_deref())?;
-    recall(&dir, logs.places.keys())?;
+    logs(context)?.places.keys().try_for_each(|c| load_baseline(&dir, c))?;
     fetch(args, &dir, context).await?;
     Ok(dir)
 }
 
-/// Examines a kept directory, and keeps what the next audit needs: findings with their state, and logs.
+/// Audits a directory, and saves the findings and checkpoints for the next audit.
 pub(crate) fn conclude(
     dir: &Dir,
     case: &Case,
     policy: Option<&Path>,
-) -> Result<(Examined, Vec<Kept>), Failure> {
-    let audit = case.examine(&case.log_policy(policy)?, Period::ALL)?;
+) -> Result<(Audit, Vec<TrackedFinding>), Failure> {
+    let audit = case.examine(policy, Period::ALL)?;
     let kept = renew(read_findings(dir)?, &audit);
-    write_findings(dir, &kept)?;
-    // A log that was rewritten is compared with the old one until that is settled.
+    dir.write_json(FINDINGS, &kept)?;
+    // A log with findings keeps its old baseline, so that a rewrite stays visible.
     let sound = |name: &str| !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs());
-    remember(dir, audit.logs.keys().filter(|c| sound(c.as_str())))?;
+    audit.logs.keys().filter(|c| sound(c.as_str())).try_for_each(|c| save_baseline(dir, c))?;
     Ok((audit, kept))
 }
 
@@ -127,7 +124,7 @@ pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
     let dir = refresh(&args.fetch, &args.keep, context).await?;
     let case = case(&args.keep, context)?;
     let (audit, kept) = conclude(&dir, &case, args.fetch.policy.as_deref())?;
-    let waiting = kept.iter().filter(|k| k.waits()).count();
+    let waiting = kept.iter().filter(|k| k.needs_attention()).count();
     let mut value = value(&case, &audit);
     value["waiting"] = json!(waiting);
     context.show(&value, || {
@@ -136,12 +133,11 @@ pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
             0 => String::new(),
             n => format!("\n{n} of the findings are acknowledged"),
         };
-        words::audit(&case, &audit) + &acknowledged
+        text::audit(&case, &audit) + &acknowledged
     })?;
     Ok(conclusion(waiting > 0 || audit.more > 0, &audit))
 }
 
-/// Fetches everything into a bundle.
 pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
     let temporary = crate::commands::temporary_dir("quorate-audit-")?;
     let dir = Dir::open(args.keep.as_deref().unwrap_or(temporary.path()))?;
@@ -155,25 +151,16 @@ pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
     Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
 }
 
-/// Checks everything again, offline.
 pub(crate) fn verify(args: &Verify, context: &Context) -> CommandResult {
     let (case, audit) = examine(&args.bundle, args.policy.as_deref(), Period::ALL, context)?;
     args.signed.check(&case, &audit)?;
-    context.show(&value(&case, &audit), || words::audit(&case, &audit))?;
+    context.show(&value(&case, &audit), || text::audit(&case, &audit))?;
     Ok(conclusion(has_findings(&audit), &audit))
 }
 
-pub(crate) fn read_findings(dir: &Dir) -> Result<Vec<Kept>, Failure> {
-    let wrong = |e: String| {
-        let what = format!("cannot read {}: {e}", dir.path(FINDINGS).display());
-        Failure::usage(what, "restore it, or begin with another directory")
-    };
-    match dir.read(FINDINGS).map_err(wrong)? {
-        Some(bytes) => serde_json::from_slice(&bytes).map_err(|e| wrong(e.to_string())),
-        None => Ok(Vec::new()),
-    }
-}
-
-pub(crate) fn write_findings(dir: &Dir, kept: &[Kept]) -> Result<(), Failure> {
-    dir.write(FINDINGS, &to_json(&kept)?)
+pub(crate) fn read_findings(dir: &Dir) -> Result<Vec<TrackedFinding>, Failure> {
+    read_json(dir, FINDINGS).map(Option::unwrap_or_default).map_err(|e| {
+        let what = format!("cannot read the findings in {}: {e}", dir.path("").display());
+        Failure::usage(what, "restore the file, or begin with another directory")
+    })
 }

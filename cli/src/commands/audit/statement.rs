@@ -1,10 +1,10 @@
-//! `quorate audit sign`: an auditor signs what an audit of a bundle concluded.
+//! `quorate audit sign`: an auditor signs the result of auditing a bundle.
 //!
-//! The statement is a signed note (C2SP), so it can be printed and published. It is about one bundle
-//! and one conclusion; whoever has the bundle can check it.
+//! The statement is a C2SP signed note. It can be published, and anyone with the bundle can check
+//! it.
 
 use super::{conclusion, examine, has_findings};
-use crate::audit::{AuditorKey, Case, LogClient, Logs};
+use crate::audit::{AuditorKey, Case, LogClient};
 use crate::commands::Context;
 use crate::output::time;
 use quorate_authz::auditor::auditor_id;
@@ -12,7 +12,7 @@ use quorate_client::deployment::read_limited;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, PublicKey};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
-use quorate_review::{Examined, Finding, Period, log_file};
+use quorate_review::{Audit, Finding, Period, log_file};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,8 +37,8 @@ pub struct Sign {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Signed {
-    /// An auditor's statement about this bundle, which must say the same
+pub struct StatementArgs {
+    /// An auditor's signed statement, which must match this audit
     #[arg(long, value_name = "FILE", requires = "auditor")]
     signed: Option<PathBuf>,
     /// That auditor's public key, as `audit init-key` printed it
@@ -52,22 +52,22 @@ fn wrong(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "result", what, next)
 }
 
-/// What is signed: the deployment, the bundle, its date, and the conclusion.
-fn statement(case: &Case, audit: &Examined) -> Result<Note, Failure> {
-    let id = case.id().ok_or_else(|| {
+/// Builds the unsigned statement.
+fn statement(case: &Case, audit: &Audit) -> Result<Note, Failure> {
+    let id = case.id.as_ref().ok_or_else(|| {
         let what = "a directory can change, so nobody can sign for it";
         Failure::usage(what, "make a bundle with `quorate audit export`")
     })?;
     let findings = audit.findings.iter().filter(|f| f.counts()).count() as u64 + audit.more;
-    let (deployment, made, untold) =
-        (audit.about.deployment, time(audit.about.made_ms), audit.untold.len());
+    let (deployment, made, inconclusive) =
+        (audit.about.deployment, time(audit.about.made_ms), audit.inconclusive.len());
     let text = format!(
-        "quorate.audit/{deployment}\nbundle {id}\nas of {made}\n{findings} findings, {untold} inconclusive checks\n"
+        "quorate.audit/{deployment}\nbundle {id}\nas of {made}\n{findings} findings, {inconclusive} inconclusive checks\n"
     );
     Note::unsigned(text).map_err(wrong)
 }
 
-/// Checks a bundle and signs the conclusion, whatever it is.
+/// Audits a bundle and signs the result, even if it has findings.
 pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
     let auditor = AuditorKey::load(&args.key)?;
     let (case, audit) = examine(&args.bundle, args.policy.as_deref(), Period::ALL, context)?;
@@ -86,14 +86,14 @@ pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
     Ok(conclusion(has_findings(&audit), &audit))
 }
 
-/// Tells each custodian how much of its log was audited, if that was all of it and it is sound.
+/// Cosigns each log that was read completely and is intact, and sends that to its custodian.
 async fn tell(
     auditor: AuditorKey,
     case: &Case,
-    audit: &Examined,
+    audit: &Audit,
     context: &Context,
 ) -> Result<BTreeMap<CustodianId, String>, Failure> {
-    let logs = Logs::of(&context.deployment()?, context.global.trust.as_deref())?;
+    let logs = super::logs(context)?;
     let auditor = Arc::new(auditor);
     let mut out = BTreeMap::new();
     for (custodian, log) in &audit.logs {
@@ -107,7 +107,7 @@ async fn tell(
             own.add(auditor.cosign(&own)).map_err(wrong)?;
             let place = logs.get(custodian.as_str())?;
             let client = LogClient::new(place, logs.deployment, Some(auditor.clone()))?;
-            client.tell("audited", &own.to_string()).await?;
+            client.post("audited", &own.to_string()).await?;
             format!("told that its first {} entries were audited", log.size)
         };
         out.insert(custodian.clone(), said);
@@ -115,9 +115,9 @@ async fn tell(
     Ok(out)
 }
 
-impl Signed {
-    /// Checks that the auditor signed the statement, if one was given, and that it says what this audit says.
-    pub(crate) fn check(&self, case: &Case, audit: &Examined) -> Result<(), Failure> {
+impl StatementArgs {
+    /// If a statement was given, checks that the auditor signed it and that it matches this audit.
+    pub(crate) fn check(&self, case: &Case, audit: &Audit) -> Result<(), Failure> {
         let (Some(path), Some(auditor)) = (&self.signed, &self.auditor) else {
             return Ok(());
         };

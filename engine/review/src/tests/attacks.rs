@@ -1,5 +1,4 @@
-//! Each attack is found by the name meant for it, and by no other; the honest
-//! world beside it is clean.
+//! Each attack produces exactly its own finding code, and the honest deployment is clean.
 
 use super::super::*;
 use super::world::*;
@@ -13,7 +12,7 @@ use quorate_protocol::peer::Receipt;
 fn an_honest_world_is_clean_and_every_figure_is_right() {
     let mut w = World::honest();
     let audit = w.audit();
-    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.untold);
+    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
     assert_eq!((audit.receipts, audit.logs.len()), (Some(8), 3));
     let ch = &audit.logs[&custodian("ch")];
     assert_eq!((ch.read, ch.shares, ch.since), (true, 6, None));
@@ -218,7 +217,7 @@ fn a_release_without_an_entry_and_a_rewritten_one_are_found_by_their_receipts() 
     w.receipts.extend(patched.lines.last().map(|l| patched.receipt(l)));
     assert!(w.codes().is_empty());
     let early = w.audit();
-    assert!(!early.clean() && early.untold[0].what.contains("has not published"));
+    assert!(!early.clean() && early.inconclusive[0].what.contains("has not published"));
     // It wrote the entry down, and changed it before the first auditor came.
     let mut w = World::honest();
     let at = w.logs[0].lines.iter().position(|l| l.entry.request.is_some());
@@ -318,7 +317,7 @@ fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
         let file = log_file(&custodian(log.name), "checkpoint");
         files.0.insert(file, note.to_string().into());
     }
-    let examined = examine(&Asked {
+    let examined = examine(&AuditRequest {
         files: &files,
         parties: &w.parties,
         trust: &both_others(),

@@ -1,5 +1,4 @@
-//! Bundles: found damaged wherever a byte was changed, also by somebody who then
-//! made all hashes anew. Receipts with their proofs.
+//! Tampering with a bundle is detected, even with recomputed hashes. Receipt proofs verify.
 
 use super::super::*;
 use super::world::*;
@@ -7,9 +6,9 @@ use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, TileSource, TlogPolicy, tiles_of};
 
 fn pack(files: &Named) -> Vec<u8> {
-    let listed = files.0.iter().map(|(name, b)| Listed::of(name.clone(), b));
+    let listed = files.0.iter().map(|(name, b)| ManifestEntry::of(name.clone(), b));
     let (mut packer, mut out) = Packer::begin(listed.collect()).unwrap();
-    while let Some(name) = packer.wants().map(str::to_owned) {
+    while let Some(name) = packer.next_name().map(str::to_owned) {
         packer.file(&files.0[&name]).unwrap();
         out.extend(&files.0[&name]);
     }
@@ -68,14 +67,14 @@ fn one_byte_changed_and_all_hashes_made_anew_is_found() {
 
 #[test]
 fn what_is_no_bundle_is_refused() {
-    let odd = |name: &str| Packer::begin(vec![Listed::of(name.into(), b"")]).is_err();
+    let odd = |name: &str| Packer::begin(vec![ManifestEntry::of(name.into(), b"")]).is_err();
     for name in ["", "/etc/passwd", "a/../b", "a//b", "A", "a b", "./a"] {
         assert!(odd(name), "{name:?}");
     }
     assert!(!odd("logs/ch/tile/0/x001/000.p/5"));
-    let twice = vec![Listed::of("a".into(), b""), Listed::of("a".into(), b"")];
+    let twice = vec![ManifestEntry::of("a".into(), b""), ManifestEntry::of("a".into(), b"")];
     assert!(Packer::begin(twice).is_err());
-    let (mut packer, _) = Packer::begin(vec![Listed::of("a".into(), b"1")]).unwrap();
+    let (mut packer, _) = Packer::begin(vec![ManifestEntry::of("a".into(), b"1")]).unwrap();
     assert!(packer.file(b"2").is_err() && packer.file(b"1").is_err());
 }
 

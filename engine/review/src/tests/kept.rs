@@ -1,6 +1,5 @@
-//! Logs whose beginning was pruned, the home's register, and time to dark.
+//! Pruned logs, the register of metadata disclosures, and the time until a freeze takes effect.
 
-use super::super::register::RegisterLine;
 use super::super::*;
 use super::world::*;
 use quorate_authz::officers::DocumentHash;
@@ -47,14 +46,14 @@ fn without_the_first_bundle(w: &World) -> Named {
 fn whoever_kept_what_was_pruned_can_tell_and_nobody_else() {
     let w = pruned(256);
     let kept = w.audit();
-    assert!(kept.clean(), "{:#?}\n{:?}", kept.findings, kept.untold);
+    assert!(kept.clean(), "{:#?}\n{:?}", kept.findings, kept.inconclusive);
     let first = w.audit_of(&without_the_first_bundle(&w)).unwrap();
     assert!(!first.clean());
     let counted: Vec<_> = first.findings.iter().filter(|f| f.counts()).collect();
     assert!(counted.is_empty(), "{counted:#?}");
-    let [untold] = &first.untold[..] else { panic!("{:?}", first.untold) };
-    assert_eq!(untold.whom, "ch");
-    assert!(untold.what.contains("entries 0 to 255 were pruned"));
+    let [inconclusive] = &first.inconclusive[..] else { panic!("{:?}", first.inconclusive) };
+    assert_eq!(inconclusive.whom, "ch");
+    assert!(inconclusive.what.contains("entries 0 to 255 were pruned"));
     let ch = &first.logs[&custodian("ch")];
     assert_eq!((ch.read, ch.from, ch.tally.released["read"]), (true, 256, 2));
     assert!(first.margins.is_empty(), "a part of a log counts no shares");
@@ -62,7 +61,7 @@ fn whoever_kept_what_was_pruned_can_tell_and_nobody_else() {
     let mut silent = w;
     silent.logs[0].lines[301].entry.done = false;
     let silent = silent.audit_of(&without_the_first_bundle(&silent)).unwrap();
-    assert!(silent.untold[0].what.contains("no later one says"));
+    assert!(silent.inconclusive[0].what.contains("no later one says"));
 }
 
 #[test]
@@ -119,8 +118,8 @@ fn witnessed(lines: &[RegisterLine]) -> World {
     w
 }
 
-fn audit(w: &World, register: Option<&[RegisterLine]>, period: Period) -> Examined {
-    examine(&Asked {
+fn audit(w: &World, register: Option<&[RegisterLine]>, period: Period) -> Audit {
+    examine(&AuditRequest {
         files: &w.files(),
         parties: &w.parties,
         trust: &w.trust(),
@@ -172,20 +171,20 @@ fn a_register_is_counted_and_nothing_of_it_can_be_taken_back() {
 #[test]
 fn time_to_dark_runs_until_enough_have_frozen() {
     let mut w = World::honest();
-    let all = w.audit().dark;
+    let all = w.audit().unavailable;
     // Two of three at once, which is enough.
     assert_eq!(all.len(), 1);
-    assert_eq!(all[0].dark_ms, Some(all[0].from_ms));
+    assert_eq!(all[0].unavailable_ms, Some(all[0].from_ms));
     assert_eq!(all[0].to_ms, Some(T0 + 9 * DAY + 1));
     w.logs[2].freeze(LATE, EntryKind::Freeze);
     w.logs[0].freeze(LATE + 4_000, EntryKind::Freeze);
     w.logs[0].freeze(LATE + HOUR, EntryKind::Thaw);
     w.logs[2].freeze(LATE + 2 * HOUR, EntryKind::Thaw);
     w.logs[1].freeze(LATE + 3 * HOUR, EntryKind::Freeze);
-    let all = w.audit().dark;
-    let [_, dark, alone] = &all[..] else { panic!("{all:#?}") };
-    assert_eq!((dark.from_ms, dark.dark_ms), (LATE, Some(LATE + 4_000)));
-    assert_eq!(dark.to_ms, Some(LATE + 2 * HOUR));
-    assert!(dark.everything && dark.by == [custodian("ch"), custodian("sg")].into());
-    assert_eq!((alone.dark_ms, alone.to_ms), (None, None));
+    let all = w.audit().unavailable;
+    let [_, unavailable, alone] = &all[..] else { panic!("{all:#?}") };
+    assert_eq!((unavailable.from_ms, unavailable.unavailable_ms), (LATE, Some(LATE + 4_000)));
+    assert_eq!(unavailable.to_ms, Some(LATE + 2 * HOUR));
+    assert!(unavailable.everything && unavailable.by == [custodian("ch"), custodian("sg")].into());
+    assert_eq!((alone.unavailable_ms, alone.to_ms), (None, None));
 }

@@ -1,15 +1,15 @@
-//! Findings from audit to audit, and the report that follows from one.
+//! The lifecycle of findings, and the transparency report.
 
 use super::super::*;
 use super::world::*;
 use quorate_log::{EntryKind, HexBytes};
 use std::collections::BTreeSet;
 
-fn states(kept: &[Kept]) -> Vec<(&str, &'static str)> {
-    let name = |s: &State| match s {
-        State::Open => "open",
-        State::Acknowledged { .. } => "acknowledged",
-        State::Remedied { .. } => "remedied",
+fn states(kept: &[TrackedFinding]) -> Vec<(&str, &'static str)> {
+    let name = |s: &FindingState| match s {
+        FindingState::Open => "open",
+        FindingState::Acknowledged { .. } => "acknowledged",
+        FindingState::Remedied { .. } => "remedied",
     };
     let all = kept.iter().map(|k| (k.finding.code.name(), name(&k.state)));
     all.collect()
@@ -23,7 +23,7 @@ fn a_finding_is_open_acknowledged_remedied_and_open_again() {
     let kept = renew(Vec::new(), &hidden);
     assert_eq!(states(&kept), [("release_without_receipt", "open")]);
     let mut kept = renew(kept, &hidden);
-    assert!(kept[0].waits() && kept.len() == 1);
+    assert!(kept[0].needs_attention() && kept.len() == 1);
     let said = ("Ada", "an answer was lost");
     assert!(acknowledge(&mut kept, "abc", said, NOW).is_err());
     let id = kept[0].finding.id.clone();
@@ -31,7 +31,7 @@ fn a_finding_is_open_acknowledged_remedied_and_open_again() {
     assert!(acknowledge(&mut kept, "release_without_receipt", said, NOW).is_err());
     let kept = renew(kept, &hidden);
     assert_eq!(states(&kept), [("release_without_receipt", "acknowledged")]);
-    assert!(!kept[0].waits());
+    assert!(!kept[0].needs_attention());
 
     // Nobody looked at that custodian: nothing is remedied.
     w.receipts.insert(receipt.clone());
@@ -61,7 +61,7 @@ fn what_is_missing_is_untold_and_never_clean() {
         let mut files = w.files();
         files.0.retain(|name, _| !name.starts_with(left_out));
         let audit = w.audit_of(&files).unwrap();
-        assert!(!audit.clean() && !audit.untold.is_empty(), "{left_out}");
+        assert!(!audit.clean() && !audit.inconclusive.is_empty(), "{left_out}");
         let found = audit.findings.iter().find(|f| f.counts());
         assert_eq!(found, None, "{left_out}");
     }
@@ -84,7 +84,7 @@ fn the_report_counts_its_period_and_each_order_once() {
     let w = World::honest();
     let files = w.files();
     let of = |from_ms, to_ms| {
-        let asked = Asked {
+        let asked = AuditRequest {
             files: &files,
             parties: &w.parties,
             trust: &w.trust(),
@@ -142,10 +142,10 @@ fn the_report_says_what_nodes_say_that_they_run() {
         let period = Period { from_ms: 0, to_ms };
         let (trust, results) = (&w.trust(), None);
         let (files, parties) = (&files, &w.parties[..]);
-        let asked = Asked { files, parties, trust, results, register: None, period };
+        let asked = AuditRequest { files, parties, trust, results, register: None, period };
         let all = report(&examine(&asked).unwrap(), parties).logs;
         let runs = all[&custodian(w.logs[0].name)].running.clone().into_iter();
-        let one = |(node, r): (u64, Running)| (node, r.binary.0[0], r.entry);
+        let one = |(node, r): (u64, NodeSoftware)| (node, r.binary.0[0], r.entry);
         runs.map(one).collect::<Vec<_>>()
     };
     assert_eq!(of(then), []);

@@ -1,5 +1,4 @@
-//! A made-up deployment whose logs are honest, and what an audit says once
-//! somebody in it is not.
+//! Audits of a simulated deployment, with honest and dishonest parties.
 
 mod attacks;
 mod bundles;

@@ -1,5 +1,4 @@
-//! What is tried beside reading logs: custodians look for their shares, decoys are
-//! read, sets of custodians open a chat, documents are compared with orders.
+//! Possession checks, decoys, drills, and the documents behind orders.
 
 use super::super::*;
 use super::world::*;
@@ -71,37 +70,37 @@ fn decoys() -> Vec<DecoyShare> {
 fn checked(
     how: &dyn Fn(&str, &KeyId) -> ShareFound,
     decoys: Vec<DecoyShare>,
-) -> (World, PossessionPaper) {
+) -> (World, PossessionReport) {
     let mut w = World::honest();
     let (first, rest) = w.logs.split_first_mut().unwrap();
     let mut answers = vec![answer(first, how)];
     answers.extend(rest.iter_mut().map(|log| answer(log, &honest)));
-    let paper = PossessionPaper { made_ms: LATE, answers, decoys, missing: BTreeMap::new() };
+    let paper = PossessionReport { made_ms: LATE, answers, decoys, missing: BTreeMap::new() };
     (w, paper)
 }
 
-fn with<T: serde::Serialize>(w: &World, name: &str, paper: &T) -> Examined {
+fn with<T: serde::Serialize>(w: &World, name: &str, paper: &T) -> Audit {
     let mut files = w.files();
     let text = serde_json::to_vec(paper).unwrap();
     files.0.insert(name.to_owned(), text);
     w.audit_of(&files).unwrap()
 }
 
-fn codes(audit: &Examined) -> Vec<&'static str> {
+fn codes(audit: &Audit) -> Vec<&'static str> {
     let counts = audit.findings.iter().filter(|f| f.counts());
     let mut out: Vec<_> = counts.map(|f| f.code.name()).collect();
     out.sort_unstable();
     out
 }
 
-fn audited((w, paper): (World, PossessionPaper)) -> Examined {
+fn audited((w, paper): (World, PossessionReport)) -> Audit {
     with(&w, &possession_file(0), &paper)
 }
 
 #[test]
 fn custodians_that_have_their_shares_are_clean() {
     let audit = audited(checked(&honest, decoys()));
-    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.untold);
+    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
     let seen = audit.possession.unwrap();
     let ch = seen.found[&custodian("ch")];
     assert_eq!((ch.asked, ch.whole, ch.decoys), (4, 4, 1));
@@ -166,7 +165,7 @@ fn an_answer_that_was_not_recorded_or_not_signed_does_not_pass() {
 }
 
 /// A drill as an honest deployment gives it, with its releases in the logs.
-fn drilled() -> (World, DrillPaper) {
+fn drilled() -> (World, DrillReport) {
     let mut w = World::honest();
     let policy = policy();
     let mut tries = Vec::new();
@@ -180,7 +179,7 @@ fn drilled() -> (World, DrillPaper) {
                 releases.insert((id, log.release(LATE, how, 9, (CHAT, &[1]))));
             }
         }
-        tries.push(DrillTry {
+        tries.push(DrillAttempt {
             policy: policy.id(),
             set,
             opened,
@@ -189,7 +188,7 @@ fn drilled() -> (World, DrillPaper) {
         });
     }
     w.journal();
-    let paper = DrillPaper { made_ms: LATE, chat: CHAT, tries };
+    let paper = DrillReport { made_ms: LATE, chat: CHAT, tries };
     (w, paper)
 }
 
@@ -197,12 +196,12 @@ fn drilled() -> (World, DrillPaper) {
 fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
     let (w, paper) = drilled();
     let audit = with(&w, DRILL, &paper);
-    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.untold);
+    assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
     let seen = audit.drill.unwrap();
     assert_eq!((seen.authorised, seen.unauthorised), ((3, 3), (3, 3)));
     assert_eq!(audit.logs[&custodian("ch")].tally.released["drill"], 2);
 
-    type Change = fn(&mut DrillPaper);
+    type Change = fn(&mut DrillReport);
     let cases: [(&str, Change); 4] = [
         ("drill_failed", |p| p.tries[0].opened = false),
         ("drill_opened", |p| p.tries[3].opened = true),

@@ -366,7 +366,7 @@ impl World {
         let out = &mut named.0;
         out.insert(
             ABOUT.into(),
-            json(&About {
+            json(&AuditInfo {
                 deployment: D,
                 made_ms: NOW,
                 parties: self.parties.iter().map(|p| p.name.clone()).collect(),
@@ -397,7 +397,7 @@ impl World {
         named
     }
 
-    pub(super) fn audit(&self) -> Examined {
+    pub(super) fn audit(&self) -> Audit {
         self.audit_of(&self.files()).unwrap()
     }
 
@@ -410,8 +410,8 @@ impl World {
         TlogPolicy::parse((text + "quorum none\n").as_bytes()).unwrap()
     }
 
-    pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Examined, String> {
-        examine(&Asked {
+    pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Audit, String> {
+        examine(&AuditRequest {
             files,
             parties: &self.parties,
             trust: &self.trust(),

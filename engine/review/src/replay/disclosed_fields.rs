@@ -1,29 +1,24 @@
-//! An entry's openings, compared with what it commits to.
+//! Verifies an entry's disclosed fields against its commitments.
 
 use quorate_core::types::{AccountId, ChatId, DeviceId};
 use quorate_log::{Entry, HexBytes, Opening, OpeningKind};
 
 /// The values behind an entry's commitments, in their order; erased ones are `None`.
 #[derive(Debug, Default)]
-pub(super) struct Opened {
+pub(super) struct DisclosedFields {
     accounts: Vec<Option<[u8; 32]>>,
     devices: Vec<Option<[u8; 32]>>,
     chats: Vec<Option<[u8; 32]>>,
 }
 
-impl Opened {
-    /// Nothing opened.
-    fn none(entry: &Entry) -> Self {
-        Self {
+impl DisclosedFields {
+    /// Returns the verified fields, and whether every opening matched a commitment.
+    pub(super) fn verify(entry: &Entry, openings: &[Opening]) -> (Self, bool) {
+        let mut out = Self {
             accounts: vec![None; entry.accounts.len()],
             devices: vec![None; entry.devices.len()],
             chats: vec![None; entry.chats.len()],
-        }
-    }
-
-    /// Opens what can be; `false` beside it when an opening fits no commitment.
-    pub(super) fn of(entry: &Entry, openings: &[Opening]) -> (Self, bool) {
-        let mut out = Self::none(entry);
+        };
         let mut from = [0; 3];
         let mut all = true;
         for opening in openings {
@@ -33,7 +28,7 @@ impl Opened {
                 OpeningKind::Device => (1, &entry.devices, &mut out.devices),
                 OpeningKind::Chat => (2, &entry.chats, &mut out.chats),
             };
-            // They stand in order: each is looked for behind the last one.
+            // Openings are ordered like the commitments, so search after the last match.
             let rest = commitments.get(from[kind]..).unwrap_or_default();
             match rest.iter().position(|c| *c == commitment) {
                 None => all = false,
@@ -46,8 +41,7 @@ impl Opened {
         (out, all)
     }
 
-    /// Whether something is not opened.
-    pub(super) fn lacks(&self) -> bool {
+    pub(super) fn is_incomplete(&self) -> bool {
         let all = [&self.accounts, &self.devices, &self.chats];
         all.into_iter().flatten().any(Option::is_none)
     }

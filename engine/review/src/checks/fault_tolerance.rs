@@ -1,37 +1,35 @@
-//! Which keys could still be opened, and with how much to spare, by the logs of
-//! those who hold their shares.
+//! Computes the fault tolerance of each key from the custodians' logs.
 
-use super::examine::KnownPolicy;
-use super::finding::{Code, Findings};
-use super::receipts::Read;
+use crate::finding::{Code, Findings, names};
+use crate::input::KnownPolicy;
+use crate::replay::ReplayedLogs;
 use quorate_core::types::{CustodianId, KeyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A key that came in less than this before the audit may still be on its way to others.
-const DEALING_MS_MAX: u64 = 60_000;
+/// Younger keys are skipped, because some of their shares may still be in transit.
+const DELIVERY_MS_MAX: u64 = 60_000;
 
-/// How many keys have a margin.
+/// The number of keys with a given fault tolerance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MarginCount {
-    /// Custodians, whichever they are, that may be lost; `None`: nothing opens it any more.
+pub struct ToleranceCount {
+    /// How many custodians may be lost, or `None` if the keys are unrecoverable.
     pub margin: Option<u64>,
-    /// How many keys.
     pub keys: u64,
 }
 
 #[derive(Default)]
-struct Held {
+struct Holders {
     /// One bit for each log, in order.
     by: u64,
     first_ms: WallMs,
-    /// Somebody destroyed it: it is to go.
-    going: bool,
+    /// At least one custodian has destroyed its share.
+    destroyed: bool,
 }
 
-/// The policy that is best for a key held by these, and how many of them may be lost then.
-pub(super) fn best<'a>(
+/// Returns the policy that gives `holders` the highest fault tolerance, and that tolerance.
+pub(crate) fn best<'a>(
     policies: &'a [KnownPolicy],
     holders: &BTreeSet<CustodianId>,
 ) -> Option<(&'a KnownPolicy, Option<u64>)> {
@@ -40,20 +38,21 @@ pub(super) fn best<'a>(
     Some((best, margin(best)))
 }
 
-/// Counts keys by margin; `lacks` says of a custodian that its share is of no use. Which policy a key was dealt under is not in the logs, so the one that is best
-/// for it counts.
-pub(super) fn count(
+/// Counts keys by fault tolerance. `lacks` tells whether a custodian's share is unusable.
+///
+/// Logs do not record a key's policy, so the most favourable one is assumed.
+pub(crate) fn count(
     policies: &[KnownPolicy],
-    logs: &Read<'_>,
+    logs: &ReplayedLogs<'_>,
     lacks: &dyn Fn(&CustodianId, &KeyId) -> bool,
     made_ms: WallMs,
     found: &mut Findings,
-) -> Vec<MarginCount> {
-    let mut keys: BTreeMap<KeyId, Held> = BTreeMap::new();
+) -> Vec<ToleranceCount> {
+    let mut keys: BTreeMap<KeyId, Holders> = BTreeMap::new();
     for (n, (custodian, (log, _))) in logs.iter().enumerate() {
         for (key, share) in &log.shares {
             let held = keys.entry(*key).or_default();
-            held.going |= share.destroyed.is_some();
+            held.destroyed |= share.destroyed.is_some();
             if !lacks(custodian, key) {
                 held.by |= 1u64.checked_shl(n as u32).unwrap_or(0);
             }
@@ -62,10 +61,10 @@ pub(super) fn count(
             held.first_ms = if earlier { share.stored_ms } else { first };
         }
     }
-    let settled_ms = made_ms.saturating_sub(DEALING_MS_MAX);
+    let settled_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
     let mut sets: BTreeMap<u64, (u64, KeyId)> = BTreeMap::new();
     for (key, held) in &keys {
-        if !held.going && held.first_ms < settled_ms {
+        if !held.destroyed && held.first_ms < settled_ms {
             sets.entry(held.by).or_insert((0, *key)).0 += 1;
         }
     }
@@ -78,25 +77,21 @@ pub(super) fn count(
             continue;
         };
         *out.entry(margin).or_default() += count;
-        let names: Vec<&str> = holders.iter().map(CustodianId::as_str).collect();
-        let names = match names.is_empty() {
-            true => "nobody".to_owned(),
-            false => format!("{} only", names.join(", ")),
-        };
-        let whose = format!("{count} keys, {first} first, are held by {names}");
-        let wished = u64::from(best.write_margin);
+        let by = if holders.is_empty() { "nobody".into() } else { names(&holders) + " only" };
+        let whose = format!("{count} keys (first: {first}) are held by {by}");
+        let required = u64::from(best.write_margin);
         match margin {
             None => {
-                let what = format!("{whose}: what was written under them cannot be opened");
+                let what = format!("{whose}: their data cannot be decrypted");
                 found.add(Code::KeyLost, &best.name(), Vec::new(), what);
             }
-            Some(m) if m < wished => {
-                let what = format!("{whose}: {m} more may be lost, {wished} were asked for");
+            Some(m) if m < required => {
+                let what = format!("{whose}: fault tolerance is {m}, but {required} is required");
                 found.add(Code::MarginLost, &best.name(), Vec::new(), what);
             }
             Some(_) => {}
         }
     }
-    let row = |(margin, keys)| MarginCount { margin, keys };
+    let row = |(margin, keys)| ToleranceCount { margin, keys };
     out.into_iter().map(row).collect()
 }

@@ -1,77 +1,60 @@
-//! Disclosure orders in plain view: what was asked for, on which document, and what
-//! became of it everywhere.
+//! Matches executed disclosure orders with the legal documents behind them.
 
-use super::examine::{LogView, Notes};
-use super::finding::Code;
-use super::given::{Files, json};
+use super::log::LogView;
+use crate::finding::{Code, Notes};
+use crate::input::{Files, read_json};
 use quorate_authz::officers::DocumentHash;
 use quorate_authz::orders::Order;
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The documents that somebody keeps, by hash.
+/// Name of the file that lists the archived [`Document`]s.
 pub const DOCUMENTS: &str = "documents.json";
 
-/// A document that was served and is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Document {
-    /// BLAKE3 of its bytes, as orders name it.
+    /// BLAKE3 of the file.
     pub hash: DocumentHash,
-    /// The file's name.
     pub name: String,
 }
 
-/// An order, as it was signed.
+/// Summary of a signed disclosure order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OrderView {
-    /// The hash of its bytes.
     pub order: OrderId,
-    /// The court or authority.
     pub issuer: String,
-    /// The law and file number.
     pub legal_basis: String,
-    /// Records from here on.
     pub from_ms: WallMs,
-    /// Records before this.
+    /// Exclusive.
     pub to_ms: WallMs,
-    /// Chats that it names.
     pub chats: u64,
-    /// Accounts that it names.
     pub accounts: u64,
-    /// The document's hash.
     pub document: DocumentHash,
-    /// The file that has it; `None`: none that was shown.
+    /// Name of the archived file that has the hash `document`.
     pub kept: Option<String>,
 }
 
-/// Views of all orders, and what is missing of those that were executed.
-pub(super) fn orders(
+pub(crate) fn orders(
     files: &dyn Files,
-    papers: BTreeMap<OrderId, Order>,
+    signed_orders: BTreeMap<OrderId, Order>,
     logs: &BTreeMap<CustodianId, LogView>,
     notes: &mut Notes,
 ) -> Vec<OrderView> {
-    let kept: Option<Vec<Document>> = json(files, DOCUMENTS).unwrap_or_else(|e| {
-        notes.untold("documents", e);
-        None
-    });
-    let mut out = Vec::with_capacity(papers.len());
-    for (id, order) in papers {
+    let kept: Option<Vec<Document>> = notes.ok("documents", read_json(files, DOCUMENTS)).flatten();
+    let mut out = Vec::with_capacity(signed_orders.len());
+    for (id, order) in signed_orders {
         let same = |d: &&Document| d.hash == order.document_hash;
         let found = kept.iter().flatten().find(same).map(|d| d.name.clone());
         let executed = |log: &LogView| log.tally.orders.get(&id).is_some_and(|o| o.keys > 0);
         let by = logs.iter().filter(|(_, log)| executed(log));
-        // Nobody showed documents: nothing can be said.
+        // The check applies only if the auditor provided documents.
         for (custodian, _) in by.filter(|_| kept.is_some() && found.is_none()) {
-            let what = format!(
-                "order {id} was executed, and no document with the hash {} is kept",
-                order.document_hash
-            );
-            let (code, whom) = (Code::OrderDocumentMissing, custodian.as_str());
-            notes.found.add(code, whom, Vec::new(), what);
+            let what =
+                format!("document {} of executed order {id} is missing", order.document_hash);
+            notes.found.add(Code::OrderDocumentMissing, custodian.as_str(), Vec::new(), what);
         }
         out.push(OrderView {
             order: id,

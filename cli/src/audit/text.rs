@@ -1,32 +1,26 @@
-//! An audit in words, for a terminal.
+//! Formats audit results for a terminal.
 
 use super::case::Case;
 use crate::output::time;
-use quorate_review::{DrillView, Examined, Finding, Kept, MarginCount, State};
+use quorate_review::{Audit, DrillView, Finding, FindingState, ToleranceCount, TrackedFinding};
 
-/// Most findings that are printed of one kind; `--json` has them all.
+/// Findings printed per code and subject. `--json` has them all.
 const SHOWN_MAX: usize = 5;
 
-pub fn finding(f: &Finding) -> String {
+pub(super) fn entries(f: &Finding) -> String {
     let entries: Vec<String> = f.entries.iter().map(u64::to_string).collect();
-    let at = match entries.is_empty() {
-        true => String::new(),
-        false => format!(", entry {}", entries.join(", ")),
-    };
+    if entries.is_empty() { String::new() } else { format!(", entry {}", entries.join(", ")) }
+}
+
+fn finding(f: &Finding) -> String {
+    let at = entries(f);
     let Finding { severity, code, whom, claim, id, what, .. } = f;
     format!("{severity} {code}  {whom}{at}  ({claim}, id {id})\n    {what}")
 }
 
-/// Findings, the first ones of each kind, with what to do.
-pub fn findings<'a>(all: impl Iterator<Item = &'a Finding>) -> String {
-    let mut groups: Vec<Vec<&Finding>> = Vec::new();
-    for f in all {
-        match groups.last_mut().filter(|g| g[0].code == f.code && g[0].whom == f.whom) {
-            Some(group) => group.push(f),
-            None => groups.push(vec![f]),
-        }
-    }
-    let group = |group: &Vec<&Finding>| {
+/// Groups sorted findings by code and subject, each with its recommended action.
+pub fn findings(all: &[Finding]) -> String {
+    let group = |group: &[Finding]| {
         let shown = group.iter().take(SHOWN_MAX).map(|f| format!("\n  {}", finding(f)));
         let more = match group.len().saturating_sub(SHOWN_MAX) {
             0 => String::new(),
@@ -34,12 +28,12 @@ pub fn findings<'a>(all: impl Iterator<Item = &'a Finding>) -> String {
         };
         format!("{}{more}\n    to do: {}", shown.collect::<String>(), group[0].next)
     };
-    groups.iter().map(group).collect()
+    all.chunk_by(|a, b| a.code == b.code && a.whom == b.whom).map(group).collect()
 }
 
-pub fn audit(case: &Case, a: &Examined) -> String {
+pub fn audit(case: &Case, a: &Audit) -> String {
     let mut out = format!("deployment {}, as of {}", a.about.deployment, time(a.about.made_ms));
-    out.extend(case.id().map(|id| format!("\n  bundle {id}")));
+    out.extend(case.id.as_ref().map(|id| format!("\n  bundle {id}")));
     for (name, fingerprint) in &case.to_compare {
         out += &format!("\n  compare with its owner: {name} has the fingerprint {fingerprint}");
     }
@@ -56,25 +50,24 @@ pub fn audit(case: &Case, a: &Examined) -> String {
     out += &margins(&a.margins);
     if let Some(p) = &a.possession {
         let (at, lost) = (time(p.made_ms), p.lost.len());
-        out += &format!("\n  custodians opened shares at {at}: {lost} keys lack some");
+        out += &format!("\n  possession check at {at}: {lost} keys are missing shares");
     }
     if let Some(d) = &a.drill {
         out += &format!("\n  drill at {}: {}", time(d.made_ms), drill(d));
     }
-    out += &findings(a.findings.iter());
+    out += &findings(&a.findings);
     if a.more > 0 {
         out += &format!("\n  and {} more findings", a.more);
     }
-    out += &untold(a);
+    out += &inconclusive(a);
     if a.clean() {
         out += "\nclean: everything was checked, and nothing is wrong";
     }
     out
 }
 
-/// How many custodians may be lost before keys cannot be combined any more.
-pub fn margins(all: &[MarginCount]) -> String {
-    let line = |m: &MarginCount| match m.margin {
+pub fn margins(all: &[ToleranceCount]) -> String {
+    let line = |m: &ToleranceCount| match m.margin {
         Some(margin) => format!("\n  {} keys: fault tolerance {margin}", m.keys),
         None => format!("\n  {} keys cannot be combined any more", m.keys),
     };
@@ -83,28 +76,23 @@ pub fn margins(all: &[MarginCount]) -> String {
 
 pub fn drill(d: &DrillView) -> String {
     format!(
-        "{} of {} smallest sets of custodians that may decrypt a chat could (declared), {} of {} largest sets that may not could not",
+        "{} of {} minimal authorised sets decrypted the chat (declared), {} of {} maximal unauthorised sets failed as they should",
         d.authorised.1, d.authorised.0, d.unauthorised.1, d.unauthorised.0
     )
 }
 
-pub fn untold(a: &Examined) -> String {
-    a.untold.iter().map(|u| format!("\n  INCONCLUSIVE  {}: {}", u.whom, u.what)).collect()
+pub fn inconclusive(a: &Audit) -> String {
+    a.inconclusive.iter().map(|u| format!("\n  INCONCLUSIVE  {}: {}", u.whom, u.what)).collect()
 }
 
-/// A finding and its state.
-pub fn kept(k: &Kept) -> String {
+pub fn tracked(k: &TrackedFinding) -> String {
     let state = match &k.state {
-        State::Open => "open".to_owned(),
-        State::Acknowledged { by, why, at_ms } => {
+        FindingState::Open => "open".to_owned(),
+        FindingState::Acknowledged { by, why, at_ms } => {
             format!("acknowledged by {} at {}: {}", by, time(*at_ms), why)
         }
-        State::Remedied { at_ms } => format!("resolved at {}", time(*at_ms)),
+        FindingState::Remedied { at_ms } => format!("resolved at {}", time(*at_ms)),
     };
-    format!(
-        "{}\n    first found at {}, last at {}; {state}",
-        finding(&k.finding),
-        time(k.first_ms),
-        time(k.last_ms)
-    )
+    let (first, last) = (time(k.first_ms), time(k.last_ms));
+    format!("{}\n    first found at {first}, last at {last}; {state}", finding(&k.finding))
 }

@@ -8,56 +8,45 @@
 //! | … | the files, in that order, nothing in between |
 //! | 32 | SHA-256 of everything before |
 //!
-//! The last hash finds damage; it proves nothing, since whoever forges a bundle
-//! makes it anew. What is believed is believed for the signatures inside.
+//! The trailing hash only detects corruption, because a forger can recompute it. Authenticity comes
+//! from the signatures inside the files.
 
-use super::given::Files;
+use super::Files;
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 const MAGIC: &[u8; 17] = b"quorate bundle 1\n";
-/// Magic and the manifest's length.
-const HEAD: usize = MAGIC.len() + 4;
-const TRAILER: u64 = 32;
-/// Longest manifest, in bytes.
-pub const MANIFEST_BYTES_MAX: usize = 64 << 20;
-/// Longest file in a bundle, in bytes: a bundle of 256 entries has 15 MiB at most.
+/// Length of the magic bytes and the manifest length field.
+const HEADER_BYTES: usize = MAGIC.len() + 4;
+const TRAILER_BYTES: u64 = 32;
+const MANIFEST_BYTES_MAX: usize = 64 << 20;
+/// Size limit of one file. The largest is a tile of 256 entries, with at most 15 MiB.
 pub const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Longest name of a file.
 const NAME_BYTES_MAX: usize = 160;
-/// Read at once when everything is hashed.
+/// Bytes per read while hashing the bundle.
 const CHUNK: usize = 1 << 20;
 
-/// Why bytes are not a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BundleError {
-    /// Its source failed.
     #[error("the bundle cannot be read: {0}")]
     Read(String),
-    /// Not of the form of a bundle.
-    #[error("not a bundle of an audit: {0}")]
+    #[error("not an audit bundle: {0}")]
     Form(String),
-    /// A byte of it is not as it was written.
-    #[error("the bundle is damaged: {0}; get it again, from whoever made it")]
+    #[error("the bundle is damaged: {0}; ask its author for a new copy")]
     Damaged(String),
 }
 
-/// One file of a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Listed {
-    /// Its name.
+pub struct ManifestEntry {
     pub name: String,
-    /// Its length.
     pub bytes: u64,
-    /// Its hash.
     pub sha256: HexBytes<32>,
 }
 
-impl Listed {
-    /// Of a file.
+impl ManifestEntry {
     pub fn of(name: String, bytes: &[u8]) -> Self {
         Self { name, bytes: bytes.len() as u64, sha256: HexBytes(Sha256::digest(bytes).into()) }
     }
@@ -66,10 +55,10 @@ impl Listed {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
-    files: Vec<Listed>,
+    files: Vec<ManifestEntry>,
 }
 
-fn plain(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"./_-".contains(&b);
     let parts = || name.split('/');
     name.len() <= NAME_BYTES_MAX
@@ -77,13 +66,13 @@ fn plain(name: &str) -> bool {
         && parts().all(|p| !p.is_empty() && p != "." && p != "..")
 }
 
-fn checked(files: &[Listed]) -> Result<(), BundleError> {
+fn validate(files: &[ManifestEntry]) -> Result<(), BundleError> {
     let form = |why: String| Err(BundleError::Form(why));
-    if let Some(odd) = files.iter().find(|f| !plain(&f.name)) {
-        return form(format!("{:?} is no name of a file here", odd.name));
+    if let Some(odd) = files.iter().find(|f| !is_valid_name(&f.name)) {
+        return form(format!("invalid file name {:?}", odd.name));
     }
     if let Some(w) = files.windows(2).find(|w| w[0].name >= w[1].name) {
-        return form(format!("{} stands after {}", w[1].name, w[0].name));
+        return form(format!("{} must be listed before {}", w[1].name, w[0].name));
     }
     match files.iter().find(|f| f.bytes > FILE_BYTES_MAX) {
         Some(f) => form(format!("{} is over 64 MiB", f.name)),
@@ -91,20 +80,17 @@ fn checked(files: &[Listed]) -> Result<(), BundleError> {
     }
 }
 
-/// Writes a bundle: what its functions give is written in that order.
+/// Produces a bundle's header and trailer. The caller writes them, and the files in between.
 pub struct Packer {
     hash: Sha256,
-    left: std::vec::IntoIter<Listed>,
+    left: std::vec::IntoIter<ManifestEntry>,
 }
 
 impl Packer {
-    /// Begins with the manifest; the files then follow in order of name.
-    ///
-    /// # Errors
-    /// [`BundleError::Form`] when a name or a length cannot be.
-    pub fn begin(mut files: Vec<Listed>) -> Result<(Self, Vec<u8>), BundleError> {
+    /// Returns the packer and the header. Fails if a file's name or size is invalid.
+    pub fn begin(mut files: Vec<ManifestEntry>) -> Result<(Self, Vec<u8>), BundleError> {
         files.sort_by(|a, b| a.name.cmp(&b.name));
-        checked(&files)?;
+        validate(&files)?;
         let manifest = Manifest { files };
         let json = serde_json::to_vec(&manifest).expect("strings and numbers");
         let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
@@ -117,19 +103,17 @@ impl Packer {
         Ok((Self { hash, left }, out))
     }
 
-    /// The name of the file whose bytes are to come next.
-    pub fn wants(&self) -> Option<&str> {
+    /// Returns the name of the next file to write.
+    pub fn next_name(&self) -> Option<&str> {
         self.left.as_slice().first().map(|f| f.name.as_str())
     }
 
-    /// Takes that file.
-    ///
-    /// # Errors
-    /// [`BundleError::Damaged`] when it is not what was listed.
+    /// Hashes the next file. Fails if it differs from its manifest entry.
     pub fn file(&mut self, bytes: &[u8]) -> Result<(), BundleError> {
         let listed = self.left.next();
-        let listed = listed.ok_or_else(|| BundleError::Form("a file too many".into()))?;
-        if Listed::of(listed.name.clone(), bytes) != listed {
+        let listed =
+            listed.ok_or_else(|| BundleError::Form("a file is not in the manifest".into()))?;
+        if ManifestEntry::of(listed.name.clone(), bytes) != listed {
             let why = format!("{} changed while it was packed", listed.name);
             return Err(BundleError::Damaged(why));
         }
@@ -137,101 +121,82 @@ impl Packer {
         Ok(())
     }
 
-    /// The last 32 bytes, which name the bundle.
+    /// Returns the trailer, which is also the bundle's id.
     pub fn end(self) -> [u8; 32] {
         self.hash.finalize().into()
     }
 }
 
-/// Bytes that are read piece by piece.
+/// Random access to a bundle, which may be larger than memory.
 pub trait Bytes {
-    /// How many there are.
-    fn len(&self) -> u64;
-    /// Exactly `len` of them, from `from` on.
-    ///
-    /// # Errors
-    /// In words.
+    fn size(&self) -> u64;
+    /// Reads exactly `len` bytes at offset `from`.
     fn at(&self, from: u64, len: usize) -> Result<Vec<u8>, String>;
-    /// Whether there are none.
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
 }
 
 impl Bytes for Vec<u8> {
-    fn len(&self) -> u64 {
-        self.as_slice().len() as u64
+    fn size(&self) -> u64 {
+        self.len() as u64
     }
     fn at(&self, from: u64, len: usize) -> Result<Vec<u8>, String> {
-        let range = usize::try_from(from).ok().and_then(|from| {
-            let to = from.checked_add(len)?;
-            self.get(from..to)
-        });
-        range.map(<[u8]>::to_vec).ok_or_else(|| "it ends early".into())
+        let range = usize::try_from(from).ok().and_then(|from| self.get(from..)?.get(..len));
+        range.map(<[u8]>::to_vec).ok_or_else(|| "unexpected end of file".into())
     }
 }
 
-struct Place {
-    at: u64,
-    listed: Listed,
-}
-
-/// A bundle whose every byte was compared with its hashes.
+/// A bundle whose trailing hash has been verified.
 pub struct Bundle<B> {
     bytes: B,
-    files: BTreeMap<String, Place>,
+    /// Offset and manifest entry of each file.
+    files: BTreeMap<String, (u64, ManifestEntry)>,
     id: [u8; 32],
 }
 
 impl<B: Bytes> Bundle<B> {
-    /// Reads all of it once.
-    ///
-    /// # Errors
-    /// [`BundleError`].
+    /// Reads the whole bundle once to verify its hash.
     pub fn open(bytes: B) -> Result<Self, BundleError> {
-        let total = bytes.len();
-        let end = total.checked_sub(TRAILER).filter(|n| *n >= HEAD as u64);
+        let total = bytes.size();
+        let end = total.checked_sub(TRAILER_BYTES).filter(|n| *n >= HEADER_BYTES as u64);
         let end = end.ok_or_else(|| BundleError::Form("too short".into()))?;
-        let head = bytes.at(0, HEAD).map_err(BundleError::Read)?;
+        let head = bytes.at(0, HEADER_BYTES).map_err(BundleError::Read)?;
         let (magic, length) = head.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err(BundleError::Form("it does not begin as one".into()));
+            return Err(BundleError::Form("wrong magic bytes".into()));
         }
-        let id = whole(&bytes, end)?;
+        let id = verify_hash(&bytes, end)?;
         let length = length.iter().fold(0usize, |n, b| n << 8 | usize::from(*b));
-        if length > MANIFEST_BYTES_MAX || (HEAD + length) as u64 > end {
+        if length > MANIFEST_BYTES_MAX || (HEADER_BYTES + length) as u64 > end {
             return Err(BundleError::Form("its manifest is too long".into()));
         }
-        let json = bytes.at(HEAD as u64, length).map_err(BundleError::Read)?;
+        let json = bytes.at(HEADER_BYTES as u64, length).map_err(BundleError::Read)?;
         let manifest: Manifest = serde_json::from_slice(&json)
             .map_err(|e| BundleError::Form(format!("its manifest: {e}")))?;
-        checked(&manifest.files)?;
-        let mut at = (HEAD + length) as u64;
+        validate(&manifest.files)?;
+        let mut at = (HEADER_BYTES + length) as u64;
         let mut files = BTreeMap::new();
         for listed in manifest.files {
             let next = at + listed.bytes;
-            files.insert(listed.name.clone(), Place { at, listed });
+            files.insert(listed.name.clone(), (at, listed));
             at = next;
         }
         if at != end {
-            return Err(BundleError::Form("its files have another length".into()));
+            return Err(BundleError::Form("its size does not match the manifest".into()));
         }
         Ok(Self { bytes, files, id })
     }
 
-    /// Its last hash: two people who compare it have the same bundle.
+    /// Returns the trailing hash, which identifies the bundle.
     pub fn id(&self) -> [u8; 32] {
         self.id
     }
 
-    /// The names of its files, in order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.files.keys().map(String::as_str)
     }
 }
 
-/// Compares everything up to `end` with the hash that stands there.
-fn whole(bytes: &impl Bytes, end: u64) -> Result<[u8; 32], BundleError> {
+/// Verifies the bytes before `end` against the hash stored at `end`.
+fn verify_hash(bytes: &impl Bytes, end: u64) -> Result<[u8; 32], BundleError> {
     let mut hash = Sha256::new();
     let mut at = 0;
     while at < end {
@@ -242,21 +207,18 @@ fn whole(bytes: &impl Bytes, end: u64) -> Result<[u8; 32], BundleError> {
     let own: [u8; 32] = hash.finalize().into();
     let stated = bytes.at(end, own.len()).map_err(BundleError::Read)?;
     if stated != own {
-        let why = "its bytes do not give the hash at its end";
-        return Err(BundleError::Damaged(why.into()));
+        return Err(BundleError::Damaged("checksum mismatch".into()));
     }
     Ok(own)
 }
 
 impl<B: Bytes> Files for Bundle<B> {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
-        let Some(place) = self.files.get(name) else {
-            return Ok(None);
-        };
-        let len = usize::try_from(place.listed.bytes).map_err(|e| e.to_string())?;
-        let bytes = self.bytes.at(place.at, len)?;
-        if Listed::of(name.to_owned(), &bytes) != place.listed {
-            return Err(format!("{name} is not what the bundle's manifest says"));
+        let Some((offset, listed)) = self.files.get(name) else { return Ok(None) };
+        let len = usize::try_from(listed.bytes).map_err(|e| e.to_string())?;
+        let bytes = self.bytes.at(*offset, len)?;
+        if ManifestEntry::of(name.to_owned(), &bytes) != *listed {
+            return Err(format!("{name} does not match the bundle's manifest"));
         }
         Ok(Some(bytes))
     }

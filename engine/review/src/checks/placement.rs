@@ -1,10 +1,9 @@
-//! Whether the custodians of a policy are as many as they are counted for.
+//! Checks that the custodians of a policy are independent of each other and of the home.
 //!
-//! What is compared stands in their descriptors: each signed its own, and has
-//! to answer for it. What nobody wrote down is not found here.
+//! The facts come from self-signed descriptors, so undeclared dependencies go unnoticed.
 
-use super::examine::{KnownPolicy, Party};
-use super::finding::{Code, Findings};
+use crate::finding::{Code, Finding, Findings, names};
+use crate::input::{KnownPolicy, Party};
 use quorate_core::policy::{
     CustodianFacts, Facts, GroupKind, Margins, NamedPolicy, Policy, analyse, normal,
 };
@@ -12,8 +11,8 @@ use quorate_core::types::{CustodianId, Structure};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Groups = BTreeMap<String, BTreeSet<CustodianId>>;
-/// How groups are called that share a key or a CA; no bloc's name has a space.
-const ONE_HAND: &str = "the same ";
+/// Name prefix of groups that share a key or CA. Names of failure domains have no spaces.
+const SHARED_KEY: &str = "the same ";
 
 fn facts(parties: &[Party]) -> Facts {
     let mut out = Facts::default();
@@ -35,8 +34,8 @@ fn facts(parties: &[Party]) -> Facts {
     out
 }
 
-/// Custodians behind one CA or with one key.
-fn one_hand(parties: &[Party]) -> Groups {
+/// Groups the custodians that share a CA or a key.
+fn shared_keys(parties: &[Party]) -> Groups {
     let mut out = Groups::new();
     for p in parties.iter().filter(|p| !p.home) {
         let Ok(id) = CustodianId::new(&p.name) else {
@@ -45,7 +44,7 @@ fn one_hand(parties: &[Party]) -> Groups {
         let keys = [Some(p.identity), p.log, p.witness].into_iter().flatten();
         let named = p.ca.iter().map(|ca| ("CA", *ca));
         for (what, key) in named.chain(keys.map(|k| ("key", k))) {
-            let name = format!("{ONE_HAND}{what} {}", hex::encode(&key[..4]));
+            let name = format!("{SHARED_KEY}{what} {}", hex::encode(&key[..4]));
             out.entry(name).or_default().insert(id.clone());
         }
     }
@@ -53,7 +52,7 @@ fn one_hand(parties: &[Party]) -> Groups {
     out
 }
 
-/// How many branches of the root have one of `members`.
+/// Counts the branches of the root that contain one of `members`.
 fn branches(policy: &Policy, members: &BTreeSet<CustodianId>) -> usize {
     match policy.structure() {
         Structure::Leaf(_) => 1,
@@ -64,8 +63,7 @@ fn branches(policy: &Policy, members: &BTreeSet<CustodianId>) -> usize {
     }
 }
 
-/// Judges one policy in the world that descriptors and declared blocs tell of.
-pub(super) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, found: &mut Findings) {
+pub(crate) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, found: &mut Findings) {
     let whom = known.name();
     let policy = &known.policy;
     let named = NamedPolicy {
@@ -74,30 +72,26 @@ pub(super) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, foun
         margins: Margins { write_margin: known.write_margin, require_margin: false },
         inner_blocs: BTreeMap::new(),
     };
-    let groups: Groups = blocs.clone().into_iter().chain(one_hand(parties)).collect();
+    let groups: Groups = blocs.clone().into_iter().chain(shared_keys(parties)).collect();
     let report = analyse(&named, &groups, &facts(parties), None);
-    for group in &report.groups {
-        let names: Vec<&str> = group.members.iter().map(CustodianId::as_str).collect();
-        let names = names.join(", ");
-        let what = match group.name.starts_with(ONE_HAND) {
+    for group in report.groups.iter().filter(|group| group.members.len() > 1) {
+        let names = names(&group.members);
+        let what = match group.name.starts_with(SHARED_KEY) {
             true => format!("{names} have {}", group.name),
             false => format!("{names} share the {} {}", group.kind, group.name),
         };
-        let one = group.kind == GroupKind::Entity || group.name.starts_with(ONE_HAND);
+        let one = group.kind == GroupKind::Entity || group.name.starts_with(SHARED_KEY);
         let shared = matches!(
             group.kind,
             GroupKind::Jurisdiction | GroupKind::Provider | GroupKind::Network
         );
-        if group.members.len() < 2 {
-            continue;
-        }
         let several = branches(policy, &group.members) > 1;
         if one && several {
             let what = format!("{what} and count {} times", branches(policy, &group.members));
             found.add(Code::OneCustodian, &whom, Vec::new(), what);
         }
         if group.further_needed == 0 {
-            let what = format!("{what} and can open alone");
+            let what = format!("{what} and can decrypt without the others");
             found.add(Code::OpensTogether, &whom, Vec::new(), what);
         } else if shared && several {
             found.add(Code::SharedGround, &whom, Vec::new(), what);
@@ -106,14 +100,14 @@ pub(super) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, foun
     for (custodian, identity) in policy.identities() {
         let party = parties.iter().find(|p| p.name == custodian.as_str());
         if party.is_some_and(|p| p.identity != *identity) {
-            let what = format!("{whom} names another identity key for it than its descriptor has");
+            let what = format!("its identity key in {whom} differs from its descriptor");
             found.add(Code::IdentityOther, custodian.as_str(), Vec::new(), what);
         }
     }
-    near_home(&whom, policy, parties, found);
+    check_against_home(&whom, policy, parties, found);
 }
 
-fn near_home(whom: &str, policy: &Policy, parties: &[Party], found: &mut Findings) {
+fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mut Findings) {
     let members = policy.custodians();
     let Some(home) = parties.iter().find(|p| p.home) else {
         return;
@@ -121,22 +115,33 @@ fn near_home(whom: &str, policy: &Policy, parties: &[Party], found: &mut Finding
     let of = |p: &&Party| members.iter().any(|m| m.as_str() == p.name);
     for p in parties.iter().filter(of) {
         let same = |a: &str, b: &str| normal(a) == normal(b);
-        let near = [
-            ("jurisdiction", same(&p.jurisdiction, &home.jurisdiction)),
-            ("legal entity", same(&p.entity, &home.entity)),
-            ("certificate authority", !p.ca.is_disjoint(&home.ca)),
-        ];
-        for (what, _) in near.iter().filter(|(_, near)| *near) {
-            let what = format!("{} is under the home's own {what}", p.name);
-            found.add(Code::NearHome, whom, Vec::new(), what);
-        }
-        let ground = [
-            ("provider", same(&p.provider, &home.provider)),
-            ("network", same(&p.network, &home.network)),
-        ];
-        for (what, _) in ground.iter().filter(|(_, near)| *near) {
-            let what = format!("{} and the home share a {what}", p.name);
-            found.add(Code::SharedGround, whom, Vec::new(), what);
+        for (code, what, shared) in [
+            (Code::NearHome, "jurisdiction", same(&p.jurisdiction, &home.jurisdiction)),
+            (Code::NearHome, "legal entity", same(&p.entity, &home.entity)),
+            (Code::NearHome, "certificate authority", !p.ca.is_disjoint(&home.ca)),
+            (Code::SharedGround, "provider", same(&p.provider, &home.provider)),
+            (Code::SharedGround, "network", same(&p.network, &home.network)),
+        ] {
+            if shared {
+                let what = format!("{} and the home share a {what}", p.name);
+                found.add(code, whom, Vec::new(), what);
+            }
         }
     }
+}
+
+/// Checks that the custodians of each policy are independent. Most severe findings first.
+///
+/// Each policy is paired with its write margin.
+pub fn lint_placement(
+    policies: Vec<(Policy, u8)>,
+    parties: &[Party],
+    blocs: &BTreeMap<String, BTreeSet<CustodianId>>,
+) -> Vec<Finding> {
+    let mut found = Findings::default();
+    for (policy, write_margin) in policies {
+        let known = KnownPolicy { policy, write_margin, in_use: true };
+        judge(&known, parties, blocs, &mut found);
+    }
+    found.sorted()
 }

@@ -1,57 +1,36 @@
-//! The home's register of metadata disclosures against what custodians recorded
-//! of it: a chain, signed by the home, that nobody can shorten or change.
+//! Checks the home's register of metadata disclosures against the custodians' logs.
+//!
+//! Custodians record the hashes of this signed chain, so the home cannot shorten or change it.
 
-use super::examine::Notes;
-use super::finding::Code;
-use super::receipts::Read;
-use super::tally::Period;
-use quorate_core::types::{DeploymentId, HomeId, StatementHash, WallMs};
-use quorate_protocol::api::register::{Disclosure, SignedDisclosure};
+use crate::finding::{Code, Notes};
+use crate::input::{AuditInfo, Period, RegisterLine};
+use crate::replay::ReplayedLogs;
+use quorate_core::types::{HomeId, StatementHash};
+use quorate_protocol::api::register::Disclosure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An entry that was made longer ago than this stands in every custodian's log.
+/// Every custodian must have recorded an entry within this time.
 const WITNESSED_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
-/// One entry of the register, as the home gave it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RegisterLine {
-    /// The entry.
-    pub signed: SignedDisclosure,
-    /// Why its signature is not the home's, if so.
-    pub unsigned: Option<String>,
-}
-
-/// What a home says that it disclosed of metadata in the period.
+/// Totals of the metadata disclosures that the home declared in the period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Metadata {
-    /// How often.
     pub disclosures: u64,
-    /// Accounts, added up: one that was asked for twice counts twice.
+    /// An account counts once per disclosure.
     pub accounts: u64,
-    /// Records.
     pub records: u64,
-    /// Disclosures by category; one may be of several.
+    /// A disclosure can count in several categories.
     pub by_category: BTreeMap<String, u64>,
 }
 
-/// An entry of a register, as a custodian's log has it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HeadSeen {
-    pub(super) home: HomeId,
-    pub(super) number: u64,
-    pub(super) hash: [u8; 32],
-    /// The custodian's own entry.
-    pub(super) entry: u64,
-}
-
-/// Checks the chain, compares it with the logs, and counts what is of `period`.
-pub(super) fn examine(
-    (deployment, home, made_ms): (&DeploymentId, &HomeId, WallMs),
+pub(crate) fn check(
+    about: &AuditInfo,
+    home: &HomeId,
     lines: &[RegisterLine],
     period: &Period,
-    logs: &Read<'_>,
+    logs: &ReplayedLogs<'_>,
     notes: &mut Notes,
 ) -> Metadata {
     let mut out = Metadata::default();
@@ -64,21 +43,18 @@ pub(super) fn examine(
         };
         let read = read.and_then(|d: Disclosure| {
             let of = (d.deployment, &d.home, d.number, d.previous);
-            match of == (*deployment, home, number, last) {
+            match of == (about.deployment, home, number, last) {
                 true => Ok(d),
-                false => Err("it does not follow the one before".into()),
+                false => Err("it does not link to the previous entry".into()),
             }
         });
         last = line.signed.hash();
+        entered.push((last, read.as_ref().ok().map(|d| d.entered_ms)));
         match read {
-            Ok(d) => {
-                out.count(&d, period);
-                entered.push((last, Some(d.entered_ms)));
-            }
+            Ok(d) => out.count(&d, period),
             Err(why) => {
                 let what = format!("entry {number} of its register of metadata disclosures: {why}");
                 notes.found.add(Code::RegisterBroken, "home", Vec::new(), what);
-                entered.push((last, None));
             }
         }
     }
@@ -90,28 +66,25 @@ pub(super) fn examine(
             let at = usize::try_from(head.number - 1).unwrap_or(usize::MAX);
             let what = match entered.get(at) {
                 Some((hash, _)) if hash.0 == head.hash => continue,
-                Some(_) => "is another one than was recorded there",
-                None => "was recorded there, and the home does not show it",
+                Some(_) => "differs from the custodian's record",
+                None => "is in the custodian's log, but not in the register",
             };
             let what = format!("metadata disclosure {} of the home {what}", head.number);
-            let (whom, entries) = (custodian.as_str(), vec![head.entry]);
-            notes.found.add(Code::RegisterWithdrawn, whom, entries, what);
+            notes.found.add(Code::RegisterWithdrawn, custodian.as_str(), vec![head.entry], what);
         }
-        // What was pruned there may have had them.
+        // The pruned part of the log may have recorded them.
         if log.from > 0 && newest == 0 {
             continue;
         }
-        let due = made_ms.saturating_sub(WITNESSED_MS_MAX);
+        let due = about.made_ms.saturating_sub(WITNESSED_MS_MAX);
         let missing = (1u64..).zip(&entered).filter(|(number, (_, at_ms))| {
             *number > newest && at_ms.is_some_and(|at_ms| at_ms < due)
         });
         let missing: Vec<u64> = missing.map(|(number, _)| number).collect();
         if let (Some(first), n) = (missing.first(), missing.len()) {
-            let what = format!(
-                "{n} metadata disclosures of the home, from number {first} on, are not in its log after a day"
-            );
-            let whom = custodian.as_str();
-            notes.found.add(Code::RegisterUnwitnessed, whom, Vec::new(), what);
+            let what =
+                format!("{n} metadata disclosures (first: {first}) are unrecorded after a day");
+            notes.found.add(Code::RegisterUnwitnessed, custodian.as_str(), Vec::new(), what);
         }
     }
     out

@@ -1,91 +1,61 @@
-//! What one log says happened in a period, in numbers.
+//! Statistics of one log over a period.
 
-use super::orders::OrderFate;
+use super::orders::OrderProgress;
+use crate::input::Period;
 use quorate_core::types::{NodeId, OrderId, WallMs};
 use quorate_log::{Entry, EntryKind, HexBytes, KeyOutcome};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Why shares are asked for, as entries say it.
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const REASONS: [&str; 5] = ["read", "write", "deletion", "order", "drill"];
-
-/// A time, its end not included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Period {
-    /// Unix milliseconds.
-    pub from_ms: WallMs,
-    /// Unix milliseconds.
-    pub to_ms: WallMs,
-}
-
-impl Period {
-    /// Always.
-    pub const ALL: Self = Self { from_ms: 0, to_ms: WallMs::MAX };
-
-    /// Whether it has this moment.
-    pub fn has(&self, at_ms: WallMs) -> bool {
-        (self.from_ms..self.to_ms).contains(&at_ms)
-    }
-}
 
 /// Shares released, by reason.
 pub type ByReason = BTreeMap<String, u64>;
 
-/// What a node said that it runs. Declared: nothing proves it.
+/// The software that a node declared at startup. Nothing proves it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Running {
-    /// The version.
+pub struct NodeSoftware {
     pub build: String,
     /// SHA-256 of the program.
     pub binary: HexBytes<32>,
     /// SHA-256 of its configuration file.
     pub config: HexBytes<32>,
-    /// Since then.
     pub since_ms: WallMs,
-    /// The entry that says so.
     pub entry: u64,
 }
 
-/// One custodian's figures.
+/// One custodian's statistics. `refused`, `stored` and `destroyed` count shares.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tally {
     /// First and last entry of the period.
     pub entries: Option<(u64, u64)>,
-    /// Shares released.
     pub released: ByReason,
-    /// The same by day, counted from 1970.
+    /// Releases by day since 1970.
     pub by_day: BTreeMap<u64, ByReason>,
-    /// Shares asked for and refused.
     pub refused: u64,
-    /// Shares taken in.
     pub stored: u64,
-    /// Shares destroyed.
     pub destroyed: u64,
-    /// Freezes that began.
     pub freezes: u64,
-    /// Freezes that ended.
     pub thaws: u64,
-    /// Recoveries of accounts that began.
+    /// Account recoveries started.
     pub recoveries: u64,
-    /// Recoveries that let a new device in.
+    /// Account recoveries completed.
     pub recovered: u64,
-    /// Shares released under orders whose epochs also ran outside the order's dates.
+    /// Shares released under orders for epochs that extend beyond the order's dates.
     pub order_keys_beyond: u64,
-    /// Every order that ever came in, and what became of it.
-    pub orders: BTreeMap<OrderId, OrderFate>,
-    /// What its nodes run when the period ends.
+    /// All orders, including those outside the period.
+    pub orders: BTreeMap<OrderId, OrderProgress>,
+    /// The state at the end of the period.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub running: BTreeMap<NodeId, Running>,
+    pub running: BTreeMap<NodeId, NodeSoftware>,
     #[serde(skip)]
     voters: BTreeSet<NodeId>,
 }
 
 impl Tally {
-    /// Counts an entry, if it is of the period.
     pub(super) fn entry(&mut self, period: &Period, entry: &Entry) {
         if entry.done && entry.time_ms < period.to_ms {
             self.nodes(entry);
@@ -121,7 +91,7 @@ impl Tally {
         if let (EntryKind::NodeStarted, Some(node), Some(binary), Some(config)) =
             (entry.kind, entry.node, entry.binary, entry.config)
         {
-            let running = Running {
+            let running = NodeSoftware {
                 build: entry.build.clone().unwrap_or_default(),
                 binary,
                 config,

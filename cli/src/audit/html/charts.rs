@@ -1,0 +1,231 @@
+//! The charts of the transparency report, as inline SVG.
+
+use super::markup::{date, esc, grouped};
+use quorate_core::types::{CustodianId, Structure};
+use quorate_review::{ByReason, DAY_MS, FreezeSpan, LogPosition, Report, ToleranceCount, names};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+/// Release reasons in stacking order. `page.css` gives each a colour-blind-safe colour.
+pub(super) const REASONS: [(&str, &str); 6] = [
+    ("read", "reading"),
+    ("write", "writing"),
+    ("deletion", "deletions"),
+    ("order", "disclosure orders"),
+    ("drill", "drills"),
+    ("other", "other"),
+];
+const WIDTH: f64 = 760.0;
+const FREEZES_MAX: usize = 24;
+const BARS_MAX: u64 = 60;
+
+fn svg(height: f64, title: &str, description: &str, body: &str) -> String {
+    format!(
+        "<div class=\"scroll\"><svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{title}\"><title>{title}</title><desc>{description}</desc>{body}</svg></div>"
+    )
+}
+
+fn text(x: f64, y: f64, class: &str, text: &str) -> String {
+    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" class=\"{class}\">{}</text>", esc(text))
+}
+
+fn rect([x, y, width, height]: [f64; 4], radius: u8, class: &str) -> String {
+    let size = format!("width=\"{width:.1}\" height=\"{height:.1}\"");
+    format!("<rect x=\"{x:.1}\" y=\"{y:.1}\" {size} rx=\"{radius}\" class=\"{class}\"/>")
+}
+
+/// Draws one horizontal bar for each row of label, width, class and value.
+fn bar_chart(title: &str, description: &str, rows: Vec<(String, f64, &str, String)>) -> String {
+    let (mut body, mut y) = (String::new(), 4.0);
+    for (label, width, class, value) in rows {
+        let width = width.max(2.0);
+        body += &text(200.0, y + 17.0, "end", &label);
+        body += &rect([212.0, y, width, 24.0], 0, class);
+        body += &text(220.0 + width, y + 17.0, "", &value);
+        y += 34.0;
+    }
+    svg(y, title, description, &body)
+}
+
+/// Returns the axis step: the first of 1, 2, 5, 10, 20, … that reaches `most` in four ticks.
+fn step(most: u64) -> u64 {
+    let mut steps = (0..19).flat_map(|power| [1, 2, 5].map(|n| n * 10u64.pow(power)));
+    steps.find(|step| *step >= most.div_ceil(4)).unwrap_or(most)
+}
+
+/// Groups days into bars. Returns the days per bar, and each bar's first day and sums.
+pub(super) fn bars(r: &Report) -> (u64, Vec<(u64, ByReason)>) {
+    let (Some(first), Some(last)) = (r.by_day.keys().next(), r.by_day.keys().next_back()) else {
+        return (1, Vec::new());
+    };
+    let from = (r.period.from_ms / DAY_MS).max(first.saturating_sub(1));
+    let to = (r.period.to_ms.saturating_sub(1) / DAY_MS).min(last + 1);
+    let days = (to - from + 1).div_ceil(BARS_MAX);
+    let mut out: Vec<(u64, ByReason)> = Vec::new();
+    let mut at = from;
+    while at <= to {
+        let mut sums = ByReason::new();
+        for (reason, n) in r.by_day.range(at..at + days).flat_map(|(_, d)| d) {
+            *sums.entry(reason.clone()).or_default() += n;
+        }
+        out.push((at, sums));
+        at += days;
+    }
+    (days, out)
+}
+
+/// Shares released over time, stacked by reason.
+pub(super) fn releases(r: &Report) -> String {
+    let (days, bars) = bars(r);
+    let total = |b: &ByReason| b.values().sum::<u64>();
+    let most = bars.iter().map(|(_, b)| total(b)).max().unwrap_or(0);
+    if most == 0 {
+        return "<p class=\"none\">No share was released in this period.</p>".into();
+    }
+    let (left, top, height) = (64.0, 12.0, 220.0);
+    let step = step(most);
+    let scale = height / (step * most.div_ceil(step)) as f64;
+    let mut out = String::new();
+    for tick in (0..=most.div_ceil(step)).map(|n| n * step) {
+        let y = top + height - tick as f64 * scale;
+        let _ = write!(out, "<path d=\"M{left} {y:.1}H{WIDTH}\" class=\"grid\"/>");
+        out += &text(left - 8.0, y + 4.0, "end", &grouped(tick));
+    }
+    let slot = ((WIDTH - left) / bars.len() as f64).min(64.0);
+    let every = bars.len().div_ceil(6);
+    for (n, (day, bar)) in bars.iter().enumerate() {
+        let (x, day) = (left + slot * (n as f64 + 0.1), date(day * DAY_MS));
+        let mut y = top + height;
+        for (reason, name) in REASONS {
+            let count = bar.get(reason).copied().unwrap_or(0);
+            if count == 0 {
+                continue;
+            }
+            let h = count as f64 * scale;
+            y -= h;
+            let bar = rect([x, y, slot * 0.8, h], 0, reason);
+            let _ = write!(out, "<g><title>{day}: {} for {name}</title>{bar}</g>", grouped(count));
+        }
+        if n % every == 0 {
+            out += &text(x, top + height + 20.0, "", &day);
+        }
+    }
+    let description = "One bar for each span of days; the table below has the same numbers.";
+    let mut out = svg(height + 46.0, "Shares released over time, by reason", description, &out);
+    let unit = if days == 1 { "a day".to_owned() } else { format!("{days} days") };
+    let _ = write!(out, "<p class=\"legend\">Each bar is {unit}. ");
+    for (reason, name) in REASONS {
+        if bars.iter().any(|(_, b)| b.contains_key(reason)) {
+            let _ = write!(out, "<span><i class=\"{reason}\"></i>{name}</span> ");
+        }
+    }
+    out + "</p>"
+}
+
+pub(super) fn margins(all: &[ToleranceCount]) -> String {
+    let most = all.iter().map(|m| m.keys).max().unwrap_or(0);
+    if most == 0 {
+        return "<p class=\"none\">The fault tolerance is unknown.</p>".into();
+    }
+    let rows = all.iter().map(|m| {
+        let (label, class) = match m.margin {
+            None => ("unrecoverable".to_owned(), "order"),
+            Some(0) => ("no custodian may be lost".to_owned(), "deletion"),
+            Some(k) => (format!("any {k} may be lost"), "read"),
+        };
+        (label, m.keys as f64 / most as f64 * 430.0, class, format!("{} keys", grouped(m.keys)))
+    });
+    let description = "How many custodians may be lost before a key becomes unrecoverable.";
+    bar_chart("Keys by fault tolerance", description, rows.collect())
+}
+
+/// Returns the time from the first freeze until keys became unavailable, if they did.
+pub(super) fn delay_s(span: &FreezeSpan) -> Option<f64> {
+    span.unavailable_ms.map(|at| at.saturating_sub(span.from_ms) as f64 / 1000.0)
+}
+
+pub(super) fn scope(span: &FreezeSpan) -> &'static str {
+    if span.everything { "everything" } else { "one chat" }
+}
+
+/// Draws the delays of the newest freezes.
+pub(super) fn freezes(all: &[FreezeSpan]) -> String {
+    let most = all.iter().filter_map(delay_s).fold(1.0, f64::max);
+    let rows = all[all.len().saturating_sub(FREEZES_MAX)..].iter().map(|span| {
+        let (label, by) = (format!("{}, {}", date(span.from_ms), scope(span)), names(&span.by));
+        match delay_s(span) {
+            Some(s) => (label, s / most * 300.0, "read", format!("{s:.1} s, frozen by {by}")),
+            None => (label, 60.0, "never", format!("still available: frozen by {by} only")),
+        }
+    });
+    let description = "For each freeze, the time until keys became unavailable.";
+    bar_chart("Time until a freeze took effect", description, rows.collect())
+}
+
+/// A drawing of a policy's access structure, with each custodian's share count.
+pub(super) struct Tree<'a> {
+    logs: &'a BTreeMap<CustodianId, LogPosition>,
+    leaf_x: f64,
+    next_y: f64,
+    out: String,
+}
+
+const ROW: f64 = 46.0;
+const COLUMN: f64 = 118.0;
+
+fn depth(node: &Structure) -> usize {
+    match node {
+        Structure::Leaf(_) => 0,
+        Structure::Gate { children, .. } => 1 + children.iter().map(depth).max().unwrap_or(0),
+    }
+}
+
+impl<'a> Tree<'a> {
+    /// Draws the tree from left to right, with one row per custodian.
+    pub(super) fn draw(root: &Structure, logs: &'a BTreeMap<CustodianId, LogPosition>) -> String {
+        let mut tree =
+            Self { logs, leaf_x: depth(root) as f64 * COLUMN, next_y: 4.0, out: String::new() };
+        tree.node(root, 0);
+        let description = "Which custodians can recover a key, and how many shares each holds.";
+        svg(tree.next_y, "The access structure", description, &tree.out)
+    }
+
+    /// Draws a subtree, and returns the y coordinate of its root.
+    fn node(&mut self, node: &Structure, level: usize) -> f64 {
+        let (threshold, children) = match node {
+            Structure::Leaf(id) => return self.leaf(id),
+            Structure::Gate { threshold, children } => (threshold, children),
+        };
+        let x = level as f64 * COLUMN + 1.0;
+        let ys: Vec<f64> = children.iter().map(|child| self.node(child, level + 1)).collect();
+        let y = (ys[0] + ys[ys.len() - 1]) / 2.0;
+        for (child, child_y) in children.iter().zip(ys) {
+            let to = if matches!(child, Structure::Leaf(_)) { self.leaf_x } else { x + COLUMN };
+            let path = format!("M{:.1} {y:.1}h12V{child_y:.1}H{to:.1}", x + 84.0);
+            let _ = write!(self.out, "<path d=\"{path}\" class=\"wire\"/>");
+        }
+        let label = format!("any {threshold} of {}", children.len());
+        self.out += &rect([x, y - 16.0, 84.0, 32.0], 16, "gate");
+        self.out += &text(x + 42.0, y + 5.0, "middle", &label);
+        y
+    }
+
+    fn leaf(&mut self, id: &CustodianId) -> f64 {
+        let top = self.next_y;
+        self.next_y += ROW;
+        let (x, width) = (self.leaf_x, WIDTH - self.leaf_x - 1.0);
+        let log = self.logs.get(id);
+        let who = log.map_or_else(String::new, |l| {
+            format!("{} · {}", l.jurisdiction.to_uppercase(), l.entity)
+        });
+        let held = match log.filter(|l| l.read) {
+            Some(l) => format!("{} shares", grouped(l.shares)),
+            None => "log not read".into(),
+        };
+        self.out += &rect([x, top, width, 36.0], 4, "leaf");
+        self.out += &text(x + 12.0, top + 23.0, "name", id.as_str());
+        self.out += &text(x + 74.0, top + 23.0, "", &who);
+        self.out += &text(WIDTH - 14.0, top + 23.0, "end", &held);
+        top + 18.0
+    }
+}

@@ -1,0 +1,11 @@
+//! The checks of an audit, one module for each kind of evidence.
+
+pub(crate) mod documents;
+pub(crate) mod drills;
+pub(crate) mod fault_tolerance;
+pub(crate) mod freezes;
+pub(crate) mod log;
+pub(crate) mod placement;
+pub(crate) mod possession;
+pub(crate) mod receipts;
+pub(crate) mod register;

@@ -1,0 +1,242 @@
+//! Compares the custodians' answers in a possession check with their logs and with decoys.
+//!
+//! A custodian could falsely claim to hold a share. So the auditor mixes in decoys: its own chats,
+//! which custodians cannot recognise. It then reads them through ordinary releases, and the home
+//! computes the expected proofs from the released shares.
+
+use super::fault_tolerance::{ToleranceCount, best};
+use crate::finding::{Code, Notes};
+use crate::input::{self, AuditInfo, AuditRequest, KnownPolicy};
+use crate::replay::ReplayedLogs;
+use quorate_core::types::{CustodianId, KeyId, WallMs};
+use quorate_custody::{Found, PossessionAnswer};
+use quorate_log::HexBytes;
+use quorate_protocol::api::drills::ShareAnswer;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Keeps a file at a few MiB.
+pub const ANSWERS_PER_FILE: usize = 256;
+/// Enough for every share of a large deployment.
+const FILES_MAX: usize = 100_000;
+const LISTED_MAX: usize = 1_000;
+
+/// The result of fetching a decoy's share through a release.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DecoyShare {
+    pub custodian: CustodianId,
+    pub key: KeyId,
+    pub told: ShareAnswer,
+    /// The expected proof, computed by the home from the share.
+    pub proof: Option<HexBytes<32>>,
+}
+
+/// One of the files that record a possession check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PossessionReport {
+    /// By the auditor's clock.
+    pub made_ms: WallMs,
+    /// At most [`ANSWERS_PER_FILE`].
+    pub answers: Vec<PossessionAnswer>,
+    /// Read after all answers had arrived.
+    pub decoys: Vec<DecoyShare>,
+    /// The error for each custodian that did not answer completely.
+    pub missing: BTreeMap<String, String>,
+}
+
+pub fn possession_file(n: usize) -> String {
+    format!("possession/{n:06}.json")
+}
+
+/// Share counts of one custodian.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FoundCount {
+    pub asked: u64,
+    /// Reported as intact.
+    pub whole: u64,
+    /// Confirmed as intact through decoys.
+    pub decoys: u64,
+}
+
+/// A key whose fault tolerance is below its policy's write margin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyTolerance {
+    pub key: KeyId,
+    /// When its first share was stored.
+    pub stored_ms: WallMs,
+    /// Fault tolerance, or `None` if the key is unrecoverable.
+    pub margin: Option<u64>,
+    /// Custodians whose share is missing or damaged.
+    pub lacking: BTreeSet<CustodianId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PossessionView {
+    pub made_ms: WallMs,
+    pub found: BTreeMap<CustodianId, FoundCount>,
+    pub margins: Vec<ToleranceCount>,
+    /// Oldest first, at most 1,000.
+    pub lost: Vec<KeyTolerance>,
+}
+
+/// The answers that have a valid signature.
+#[derive(Default)]
+pub(crate) struct Answers {
+    made_ms: WallMs,
+    found: BTreeMap<CustodianId, FoundCount>,
+    /// Whether each custodian's share of a key is intact.
+    keys: BTreeMap<KeyId, BTreeMap<CustodianId, bool>>,
+}
+
+/// Checks all answers. Returns `None` if no possession check was made.
+pub(crate) fn read(
+    request: &AuditRequest<'_>,
+    about: &AuditInfo,
+    logs: &ReplayedLogs<'_>,
+    notes: &mut Notes,
+) -> Option<Answers> {
+    let file = |n| notes.ok("possession", input::read_json(request.files, &possession_file(n)))?;
+    let reports: Vec<PossessionReport> = (0..FILES_MAX).map_while(file).collect();
+    let first = reports.first()?;
+    let mut out = Answers { made_ms: first.made_ms, ..Answers::default() };
+    for (whom, why) in reports.iter().flat_map(|p| &p.missing) {
+        notes.inconclusive(whom, why.clone());
+    }
+    let decoys = reports.iter().flat_map(|p| &p.decoys);
+    let decoys: BTreeMap<_, _> = decoys.map(|d| ((&d.custodian, d.key), d)).collect();
+    // By custodian: the number of affected shares, and the key and entry of the first.
+    let (mut lost, mut liars) = (BTreeMap::new(), BTreeMap::new());
+    for answer in reports.iter().flat_map(|p| &p.answers) {
+        let whom = &answer.custodian;
+        let party = request.parties.iter().find(|p| p.name == whom.as_str());
+        let log_key = party.and_then(|p| p.log);
+        if !log_key.is_some_and(|key| answer.is_by(&about.deployment, &key)) {
+            notes.inconclusive(whom.as_str(), "a possession answer has an invalid signature");
+            continue;
+        }
+        check_recorded(answer, logs, notes);
+        for share in &answer.shares {
+            let whole = match share.found {
+                // A destroyed share counts as lost only if the log does not record that.
+                Found::Destroyed if destroyed(answer, share.key, share.destroyed, logs) => continue,
+                found => found == Found::Whole,
+            };
+            let count = out.found.entry(whom.clone()).or_default();
+            count.asked += 1;
+            count.whole += u64::from(whole);
+            let who = out.keys.entry(share.key).or_default();
+            who.insert(whom.clone(), whole);
+            if !whole {
+                lost.entry(whom).or_insert((0u64, share.key, answer.entry)).0 += 1;
+                continue;
+            }
+            match decoys.get(&(whom, share.key)) {
+                None => {}
+                Some(d) if d.told == ShareAnswer::Good && d.proof.is_none() => {}
+                Some(d) if d.told == ShareAnswer::Good && d.proof == share.proof => {
+                    count.decoys += 1
+                }
+                Some(d) if matches!(d.told, ShareAnswer::Refused | ShareAnswer::Unreachable) => {
+                    let what = "cannot verify its answers, because it released no decoy shares";
+                    notes.inconclusive(whom.as_str(), what);
+                }
+                Some(_) => liars.entry(whom).or_insert((0u64, share.key, answer.entry)).0 += 1,
+            }
+        }
+    }
+    for (whom, (count, key, entry)) in lost {
+        let what = format!("it reports {count} shares as damaged or missing (first key: {key})");
+        notes.found.add(Code::ShareLost, whom.as_str(), vec![entry], what);
+    }
+    for (whom, (count, key, entry)) in &liars {
+        let what = format!("it signed false proofs for {count} decoy shares (first key: {key})");
+        notes.found.add(Code::PossessionFalse, whom.as_str(), vec![*entry], what);
+    }
+    // One false answer invalidates all answers of that custodian.
+    for who in out.keys.values_mut() {
+        for (custodian, whole) in who {
+            *whole &= !liars.contains_key(custodian);
+        }
+    }
+    Some(out)
+}
+
+/// Checks that the custodian logged the request that it answered.
+fn check_recorded(answer: &PossessionAnswer, logs: &ReplayedLogs<'_>, notes: &mut Notes) {
+    let Some((log, size)) = logs.get(&answer.custodian) else {
+        return;
+    };
+    let there = log.checks.get(&answer.entry) == Some(&answer.asked_hash());
+    if !there && answer.entry < *size {
+        let what = "it answered a possession check that its log does not record";
+        let (whom, entries) = (answer.custodian.as_str(), vec![answer.entry]);
+        (notes.found).add(Code::PossessionUnrecorded, whom, entries, what);
+    }
+}
+
+/// Whether the log is consistent with the claim that a share was destroyed at entry `at`.
+fn destroyed(
+    answer: &PossessionAnswer,
+    key: KeyId,
+    at: Option<u64>,
+    logs: &ReplayedLogs<'_>,
+) -> bool {
+    let Some((log, size)) = logs.get(&answer.custodian) else {
+        return true;
+    };
+    let known = log.shares.get(&key).is_none_or(|s| s.destroyed.is_some());
+    known || at.is_some_and(|at| at >= *size)
+}
+
+impl Answers {
+    /// Whether the custodian's share of a key is known to be unusable.
+    pub(crate) fn lacks(&self, custodian: &CustodianId, key: &KeyId) -> bool {
+        let who = self.keys.get(key);
+        who.and_then(|who| who.get(custodian)) == Some(&false)
+    }
+
+    /// Computes the fault tolerance of each key for which all holders answered.
+    pub(crate) fn view(self, policies: &[KnownPolicy], logs: &ReplayedLogs<'_>) -> PossessionView {
+        let mut margins: BTreeMap<Option<u64>, u64> = BTreeMap::new();
+        let mut lost = Vec::new();
+        for (key, who) in &self.keys {
+            let shares = logs.iter().filter_map(|(c, (log, _))| Some((*c, log.shares.get(key)?)));
+            let shares: Vec<_> = shares.collect();
+            let told = |(c, _): &(&CustodianId, _)| who.contains_key(*c);
+            let going = shares.iter().any(|(_, s)| s.destroyed.is_some());
+            if going || !shares.iter().all(told) {
+                continue;
+            }
+            let part = |whole: bool| -> BTreeSet<CustodianId> {
+                let of = who.iter().filter(|(_, w)| **w == whole);
+                of.map(|(c, _)| c.clone()).collect()
+            };
+            let Some((policy, margin)) = best(policies, &part(true)) else {
+                continue;
+            };
+            *margins.entry(margin).or_default() += 1;
+            if margin.is_none_or(|m| m < u64::from(policy.write_margin)) {
+                lost.push(KeyTolerance {
+                    key: *key,
+                    stored_ms: shares.iter().map(|(_, s)| s.stored_ms).min().unwrap_or(0),
+                    margin,
+                    lacking: part(false),
+                });
+            }
+        }
+        lost.sort_by_key(|k| (k.stored_ms, k.key));
+        lost.truncate(LISTED_MAX);
+        let row = |(margin, keys)| ToleranceCount { margin, keys };
+        PossessionView {
+            made_ms: self.made_ms,
+            found: self.found,
+            margins: margins.into_iter().map(row).collect(),
+            lost,
+        }
+    }
+}

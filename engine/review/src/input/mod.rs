@@ -1,0 +1,314 @@
+//! The input of an audit: file names and formats.
+//!
+//! | name | content |
+//! |---|---|
+//! | `about.json` | [`AuditInfo`] |
+//! | `descriptors/NAME.json` | each cluster's signed descriptor |
+//! | `policy.toml` | the policy file, for its declared failure domains |
+//! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
+//! | `home/policies.json` | [`HomePolicies`] |
+//! | `home/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
+//! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
+//! | `drill.json` | [`DrillReport`](crate::DrillReport) |
+//! | `documents.json` | the [`Document`](crate::Document)s behind disclosure orders |
+//! | `home/register.json` | the home's register of metadata disclosures, as its nodes signed it |
+
+pub(crate) mod bundle;
+
+use quorate_core::policy::Policy;
+use quorate_core::types::{
+    CustodianId, DeploymentId, HomeId, OrderId, PolicyId, RequestId, WallMs,
+};
+use quorate_log::HexBytes;
+use quorate_log::publish::{Published, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
+use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::peer::Receipt;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const ABOUT: &str = "about.json";
+pub const POLICY_FILE: &str = "policy.toml";
+pub const HOME_POLICIES: &str = "home/policies.json";
+pub const REGISTER: &str = "home/register.json";
+pub const RECEIPTS_PER_FILE: usize = 4096;
+/// Enough for ninety days of a busy home.
+const RECEIPT_FILES_MAX: usize = 100_000;
+
+pub struct AuditRequest<'a> {
+    pub files: &'a dyn Files,
+    pub parties: &'a [Party],
+    /// The signatures that a checkpoint needs.
+    pub trust: &'a TlogPolicy,
+    /// Results of executed disclosure orders, if provided.
+    pub results: Option<&'a [ResultPart]>,
+    /// The home's register of metadata disclosures, if provided.
+    pub register: Option<&'a [RegisterLine]>,
+    /// Limits the statistics. Findings always cover the whole log.
+    pub period: Period,
+}
+
+/// A home or custodian, taken from its verified descriptor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Party {
+    pub name: String,
+    pub home: bool,
+    pub jurisdiction: String,
+    pub entity: String,
+    pub provider: String,
+    pub network: String,
+    /// Hashes of its CA's public keys.
+    pub ca: BTreeSet<[u8; 32]>,
+    /// Hash of its identity key, as used in policies.
+    pub identity: [u8; 32],
+    /// Only custodians have a log key and a witness key.
+    pub log: Option<[u8; 32]>,
+    pub witness: Option<[u8; 32]>,
+}
+
+/// Part of a disclosure order's result, taken from a verified manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResultPart {
+    pub order: OrderId,
+    pub made_ms: WallMs,
+    /// By record category.
+    pub volumes: BTreeMap<String, Volume>,
+    /// The log entries that released its keys.
+    pub releases: BTreeSet<(CustodianId, u64)>,
+}
+
+/// An amount of disclosed data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Volume {
+    pub records: u64,
+    /// Plaintext size, or `None` if a manifest omits it.
+    pub bytes: Option<u64>,
+}
+
+impl Volume {
+    /// Sums volumes by category.
+    pub fn totals<'a>(parts: impl Iterator<Item = (&'a str, Self)>) -> BTreeMap<String, Self> {
+        let mut totals = BTreeMap::new();
+        for (category, part) in parts {
+            let sum = totals.entry(category.into()).or_insert(Self { records: 0, bytes: Some(0) });
+            sum.records = sum.records.saturating_add(part.records);
+            sum.bytes = sum.bytes.zip(part.bytes).map(|(a, b)| a.saturating_add(b));
+        }
+        totals
+    }
+}
+
+pub(crate) struct KnownPolicy {
+    pub(crate) policy: Policy,
+    pub(crate) write_margin: u8,
+    pub(crate) in_use: bool,
+}
+
+impl KnownPolicy {
+    pub(crate) fn name(&self) -> String {
+        policy_name(&self.policy.id())
+    }
+}
+
+/// Returns the name of a policy in findings.
+pub(crate) fn policy_name(id: &PolicyId) -> String {
+    format!("policy {}", &id.to_string()[..16])
+}
+
+/// A half-open time interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Period {
+    pub from_ms: WallMs,
+    pub to_ms: WallMs,
+}
+
+impl Period {
+    pub const ALL: Self = Self { from_ms: 0, to_ms: WallMs::MAX };
+
+    pub fn has(&self, at_ms: WallMs) -> bool {
+        (self.from_ms..self.to_ms).contains(&at_ms)
+    }
+}
+
+/// An entry of the home's register of metadata disclosures.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegisterLine {
+    pub signed: SignedDisclosure,
+    /// The error, if its signature is invalid.
+    pub unsigned: Option<String>,
+}
+
+/// The source of an audit's files: a bundle or a directory.
+pub trait Files {
+    /// Returns `None` if the file does not exist. Fails if it is unreadable or corrupt.
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String>;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AuditInfo {
+    pub deployment: DeploymentId,
+    /// When fetching finished, by the auditor's clock.
+    pub made_ms: WallMs,
+    /// Clusters whose descriptors are among the files.
+    pub parties: BTreeSet<String>,
+    /// The error for each source that could not be fetched.
+    pub missing: BTreeMap<String, String>,
+}
+
+/// All policies that a home reports to have split keys under.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HomePolicies {
+    pub home: HomeId,
+    pub policies: Vec<PolicyLine>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyLine {
+    pub id: PolicyId,
+    /// Canonical form, hex.
+    pub canonical: String,
+    /// The required fault tolerance right after a write.
+    pub write_margin: u8,
+    /// Whether new epochs use it.
+    pub in_use: bool,
+}
+
+impl PolicyLine {
+    pub fn decode(&self) -> Result<Policy, String> {
+        let bytes = hex::decode(&self.canonical).map_err(|e| e.to_string())?;
+        Policy::from_canonical(&bytes).map_err(|e| e.to_string())
+    }
+}
+
+/// The JSON form of a [`Receipt`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReceiptLine {
+    pub custodian: CustodianId,
+    pub entry: u64,
+    pub leaf: HexBytes<32>,
+    pub time_ms: WallMs,
+    pub request: RequestId,
+    /// Ed25519.
+    pub signature: HexBytes<64>,
+}
+
+impl From<&ReceiptLine> for Receipt {
+    fn from(r: &ReceiptLine) -> Self {
+        Self {
+            custodian: r.custodian.clone(),
+            entry: r.entry,
+            leaf: r.leaf.0,
+            time_ms: r.time_ms,
+            request: r.request,
+            signature: r.signature.0.to_vec(),
+        }
+    }
+}
+
+impl From<&Receipt> for ReceiptLine {
+    /// A signature of the wrong length becomes zeros, which fail verification.
+    fn from(r: &Receipt) -> Self {
+        let signature = <[u8; 64]>::try_from(r.signature.as_slice()).unwrap_or([0; 64]);
+        Self {
+            custodian: r.custodian.clone(),
+            entry: r.entry,
+            leaf: HexBytes(r.leaf),
+            time_ms: r.time_ms,
+            request: r.request,
+            signature: HexBytes(signature),
+        }
+    }
+}
+
+/// `GET /v1/receipts/{custodian}/{entry}` at a home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReceiptView {
+    /// The receipt as a C2SP tlog-proof, if the home has stored one.
+    pub proof: Option<String>,
+}
+
+/// `GET /v1/journal/{shard}/{after}` at a home: receipts of one shard, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JournalPage {
+    pub shards: u32,
+    pub policies: HomePolicies,
+    /// Up to [`RECEIPTS_PER_FILE`].
+    pub receipts: Vec<ReceiptLine>,
+    /// The `after` value for the next page, or `None` on the last page.
+    pub next: Option<String>,
+}
+
+pub fn log_file(custodian: &CustodianId, rest: &str) -> String {
+    format!("logs/{custodian}/{rest}")
+}
+
+pub fn descriptor_file(cluster: &str) -> String {
+    format!("descriptors/{cluster}.json")
+}
+
+pub fn receipts_file(n: usize) -> String {
+    format!("home/receipts/{n:06}.json")
+}
+
+/// Lists the file names that a log of `size` entries can have.
+pub fn log_files(custodian: &CustodianId, size: u64) -> impl Iterator<Item = String> {
+    let own = ["checkpoint", "former", "orders"].map(str::to_owned);
+    let entries = entry_tiles(size).flat_map(|t| [t.to_string(), format!("openings/{}", t.index)]);
+    let hashes = tiles_of(size).map(|tile| tile.to_string());
+    own.into_iter().chain(hashes).chain(entries).map(move |rest| log_file(custodian, &rest))
+}
+
+/// Lists the tiles that hold the entries of a log.
+pub fn entry_tiles(size: u64) -> impl Iterator<Item = Tile> {
+    let leaves = tiles_of(size).take_while(|t| t.kind == TileKind::Hashes(0));
+    leaves.map(|t| Tile { kind: TileKind::Entries, ..t })
+}
+
+/// Loads a log's hashes. Missing or malformed tiles are skipped: a proof that needs one fails.
+pub fn load_hashes(log: &dyn Published, size: u64) -> TileSource {
+    let mut hashes = TileSource::new(size);
+    for tile in tiles_of(size) {
+        if let Ok(bytes) = log.tile(&tile) {
+            let _ = hashes.add(tile, &bytes);
+        }
+    }
+    hashes
+}
+
+pub(crate) struct LogFiles<'a> {
+    pub(crate) files: &'a dyn Files,
+    pub(crate) custodian: &'a CustodianId,
+}
+
+impl Published for LogFiles<'_> {
+    fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
+        let name = log_file(self.custodian, &tile.to_string());
+        self.files.read(&name)?.ok_or_else(|| "the file is missing".into())
+    }
+}
+
+/// Parses a JSON file, or returns `None` if it does not exist.
+pub fn read_json<T: DeserializeOwned>(files: &dyn Files, name: &str) -> Result<Option<T>, String> {
+    let parsed = files.read(name)?.map(|bytes| serde_json::from_slice(&bytes));
+    parsed.transpose().map_err(|e| format!("{name}: {e}"))
+}
+
+/// Reads all receipts. Several shards may have journalled the same one.
+pub(crate) fn receipts(files: &dyn Files) -> Result<BTreeSet<ReceiptLine>, String> {
+    let mut out = BTreeSet::new();
+    for n in 0..RECEIPT_FILES_MAX {
+        let Some(page) = read_json::<Vec<ReceiptLine>>(files, &receipts_file(n))? else {
+            break;
+        };
+        out.extend(page);
+    }
+    Ok(out)
+}

@@ -1,0 +1,111 @@
+//! Rebuilds devices and chat memberships from the statements in one log.
+//!
+//! The log contains every statement that a custodian bases its decisions on. A release to a device
+//! or member that the log does not know means that the custodian runs modified software.
+
+use super::disclosed_fields::DisclosedFields;
+use quorate_core::types::{AccountId, ChatId, DeviceId};
+use quorate_log::{Entry, EntryKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Default)]
+pub(super) struct Accounts {
+    /// The last statement number of each chain. Repeated statements are logged but have no effect.
+    accounts: BTreeMap<AccountId, u64>,
+    chats: BTreeMap<ChatId, u64>,
+    /// `false` means permanently revoked.
+    devices: BTreeMap<(AccountId, DeviceId), bool>,
+    members: BTreeSet<(ChatId, AccountId)>,
+    /// Some statements are unreadable, so the absence of a device or member proves nothing.
+    gaps: bool,
+    /// The log was pruned, so a chain may start at any number.
+    late: bool,
+}
+
+/// Advances a chain if `number` is its next statement, and returns whether it did.
+fn advance<K: Ord>(chains: &mut BTreeMap<K, u64>, chain: K, number: u64, late: bool) -> bool {
+    let next = match chains.get(&chain) {
+        None => number == 0 || late,
+        Some(last) => last.checked_add(1) == Some(number),
+    };
+    if next {
+        chains.insert(chain, number);
+    }
+    next
+}
+
+impl Accounts {
+    pub(super) fn mark_pruned(&mut self) {
+        self.gaps = true;
+        self.late = true;
+    }
+
+    /// Applies an accepted statement, and returns whether it was new.
+    pub(super) fn statement(&mut self, entry: &Entry, fields: &DisclosedFields) -> bool {
+        let (Some(number), Some(change)) = (entry.number, entry.change.as_deref()) else {
+            return false;
+        };
+        match entry.kind {
+            EntryKind::AccountStatement => self.account(number, change, fields),
+            _ => self.chat(number, change, fields),
+        }
+    }
+
+    fn account(&mut self, number: u64, change: &str, fields: &DisclosedFields) -> bool {
+        let Some(account) = fields.account(0) else {
+            self.gaps = true;
+            return false;
+        };
+        if !advance(&mut self.accounts, account, number, self.late) {
+            return false;
+        }
+        let live = match change {
+            "genesis" | "add_device" | "renew" | "recover_finish" => true,
+            "revoke" => false,
+            _ => return true,
+        };
+        match fields.device(0) {
+            None => self.gaps = true,
+            Some(device) => *self.devices.entry((account, device)).or_insert(live) &= live,
+        }
+        true
+    }
+
+    fn chat(&mut self, number: u64, change: &str, fields: &DisclosedFields) -> bool {
+        let Some(chat) = fields.chat(0) else {
+            self.gaps = true;
+            return false;
+        };
+        if !advance(&mut self.chats, chat, number, self.late) {
+            return false;
+        }
+        let (who, comes) = match change {
+            "genesis" | "join" => (fields.account(0), true),
+            "leave" => (fields.account(0), false),
+            "add" => (fields.account(1), true),
+            "remove" => (fields.account(1), false),
+            _ => return true,
+        };
+        match (who, comes) {
+            (None, _) => self.gaps = true,
+            (Some(who), true) => drop(self.members.insert((chat, who))),
+            (Some(who), false) => drop(self.members.remove(&(chat, who))),
+        }
+        true
+    }
+
+    /// Returns the reason if the log proves that a device may not act for an account.
+    pub(super) fn refusal(&self, account: &AccountId, device: &DeviceId) -> Option<&'static str> {
+        match self.devices.get(&(*account, *device)) {
+            Some(true) => None,
+            Some(false) => Some("a revoked device"),
+            None if self.gaps => None,
+            None => Some("a device that was never enrolled"),
+        }
+    }
+
+    /// Whether the log proves that an account is not a member of a chat.
+    pub(super) fn is_non_member(&self, chat: &ChatId, account: &AccountId) -> bool {
+        !self.gaps && !self.members.contains(&(*chat, *account))
+    }
+}

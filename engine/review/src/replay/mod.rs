@@ -1,0 +1,503 @@
+//! Replays a custodian's log, and checks each release against the state recorded before it.
+
+mod accounts;
+mod disclosed_fields;
+pub(crate) mod orders;
+pub(crate) mod tally;
+
+use crate::finding::{Code, Finding, Findings};
+use crate::input::Period;
+use accounts::Accounts;
+use disclosed_fields::DisclosedFields;
+use orders::{DateMatch, OrderState, StoredKey, dates};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
+use quorate_authz::grant::GRANT_LIFE_S_MAX;
+use quorate_authz::orders::Order;
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, DeviceId, HomeId, KeyId, LogHead, OrderId, PolicyId, RequestId,
+    WallMs,
+};
+use quorate_custody::Purse;
+use quorate_log::{Entry, EntryKind, Hash, KeyLine, KeyOutcome, Opening, Subject};
+use std::collections::{BTreeMap, BTreeSet};
+use tally::Tally;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Share {
+    /// Index into `Replay::homes`.
+    home: u16,
+    pub(crate) chat: Option<ChatId>,
+    pub(crate) stored_ms: WallMs,
+    /// The entry that destroyed it.
+    pub(crate) destroyed: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReleaseRecord {
+    pub(crate) leaf: Hash,
+    pub(crate) request: Option<RequestId>,
+    pub(crate) time_ms: WallMs,
+    /// Whether at least one share was released.
+    pub(crate) released: bool,
+    /// Index into `Replay::homes`.
+    home: u16,
+}
+
+/// The use of one grant or mandate so far.
+#[derive(Debug)]
+struct AuthorityUse {
+    first_ms: WallMs,
+    who: (AccountId, DeviceId),
+    /// The lease keys that each share was released to. Tracked only for mandates.
+    served: BTreeMap<KeyId, BTreeSet<[u8; 32]>>,
+}
+
+/// A freeze or thaw of one chat, or of all chats if `chat` is `None`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FreezeEvent {
+    pub(crate) at_ms: WallMs,
+    pub(crate) chat: Option<ChatId>,
+    pub(crate) on: bool,
+}
+
+/// A custodian's record of an entry in a home's register.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RegisterRecord {
+    pub(crate) home: HomeId,
+    pub(crate) number: u64,
+    pub(crate) hash: [u8; 32],
+    /// Index in the custodian's log.
+    pub(crate) entry: u64,
+}
+
+/// The replay and the size of each log whose entries were available.
+pub(crate) type ReplayedLogs<'a> = BTreeMap<&'a CustodianId, (&'a Replay, u64)>;
+
+/// A custodian's state, rebuilt from the entries read so far.
+#[derive(Debug, Default)]
+pub struct Replay {
+    name: String,
+    pub(crate) found: Findings,
+    pub(crate) shares: BTreeMap<KeyId, Share>,
+    pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
+    pub(crate) policies: BTreeSet<PolicyId>,
+    /// The request hash of each possession check, by entry.
+    pub(crate) checks: BTreeMap<u64, [u8; 32]>,
+    pub(crate) tally: Tally,
+    pub(crate) time_ms: WallMs,
+    /// Index of the first available entry.
+    pub(crate) from: u64,
+    /// The first entry kept by the last pruning, and the checkpoint that justified it.
+    pub(crate) pruned: Option<(u64, LogHead)>,
+    pub(crate) freeze_events: Vec<FreezeEvent>,
+    pub(crate) registers: Vec<RegisterRecord>,
+    /// Log sizes that auditors signed for.
+    audited: BTreeSet<u64>,
+    homes: Vec<HomeId>,
+    /// Keys that were destroyed before their share arrived.
+    tombstones: BTreeSet<KeyId>,
+    stored: BTreeMap<ChatId, Vec<StoredKey>>,
+    orders: BTreeMap<OrderId, OrderState>,
+    signed_orders: BTreeMap<OrderId, Order>,
+    accounts: Accounts,
+    used: BTreeMap<[u8; 32], AuthorityUse>,
+    frozen_all: bool,
+    frozen: BTreeSet<ChatId>,
+    budgets: MemKv,
+    /// Entries whose disclosed fields are missing without a recorded erasure.
+    withheld: BTreeSet<u64>,
+    period: Period,
+}
+
+impl Replay {
+    /// Starts a replay. `period` limits only the statistics.
+    pub fn new(
+        custodian: &CustodianId,
+        signed_orders: BTreeMap<OrderId, Order>,
+        period: Period,
+    ) -> Self {
+        Self { name: custodian.to_string(), signed_orders, period, ..Self::default() }
+    }
+
+    /// Skips to entry `from`, and disables the checks that need earlier entries.
+    pub(crate) fn begin_at(&mut self, from: u64) {
+        self.from = from;
+        if from > 0 {
+            self.accounts.mark_pruned();
+        }
+    }
+
+    fn find(&mut self, code: Code, entry: &Entry, what: impl Into<String>) {
+        self.found.add(code, &self.name, vec![entry.index], what);
+    }
+
+    /// Interns the entry's home. An entry without a home has no keys and gets an unused index.
+    fn home(&mut self, entry: &Entry) -> u16 {
+        let at = self.homes.iter().position(|h| Some(h) == entry.home.as_ref());
+        let at = at.unwrap_or_else(|| {
+            self.homes.extend(entry.home.clone());
+            self.homes.len() - usize::from(entry.home.is_some())
+        });
+        u16::try_from(at).unwrap_or(u16::MAX)
+    }
+
+    pub(crate) fn is_to(&self, release: &ReleaseRecord, home: &HomeId) -> bool {
+        self.homes.get(usize::from(release.home)) == Some(home)
+    }
+
+    /// Applies the next entry. `openings` is `None` if they were not provided to the auditor.
+    pub fn entry(&mut self, entry: &Entry, leaf: &Hash, openings: Option<&[Opening]>) {
+        let (fields, valid) = DisclosedFields::verify(entry, openings.unwrap_or_default());
+        if !valid {
+            self.find(Code::OpeningFalse, entry, "a disclosed field does not match its commitment");
+        } else if openings.is_some() && fields.is_incomplete() {
+            self.withheld.insert(entry.index);
+        }
+        self.time_ms = self.time_ms.max(entry.time_ms);
+        self.tally.entry(&self.period, entry);
+        match entry.kind {
+            EntryKind::Store => self.store(entry, &fields),
+            EntryKind::Release | EntryKind::OrderRelease | EntryKind::MandateRelease => {
+                self.release(entry, leaf, &fields);
+            }
+            EntryKind::Abandon | EntryKind::Shred | EntryKind::Expire => self.destroy(entry),
+            EntryKind::OfficerProposal | EntryKind::OfficerDecision => {
+                self.officers(entry, &fields);
+            }
+            _ if !entry.done => {}
+            EntryKind::Freeze => self.freeze(entry, &fields, true),
+            EntryKind::Thaw => self.freeze(entry, &fields, false),
+            EntryKind::Order => {
+                if let Some(id) = entry.order {
+                    self.orders.insert(id, OrderState::received(entry, &fields));
+                }
+            }
+            EntryKind::AccountStatement | EntryKind::ChatStatement => {
+                self.statement(entry, &fields);
+            }
+            EntryKind::ApprovePolicy => self.policies.extend(entry.policy),
+            EntryKind::Possession => {
+                let asked = entry.statement.map(|asked| (entry.index, asked.0));
+                self.checks.extend(asked);
+            }
+            EntryKind::AuditSigned => self.audited.extend(entry.head.as_ref().map(|h| h.size)),
+            EntryKind::Pruned => self.prune(entry),
+            EntryKind::MetadataDisclosed => self.registers.extend(registered(entry)),
+            EntryKind::EraseOpenings => {
+                for erased in &entry.entries {
+                    self.withheld.remove(erased);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the replay and returns its findings.
+    pub fn findings(mut self) -> Vec<Finding> {
+        self.end();
+        self.found.sorted()
+    }
+
+    /// Runs the checks that need the whole log.
+    pub(crate) fn end(&mut self) {
+        for entry in std::mem::take(&mut self.withheld) {
+            let what = "disclosed fields are missing, but no entry records their erasure";
+            self.found.add(Code::OpeningWithheld, &self.name, vec![entry], what);
+        }
+        let fates = self.orders.iter().map(|(id, o)| (*id, o.fate));
+        self.tally.orders = fates.collect();
+    }
+
+    fn statement(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        if self.accounts.statement(entry, fields) {
+            self.tally.statement(&self.period, entry);
+        }
+    }
+
+    fn store(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        let home = self.home(entry);
+        let stored = |l: &&KeyLine| l.outcome == KeyOutcome::Stored;
+        for line in entry.keys.iter().filter(stored) {
+            if self.shares.contains_key(&line.key) {
+                let what = format!("key {} was stored a second time", line.key);
+                self.find(Code::ReleaseNotHeld, entry, what);
+                continue;
+            }
+            if self.tombstones.contains(&line.key) {
+                let what = format!("key {} was stored after it was destroyed", line.key);
+                self.find(Code::ReleaseDestroyed, entry, what);
+            }
+            let chat = fields.chat(line.chat.into());
+            let share = Share { home, chat, stored_ms: entry.time_ms, destroyed: None };
+            self.shares.insert(line.key, share);
+            if let Some(chat) = chat {
+                let stored = StoredKey { key: line.key, at_ms: entry.time_ms, abandoned: false };
+                self.stored.entry(chat).or_default().push(stored);
+            }
+        }
+    }
+
+    fn destroy(&mut self, entry: &Entry) {
+        for line in &entry.keys {
+            let gone = matches!(line.outcome, KeyOutcome::Destroyed | KeyOutcome::NotHeld);
+            let Some(share) = self.shares.get_mut(&line.key) else {
+                if gone {
+                    self.tombstones.insert(line.key);
+                }
+                continue;
+            };
+            if line.outcome != KeyOutcome::Destroyed {
+                continue;
+            }
+            share.destroyed = share.destroyed.or(Some(entry.index));
+            let others = share.chat.and_then(|chat| self.stored.get_mut(&chat));
+            let own = others.and_then(|all| all.iter_mut().find(|s| s.key == line.key));
+            if let Some(own) = own.filter(|_| entry.kind == EntryKind::Abandon) {
+                own.abandoned = true;
+            }
+        }
+    }
+
+    fn prune(&mut self, entry: &Entry) {
+        let (Some(kept_from), Some(head)) = (entry.number, &entry.head) else {
+            return;
+        };
+        let known = self.from > 0 || self.audited.contains(&head.size);
+        if kept_from > head.size || !known {
+            let what = format!("entries before {kept_from} were pruned without an audit");
+            self.find(Code::PrunedUnaudited, entry, what);
+        }
+        self.pruned = Some((kept_from, head.clone()));
+    }
+
+    fn freeze(&mut self, entry: &Entry, fields: &DisclosedFields, on: bool) {
+        let changed = match (entry.scope, fields.chat(0)) {
+            (Some(Subject::All), _) => std::mem::replace(&mut self.frozen_all, on) != on,
+            (Some(Subject::Chats), Some(chat)) if on => self.frozen.insert(chat),
+            (Some(Subject::Chats), Some(chat)) => self.frozen.remove(&chat),
+            _ => false,
+        };
+        if !changed {
+            return;
+        }
+        let chat = fields.chat(0).filter(|_| entry.scope == Some(Subject::Chats));
+        let at_ms = entry.time_ms;
+        self.freeze_events.push(FreezeEvent { at_ms, chat, on });
+        if self.period.has(at_ms) {
+            let count = if on { &mut self.tally.freezes } else { &mut self.tally.thaws };
+            *count += 1;
+        }
+    }
+
+    /// Applies an action at the entry that completes its quorum.
+    ///
+    /// The custodian may also wait for cosignatures, but their arrival is not logged.
+    fn officers(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        if !entry.done {
+            return;
+        }
+        if let Some(order) = entry.order.and_then(|id| self.orders.get_mut(&id)) {
+            order.decided(entry);
+        }
+        if !entry.acts.iter().any(|a| a == "carried" || a == "decided") {
+            return;
+        }
+        self.destroy(entry);
+        self.policies.extend(entry.policy);
+        if entry.scope.is_some() {
+            self.freeze(entry, fields, false);
+        }
+    }
+
+    fn release(&mut self, entry: &Entry, leaf: &Hash, fields: &DisclosedFields) {
+        let given = |l: &&KeyLine| l.outcome == KeyOutcome::Released;
+        let lines: Vec<&KeyLine> = entry.keys.iter().filter(given).collect();
+        let seen = ReleaseRecord {
+            leaf: *leaf,
+            request: entry.request,
+            time_ms: entry.time_ms,
+            released: !lines.is_empty(),
+            home: self.home(entry),
+        };
+        self.releases.insert(entry.index, seen);
+        if lines.is_empty() {
+            return;
+        }
+        for line in &lines {
+            self.check_share(entry, line, fields);
+        }
+        match entry.kind {
+            EntryKind::OrderRelease => self.check_order(entry, &lines, fields),
+            _ => self.check_grant(entry, &lines, fields),
+        }
+    }
+
+    fn chat_of(&self, line: &KeyLine, fields: &DisclosedFields) -> Option<ChatId> {
+        let stored = || self.shares.get(&line.key)?.chat;
+        fields.chat(line.chat.into()).or_else(stored)
+    }
+
+    /// Checks the rules that apply to every kind of release.
+    fn check_share(&mut self, entry: &Entry, line: &KeyLine, fields: &DisclosedFields) {
+        let key = line.key;
+        let chat = self.chat_of(line, fields);
+        let frozen = chat.is_some_and(|c| self.frozen.contains(&c));
+        let home = self.home(entry);
+        if self.frozen_all || frozen {
+            let what = format!("a share of key {key} was released during a freeze");
+            self.find(Code::ReleaseFrozen, entry, what);
+        }
+        let wrong = match self.shares.get(&key) {
+            None if self.from > 0 => None,
+            None => Some("was never stored there"),
+            Some(s) if s.home != home => Some("was stored by another home"),
+            Some(s) if s.chat.is_some() && s.chat != chat => Some("was stored for another chat"),
+            Some(Share { destroyed: Some(at), .. }) => {
+                let what = format!("key {key} was released after entry {at} destroyed it");
+                self.find(Code::ReleaseDestroyed, entry, what);
+                None
+            }
+            Some(_) => None,
+        };
+        if let Some(why) = wrong {
+            let what = format!("the released share of key {key} {why}");
+            self.find(Code::ReleaseNotHeld, entry, what);
+        }
+    }
+
+    /// Checks a release under a grant or a deletion mandate.
+    fn check_grant(&mut self, entry: &Entry, lines: &[&KeyLine], fields: &DisclosedFields) {
+        let mandate = entry.kind == EntryKind::MandateRelease;
+        let Some(authority) = entry.authority.filter(|_| !entry.accounts.is_empty()) else {
+            let what = "shares were released without a grant or an account";
+            self.find(Code::ReleaseUnjustified, entry, what);
+            return;
+        };
+        // The fields have been erased, so the account cannot be checked.
+        let (Some(account), Some(device)) = (fields.account(0), fields.device(0)) else {
+            return;
+        };
+        if let Some(why) = self.accounts.refusal(&account, &device) {
+            self.find(Code::ReleaseToStranger, entry, format!("shares were released to {why}"));
+        }
+        let chats: BTreeSet<_> = lines.iter().filter_map(|l| self.chat_of(l, fields)).collect();
+        if chats.iter().any(|c| self.accounts.is_non_member(c, &account)) {
+            let what = "shares were released to an account that was not a member of the chat";
+            self.find(Code::ReleaseToStranger, entry, what);
+        }
+        self.charge(entry, &account, lines.len());
+        let fresh = AuthorityUse {
+            first_ms: entry.time_ms,
+            who: (account, device),
+            served: BTreeMap::new(),
+        };
+        let used = self.used.entry(authority.0).or_insert(fresh);
+        let life_ms = match mandate {
+            // Its device's clock may have been ahead.
+            true => MANDATE_LIFE_MS + STATEMENT_AHEAD_MS_MAX,
+            false => GRANT_LIFE_S_MAX * 1000,
+        };
+        let age_ms = entry.time_ms.saturating_sub(used.first_ms);
+        let (stolen, mut exceeded) = (used.who != (account, device), false);
+        if let Some(lease_key) = entry.lease_key.filter(|_| mandate) {
+            for line in lines {
+                let served = used.served.entry(line.key).or_default();
+                exceeded |= !served.insert(lease_key.0) || served.len() > MANDATE_RELEASES_MAX;
+            }
+        }
+        if age_ms >= life_ms {
+            let what = format!("an expired grant or mandate was used, {age_ms} ms after first use");
+            self.find(Code::AuthorityOutlived, entry, what);
+        }
+        if stolen {
+            let what = "the same grant or mandate was used by a different account or device before";
+            self.find(Code::ReleaseUnjustified, entry, what);
+        }
+        if exceeded {
+            let what = "a mandate was used twice for one lease key, or for more than eight";
+            self.find(Code::MandateExceeded, entry, what);
+        }
+    }
+
+    /// Charges the release to the same budgets that the custodian uses.
+    fn charge(&mut self, entry: &Entry, account: &AccountId, keys: usize) {
+        let (Some(home), Some(node)) = (&entry.home, entry.node) else {
+            return;
+        };
+        let sane = "only the replay writes these in-memory rows";
+        let mut budget =
+            Purse::open(&self.budgets, entry.time_ms, account, home, node).expect(sane);
+        let spent = (0..keys).find_map(|_| budget.take().err());
+        budget.save(&mut self.budgets).expect(sane);
+        if let Some(spent) = spent {
+            let what = format!("the release exceeded the budget \"{}\"", spent.of.name);
+            self.find(Code::BudgetExceeded, entry, what);
+        }
+    }
+
+    fn check_order(&mut self, entry: &Entry, lines: &[&KeyLine], fields: &DisclosedFields) {
+        let seen = entry.order.and_then(|id| Some((id, self.orders.get_mut(&id)?)));
+        if seen.is_none() && self.from > 0 {
+            return;
+        }
+        let Some((id, order)) = seen else {
+            let what = "shares were released under an order that is not in this log";
+            self.find(Code::ReleaseUnjustified, entry, what);
+            return;
+        };
+        let signed = self.signed_orders.get(&id);
+        let first = order.fate.executed_ms.is_none();
+        order.fate.executed_ms.get_or_insert(entry.time_ms);
+        let mut find =
+            |code, what: String| self.found.add(code, &self.name, vec![entry.index], what);
+        if let Some(why) = order.refusal(signed, entry.time_ms) {
+            find(Code::OrderNotInForce, format!("shares were released under order {id}: {why}"));
+        }
+        if signed.is_none() && first {
+            find(Code::SignedOrderMissing, format!("the signed text of order {id} is missing"));
+        }
+        let in_period = self.period.has(entry.time_ms);
+        order.fate.keys += lines.len() as u64;
+        for line in lines {
+            let key = line.key;
+            let stored = || self.shares.get(&key)?.chat;
+            let Some(chat) = fields.chat(line.chat.into()).or_else(stored) else {
+                continue;
+            };
+            if order.excludes(&chat) {
+                find(Code::OrderWider, format!("key {key} belongs to a chat outside order {id}"));
+                continue;
+            }
+            let all = self.stored.get(&chat).map(Vec::as_slice);
+            // The entry that stored the share may have been pruned.
+            let known = self.from == 0 || self.shares.contains_key(&key);
+            let judged =
+                signed.filter(|_| known).map(|p| dates(all.unwrap_or_default(), &key, &p.scope));
+            match judged {
+                Some(DateMatch::Outside) => {
+                    find(Code::OrderWider, format!("key {key} is outside the dates of order {id}"));
+                }
+                Some(DateMatch::Doubtful) => {
+                    let what = format!("order {id} covers key {key} only if a share arrived late");
+                    find(Code::OrderDatesDoubtful, what);
+                }
+                Some(DateMatch::Overlaps { beyond: true }) => {
+                    order.fate.beyond += 1;
+                    self.tally.order_keys_beyond += u64::from(in_period);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn registered(entry: &Entry) -> Option<RegisterRecord> {
+    Some(RegisterRecord {
+        home: entry.home.clone()?,
+        number: entry.number.filter(|n| *n > 0)?,
+        hash: entry.statement?.0,
+        entry: entry.index,
+    })
+}
