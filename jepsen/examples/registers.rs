@@ -7,7 +7,7 @@
 #![expect(clippy::print_stdout, reason = "it is a program")]
 
 use quorate_jepsen::checker::TestRecord;
-use quorate_jepsen::checker::linearizable::check_registers;
+use quorate_jepsen::checker::consistency::linearizable::check_registers;
 use quorate_jepsen::checker::simulate::{Registers, plant_stale_read};
 use quorate_jepsen::history::jsonl;
 use std::fs::File;

@@ -1,5 +1,4 @@
-//! What this machine can do to a deployment. Every probe does the thing itself,
-//! small, and undoes it; nothing is concluded from a version or a file's name.
+//! Detects which faults this machine supports. Each probe tries the real operation and undoes it.
 
 use crate::machine::{run, text};
 use anyhow::{Context, bail, ensure};
@@ -10,11 +9,11 @@ use std::process::Command;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Probe {
-    /// Its name, as faults ask for it.
+    /// The name that faults list in their requirements.
     pub name: &'static str,
     pub used_for: &'static str,
     pub works: bool,
-    /// What the probe saw, or why not.
+    /// The observation or the error.
     pub detail: String,
 }
 
@@ -22,37 +21,39 @@ pub struct Probe {
 pub struct Report {
     pub machine: String,
     pub probes: Vec<Probe>,
-    /// What earlier runs left behind.
+    /// Resources that earlier runs did not clean up.
     pub leftovers: Vec<String>,
 }
 
 type Look = fn(&Path) -> anyhow::Result<String>;
 
-/// Name, use, probe.
+/// Name, purpose and function of each probe.
 const PROBES: &[(&str, &str, Look)] = &[
     ("root", "everything below", root),
-    ("namespaces", "every run: network, mount and process namespaces of its own", namespaces),
+    ("namespaces", "every run: private network, mount and process namespaces", namespaces),
     ("netns", "one network namespace for each node", netns),
     ("tun", "the switch: cuts, slow and lossy links", tun),
     ("loop", "one disk image for each node", loop_device),
     ("ext4-shutdown", "power cuts", ext4_shutdown),
     ("tmpfs-resize", "failing fsync", tmpfs_resize),
-    ("fsfreeze", "disks that come back old", fsfreeze),
+    ("fsfreeze", "rolling back disks", fsfreeze),
     ("tcp-reset", "connections that are reset", tcp_reset),
     ("faketime", "wall clocks that jump", faketime),
-    ("freezer", "freezing whole process trees", freezer),
+    ("freezer", "freezing process trees", |_| cgroup("freezer", "freezer.state", "THAWED")),
     ("veth", "not used by the harness itself", veth),
     ("bridge", "not used by the harness itself", bridge),
     ("nft-bridge", "not used by the harness itself", nft_bridge),
-    ("fuse", "file systems that lie (LazyFS); none is built in", fuse),
-    ("cgroup-cpu", "starving a node of processor time", cgroup_cpu),
-    ("cgroup-blkio", "slow disks", cgroup_blkio),
-    ("cgroup-memory", "a node without memory to spare", cgroup_memory),
+    ("fuse", "external fault file systems such as LazyFS", fuse),
+    ("cgroup-cpu", "limiting a node's CPU", |_| cgroup("cpu", "cpu.cfs_quota_us", "10000")),
+    ("cgroup-blkio", "slow disks", |_| {
+        cgroup("blkio", "blkio.throttle.write_iops_device", "7:0 100")
+    }),
+    ("cgroup-memory", "limiting memory", |_| cgroup("memory", "memory.limit_in_bytes", "33554432")),
     ("cgroup-v2", "not used by the harness itself", cgroup_v2),
-    ("ptrace", "killing a node at a system call; fsync that fails or lies", ptrace),
+    ("ptrace", "killing a node at a system call; failing or skipping fsync", ptrace),
 ];
 
-/// Not by process id: each run is the first process of its own namespace.
+/// The name is random, because every run has process id 1 in its own namespace.
 fn scratch_name() -> String {
     format!("quorate-doctor-{:016x}", rand::random::<u64>())
 }
@@ -84,7 +85,7 @@ pub fn probe(scratch: &Path) -> anyhow::Result<Report> {
 }
 
 impl Report {
-    /// Which of `needed` do not work, each with the reason.
+    /// Lists the `needed` capabilities that do not work, with the reasons.
     pub fn missing(&self, needed: &[&str]) -> Vec<String> {
         let why = |name: &&str| match self.probes.iter().find(|p| p.name == *name) {
             Some(p) if p.works => None,
@@ -110,13 +111,14 @@ impl Report {
     }
 }
 
-/// Runs a line of shell in namespaces of its own: all that a run has.
+/// Runs a shell script in the same kinds of namespaces as a run.
 fn unshared(script: &str) -> anyhow::Result<String> {
     within(&["--net", "--mount", "--pid", "--fork", "--mount-proc"], script)
 }
 
-/// Runs a line of shell in a network of its own. Mounts stay shared: a copy of them, however
-/// short, would keep others' file systems alive.
+/// Runs a shell script in a new network namespace.
+///
+/// It gets no mount namespace, because even a brief copy would keep other file systems busy.
 fn alone_in_a_network(script: &str) -> anyhow::Result<String> {
     within(&["--net"], script)
 }
@@ -163,13 +165,13 @@ fn nft_bridge(_: &Path) -> anyhow::Result<String> {
 
 fn tun(_: &Path) -> anyhow::Result<String> {
     let name = format!("qp{}", rand::random::<u32>() % 100_000);
-    let file = crate::sys::tun(&name)?;
+    let file = crate::machine::sys::tun(&name)?;
     run("ip", &["link", "show", &name])?;
     drop(file);
-    Ok("made and ended with its file".into())
+    Ok("an interface was created and removed".into())
 }
 
-/// A small image, mounted; unmounted when dropped.
+/// Unmounts on drop.
 struct Mounted(PathBuf);
 
 impl Drop for Mounted {
@@ -201,13 +203,13 @@ fn ext4_shutdown(dir: &Path) -> anyhow::Result<String> {
     std::fs::File::open(&at.0)?.sync_all()?;
     std::fs::write(at.0.join("lost"), b"lost")?;
     drop(kept);
-    crate::sys::cut_power(&at.0)?;
+    crate::machine::sys::cut_power(&at.0)?;
     run("umount", &[text(&at.0)?])?;
     let _ = Command::new("e2fsck").args(["-p", text(&file)?]).output();
     run("mount", &["-o", "loop", text(&file)?, text(&at.0)?])?;
-    ensure!(std::fs::read(at.0.join("kept"))? == b"kept", "what was synced is gone");
-    ensure!(!at.0.join("lost").exists(), "what was not synced is there");
-    Ok("synced data stayed, unsynced data went".into())
+    ensure!(std::fs::read(at.0.join("kept"))? == b"kept", "synced data was lost");
+    ensure!(!at.0.join("lost").exists(), "unsynced data survived");
+    Ok("synced data survived, unsynced data was lost".into())
 }
 
 fn tmpfs_resize(dir: &Path) -> anyhow::Result<String> {
@@ -242,7 +244,7 @@ fn tcp_reset(_: &Path) -> anyhow::Result<String> {
     run("ss", &["-K", "-t", "dport", &port])?;
     match stream.read(&mut [0]) {
         Err(e) if e.kind() != std::io::ErrorKind::WouldBlock => Ok(format!("ss -K: {e}")),
-        other => bail!("the connection lives on: {other:?}"),
+        other => bail!("the connection is still open: {other:?}"),
     }
 }
 
@@ -255,8 +257,8 @@ fn faketime(_: &Path) -> anyhow::Result<String> {
         .env("FAKETIME", "@2001-01-01 00:00:00")
         .output()?;
     let year = String::from_utf8_lossy(&out.stdout).trim().to_owned();
-    ensure!(year == "2001", "date says {year}, it was told 2001");
-    Ok("date believed another year".into())
+    ensure!(year == "2001", "date printed {year} instead of 2001");
+    Ok("date printed the faked year".into())
 }
 
 /// Makes a cgroup below a v1 controller and removes it.
@@ -268,22 +270,6 @@ fn cgroup(controller: &str, file: &str, value: &str) -> anyhow::Result<String> {
     std::fs::remove_dir(&own)?;
     written.with_context(|| format!("write {value} to {file}"))?;
     Ok(format!("v1 at {}", at.display()))
-}
-
-fn freezer(_: &Path) -> anyhow::Result<String> {
-    cgroup("freezer", "freezer.state", "THAWED")
-}
-
-fn cgroup_cpu(_: &Path) -> anyhow::Result<String> {
-    cgroup("cpu", "cpu.cfs_quota_us", "10000")
-}
-
-fn cgroup_blkio(_: &Path) -> anyhow::Result<String> {
-    cgroup("blkio", "blkio.throttle.write_iops_device", "7:0 100")
-}
-
-fn cgroup_memory(_: &Path) -> anyhow::Result<String> {
-    cgroup("memory", "memory.limit_in_bytes", "33554432")
 }
 
 fn cgroup_v2(_: &Path) -> anyhow::Result<String> {
@@ -315,7 +301,7 @@ fn ptrace(dir: &Path) -> anyhow::Result<String> {
         .arg(format!("of={}", file.display()))
         .output()
         .context("start strace; is it installed?")?;
-    ensure!(!out.status.success(), "an fsync that was to fail succeeded");
+    ensure!(!out.status.success(), "fsync succeeded despite the injected error");
     ensure!(std::fs::read_to_string(&log)?.contains("INJECTED"), "strace injected nothing");
     Ok("strace made an fsync fail".into())
 }

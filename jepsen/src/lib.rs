@@ -5,28 +5,20 @@
 //!  nemesis  ──▶ cluster ───────┘
 //! ```
 //!
-//! A run lives in namespaces of its own ([`machine::inside`]): every node has
-//! a network interface at a switch in user space ([`net`]) and a disk in a file
-//! ([`machine::image`]). [`run`] puts the parts together; [`store`] is what is
-//! left of a run.
+//! Each run has its own namespaces. Every node has a disk image and a network interface on a
+//! user-space switch (`machine`). `run` connects the parts, and `store` keeps the results.
 //!
-//! The conventions are Jepsen's (jepsen.io), so that its checkers can read our
-//! histories and people who know it need not learn ours.
+//! Terms and file formats follow Jepsen (jepsen.io), so that its checkers can read the histories.
 
 mod analyze;
-mod attacker;
 pub mod checker;
 pub mod cli;
-mod client;
 mod cluster;
 mod doctor;
 pub mod history;
 mod machine;
 mod nemesis;
-mod net;
-mod report;
 mod run;
 mod store;
-mod sys;
 pub mod verdict;
 mod workload;

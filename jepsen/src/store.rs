@@ -10,15 +10,12 @@ use std::path::{Path, PathBuf};
 
 /// The run's options.
 pub const SPEC: &str = "spec.json";
-/// The history, for programs.
 pub const HISTORY_JSONL: &str = "history.jsonl";
-/// The history, for Jepsen's checkers.
 pub const HISTORY_EDN: &str = "history.edn";
-/// What the harness saw besides the history.
+/// The harness's observations besides the history.
 pub const SEEN: &str = "seen.json";
 /// The harness's own findings.
 pub const OWN: &str = "own.json";
-/// What the checkers found.
 pub const RESULTS: &str = "results.json";
 
 /// Makes the directory of a new run of `test`, and links to it.
@@ -60,7 +57,6 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("write {}", path.display()))
 }
 
-/// Writes the history in both forms.
 pub fn write_history(dir: &Path, history: &History) -> anyhow::Result<()> {
     edn::write(history, BufWriter::new(File::create(dir.join(HISTORY_EDN))?))?;
     jsonl::write(history, BufWriter::new(File::create(dir.join(HISTORY_JSONL))?))?;

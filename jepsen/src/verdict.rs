@@ -1,31 +1,26 @@
-//! The result of a run, in three values.
+//! The result of a run: true, false or unknown.
 //!
-//! Merging is worst first (`false` over `unknown` over `true`), as in Jepsen's `checker/merge-valid`. A failure of the
-//! harness is not a verdict: it says nothing about the system under test and has an exit code of its own.
+//! The worst verdict wins, as in Jepsen's `checker/merge-valid`. A failure of the harness is not a
+//! verdict, and has its own exit code.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Exit code of a run whose harness failed.
 pub const EXIT_HARNESS_FAILED: u8 = 3;
 
-/// What a checker found. Ordered from best to worst.
+/// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// The history is valid.
     True,
-    /// The checker could not tell.
     Unknown,
-    /// The history breaks a promise.
     False,
 }
 
 impl Verdict {
-    /// The worst of all. Nothing checked is nothing known.
+    /// Returns the worst verdict, or `Unknown` if there are none.
     pub fn merge(all: impl IntoIterator<Item = Verdict>) -> Verdict {
         all.into_iter().max().unwrap_or(Verdict::Unknown)
     }
 
-    /// 0 for true, 1 for false, 2 for unknown.
     pub fn exit_code(self) -> u8 {
         match self {
             Verdict::True => 0,

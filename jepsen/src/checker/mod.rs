@@ -1,4 +1,4 @@
-//! Checkers: what the history and the records of a run must satisfy.
+//! Checkers: the properties that a run's history and records must satisfy.
 //!
 //! ```text
 //!  spec.json ─┐
@@ -6,57 +6,36 @@
 //!  files ─────┘                               verdict, evidence, details
 //! ```
 //!
-//! Checkers read files and never talk to a node. If a record is missing or says too little, the verdict is `unknown`,
-//! never `true`. The values that each workload's operations carry are listed in `README.md`.
+//! Checkers only read files. If a record is missing or insufficient, the verdict is `unknown`,
+//! never `true`. `README.md` describes the operations and records.
 
-mod audit_before_release;
-mod audit_truth;
-mod ceilings;
-mod convergence;
-mod create_atomicity;
-mod deletion_permanence;
-mod disclosures;
-mod frozen_releases;
-mod fsync_discipline;
-mod grants;
-mod imports;
-mod late_nodes;
-mod liars_caught;
-pub mod linearizable;
-mod list_append;
-mod liveness;
-mod logs_agree;
-mod no_cross_chat;
-mod no_release_below_quorum;
-mod node_logs;
+mod attacker;
+pub mod consistency;
+pub(crate) mod health;
+mod keys;
+mod logs;
 mod records;
-mod releases_counted;
-pub(crate) mod responses;
-mod rollback_detected;
-mod set_full;
 pub mod simulate;
-mod split_view;
-mod stats;
-mod theft;
 
 #[cfg(test)]
 pub(crate) mod testing;
 
 use crate::history::History;
 use crate::verdict::Verdict;
+use consistency::{convergence, imports, linearizable, list_append, no_cross_chat, set_full};
+use health::{fsync_discipline, liveness, node_logs, responses, stats};
 use serde::Serialize;
 use serde_json::Value as Json;
 use std::path::PathBuf;
 
-/// Most findings that one checker reports; `details` has the count of all.
+/// Findings reported per checker. `details` has the full count.
 const EVIDENCE_MAX: usize = 16;
 
-/// Everything that a finished run left behind.
+/// The data of a finished run.
 #[derive(Clone, Debug)]
 pub struct TestRecord {
     /// The run's options: `spec.json`.
     pub spec: Json,
-    /// The operations of clients and the nemesis.
     pub history: History,
     /// The run's directory, for node logs, dumps and images.
     pub dir: PathBuf,
@@ -65,7 +44,6 @@ pub struct TestRecord {
 /// One finding, and the lines of the history that show it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Evidence {
-    /// What is wrong, in one sentence.
     pub what: String,
     /// `:index` of the lines, in the order they should be read.
     pub ops: Vec<u64>,
@@ -77,26 +55,22 @@ impl Evidence {
     }
 }
 
-/// A finding that no line of the history shows.
 impl From<String> for Evidence {
     fn from(what: String) -> Self {
         Self::new(what, [])
     }
 }
 
-/// The verdict of one checker, with its reasons.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CheckResult {
-    /// Whether the run satisfies the checker.
     pub verdict: Verdict,
-    /// Why it is not true; the shortest first.
+    /// The reasons for a verdict other than true, shortest first.
     pub evidence: Vec<Evidence>,
-    /// Counts and times, whatever the checker has.
+    /// Statistics specific to the checker.
     pub details: Json,
 }
 
 impl CheckResult {
-    /// `false` if anything was found, else `true`; at most [`EVIDENCE_MAX`] findings are kept, the shortest first.
     fn from_findings(mut evidence: Vec<Evidence>, details: Json) -> Self {
         let verdict = if evidence.is_empty() { Verdict::True } else { Verdict::False };
         evidence.sort_by_key(|e| e.ops.len());
@@ -104,7 +78,7 @@ impl CheckResult {
         Self { verdict, evidence, details }
     }
 
-    /// Makes `true` `unknown` if too little was seen to say so. Findings stay `false`.
+    /// Downgrades `true` to `unknown` if there was too little data. `false` stays.
     fn unknown_if(self, too_little: bool, why: impl Into<String>) -> Self {
         match too_little && self.verdict == Verdict::True {
             true => Self::unknown(why, self.details),
@@ -117,13 +91,11 @@ impl CheckResult {
     }
 }
 
-/// What a checker found, or why it cannot tell.
+/// An error becomes the verdict `unknown`.
 type Judgement = Result<CheckResult, String>;
 
-/// One promise that every run must keep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checker {
-    /// Its name in results: lower case with hyphens.
     pub(crate) name: &'static str,
     judge: fn(&TestRecord) -> Judgement,
 }
@@ -138,28 +110,27 @@ impl Checker {
     }
 }
 
-/// Checkers of the workload `name`; none for a name that is not a workload.
+/// Returns the checkers of a workload, or none if the name is unknown.
 pub(crate) fn for_workload(name: &str) -> Vec<Checker> {
     let own: &[Checker] = match name {
         "register" => &[linearizable::REGISTER],
         "members" => &[linearizable::MEMBERS],
         "custody" => &[linearizable::CUSTODY],
         "import" => &[imports::CHECKER],
-        "grants" => &[grants::CHECKER],
-        "orders" => &[disclosures::CHECKER],
-        "log" => &[logs_agree::CHECKER],
+        "grants" => &[keys::grants::CHECKER],
+        "orders" => &[keys::disclosures::CHECKER],
+        "log" => &[logs::logs_agree::CHECKER],
         "append" => &[list_append::LISTS, list_append::TRANSACTIONS, no_cross_chat::CHECKER],
         "set" => &[set_full::CHECKER],
         _ => return Vec::new(),
     };
     let every = [stats::CHECKER, responses::CHECKER, node_logs::CHECKER];
-    // An import takes longer than a fault holds: it says nothing about progress meanwhile.
+    // An import outlasts a fault, so it cannot show progress during one.
     let live = (name != "import").then_some(liveness::CHECKER);
     own.iter().copied().chain(every).chain(live).collect()
 }
 
-/// Checkers that a spec asks for by name besides its workload's: `"checks": ["theft", …]`.
-/// For these a missing record is `unknown`.
+/// Returns the additional checkers that the spec names: `"checks": ["theft", …]`.
 pub(crate) fn asked_for(spec: &Json) -> Result<Vec<Checker>, String> {
     let Some(names) = spec.get("checks") else {
         return Ok(Vec::new());
@@ -172,24 +143,47 @@ pub(crate) fn asked_for(spec: &Json) -> Result<Vec<Checker>, String> {
     names.iter().map(one).collect()
 }
 
-/// Checkers of records that only some runs leave.
+/// Checkers whose records only some runs write.
 pub(crate) const EXTRA: &[Checker] = &[
-    audit_before_release::CHECKER,
-    audit_truth::CHECKER,
-    ceilings::CHECKER,
+    logs::audit_before_release::CHECKER,
+    logs::audit_truth::CHECKER,
+    keys::ceilings::CHECKER,
     convergence::CHECKER,
-    create_atomicity::CHECKER,
-    deletion_permanence::CHECKER,
-    frozen_releases::CHECKER,
+    keys::create_atomicity::CHECKER,
+    keys::deletion_permanence::CHECKER,
+    keys::frozen_releases::CHECKER,
     fsync_discipline::CHECKER,
-    late_nodes::CHECKER,
-    liars_caught::CHECKER,
-    no_release_below_quorum::CHECKER,
-    releases_counted::CHECKER,
-    rollback_detected::CHECKER,
-    split_view::CHECKER,
-    theft::CHECKER,
+    keys::late_nodes::CHECKER,
+    keys::liars_caught::CHECKER,
+    keys::no_release_below_quorum::CHECKER,
+    logs::releases_counted::CHECKER,
+    logs::rollback_detected::CHECKER,
+    logs::split_view::CHECKER,
+    keys::theft::CHECKER,
 ];
+
+#[derive(Clone, Debug)]
+pub(crate) struct Analysis {
+    pub(crate) verdict: Verdict,
+    /// Results by checker name, worst first.
+    pub(crate) results: Vec<(String, CheckResult)>,
+}
+
+impl Analysis {
+    pub(crate) fn of(mut results: Vec<(String, CheckResult)>) -> Self {
+        results.sort_by_key(|(_, result)| std::cmp::Reverse(result.verdict));
+        Self { verdict: Verdict::merge(results.iter().map(|(_, r)| r.verdict)), results }
+    }
+
+    /// Returns the finding with the fewest history lines among those with the worst verdict.
+    pub(crate) fn shortest(&self) -> Option<(&str, &Evidence)> {
+        let worst = self.results.iter().filter(|(_, r)| r.verdict == self.verdict);
+        let all = worst.flat_map(|(name, r)| r.evidence.iter().map(|e| (name.as_str(), e)));
+        // Prefer findings that point to history lines.
+        all.min_by_key(|(_, e)| (e.ops.is_empty(), e.ops.len()))
+            .filter(|_| self.verdict != Verdict::True)
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,18 +1,15 @@
-//! Facts that the harness writes down beside the history: one JSON object a
-//! line in `records/NAME.jsonl`. Each checker that reads some says which and
-//! defines their fields; unknown fields are refused, so that a slip in a name
-//! is not taken for silence. Times are milliseconds since the run began.
+//! Reads the harness's observations from `records/NAME.jsonl`. Times are relative to the start.
+//!
+//! Each checker defines its record types. They reject unknown fields, so that a typo is noticed.
 
 use super::TestRecord;
 use serde::de::DeserializeOwned;
 use std::io::{BufRead, BufReader, Read};
 
-/// Longest line, in bytes.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// Most lines of one file.
 const LINES_MAX: usize = 5_000_000;
 
-/// All lines of one record, none where nothing happened that it tells of.
+/// Like [`read`], but a missing file gives an empty list.
 pub(crate) fn read_if_there<T: DeserializeOwned>(
     test: &TestRecord,
     name: &str,
@@ -23,7 +20,7 @@ pub(crate) fn read_if_there<T: DeserializeOwned>(
     }
 }
 
-/// All lines of one record; an error when there are none, because then nothing can be said.
+/// Reads a record file. Fails if it is missing or empty, because then nothing can be checked.
 pub(crate) fn read<T: DeserializeOwned>(test: &TestRecord, name: &str) -> Result<Vec<T>, String> {
     let file = format!("records/{name}.jsonl");
     let path = test.dir.join(&file);

@@ -1,6 +1,4 @@
-//! Histories of a store that does not exist, to check checkers with: clients
-//! of one register per key that takes effect at a moment between invocation
-//! and completion. What comes out is linearizable by construction.
+//! Generates register histories that are linearizable by construction, to test checkers.
 
 use crate::history::{History, Kind, Op, Process, Value};
 use std::cmp::Reverse;
@@ -10,31 +8,26 @@ use std::collections::{BTreeMap, BinaryHeap};
 pub struct Random(pub u64);
 
 impl Random {
-    /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let n = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         n ^ (n >> 31)
     }
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`. Panics if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.bits() % end
     }
 }
 
-/// What to simulate.
+/// The parameters of a simulated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Registers {
-    /// Operations in all.
     pub operations: u64,
-    /// Clients, always busy.
     pub clients: u64,
-    /// Keys, chosen evenly.
     pub keys: u64,
-    /// Operations of a thousand whose outcome the client never learns.
+    /// The fraction of operations whose outcome is unknown.
     pub info_per_mille: u64,
-    /// Repeats the history.
     pub seed: u64,
 }
 
@@ -108,7 +101,7 @@ impl Registers {
                         ("read", _) => run.answer = pair(run.key, now.clone()),
                         ("write", value) => *now = value.clone(),
                         (_, Value::List(both)) if both[0] == *now => *now = both[1].clone(),
-                        // A compare-and-set that did not fit.
+                        // A failed compare-and-set.
                         _ => run.answer = Value::Nil,
                     }
                     events.push(Reverse((time + wait, 2, client)));
@@ -131,14 +124,11 @@ impl Registers {
     }
 }
 
-/// Turns one read into one that saw nothing although a write to its key had
-/// ended before it began; the first such read after `from` lines. `None` when
-/// there is none.
+/// Makes a read return nil although a write to its key had completed before it began.
+///
+/// Uses the first suitable read at index `from` or later, if there is one.
 pub fn plant_stale_read(history: &History, from: usize) -> Option<History> {
-    let key = |op: &Op| match &op.value {
-        Value::List(all) => all.first().cloned(),
-        _ => None,
-    };
+    let key = |op: &Op| op.value.as_list()?.first().cloned();
     let mut written: BTreeMap<Value, u64> = BTreeMap::new();
     for op in history.ops() {
         if op.kind == Kind::Ok && (op.f == "write" || op.f == "cas") {

@@ -31,7 +31,7 @@ pub(crate) fn of(history: History) -> TestRecord {
     TestRecord { spec: serde_json::json!({}), history, dir: "/nonexistent".into() }
 }
 
-/// A directory of its own that goes away.
+/// A temporary directory that is removed on drop.
 pub(crate) struct Directory(pub std::path::PathBuf);
 
 impl Directory {

@@ -1,17 +1,16 @@
-//! What nodes say about themselves, without a grant: readiness, state hashes, metrics.
+//! Queries a node's health plane: readiness, state hashes and metrics.
 
 use anyhow::{Context, ensure};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longest answer read.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
-/// A node that is cut off is not waited for longer.
+/// Short, because the node may be partitioned.
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// `GET path` of the health plane: status and body.
+/// Returns the status code and the body.
 pub fn get(at: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&at, CONNECT_MAX)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
@@ -26,7 +25,7 @@ pub fn get(at: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
     Ok((status, body.to_owned()))
 }
 
-/// Whether it serves; if not, what it says it waits for.
+/// Fails with the node's explanation if it is not ready.
 pub fn ready(at: SocketAddr) -> anyhow::Result<()> {
     let (status, body) = get(at, "/readyz")?;
     ensure!(status == 200, "{status}: {}", body.trim());
@@ -36,7 +35,6 @@ pub fn ready(at: SocketAddr) -> anyhow::Result<()> {
 /// A group's state: group, applied index, hash.
 pub type GroupState = (u64, u64, String);
 
-/// The hash of every group's state.
 pub fn state_hashes(at: SocketAddr) -> anyhow::Result<Vec<GroupState>> {
     let (status, body) = get(at, "/state-hash")?;
     ensure!(status == 200, "{status}: {body}");
@@ -47,12 +45,12 @@ pub fn state_hashes(at: SocketAddr) -> anyhow::Result<Vec<GroupState>> {
     groups.iter().map(|g| one(g).context(body.clone())).collect()
 }
 
-/// One figure of the metrics page, summed over its labels; 0 when it is not there.
+/// Sums a metric over its labels. A missing metric is 0.
 pub fn metric(at: SocketAddr, name: &str) -> anyhow::Result<f64> {
     metric_with(at, name, "")
 }
 
-/// The same over those of its labels that say `with`, such as `kind="release"`.
+/// Sums the series of a metric whose labels contain `with`, such as `kind="release"`.
 pub fn metric_with(at: SocketAddr, name: &str, with: &str) -> anyhow::Result<f64> {
     let (status, page) = get(at, "/metrics")?;
     ensure!(status == 200, "{status}");

@@ -1,11 +1,10 @@
-//! `layout.toml` of a deployment, as far as the harness needs it.
+//! The parts of a deployment's `layout.toml` that the harness needs.
 
 use anyhow::Context;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Where everything of a deployment is. Other keys are none of ours.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Layout {
     pub deployment: String,
@@ -27,7 +26,7 @@ pub struct ClusterPlace {
 #[derive(Clone, Debug, Deserialize)]
 pub struct NodePlace {
     pub id: u64,
-    /// Its configuration; its data lie beside it.
+    /// The configuration file. The node's data is in the same directory.
     pub config: PathBuf,
     pub peer: SocketAddr,
     pub health: SocketAddr,
@@ -38,7 +37,6 @@ pub struct NodePlace {
 }
 
 impl Layout {
-    /// Reads `DIR/layout.toml`.
     pub fn load(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join("layout.toml");
         let text =

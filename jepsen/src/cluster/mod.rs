@@ -13,10 +13,10 @@ pub mod topology;
 pub mod twin;
 
 use crate::machine::image::Image;
-use crate::machine::inside::{add_netns, command_in};
+use crate::machine::inside::{NETNS_PREFIX, add_netns, command_in};
+use crate::machine::net::{MTU, Port, Rule, Switch};
 use crate::machine::process::{Process, binary, tail};
-use crate::machine::run;
-use crate::net::{MTU, Port, Rule, Switch};
+use crate::machine::{done, poll, run};
 use anyhow::{Context, bail, ensure};
 use layout::{ClusterPlace, Layout, NodePlace};
 use notes::Notes;
@@ -28,37 +28,30 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use taken::Taken;
 
-/// How names of our network namespaces begin.
-pub const NETNS_PREFIX: &str = "qj-";
-/// The clients' port at the switch.
 pub const CLIENTS_PORT: &str = "clients";
-/// Where captures lie, below a run's directory.
+/// The subdirectory of a run that holds packet captures.
 pub const WIRE: &str = "wire";
-/// Groups of a home in the built-in topologies, at most.
+/// Raft groups per home in the built-in topologies.
 const GROUPS_MAX: u32 = 2;
-/// Longest a deployment may take until every node is ready.
 pub const READY_MAX: Duration = Duration::from_secs(120);
 /// A node's disk, in MiB. The file is sparse.
 pub const IMAGE_MIB: u64 = 512;
-/// Where a node looks for what is to be wrong with its clock.
-const CLOCK_FILE: &str = "clock";
 /// libfaketime for programs with threads.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub topology: String,
-    /// The run's seed: of the switch.
     pub seed: u64,
-    /// Links are as long as the table of round trips says.
+    /// Adds realistic latency between jurisdictions.
     pub distances: bool,
-    /// The home's images lie on tmpfs that can be starved.
+    /// Puts the home's images on a tmpfs that can be shrunk to make fsync fail.
     pub thin: bool,
-    /// Nodes run with clocks that can be moved.
+    /// Runs nodes under libfaketime.
     pub clocks: bool,
-    /// A custodian is to run twice: the switch has ports for the second one and for whom it deceives.
+    /// Adds switch ports for a forked custodian and for the auditor it deceives.
     pub twin: bool,
-    /// What every port sends is kept.
+    /// Captures all packets.
     pub capture: bool,
     /// Added to the environment of every node (planted faults, failpoints, log levels).
     pub env: Vec<(String, String)>,
@@ -75,31 +68,49 @@ pub struct Node {
     pub image: Image,
     pub process: Option<Process>,
     pub log: PathBuf,
-    pub starts: u32,
-    /// Its disk was damaged on purpose: it may refuse to work, now or later.
+    /// The harness corrupted its disk, so it may stop at any time.
     pub damaged: bool,
-    /// Its disk may lack writes that the node acknowledged: it may refuse the disk, and is replaced then.
+    /// Its disk may lack acknowledged writes. If the node detects that, it is replaced.
     pub outdated: bool,
-    /// Its custodian lost entries of its log for good, and its operators accepted that.
+    /// Its custodian permanently lost log entries, and the loss was accepted.
     pub lost_entries: bool,
-    netns: String,
+    pub netns: String,
     clock: Option<PathBuf>,
 }
 
 impl Node {
+    fn new(cluster: &ClusterPlace, place: &NodePlace, image: Image) -> Self {
+        Self {
+            name: format!("{}/{}", cluster.name, place.id),
+            cluster: cluster.name.clone(),
+            home: cluster.role == "home",
+            place: place.clone(),
+            port: 0,
+            image,
+            process: None,
+            log: PathBuf::new(),
+            damaged: false,
+            outdated: false,
+            lost_entries: false,
+            netns: String::new(),
+            clock: None,
+        }
+    }
+
+    /// Waits until the node is ready or has exited, for at most `limit`.
+    pub fn wait_started(&mut self, limit: Duration) {
+        poll(limit, 100, || !self.running() || health::ready(self.place.health).is_ok());
+    }
+
     /// Its directory, where the disk is mounted.
     pub fn dir(&self) -> &Path {
         // `config` is DIR/node-N/config.toml.
         self.place.config.parent().unwrap_or(Path::new("/"))
     }
 
-    pub fn netns(&self) -> &str {
-        &self.netns
-    }
-
     pub fn pid(&self) -> anyhow::Result<u32> {
         let process = self.process.as_ref();
-        Ok(process.with_context(|| format!("{} does not run", self.name))?.pid())
+        Ok(process.with_context(|| format!("{} is not running", self.name))?.pid())
     }
 
     pub fn running(&mut self) -> bool {
@@ -107,13 +118,13 @@ impl Node {
     }
 }
 
-/// Moves one node's wall clock.
+/// Controls one node's wall clock.
 pub struct Dial(PathBuf);
 
 impl Dial {
-    /// Sets how far it is off from now on, in seconds.
+    /// Sets the offset from the real time.
     pub fn set(&self, offset_s: f64) -> anyhow::Result<()> {
-        // Replaced as a whole: the node may read it at any time.
+        // Replace the file atomically, because the node may read it at any time.
         let fresh = self.0.with_extension("new");
         std::fs::write(&fresh, format!("{offset_s:+.3}s\n"))?;
         std::fs::rename(&fresh, &self.0)?;
@@ -121,37 +132,23 @@ impl Dial {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-pub struct StateSeen<'a> {
-    pub cluster: &'a str,
-    pub group: u64,
-    pub node: u64,
-    pub applied: u64,
-    pub hash: &'a str,
-}
-
 pub struct Cluster {
-    /// Where everything of it is.
     pub dir: PathBuf,
     pub layout: Layout,
     /// Every node, the home's first.
     pub nodes: Vec<Node>,
     pub switch: Switch,
-    /// Where people's wallets are.
     pub wallets: PathBuf,
-    /// The `quorate` program for it.
     pub quorate: Quorate,
-    /// Officers of custodians, where the workload wants some.
     pub officers: Vec<Officers>,
-    /// What nemeses saw for records.
+    /// Observations of faults, for `records/`.
     pub notes: Notes,
     pub taken: Vec<Taken>,
     options: Options,
 }
 
 impl Cluster {
-    /// Lays a deployment out in `dir`, starts it and logs somebody in. Must be called inside
-    /// (see [`crate::machine::inside`]).
+    /// Creates and starts a deployment in `dir`. Must run in [`crate::machine::inside`].
     pub fn start(options: Options, dir: &Path) -> anyhow::Result<Self> {
         let mut cluster = Self::lay_out(options, dir)?;
         for at in 0..cluster.nodes.len() {
@@ -169,18 +166,8 @@ impl Cluster {
         let topology = dir.join("topology.toml");
         std::fs::write(&topology, topology::with_addresses(&options.topology)?)?;
         let deployment = dir.join("deployment");
-        let quorate = binary("quorate")?;
-        let args = ["deploy", "init", "--topology"];
-        let out = std::process::Command::new(&quorate)
-            .args(args)
-            .arg(&topology)
-            .arg(&deployment)
-            .output()?;
-        ensure!(
-            out.status.success(),
-            "quorate deploy init: {}",
-            String::from_utf8_lossy(&out.stderr)
-        );
+        let mut init = std::process::Command::new(binary("quorate")?);
+        done(init.args(["deploy", "init", "--topology"]).arg(&topology).arg(&deployment))?;
         let layout = Layout::load(&deployment)?;
         let (ports, files) = ports(&layout, options.twin)?;
         let capture = options.capture.then(|| dir.join(WIRE));
@@ -194,31 +181,31 @@ impl Cluster {
                 nodes.push(node(cluster, place, &switch, dir, &options)?);
             }
         }
-        let cluster = Self {
-            quorate: Quorate::of(&deployment)?,
-            officers: Vec::new(),
-            notes: Notes::since(Instant::now()),
-            taken: Vec::new(),
-            wallets: deployment.join("wallets"),
-            dir: deployment,
-            layout,
-            nodes,
-            switch,
-            options,
-        };
+        let cluster = Self::new(deployment, layout, nodes, switch, options)?;
         cluster.heal_links();
         Ok(cluster)
     }
 
-    /// Starts a node that does not run.
+    fn new(
+        dir: PathBuf,
+        layout: Layout,
+        nodes: Vec<Node>,
+        switch: Switch,
+        options: Options,
+    ) -> anyhow::Result<Self> {
+        let (quorate, wallets) = (Quorate::of(&dir)?, dir.join("wallets"));
+        let (officers, taken, notes) = (Vec::new(), Vec::new(), Notes::since(Instant::now()));
+        Ok(Self { dir, layout, nodes, switch, wallets, quorate, officers, notes, taken, options })
+    }
+
     pub fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
         self.start_node_with(at, &[])
     }
 
-    /// The same with more in its environment.
+    /// Starts a node with additional environment variables.
     pub fn start_node_with(&mut self, at: usize, env: &[(&str, &str)]) -> anyhow::Result<()> {
         let node = &mut self.nodes[at];
-        ensure!(!node.running(), "{} runs already", node.name);
+        ensure!(!node.running(), "{} is already running", node.name);
         let mut command = command_in(&node.netns, &binary("quorate-node")?);
         command.arg("--config").arg(&node.place.config);
         command.envs(self.options.env.iter().map(|(k, v)| (k, v)));
@@ -231,7 +218,6 @@ impl Cluster {
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
         node.process = Some(Process::start(command, &node.log)?);
-        node.starts += 1;
         Ok(())
     }
 
@@ -239,7 +225,7 @@ impl Cluster {
         self.nodes[at].process = None;
     }
 
-    /// Starts those of `nodes` that do not run.
+    /// Restarts those of `nodes` that have exited.
     pub fn start_ended(&mut self, nodes: &[usize]) -> anyhow::Result<()> {
         for at in nodes {
             if !self.nodes[*at].running() {
@@ -257,7 +243,7 @@ impl Cluster {
         self.switch.change(&b, &a, |rule| rule.cut = true);
     }
 
-    /// Stops one node in order.
+    /// Stops one node gracefully.
     pub fn stop_node(&mut self, at: usize, limit: Duration) -> anyhow::Result<()> {
         let node = &mut self.nodes[at];
         let Some(mut process) = node.process.take() else {
@@ -269,23 +255,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks for this node to lead every group of its cluster; whether it does, its metrics say.
+    /// Tries to make a node the leader of every group in its cluster.
     pub fn hand_leadership_to(&self, at: usize) {
         let (cluster, id) = (&self.nodes[at].cluster, self.nodes[at].place.id.to_string());
         for group in 0..GROUPS_MAX {
             let group = group.to_string();
             let transfer = ["cluster", "transfer-leader", cluster, "--group", &group, "--to", &id];
-            // Refused when it leads already, when there is no such group, or nobody leads.
+            // This fails if the node already leads, or if the group is missing or has no leader.
             let _ = self.quorate.run(&transfer);
         }
     }
 
-    /// Stops every node in order, so that what it has applied lies in its store; those that do not
-    /// end in time are killed and named.
+    /// Stops all nodes gracefully, so that they flush their stores.
+    ///
+    /// Kills those that exceed `limit`, and returns their names.
     pub fn stop(&mut self, limit: Duration) -> Vec<String> {
         let until = Instant::now() + limit;
         for process in self.nodes.iter().filter_map(|n| n.process.as_ref()) {
-            // One that is gone needs no signal.
+            // The process may have exited already.
             let _ = process.signal("TERM");
         }
         let mut late = Vec::new();
@@ -301,7 +288,6 @@ impl Cluster {
         late
     }
 
-    /// What a node's wall clock can be moved by.
     pub fn dial(&self, at: usize) -> anyhow::Result<Dial> {
         let node = &self.nodes[at];
         let clock = node.clock.clone();
@@ -309,7 +295,7 @@ impl Cluster {
         Ok(Dial(clock))
     }
 
-    /// Waits until every node that is to run is ready.
+    /// Waits until all started nodes are ready, and replaces rolled-back ones.
     pub fn wait_ready(&mut self, limit: Duration) -> anyhow::Result<()> {
         let until = Instant::now() + limit;
         for at in 0..self.nodes.len() {
@@ -326,11 +312,8 @@ impl Cluster {
                     Ok(()) => break,
                     Err(_) if self.is_rolled_back(at) => self.replace(at)?,
                     Err(e) if Instant::now() > until => {
-                        bail!(
-                            "{} is not ready after {limit:?}: {e:#}\n{}",
-                            node.name,
-                            tail(&node.log, 30)
-                        );
+                        let log = tail(&node.log, 30);
+                        bail!("{} is not ready after {limit:?}: {e:#}\n{log}", node.name);
                     }
                     Err(_) => std::thread::sleep(Duration::from_millis(100)),
                 }
@@ -339,7 +322,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Links as they are without faults.
+    /// Removes all network faults.
     pub fn heal_links(&self) {
         let clusters: BTreeMap<usize, &str> =
             self.nodes.iter().map(|n| (n.port, n.cluster.as_str())).collect();
@@ -347,7 +330,7 @@ impl Cluster {
         self.switch.heal(|from, to| {
             let mut rule = Rule::default();
             if self.options.distances {
-                // Clients live where the home is.
+                // Clients are in the home's jurisdiction.
                 let at = |p| clusters.get(&p).copied().unwrap_or(home);
                 rule.delay_us = topology::round_trip_ms(at(from), at(to)) * 500;
             }
@@ -363,7 +346,10 @@ impl Cluster {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].home).collect()
     }
 
-    /// Indexes of the nodes of the cluster of that name.
+    pub fn custodian_nodes(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|i| !self.nodes[*i].home).collect()
+    }
+
     pub fn members(&self, cluster: &str) -> Vec<usize> {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].cluster == cluster).collect()
     }
@@ -372,7 +358,7 @@ impl Cluster {
         nodes.iter().map(|i| self.nodes[*i].port).collect()
     }
 
-    /// Raft groups that a node says it leads, by its metrics; none when it does not answer.
+    /// Returns the raft groups that a node leads according to its metrics, if it answers.
     pub fn leads(&self, at: usize) -> Vec<String> {
         let node = &self.nodes[at];
         let Ok((200, page)) = health::get(node.place.health, "/metrics") else {
@@ -388,7 +374,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Logs somebody in with `quorate login`; the directory of the wallet.
+    /// Creates an account with `quorate login`, and returns its keystore directory.
     pub fn log_in(&self, name: &str) -> anyhow::Result<PathBuf> {
         let wallet = self.wallets.join(name);
         let at = crate::machine::text(&wallet)?;
@@ -396,15 +382,15 @@ impl Cluster {
         Ok(wallet)
     }
 
-    /// Whether every replica of every cluster has come to the same state; what each said goes to `told`.
+    /// Waits until all replicas have the same state. Passes each polled state to `record`.
     pub fn converged(
         &self,
         limit: Duration,
-        mut told: impl FnMut(StateSeen<'_>),
+        mut record: impl FnMut(&Node, &health::GroupState),
     ) -> anyhow::Result<()> {
         let until = Instant::now() + limit;
         for cluster in &self.layout.clusters {
-            // A damaged node may have nothing more to say.
+            // A node with a corrupted disk may have stopped.
             let sound = |n: &&Node| n.cluster == cluster.name && !n.damaged;
             let nodes: Vec<&Node> = self.nodes.iter().filter(sound).collect();
             let mut seen: BTreeMap<(u64, u64), (String, u64)> = BTreeMap::new();
@@ -414,23 +400,14 @@ impl Cluster {
                     let Ok(state) = health::state_hashes(node.place.health) else {
                         continue;
                     };
-                    for (group, applied, hash) in &state {
-                        told(StateSeen {
-                            cluster: &cluster.name,
-                            group: *group,
-                            node: node.place.id,
-                            applied: *applied,
-                            hash,
-                        });
-                        let first = seen
-                            .entry((*group, *applied))
-                            .or_insert_with(|| (hash.clone(), node.place.id));
+                    for group_state @ (group, applied, hash) in &state {
+                        record(node, group_state);
+                        let (name, id) = (&cluster.name, node.place.id);
+                        let (expected, other) =
+                            seen.entry((*group, *applied)).or_insert_with(|| (hash.clone(), id));
                         ensure!(
-                            first.0 == *hash,
-                            "{} group {group} at index {applied}: nodes {} and {} differ",
-                            cluster.name,
-                            first.1,
-                            node.place.id
+                            *expected == *hash,
+                            "{name} group {group} at index {applied}: nodes {other} and {id} differ"
                         );
                     }
                     states.push(state);
@@ -450,8 +427,7 @@ impl Cluster {
     }
 }
 
-/// Makes the ports of the switch: an interface for the clients here, and one in a new namespace
-/// for each node.
+/// Creates the switch's ports: one here for the clients, and one in each node's new namespace.
 fn ports(layout: &Layout, twin: bool) -> anyhow::Result<(Vec<Port>, Vec<std::fs::File>)> {
     let mut ports = vec![Port { name: CLIENTS_PORT.into(), address: topology::CLIENTS }];
     let mut files = vec![interface("qj0", &topology::CLIENTS.to_string(), None)?];
@@ -482,7 +458,8 @@ fn netns(cluster: &ClusterPlace, node: &NodePlace) -> String {
 }
 
 fn interface(name: &str, address: &str, netns: Option<&str>) -> anyhow::Result<std::fs::File> {
-    let file = crate::sys::tun(name).with_context(|| format!("make the interface {name}"))?;
+    let file =
+        crate::machine::sys::tun(name).with_context(|| format!("make the interface {name}"))?;
     if let Some(netns) = netns {
         run("ip", &["link", "set", name, "netns", netns])?;
     }
@@ -503,29 +480,15 @@ fn node(
     dir: &Path,
     options: &Options,
 ) -> anyhow::Result<Node> {
-    let name = format!("{}/{}", cluster.name, place.id);
-    let plain = format!("{}-{}", cluster.name, place.id);
-    let home = cluster.role == "home";
-    let at = place.config.parent().context("a configuration lies in a directory")?;
-    let image = Image::over(at, &dir.join("disks"), &plain, IMAGE_MIB, options.thin && home)?;
-    let clock = options.clocks.then(|| dir.join(format!("{plain}.{CLOCK_FILE}")));
+    let stem = format!("{}-{}", cluster.name, place.id);
+    let thin = options.thin && cluster.role == "home";
+    let at = place.config.parent().context("the configuration has no directory")?;
+    let image = Image::over(at, &dir.join("disks"), &stem, IMAGE_MIB, thin)?;
+    let clock = options.clocks.then(|| dir.join(format!("{stem}.clock")));
     if let Some(clock) = &clock {
         std::fs::write(clock, "+0s\n")?;
     }
-    Ok(Node {
-        port: switch.port(&name)?,
-        cluster: cluster.name.clone(),
-        home,
-        place: place.clone(),
-        image,
-        process: None,
-        log: dir.join("logs").join(format!("{plain}.log")),
-        starts: 0,
-        damaged: false,
-        outdated: false,
-        lost_entries: false,
-        netns: netns(cluster, place),
-        clock,
-        name,
-    })
+    let log = dir.join("logs").join(format!("{stem}.log"));
+    let node = Node::new(cluster, place, image);
+    Ok(Node { port: switch.port(&node.name)?, log, netns: netns(cluster, place), clock, ..node })
 }

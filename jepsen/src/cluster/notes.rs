@@ -1,9 +1,8 @@
-//! What nemeses see that a record needs (`records/` of a run), with times since the run began.
+//! Buffers the observations of faults for `records/`. Times are relative to the start of the run.
 
 use serde_json::Value;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Lines by the name of their record.
 #[derive(Debug)]
 pub struct Notes {
     start: Instant,
@@ -11,7 +10,6 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// None yet; time begins at `start`.
     pub fn since(start: Instant) -> Self {
         Self { start, lines: Vec::new() }
     }
@@ -20,7 +18,7 @@ impl Notes {
         self.start.elapsed().as_millis() as u64
     }
 
-    /// The same for a moment that some program told in Unix seconds.
+    /// Converts a Unix timestamp to the run's time.
     pub fn at_ms(&self, unix_s: f64) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let ago_s = now.map_or(0.0, |now| now.as_secs_f64()) - unix_s;

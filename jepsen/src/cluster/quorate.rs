@@ -1,4 +1,4 @@
-//! The `quorate` program, as an operator of the deployment runs it.
+//! Runs the `quorate` program as an operator of the deployment.
 
 use crate::machine::inside::command_in;
 use crate::machine::process::binary;
@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A cluster may have no leader at this moment.
 const TRIES_MAX: u32 = 10;
 
-/// Until it succeeds, a few times a second apart.
+/// Retries `work` once per second, because a cluster may briefly have no leader.
 pub fn again<T>(mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut tried = 1;
     loop {
@@ -23,28 +22,25 @@ pub fn again<T>(mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T
     }
 }
 
-/// The program and the deployment that it acts on.
 #[derive(Clone, Debug)]
 pub struct Quorate {
     pub program: PathBuf,
     pub dir: PathBuf,
-    /// Where it runs, if not among the clients.
+    /// The network namespace to run in, if not that of the clients.
     netns: Option<String>,
 }
 
 impl Quorate {
-    /// For the deployment in `dir`.
     pub fn of(dir: &Path) -> anyhow::Result<Self> {
         Ok(Self { program: binary("quorate")?, dir: dir.to_owned(), netns: None })
     }
 
-    /// The same, run in another network namespace.
     #[must_use]
     pub fn within(&self, netns: &str) -> Self {
         Self { netns: Some(netns.to_owned()), ..self.clone() }
     }
 
-    /// Runs it; what it printed.
+    /// Runs a command and returns its standard output.
     pub fn run(&self, args: &[&str]) -> anyhow::Result<String> {
         let words = [&["--deployment", text(&self.dir)?], args].concat();
         let mut command = match &self.netns {
@@ -55,7 +51,7 @@ impl Quorate {
         Ok(String::from_utf8_lossy(&out.stdout).into_owned())
     }
 
-    /// Runs it with `--json`.
+    /// Runs a command with `--json` and parses its output.
     pub fn json(&self, args: &[&str]) -> anyhow::Result<serde_json::Value> {
         let printed = self.run(&[&["--json"], args].concat())?;
         serde_json::from_str(&printed).with_context(|| format!("quorate {}", args.join(" ")))

@@ -1,4 +1,4 @@
-//! Which custodians suffice, as the topology's policy says.
+//! Evaluates the topology's policy.
 
 use anyhow::{Context, bail};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ pub enum Quorum {
 }
 
 impl Quorum {
-    /// `[policy.default]` of a topology.
+    /// Parses `[policy.default]`.
     pub fn of_topology(text: &str) -> anyhow::Result<Self> {
         let table: toml::Table = text.parse().context("the topology")?;
         let policy = table.get("policy").and_then(|p| p.get("default"));
@@ -33,7 +33,7 @@ impl Quorum {
         }
     }
 
-    /// Whether nothing suffices without these.
+    /// Whether `by` is a blocking set.
     pub fn blocked(&self, by: &BTreeSet<&str>) -> bool {
         let rest = self.custodians().difference(by).copied().collect();
         !self.satisfied(&rest)
@@ -42,14 +42,14 @@ impl Quorum {
 
 fn gate(of: &toml::Value) -> anyhow::Result<Quorum> {
     let threshold = of.get("threshold").and_then(toml::Value::as_integer);
-    let threshold = usize::try_from(threshold.context("a policy has a threshold")?)?;
+    let threshold = usize::try_from(threshold.context("the policy has no threshold")?)?;
     let members = of.get("members").and_then(toml::Value::as_array);
     let part = |member: &toml::Value| match member {
         toml::Value::String(name) => Ok(Quorum::One(name.clone())),
         toml::Value::Table(_) => gate(member),
-        other => bail!("{other} is no member of a policy"),
+        other => bail!("{other} is not a valid policy member"),
     };
-    let members = members.context("a policy has members")?.iter().map(part);
+    let members = members.context("the policy has no members")?.iter().map(part);
     Ok(Quorum::Of(threshold, members.collect::<anyhow::Result<_>>()?))
 }
 

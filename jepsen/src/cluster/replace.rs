@@ -1,5 +1,4 @@
-//! A home node whose disk is lost, or lacks what the node acknowledged: it is removed, and another joins at
-//! its address, as docs/operations.md has it.
+//! Replaces a home node whose disk is lost or rolled back, following docs/operations.md.
 
 use super::layout::NodePlace;
 use super::quorate::again;
@@ -10,13 +9,13 @@ use anyhow::Context;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How a node says that its disk lacks what it acknowledged. It stays closed until it is replaced.
+/// Text in the readiness response of a rolled-back node.
 const ROLLED_BACK: &str = "lost what it had acknowledged";
-/// A node may take so long to be ready on such a disk, or to find out what is wrong with it.
+/// Time for a node on an old disk to become ready or to detect the rollback.
 const BACK_MAX: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Whether a node closed itself because of an old disk. Only where the harness gave it one is that right.
+    /// Whether a node reports a rollback that the harness caused.
     pub fn is_rolled_back(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         let said = || health::get(node.place.health, "/readyz").ok();
@@ -24,8 +23,7 @@ impl Cluster {
             && said().is_some_and(|(_, body)| body.contains(ROLLED_BACK))
     }
 
-    /// Starts a home node on a disk that lacks writes that it acknowledged, and says what became of it. If the node
-    /// refuses the disk, at once or later, it is replaced.
+    /// Starts a home node on a disk that lacks acknowledged writes, and replaces it if it refuses.
     pub fn start_outdated(&mut self, at: usize) -> anyhow::Result<()> {
         self.nodes[at].outdated = true;
         self.start_node(at)?;
@@ -37,14 +35,14 @@ impl Cluster {
                 break "refused its old disk and was replaced";
             }
             if health::ready(self.nodes[at].place.health).is_ok() {
-                break "went on with its old disk";
+                break "continued with its old disk";
             }
             if Instant::now() > until {
                 break "is not ready with its old disk";
             }
             std::thread::sleep(Duration::from_millis(100));
         };
-        crate::run::say(&format!("{name} {outcome}"));
+        crate::machine::say(&format!("{name} {outcome}"));
         Ok(())
     }
 
@@ -65,19 +63,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a home node's place to one with a new id and an empty disk; it does not run yet.
+    /// Prepares a replacement node with a new id and an empty disk, but does not start it.
     fn lay_out_anew(&mut self, at: usize) -> anyhow::Result<()> {
         let (name, old) = (self.nodes[at].cluster.clone(), self.nodes[at].place.clone());
         let ids = self.nodes.iter().filter(|n| n.cluster == name);
         let id = ids.map(|n| n.place.id).max().unwrap_or(0) + 1;
         let before = self.nodes[at].dir().to_owned();
-        let entity = before.parent().context("a node's directory lies in one")?;
+        let entity = before.parent().context("the node's directory has no parent")?;
         let named = format!("{id}={}", old.peer);
         let new = ["home", "new-node", text(entity)?, "--node", &named];
         self.quorate.run(&new)?;
         let dir = entity.join(format!("node-{id}"));
         let config = dir.join("config.toml");
-        // It listens where the old one did.
+        // Reuse the old node's addresses.
         let table = |path: &Path| -> anyhow::Result<toml::Table> {
             Ok(std::fs::read_to_string(path)?.parse()?)
         };
@@ -86,7 +84,7 @@ impl Cluster {
         fresh.insert("listen".into(), listen.context("no [listen]")?);
         std::fs::write(&config, toml::to_string(&fresh)?)?;
         let disks: Option<PathBuf> = self.dir.parent().map(|run| run.join("disks"));
-        let disks = disks.context("a deployment lies in a run")?;
+        let disks = disks.context("the deployment has no run directory")?;
         let plain = format!("{name}-{id}");
         let thin = self.nodes[at].image.is_thin();
         let image = Image::over(&dir, &disks, &plain, IMAGE_MIB, thin)?;

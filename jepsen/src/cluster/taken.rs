@@ -1,4 +1,4 @@
-//! Disks as a thief has them: copied from stopped nodes, or while they work.
+//! Copies the disks, keys and memory of nodes for the simulated attacker.
 
 use super::Cluster;
 use crate::machine::image::without_holes;
@@ -7,31 +7,31 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Where stolen disks and keys lie, below a run's directory.
+/// The subdirectory of a run that holds the copies.
 pub const STOLEN: &str = "stolen";
 
-/// What was taken of one node. Files are named from the run's directory on.
+/// The files stolen from one node. Paths are relative to the run's directory.
 #[derive(Clone, Debug)]
 pub struct Taken {
     pub site: String,
-    /// Whether that is a custodian.
     custodian: bool,
     node: u64,
-    /// The disk, and logs.
+    /// The disk image and logs.
     pub files: Vec<String>,
-    /// The node's memory when no key may lie open there.
+    /// Memory dumps that must not contain keys.
     pub cores: Vec<String>,
-    /// Its memory when some must.
+    /// Memory dumps that must contain keys, as a control.
     pub busy: Vec<String>,
     /// A custodian's vault, and the key file that opens it.
     vault: Option<(String, String)>,
 }
 
 impl Cluster {
-    /// Copies a node's disk without its empty blocks, its vault and its key. A node that runs goes on: its file system
-    /// stands still for that long. One that does not loses its disk.
+    /// Copies a node's disk, vault and key file.
+    ///
+    /// A running node's file system is frozen meanwhile. A stopped node's is left unmounted.
     pub fn take_disk(&mut self, at: usize, when: &str) -> anyhow::Result<Taken> {
-        let dir = self.dir.parent().context("a deployment lies in a run")?;
+        let dir = self.dir.parent().context("the deployment has no run directory")?;
         let into = dir.join(STOLEN);
         std::fs::create_dir_all(&into)?;
         let node = &mut self.nodes[at];
@@ -68,9 +68,9 @@ impl Cluster {
         })
     }
 
-    /// Copies what lies in a running node's memory; the file, named from the run's directory on.
+    /// Dumps a running node's memory, and returns the file's relative path.
     pub fn take_memory(&self, at: usize, when: &str) -> anyhow::Result<String> {
-        let dir = self.dir.parent().context("a deployment lies in a run")?;
+        let dir = self.dir.parent().context("the deployment has no run directory")?;
         std::fs::create_dir_all(dir.join(STOLEN))?;
         let node = &self.nodes[at];
         let named = format!("{STOLEN}/{}-{when}.core", node.name.replace('/', "-"));
@@ -80,7 +80,7 @@ impl Cluster {
     }
 }
 
-/// What was taken, place by place, as `attack.json` has it.
+/// Groups stolen files by site, in the format of `attack.json`.
 pub fn sites<'a>(all: impl IntoIterator<Item = &'a Taken>) -> Vec<Value> {
     #[derive(Default)]
     struct Site<'a> {

@@ -1,13 +1,9 @@
-//! The topologies that come with the harness, and their addresses.
-//!
-//! A topology is the product's own `topology.toml` (`quorate deploy topology`
-//! prints one); the harness gives every node an address of its own.
+//! The built-in topologies, in the format of `quorate deploy topology`, and node addresses.
 
 use anyhow::{Context, bail, ensure};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-/// Names of the built-in ones, with what they are.
 pub const BUILT_IN: &[(&str, &str)] = &[
     ("tiny", "home of three, three custodians of one node each, any 2: six processes"),
     ("small", "home of three, five custodians of one node each, any 3: eight processes"),
@@ -15,13 +11,13 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("wide", "home of three, three custodians of three nodes each, any 2: twelve processes"),
 ];
 
-/// Options of every built-in topology: snapshots and leases come and go within a short run.
+/// Small limits, so that even a short run takes snapshots and expires leases.
 const OPTIONS: &str = "[options]\nshards = 2\nsnapshot_entries = 200\nlease_ms_max = 5000\n";
 
 /// The clients' address at the switch.
 pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
-/// Jurisdictions of built-in topologies, with entities that are not each other's.
+/// The jurisdiction and legal entity of each built-in custodian.
 const PLACES: [(&str, &str); 5] = [
     ("ch", "Helvetia Keys AG"),
     ("is", "Lyklar ehf."),
@@ -55,7 +51,7 @@ const ROUND_TRIPS_MS: &[(&str, &str, u32)] = &[
     ("de", "nl", 8),
 ];
 
-/// The round trip between two jurisdictions; none within one, 100 ms where the table has none.
+/// Returns 0 within a jurisdiction, and 100 ms for pairs that are not in the table.
 pub fn round_trip_ms(a: &str, b: &str) -> u32 {
     if a == b {
         return 0;
@@ -85,7 +81,7 @@ fn built_in(threshold: u32, nodes: &[usize]) -> String {
     out
 }
 
-/// The text of a topology by its name, or of a file.
+/// Returns the text of a built-in topology or of a file.
 pub fn find(name: &str) -> anyhow::Result<String> {
     Ok(match name {
         "tiny" => built_in(2, &[1, 1, 1]),
@@ -100,15 +96,12 @@ pub fn find(name: &str) -> anyhow::Result<String> {
     })
 }
 
-/// `text` with an address of its own for each node: `10.77.C.N`, the home's C being 1.
+/// Gives node N of cluster C the address `10.77.C.N`. The home is cluster 1.
 pub fn with_addresses(text: &str) -> anyhow::Result<String> {
     let mut table: toml::Table = text.parse().context("the topology")?;
     let give = |entity: &mut toml::Value, cluster: usize| -> anyhow::Result<()> {
         let entity = entity.as_table_mut().context("an entity must be a table")?;
-        ensure!(
-            !entity.contains_key("hosts"),
-            "the topology names hosts; here the harness gives the addresses"
-        );
+        ensure!(!entity.contains_key("hosts"), "remove `hosts`: the harness assigns addresses");
         let nodes = entity.get("nodes").and_then(toml::Value::as_integer);
         let nodes = nodes.unwrap_or(3);
         ensure!((1..=9).contains(&nodes), "nodes = {nodes}: must be 1 to 9");

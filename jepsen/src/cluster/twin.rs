@@ -1,19 +1,19 @@
-//! A custodian that runs a second time, from a copy of its disk and with the same keys. One auditor, at a port of his own,
-//! reaches the second one where everybody else reaches the first.
+//! Forks a custodian: starts a second instance from a copy of its disk, with the same keys.
+//!
+//! The switch redirects one auditor to the fork. All others still reach the original.
 
+use super::Cluster;
 use super::quorate::Quorate;
-use super::{Cluster, NETNS_PREFIX};
 use crate::machine::image::Image;
-use crate::machine::inside::command_in;
+use crate::machine::inside::{NETNS_PREFIX, command_in};
 use crate::machine::process::{Process, binary};
 use crate::machine::run;
 use anyhow::Context;
 use std::net::Ipv4Addr;
 
-/// Whom it deceives.
 const AUDITOR: &str = "auditor";
 const SECOND: &str = "second";
-/// Their ports at the switch. Nobody is sent to the second one by its own address.
+/// Additional switch ports. The fork's own address is never used.
 pub(super) const PORTS: [(&str, Ipv4Addr); 2] =
     [(AUDITOR, Ipv4Addr::new(10, 77, 0, 2)), (SECOND, Ipv4Addr::new(10, 77, 0, 3))];
 
@@ -25,7 +25,6 @@ pub(super) fn device(port: &str) -> String {
     format!("qj-{port}")
 }
 
-/// The second one, while it runs.
 pub struct Twin {
     /// The `quorate` program as the deceived auditor runs it.
     pub auditor: Quorate,
@@ -35,7 +34,6 @@ pub struct Twin {
 }
 
 impl Cluster {
-    /// Starts a node a second time from its disk as it is now.
     pub fn start_twin(&mut self, at: usize) -> anyhow::Result<Twin> {
         let node = &self.nodes[at];
         let image = node.image.copied(&self.dir.join(SECOND))?;
@@ -52,7 +50,7 @@ impl Cluster {
             rule.instead = Some(second);
         });
         let config = node.place.config.file_name();
-        let config = config.context("a configuration has a name")?;
+        let config = config.context("the configuration has no file name")?;
         let mut command = command_in(&netns(SECOND), &binary("quorate-node")?);
         command.arg("--config").arg(image.mount.join(config));
         let log = node.log.with_file_name("second.log");
@@ -64,7 +62,7 @@ impl Cluster {
         })
     }
 
-    /// Ends it; from then on the auditor reaches the first one.
+    /// Stops the fork, and reconnects the auditor to the original.
     pub fn end_twin(&mut self, twin: &mut Twin) -> anyhow::Result<()> {
         twin.process = None;
         let ip = ["-n", &netns(SECOND), "addr"];

@@ -1,10 +1,7 @@
-//! Histories as EDN (github.com/edn-format/edn), one operation a line, as
-//! Jepsen's `history.edn` has them: Elle and Knossos read these files.
+//! Histories as EDN (github.com/edn-format/edn), one operation per line, for Elle and Knossos.
 //!
-//! Read is what histories need: nil, booleans, whole numbers, text, keywords,
-//! vectors, lists and maps with keyword keys; a tag before a map
-//! (`#jepsen.history.Op{…}`) is skipped. Floats, sets, characters, symbols and
-//! other tags are refused by name.
+//! The parser supports nil, booleans, integers, strings, keywords, vectors, lists, and maps with
+//! keyword keys. It skips a tag before a map (`#jepsen.history.Op{…}`), and rejects all else.
 
 use super::{DEPTH_MAX, History, Op, Value, fields_of, is_name, op_from_fields};
 use std::fmt::{self, Write as _};
@@ -67,7 +64,7 @@ fn write_text(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
             '\n' => out.write_str("\\n")?,
             '\r' => out.write_str("\\r")?,
             '\t' => out.write_str("\\t")?,
-            // Others that would break a line or a terminal; EDN has \uXXXX for 16 bits.
+            // These would break a line or a terminal. All fit into EDN's \uXXXX.
             c if c.is_control() || c == '\u{2028}' || c == '\u{2029}' => {
                 write!(out, "\\u{:04x}", c as u32)?;
             }
@@ -112,20 +109,10 @@ impl<'a> Reader<'a> {
         self.at += c.len_utf8();
         Some(c)
     }
-    /// White space, commas, comments to the end of the line.
+    /// Skips white space, commas and comments.
     fn space(&mut self) {
-        while let Some(c) = self.peek() {
-            match c {
-                ',' => {}
-                ';' => {
-                    self.at = self.text.len();
-                    return;
-                }
-                c if c.is_whitespace() => {}
-                _ => return,
-            }
-            self.next();
-        }
+        let rest = self.rest().trim_start_matches(|c: char| c == ',' || c.is_whitespace());
+        self.at = self.text.len() - if rest.starts_with(';') { 0 } else { rest.len() };
     }
     fn eat(&mut self, wanted: char) -> bool {
         self.space();
@@ -135,7 +122,7 @@ impl<'a> Reader<'a> {
         }
         there
     }
-    /// A run of characters that are not delimiters.
+    /// Reads up to the next delimiter.
     fn token(&mut self) -> &'a str {
         let rest = self.rest();
         let end = rest
@@ -144,7 +131,7 @@ impl<'a> Reader<'a> {
         self.at += end;
         &rest[..end]
     }
-    /// Only a tag right before a map names a record; its class does not matter here.
+    /// Skips a record tag before a map, and rejects other tags.
     fn skip_tag(&mut self) -> Result<(), String> {
         self.space();
         if self.peek() != Some('#') {
@@ -189,13 +176,13 @@ impl<'a> Reader<'a> {
         let mut out = std::collections::BTreeMap::new();
         for (name, value) in self.entries(depth)? {
             if out.insert(name.clone(), value).is_some() {
-                return Err(format!(":{name} stands twice in a map"));
+                return Err(format!(":{name} occurs twice in a map"));
             }
         }
         Ok(Value::Map(out))
     }
 
-    /// Keyword and value pairs up to the closing brace.
+    /// Reads keyword and value pairs up to the closing brace.
     fn entries(&mut self, depth: usize) -> Result<Vec<(String, Value)>, String> {
         let mut all = Vec::new();
         while !self.eat('}') {

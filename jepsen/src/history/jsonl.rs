@@ -1,9 +1,7 @@
-//! Histories as JSON, one operation a line.
+//! Histories as JSON, one operation per line.
 //!
-//! JSON has no keywords: they are written as text with a leading colon
-//! (`":append"`), and a text that itself begins with a colon gets one more
-//! (`"::x"` is the text `:x`), so that reading gives back what was written.
-//! Field names and map keys are keywords without the colon.
+//! Keywords are written as strings with a leading colon (`":append"`). A string that starts with a
+//! colon gets a second one. Field names and map keys have no colon.
 
 use super::{DEPTH_MAX, History, Op, Value, fields_of, is_name, op_from_fields};
 use serde_json::Value as Json;
@@ -14,7 +12,6 @@ pub(crate) fn read(from: impl BufRead) -> Result<History, String> {
     super::read_lines(from, parse)
 }
 
-/// Writes a history.
 pub fn write(history: &History, mut to: impl Write) -> std::io::Result<()> {
     for op in history.ops() {
         let fields = fields_of(op).into_iter();

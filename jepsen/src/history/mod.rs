@@ -1,8 +1,7 @@
-//! What clients and the nemesis did and saw, in the order the harness saw it.
+//! The operations of clients and the nemesis, in the order that the harness observed them.
 //!
-//! An [`Op`] is one line. A [`History`] is a list of them that passed every rule of [`History::new`], so that no
-//! checker has to doubt it again. The form is Jepsen's: `{:index 7, :time 12, :process 3, :type :ok, :f :read,
-//! :value [5 1]}`.
+//! An [`Op`] is one line in Jepsen's format: `{:index 7, :time 12, :process 3, :type :ok, :f :read,
+//! :value [5 1]}`. A [`History`] is a validated list of them.
 
 pub(crate) mod edn;
 pub mod jsonl;
@@ -16,14 +15,10 @@ pub(crate) use pairs::Fault;
 pub use pairs::{History, Operation};
 pub use value::Value;
 
-/// Most operations in one history.
 const OPS_MAX: usize = 10_000_000;
-/// Longest line of a history file, in bytes.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Deepest nesting of a value.
 const DEPTH_MAX: usize = 32;
 
-/// Who acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Process {
     /// A client, one operation at a time. After an `info` its number is never used again.
@@ -41,23 +36,19 @@ impl std::fmt::Display for Process {
     }
 }
 
-/// What a line says about its operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// It began.
     Invoke,
-    /// It happened.
     Ok,
     /// It certainly did not happen, and never will.
     Fail,
-    /// It may have happened, or may yet.
+    /// It may have taken effect, or may still do so.
     Info,
 }
 
 impl Kind {
     const ALL: [Kind; 4] = [Kind::Invoke, Kind::Ok, Kind::Fail, Kind::Info];
 
-    /// Its name in a history file.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Invoke => "invoke",
@@ -71,24 +62,19 @@ impl Kind {
 /// One line of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// Its place in the history, from 0.
     pub index: u64,
     /// Nanoseconds since the run began, by the harness's monotonic clock.
     pub time: u64,
-    /// Who acts.
     pub process: Process,
-    /// What the line says.
     pub kind: Kind,
     /// The function: `read`, `append`, `kill`, … See `is_name`.
     pub f: String,
     /// Argument of an invocation, result of a completion.
     pub value: Value,
-    /// Why it failed or is not known, in words.
     pub error: Option<String>,
 }
 
-/// Names of functions and keywords: `[a-z][a-z0-9_-]*`, at most 64 bytes. They
-/// are keywords in EDN, so nothing in them may need quoting there.
+/// Whether `text` matches `[a-z][a-z0-9_-]{0,63}`, and so is a valid EDN keyword.
 fn is_name(text: &str) -> bool {
     let valid = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
     (1..=64).contains(&text.len())
@@ -96,7 +82,6 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(valid)
 }
 
-/// Reads lines, each at most [`LINE_BYTES_MAX`], and parses the non-empty ones.
 fn read_lines(
     mut from: impl std::io::BufRead,
     parse: impl Fn(&str) -> Result<Op, String>,
@@ -126,7 +111,6 @@ fn read_lines(
     History::new(ops)
 }
 
-/// Puts an operation together from named fields, whichever the file's form.
 fn op_from_fields(all: Vec<(String, Value)>) -> Result<Op, String> {
     let mut fields = std::collections::BTreeMap::new();
     for (name, field) in all {
@@ -134,7 +118,7 @@ fn op_from_fields(all: Vec<(String, Value)>) -> Result<Op, String> {
             return Err(format!("unknown field {name:?}"));
         }
         if fields.insert(name.clone(), field).is_some() {
-            return Err(format!("{name} stands twice"));
+            return Err(format!("{name} occurs twice"));
         }
     }
     let mut take = |name: &str| fields.remove(name).ok_or_else(|| format!("{name} is missing"));
@@ -170,7 +154,6 @@ fn op_from_fields(all: Vec<(String, Value)>) -> Result<Op, String> {
     })
 }
 
-/// The fields of an operation in the order they are written.
 fn fields_of(op: &Op) -> Vec<(&'static str, Value)> {
     // Times of 2^63 ns are 292 years; `History::new` refuses more.
     let int = |n: u64| Value::Int(n as i64);

@@ -1,41 +1,36 @@
-//! Which completion belongs to which invocation, and whether the lines can be a history at all. A checker that is fed
-//! nonsense proves nonsense, so a line that breaks a rule is refused and named.
+//! Validates a history and pairs invocations with completions. Checkers rely on this validation.
 
 use super::{DEPTH_MAX, Kind, OPS_MAX, Op, Process, is_name};
 use std::collections::BTreeMap;
 
-/// Lines that passed every rule, and their pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     ops: Vec<Op>,
-    /// For each line the other half of its operation.
+    /// For each line, the index of the other half of its operation.
     partner: Vec<Option<u32>>,
 }
 
-/// A fault, from its injection to its end.
+/// The start and end of a fault's injection and of its recovery.
+///
+/// If the fault has no `recover-…` operation, the last three are the same line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault<'a> {
-    /// When the nemesis began to inject it.
     pub(crate) begun: &'a Op,
-    /// When it was there; without a `recover-…` of its own, when the fault was over.
     pub(crate) injected: Option<&'a Op>,
-    /// When recovery began; without a `recover-…` of its own, when the fault was over.
     pub(crate) recovering: Option<&'a Op>,
-    /// When it was over; `None` if it lasts to the end.
+    /// `None` if the fault lasts until the end of the history.
     pub(crate) ended: Option<&'a Op>,
 }
 
-/// One operation from end to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation<'a> {
-    /// How it began. For the nemesis the first of two `info`.
+    /// For the nemesis, the first of two `info` lines.
     pub invoked: &'a Op,
-    /// How it ended; `None` while open at the end, which means the same as `info`.
+    /// `None` if still open at the end, which is equivalent to `info`.
     pub completed: Option<&'a Op>,
 }
 
 impl Operation<'_> {
-    /// What is known about its effect: `info` while it is open.
     pub fn outcome(&self) -> Kind {
         self.completed.map_or(Kind::Info, |op| op.kind)
     }
@@ -87,7 +82,6 @@ impl History {
         Ok(Self { ops, partner })
     }
 
-    /// The lines.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
@@ -98,8 +92,7 @@ impl History {
         other.map(|i| &self.ops[i as usize])
     }
 
-    /// Faults in the order they began. A nemesis that writes `kill` and later `recover-kill` holds its fault between
-    /// them; one that never recovers holds it from its first `info` to its second.
+    /// Returns the faults in order of injection, pairing `kill` with `recover-kill`, for example.
     pub(crate) fn faults(&self) -> Vec<Fault<'_>> {
         let mut out: Vec<Fault<'_>> = Vec::new();
         for op in self.operations().filter(|op| op.invoked.process == Process::Nemesis) {
@@ -121,11 +114,11 @@ impl History {
         out
     }
 
-    /// Operations from end to end, in the order they began.
+    /// Yields the operations in order of invocation.
     pub fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
         self.ops.iter().enumerate().filter_map(|(place, op)| {
             let other = self.partner[place].map(|i| i as usize);
-            // The later half was told with the earlier one.
+            // A completion was already yielded with its invocation.
             (other.is_none_or(|o| o > place))
                 .then(|| Operation { invoked: op, completed: other.map(|o| &self.ops[o]) })
         })
@@ -160,7 +153,7 @@ fn check_shape(place: u64, before: u64, op: &Op) -> Result<(), String> {
     })
 }
 
-/// One line of one client; the invocation it completes, if it does.
+/// Advances a client's state by one line. For a completion, returns the invocation's index.
 fn step(client: &mut Client, place: usize, op: &Op, ops: &[Op]) -> Result<Option<usize>, String> {
     match (&*client, op.kind) {
         (Client::Ended(ended), _) => Err(format!("acts after its info at {ended}")),

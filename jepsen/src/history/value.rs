@@ -1,25 +1,17 @@
-//! Arguments and results: the part of EDN that histories need and that JSON
-//! can carry too. No floats: they have no equality worth the name.
+//! Arguments and results: a subset of EDN that JSON can express. Floats lack a total equality.
 
 use std::collections::BTreeMap;
 
-/// An argument or a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Value {
-    /// Nothing, or not known.
     #[default]
     Nil,
-    /// True or false.
     Bool(bool),
-    /// A whole number.
     Int(i64),
-    /// Text.
     Text(String),
-    /// A name of the vocabulary, such as `:append`. See `is_name`.
+    /// For example `:append`. See `is_name`.
     Keyword(String),
-    /// Values in order.
     List(Vec<Value>),
-    /// Values by keyword, in order of the keyword.
     Map(BTreeMap<String, Value>),
 }
 
@@ -46,7 +38,7 @@ impl Value {
         }
     }
 
-    /// What kind of value it is, in words.
+    /// Describes the type for error messages.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Value::Nil => "nil",
@@ -68,7 +60,6 @@ impl Value {
         }
     }
 
-    /// Whether every keyword in it is a name.
     pub(super) fn has_valid_names(&self) -> bool {
         match self {
             Value::Keyword(name) => super::is_name(name),

@@ -2,34 +2,31 @@
 
 use super::{run, text};
 use anyhow::{Context, bail, ensure};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// How names of image files end.
 pub const SUFFIX: &str = ".quorate.img";
-/// Longest wait for a mount to become free, in tries of 50 ms.
+/// Attempts are 50 ms apart.
 const UMOUNT_TRIES_MAX: u32 = 100;
-/// What is left out of a copy when it is empty, in bytes.
 const BLOCK: usize = 4096;
-/// What is left free for a file system that is to be full.
+/// Free space that remains on a "full" file system.
 const FULL_LEFT_KIB: u64 = 16;
 
 /// An image mounted over a node's directory.
 #[derive(Debug)]
 pub struct Image {
     pub file: PathBuf,
-    /// Where it is mounted.
     pub mount: PathBuf,
     mounted: bool,
-    /// The small tmpfs that the file lies on, where fsync is to fail.
+    /// For a thinly provisioned image, the tmpfs behind it. Shrinking that makes fsync fail.
     thin: Option<PathBuf>,
 }
 
 impl Image {
-    /// Makes an image of `size_mib` in `dir` with what `place` holds, and mounts it
-    /// there. A `thin` one lies on a tmpfs that can be made smaller than the image.
+    /// Creates an image in `dir` with the contents of `place`, and mounts it over `place`.
     pub fn over(
         place: &Path,
         dir: &Path,
@@ -62,7 +59,7 @@ impl Image {
         Ok(image)
     }
 
-    /// A copy of it as it is at this moment, mounted at `place`. Its node works on.
+    /// Mounts a snapshot of the image at `place`.
     pub fn copied(&self, place: &Path) -> anyhow::Result<Self> {
         let file = self.file.with_extension("second");
         self.copy_to(&file)?;
@@ -72,7 +69,7 @@ impl Image {
         Ok(copy)
     }
 
-    /// Copies it as it is at this moment, while its node works.
+    /// Writes a consistent snapshot while the node keeps running.
     pub fn copy_to(&self, file: &Path) -> anyhow::Result<()> {
         let mount = text(&self.mount)?;
         run("fsfreeze", &["--freeze", mount])?;
@@ -81,12 +78,11 @@ impl Image {
         copied.map(drop)
     }
 
-    /// Whether the room behind it can be taken away.
     pub fn is_thin(&self) -> bool {
         self.thin.is_some()
     }
 
-    /// Somebody else's disk, which is not ours to touch.
+    /// Returns a placeholder for a disk that the harness does not manage.
     pub fn foreign(place: &Path) -> Self {
         Self { file: PathBuf::new(), mount: place.to_owned(), mounted: false, thin: None }
     }
@@ -113,41 +109,35 @@ impl Image {
         bail!("{} stays busy: {why:?}", self.mount.display())
     }
 
-    /// Cuts its power: what is not durable yet is gone.
+    /// Simulates a power cut, which loses all unsynced data.
     pub fn cut(&self) -> anyhow::Result<()> {
-        crate::sys::cut_power(&self.mount)
+        crate::machine::sys::cut_power(&self.mount)
             .with_context(|| format!("cut the power of {}", self.mount.display()))
     }
 
-    /// Everything that follows a cut: unmount, check, mount. Its processes must have ended.
+    /// Unmounts, repairs and remounts the image. Its node must have exited.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        if self.mounted {
-            self.unmount()?;
-        }
+        self.put_away()?;
         let file = text(&self.file)?;
         let sound = ["-p", "-y"].iter().any(|how| {
             let out = Command::new("e2fsck").args([how, file]).output();
-            // 0: sound, 1 and 2: repaired.
+            // 0 means clean, 1 and 2 mean repaired.
             out.is_ok_and(|o| o.status.code().is_some_and(|c| c < 4))
         });
         ensure!(sound, "{file} cannot be repaired");
         self.mount()
     }
 
-    /// Takes it out of its node, whose process must have ended: from now on it is a file.
+    /// Unmounts the image if it is mounted. Its node must have exited.
     pub fn put_away(&mut self) -> anyhow::Result<()> {
-        match self.mounted {
-            true => self.unmount(),
-            false => Ok(()),
-        }
+        if self.mounted { self.unmount() } else { Ok(()) }
     }
 
-    /// Where the file lies that fills it.
     fn filler(&self) -> PathBuf {
         self.mount.join("filler.quorate-jepsen")
     }
 
-    /// Fills it up: the next write that needs room fails.
+    /// Fills the file system, and returns the number of bytes written.
     pub fn fill(&self) -> anyhow::Result<u64> {
         let mut file = std::fs::File::create(self.filler())?;
         let (mut size, mut filled) = (4 << 20, 0);
@@ -159,7 +149,7 @@ impl Image {
                 Err(e) => return Err(e.into()),
             }
         }
-        // Delayed allocation: the blocks are taken now.
+        // Force the delayed allocation of the blocks.
         let _ = file.sync_all();
         ensure!(filled > 0, "{} was full before", self.mount.display());
         Ok(filled)
@@ -170,15 +160,14 @@ impl Image {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e.into()),
             _ => {}
         }
-        // Or the next power cut brings it back.
+        // Sync the directory, or the next power cut would restore the file.
         Ok(std::fs::File::open(&self.mount)?.sync_all()?)
     }
 
-    /// Takes the room behind a thin image away: from now on writes to new blocks
-    /// are accepted and fail when they are to be made durable.
+    /// Shrinks the backing tmpfs, so that writes to new blocks succeed but fsync fails.
     pub fn starve(&self) -> anyhow::Result<()> {
-        let at = self.thin.as_deref().context("the image is not a thin one")?;
-        // A tmpfs can shrink to what is used, not below; tell it by the pages used.
+        let at = self.thin.as_deref().context("the image is not thinly provisioned")?;
+        // A tmpfs cannot shrink below its current usage.
         let out = run("df", &["-k", "--output=used", text(at)?])?;
         let printed = String::from_utf8_lossy(&out.stdout).into_owned();
         let used: u64 = printed
@@ -192,47 +181,35 @@ impl Image {
     }
 
     pub fn feed(&self, size_mib: u64) -> anyhow::Result<()> {
-        let at = self.thin.as_deref().context("the image is not a thin one")?;
+        let at = self.thin.as_deref().context("the image is not thinly provisioned")?;
         let size = format!("remount,size={}m", size_mib + 16);
         run("mount", &["-o", &size, text(at)?])?;
         Ok(())
     }
 }
 
-/// Copies a disk without its empty blocks: what lay together lies together.
+/// Copies an image without its all-zero blocks. Adjacent data stays adjacent.
 pub fn without_holes(from: &Path, to: &Path) -> anyhow::Result<()> {
     let mut from = std::fs::File::open(from)?;
     let mut to = std::io::BufWriter::new(std::fs::File::create(to)?);
-    let (empty, mut chunk) = (vec![0u8; BLOCK], vec![0u8; BLOCK * 256]);
+    let (zeros, mut chunk) = ([0; BLOCK], Vec::with_capacity(BLOCK * 256));
     loop {
-        // An image is a whole number of blocks, so whole reads are, too.
-        let mut have = 0;
-        while have < chunk.len() {
-            match from.read(&mut chunk[have..])? {
-                0 => break,
-                n => have += n,
-            }
-        }
-        if have == 0 {
+        chunk.clear();
+        if (&mut from).take(BLOCK as u64 * 256).read_to_end(&mut chunk)? == 0 {
             return Ok(to.flush()?);
         }
-        for block in chunk[..have].chunks(BLOCK) {
-            if *block != empty[..block.len()] {
-                to.write_all(block)?;
-            }
+        for block in chunk.chunks(BLOCK).filter(|block| !zeros.starts_with(block)) {
+            to.write_all(block)?;
         }
     }
 }
 
 /// Flips one bit of a file at `offset`.
 pub fn flip(file: &Path, offset: u64, bit: u8) -> anyhow::Result<()> {
-    let mut f = std::fs::File::options().read(true).write(true).open(file)?;
+    let f = std::fs::File::options().read(true).write(true).open(file)?;
     let mut byte = [0u8];
-    f.seek(SeekFrom::Start(offset))?;
-    f.read_exact(&mut byte)?;
-    byte[0] ^= 1 << (bit % 8);
-    f.seek(SeekFrom::Start(offset))?;
-    f.write_all(&byte)?;
+    f.read_exact_at(&mut byte, offset)?;
+    f.write_all_at(&[byte[0] ^ (1 << (bit % 8))], offset)?;
     Ok(f.sync_all()?)
 }
 

@@ -1,4 +1,4 @@
-//! A run's own namespaces.
+//! Isolates a run in its own network, mount and process namespaces.
 //!
 //! ```text
 //!  quorate-jepsen run …            outside: waits, passes the exit code on
@@ -15,15 +15,15 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// Set for the process inside.
+pub const NETNS_PREFIX: &str = "qj-";
+/// Set in the environment of the inner process.
 const INSIDE: &str = "QUORATE_JEPSEN_INSIDE";
 
-/// Whether this is the process inside.
 pub fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Runs this program again with the same arguments in namespaces of its own; its exit code.
+/// Runs this program again in new namespaces, and returns its exit code.
 pub async fn run_inside() -> anyhow::Result<u8> {
     let exe = std::env::current_exe().context("find this program")?;
     let mut child = tokio::process::Command::new("unshare")
@@ -43,7 +43,7 @@ pub async fn run_inside() -> anyhow::Result<u8> {
                 let code = status?.code().and_then(|c| u8::try_from(c).ok());
                 return Ok(code.unwrap_or(crate::verdict::EXIT_HARNESS_FAILED));
             }
-            // The terminal sends it to the one inside, too, which then ends in order.
+            // The inner process also gets the signal, and shuts down gracefully.
             _ = tokio::signal::ctrl_c() => {}
         }
     }
@@ -61,14 +61,15 @@ pub fn settle() -> anyhow::Result<()> {
         .context("start a thread")?;
     super::run("ip", &["link", "set", "lo", "up"])?;
     let_go_of_others_disks()?;
-    // Names of network namespaces stay inside.
+    // Keep the names of network namespaces private to this run.
     std::fs::create_dir_all("/run/netns").context("make /run/netns")?;
     super::run("mount", &["-t", "tmpfs", "tmpfs", "/run/netns"])?;
     Ok(())
 }
 
-/// A copy of a mount keeps its file system alive when its owner unmounts it: images of others on
-/// this machine are unmounted in here, but not what this run is started from or writes to.
+/// Unmounts inherited loop devices in this namespace, except those that the run uses.
+///
+/// An inherited mount would keep its file system busy after the owner unmounts it.
 fn let_go_of_others_disks() -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").context("read the mounts")?;
     let own: Vec<PathBuf> = std::env::args_os()
@@ -91,28 +92,26 @@ fn let_go_of_others_disks() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes a network namespace of that name with its loopback up.
+/// Creates a network namespace and brings up its loopback interface.
 pub fn add_netns(name: &str) -> anyhow::Result<()> {
     super::run("ip", &["netns", "add", name])?;
     super::run("ip", &["-n", name, "link", "set", "lo", "up"])?;
     Ok(())
 }
 
-/// A command to run in the network namespace of that name.
 pub fn command_in(netns: &str, program: &std::path::Path) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{netns}")).arg("--").arg(program);
     command
 }
 
-/// What earlier runs left behind on this machine, in words. With namespaces of
-/// their own nothing should be.
+/// Describes the namespaces and loop devices of earlier runs. There should be none.
 pub fn leftovers() -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     let netns = Command::new("ip").args(["netns", "list"]).output();
     let netns = netns.context("run ip netns list")?;
     for line in String::from_utf8_lossy(&netns.stdout).lines() {
-        if line.starts_with(crate::cluster::NETNS_PREFIX) {
+        if line.starts_with(NETNS_PREFIX) {
             found.push(format!("network namespace {line}: ip netns delete it"));
         }
     }

@@ -1,4 +1,4 @@
-//! The memory of a running process, as a thief with root at its machine has it.
+//! Dumps the memory of a running process, as an attacker with root access could.
 
 use anyhow::Context;
 use std::fs::File;
@@ -6,12 +6,10 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Read at once.
 const CHUNK: usize = 1 << 20;
-/// Left out when it is empty.
 const PAGE: usize = 4096;
 
-/// Addresses that a process can write to, from `/proc/PID/maps`.
+/// Parses the writable address ranges from `/proc/PID/maps`.
 fn regions(maps: &str) -> impl Iterator<Item = (u64, u64)> {
     maps.lines().filter_map(|line| {
         let mut words = line.split_ascii_whitespace();
@@ -22,7 +20,7 @@ fn regions(maps: &str) -> impl Iterator<Item = (u64, u64)> {
     })
 }
 
-/// Writes what lies in a process's memory to a file, without empty pages; how many bytes.
+/// Writes the non-zero pages of a process to a file, and returns the number of bytes.
 pub fn take(pid: u32, to: &Path) -> anyhow::Result<u64> {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let memory = File::open(format!("/proc/{pid}/mem")).context("open the memory")?;
@@ -32,7 +30,7 @@ pub fn take(pid: u32, to: &Path) -> anyhow::Result<u64> {
         let mut at = from;
         while at < to {
             let size = CHUNK.min((to - at) as usize);
-            // Guard pages, and what the kernel shows nobody, are passed over.
+            // Skip guard pages and other unreadable ones.
             let read = memory.read_at(&mut chunk[..size], at).unwrap_or(0);
             for page in chunk[..read].chunks(PAGE) {
                 if page.iter().any(|byte| *byte != 0) {

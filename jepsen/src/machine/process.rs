@@ -3,18 +3,13 @@
 use anyhow::{Context, bail};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
-
-/// A running process. One that was started here is killed when this is dropped; somebody else's
-/// is left alone.
-#[derive(Debug)]
-pub struct Process {
-    held: Held,
-}
+use std::time::Duration;
 
 #[derive(Debug)]
-enum Held {
+pub enum Process {
+    /// Started by the harness, and killed on drop.
     Child(Child),
+    /// Part of an attached deployment.
     Other(u32),
 }
 
@@ -28,10 +23,10 @@ impl Process {
             .stderr(out)
             .spawn()
             .with_context(|| format!("start {command:?}"))?;
-        Ok(Self { held: Held::Child(child) })
+        Ok(Self::Child(child))
     }
 
-    /// Somebody else's process that runs `program` with `argument`, if there is one.
+    /// Finds an existing process that runs `program` with `argument`.
     pub fn find(program: &str, argument: &Path) -> Option<Self> {
         let processes = std::fs::read_dir("/proc").ok()?.flatten();
         let mut pids = processes.filter_map(|p| p.file_name().to_str()?.parse::<u32>().ok());
@@ -42,32 +37,21 @@ impl Process {
             let first = words.next().unwrap_or_default();
             first.ends_with(program.as_bytes()) && words.any(|w| w == argument)
         });
-        found.map(|pid| Self { held: Held::Other(pid) })
+        found.map(Self::Other)
     }
 
     pub fn pid(&self) -> u32 {
-        match &self.held {
-            Held::Child(child) => child.id(),
-            Held::Other(pid) => *pid,
+        match self {
+            Self::Child(child) => child.id(),
+            Self::Other(pid) => *pid,
         }
     }
 
-    /// How it ended, if it did: exit code, or `None` for a signal.
+    /// If the process has exited, returns its exit code, which is `None` after a signal.
     pub fn ended(&mut self) -> Option<Option<i32>> {
-        match &mut self.held {
-            Held::Child(child) => child.try_wait().ok().flatten().map(|s| s.code()),
-            Held::Other(pid) => {
-                let there = Path::new(&format!("/proc/{pid}")).exists();
-                (!there).then_some(None)
-            }
-        }
-    }
-
-    pub fn kill(&mut self) {
-        if let Held::Child(child) = &mut self.held {
-            // Already gone is as good as killed.
-            let _ = child.kill();
-            let _ = child.wait();
+        match self {
+            Self::Child(child) => child.try_wait().ok().flatten().map(|s| s.code()),
+            Self::Other(pid) => (!Path::new(&format!("/proc/{pid}")).exists()).then_some(None),
         }
     }
 
@@ -77,28 +61,23 @@ impl Process {
         Ok(())
     }
 
-    /// Waits for its end.
     pub fn wait(&mut self, limit: Duration) -> anyhow::Result<Option<i32>> {
-        let until = Instant::now() + limit;
-        loop {
-            if let Some(code) = self.ended() {
-                return Ok(code);
-            }
-            if Instant::now() > until {
-                bail!("process {} still runs after {limit:?}", self.pid());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        super::poll(limit, 20, || self.ended().is_some());
+        self.ended().with_context(|| format!("process {} still runs after {limit:?}", self.pid()))
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.kill();
+        if let Self::Child(child) = self {
+            // The process may have exited already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 }
 
-/// A program of this project: beside this one, or in `QUORATE_BIN`.
+/// Finds one of the project's programs in `QUORATE_BIN`, or else next to this one.
 pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     if let Some(dir) = std::env::var_os("QUORATE_BIN") {
         let path = PathBuf::from(dir).join(name);
@@ -110,7 +89,7 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
         return Ok(path);
     }
     let exe = std::env::current_exe()?;
-    // Tests run from `deps`, one below.
+    // Test binaries are in the subdirectory `deps`.
     for dir in exe.ancestors().skip(1).take(2) {
         let path = dir.join(name);
         if path.is_file() {
@@ -123,7 +102,6 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     )
 }
 
-/// The last lines of a log.
 pub fn tail(log: &Path, lines: usize) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

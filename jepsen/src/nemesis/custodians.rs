@@ -1,22 +1,19 @@
-//! A custodian that is divided, and one that lies.
+//! Custodian faults: an isolated minority, and altered shares.
 
-use super::{Expect, Injection, Nemesis, Random, one_cluster, promise};
+use super::{Expect, Injection, Nemesis, Random, one_cluster, one_custodian, promise};
 use crate::cluster::{Cluster, health};
+use crate::machine::Ticker;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::json;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How often a divided custodian's node is asked for its metrics.
 const LOOK_EVERY: Duration = Duration::from_millis(400);
-/// Shares that were committed before a cut have left within this.
+/// Time for releases that were committed before the partition to complete.
 const IN_FLIGHT: Duration = Duration::from_secs(2);
 
-/// A node's counters at one moment: answered requests for shares, and shares that left.
+/// A sample of a node's counters of release requests and released shares.
 struct Count {
     at: Instant,
     asked: f64,
@@ -30,21 +27,21 @@ fn count(node: SocketAddr) -> Option<Count> {
     Some(Count { at: Instant::now(), asked, released })
 }
 
-/// The home reaches only one node of a custodian, and that one none of the others. Every other time another custodian is
-/// out of reach as well, so that the home cannot do without the divided one.
+/// Isolates one custodian node from its peers, and lets the home reach only that node.
+///
+/// Half the time a second custodian is cut off too, so that the home depends on the isolated node.
 #[derive(Default)]
 pub struct Minority {
-    /// All nodes that take no part.
+    /// The nodes that cannot serve the home.
     gone: Vec<usize>,
-    stop: Arc<AtomicBool>,
-    watch: Option<JoinHandle<Vec<Count>>>,
+    watch: Option<Ticker<Vec<Count>>>,
 }
 
 impl Nemesis for Minority {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         let members = one_cluster(cluster, rng, |c| c.role != "home" && c.nodes.len() > 2);
         let members = members.ok_or("no custodian has three nodes")?;
-        // Its leader is the one that could release something.
+        // Prefer the leader, because only it could release shares.
         let leads = members.iter().find(|at| !cluster.leads(**at).is_empty());
         Ok(leads.or(members.choose(rng)).copied().into_iter().collect())
     }
@@ -63,15 +60,11 @@ impl Nemesis for Minority {
         cluster.cut(&home, &rest);
         cluster.cut(&home, &other);
         self.gone = [members, other].concat();
-        let (plane, stop) = (cluster.nodes[nodes[0]].place.health, self.stop.clone());
-        self.watch = Some(std::thread::spawn(move || {
-            std::thread::sleep(IN_FLIGHT);
-            let mut seen = Vec::new();
-            while !stop.load(Ordering::Relaxed) {
-                seen.extend(count(plane));
-                std::thread::sleep(LOOK_EVERY);
+        let (plane, cut_at) = (cluster.nodes[nodes[0]].place.health, Instant::now());
+        self.watch = Some(Ticker::start(LOOK_EVERY, move |samples: &mut Vec<Count>| {
+            if cut_at.elapsed() >= IN_FLIGHT {
+                samples.extend(count(plane));
             }
-            seen
         }));
         Ok("the only node of its custodian that the home reaches".into())
     }
@@ -81,8 +74,7 @@ impl Nemesis for Minority {
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
-        self.stop.store(true, Ordering::Relaxed);
-        let seen = self.watch.take().and_then(|watch| watch.join().ok()).unwrap_or_default();
+        let seen = self.watch.take().map(Ticker::stop).unwrap_or_default();
         let (Some(first), Some(last)) = (seen.first(), seen.last()) else {
             return Err("the node's metrics could not be read".into());
         };
@@ -100,15 +92,13 @@ impl Nemesis for Minority {
             cluster.notes.add("answers", line);
         }
         match last.asked - first.asked {
-            0.0 => Err("nobody asked it for shares".into()),
+            0.0 => Err("it received no release request".into()),
             n => Ok(format!("it was asked {n} times")),
         }
     }
 }
 
-/// How a custodian counts shares that left.
 const RELEASES: &str = "quorate_custodian_releases_total";
-/// How a home counts shares that do not fit their commitments.
 const FALSE_SHARES: &str = "quorate_home_false_shares_total";
 
 /// A custodian that alters every share. Debug builds only.
@@ -125,7 +115,7 @@ fn total(cluster: &Cluster, nodes: &[usize], metric: &str) -> f64 {
 
 impl Nemesis for Liar {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        one_cluster(cluster, rng, |c| c.role != "home").ok_or("there is no custodian".into())
+        one_custodian(cluster, rng)
     }
 
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
@@ -142,7 +132,7 @@ impl Nemesis for Liar {
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
-        // It counts from its start on.
+        // The restart has reset this counter.
         let given = total(cluster, nodes, RELEASES) as u64;
         let caught = total(cluster, &cluster.home(), FALSE_SHARES) - self.caught_before;
         let custodian = &cluster.nodes[nodes[0]].cluster;
@@ -150,7 +140,7 @@ impl Nemesis for Liar {
         cluster.notes.add("liars", line);
         match caught > 0.0 {
             true => Ok(format!("a home reported it {caught} times")),
-            false => Err(format!("no home reported it, of {given} shares")),
+            false => Err(format!("the home reported none of {given} altered shares")),
         }
     }
 

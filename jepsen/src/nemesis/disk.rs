@@ -1,18 +1,18 @@
-//! Faults of disks: power cuts, full ones, ones whose fsync fails, flipped bits.
+//! Disk faults: power cuts, full disks, failing fsync and corrupted files.
 
 use super::{Expect, Injection, Nemesis, Random, Victims, home_node, promise};
-use crate::cluster::{Cluster, IMAGE_MIB, health};
+use crate::cluster::{Cluster, IMAGE_MIB};
 use crate::machine::image::flip;
 use anyhow::Context;
 use rand::RngExt;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Longest wait for a node to notice its disk, or to refuse to start on it.
+/// Time for a node to detect corruption at startup.
 const NOTICE_MAX: Duration = Duration::from_secs(10);
 
-/// Power cuts: writes that are not durable are lost, the processes end; later there is power again.
+/// A power cut, which kills the nodes and loses their unsynced writes.
 #[derive(Default)]
 pub struct Power(pub Victims);
 
@@ -52,14 +52,13 @@ impl Nemesis for Power {
     }
 }
 
-/// One home node's disk fails under it; the node must notice and stop by itself.
+/// A failure of one home node's disk. The node must detect it and stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failing {
-    /// Everything fails.
+    /// All I/O fails.
     Dead,
-    /// There is no room.
     Full,
-    /// Writes are accepted and then cannot be made durable, as on a thin volume without room.
+    /// Writes succeed but fsync fails, as on an exhausted thinly provisioned volume.
     Fsync,
 }
 
@@ -67,9 +66,9 @@ impl Nemesis for Failing {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
         let image = &cluster.nodes[nodes[0]].image;
         Ok(match self {
-            Self::Dead => image.cut().map(|()| "everything fails on its disk".into())?,
+            Self::Dead => image.cut().map(|()| "all disk I/O fails".into())?,
             Self::Full => format!("{} bytes of filler", image.fill()?).into(),
-            Self::Fsync => image.starve().map(|()| "no room behind the disk".into())?,
+            Self::Fsync => image.starve().map(|()| "the backing store is full".into())?,
         })
     }
 
@@ -88,8 +87,8 @@ impl Nemesis for Failing {
                 cluster.nodes[at].image.restart()?;
             }
             Self::Full => cluster.nodes[at].image.drain()?,
-            // Writes that fsync refused may be anywhere or nowhere, as after a power cut. Writes that it confirmed
-            // shortly before may be lost as well (docs/chaos.md), so a node that refuses this disk is right.
+            // Writes whose fsync failed may be lost, and so may some that were confirmed just
+            // before (docs/chaos.md). The node is therefore right to refuse this disk.
             Self::Fsync => {
                 let ended = !cluster.nodes[at].running();
                 cluster.nodes[at].image.feed(IMAGE_MIB)?;
@@ -104,29 +103,28 @@ impl Nemesis for Failing {
     }
 }
 
-/// How a file is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Harm {
-    /// One bit flips.
+    /// Flips one bit.
     Bit,
-    /// Its end is missing.
+    /// Truncates the file.
     End,
 }
 
-/// What undoes it.
 enum Undo {
     Bit(u64, u8),
     End(Vec<u8>),
 }
 
-/// A stopped node's data are damaged. A node that then refuses to start is right; the damage is
-/// undone for it. One that starts may find it later: it may be missing at the end.
+/// Corrupts a file of a stopped node.
+///
+/// If the node refuses to start, the damage is undone. Otherwise it may detect it later and stop.
 pub struct Damage {
     harm: Harm,
     done: Option<(PathBuf, Undo)>,
 }
 
-/// Most that is cut off a file, in bytes.
+/// Limit for a truncation, in bytes.
 const CUT_MAX: u64 = 64 << 10;
 
 impl Damage {
@@ -177,13 +175,8 @@ impl Nemesis for Damage {
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-        let (at, until) = (nodes[0], Instant::now() + NOTICE_MAX);
-        while cluster.nodes[at].running()
-            && health::ready(cluster.nodes[at].place.health).is_err()
-            && Instant::now() < until
-        {
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let at = nodes[0];
+        cluster.nodes[at].wait_started(NOTICE_MAX);
         if cluster.nodes[at].running() {
             return Ok(());
         }
@@ -200,7 +193,7 @@ impl Nemesis for Damage {
     }
 }
 
-/// Cuts a file off at `from`; returns the rest.
+/// Truncates a file at `from`, and returns the removed bytes.
 fn cut_off(file: &Path, from: u64) -> anyhow::Result<Vec<u8>> {
     let mut file = std::fs::File::options().read(true).write(true).open(file)?;
     let mut end = Vec::new();

@@ -1,23 +1,21 @@
-//! Old disks: a node, or a whole custodian, starts again with the disk of some seconds ago. And disks in
-//! the hands of a thief while their nodes work.
+//! Faults that copy disk images: rollbacks and theft.
 //!
-//! One home node has lost what it acknowledged: it must not go on under its old id, and is replaced when it
-//! says so. A custodian that comes back as a whole has lost entries of its log that others cosigned: it closes
-//! itself, and its operators, and those of the others, accept the loss, as docs/operations.md has it.
+//! A rolled-back home node must not continue under its old id, and is replaced. A rolled-back
+//! custodian must stop serving until all custodians accept the loss (docs/operations.md).
 
-use super::{Injection, Nemesis, Random, home_node, one_cluster};
+use super::{Injection, Nemesis, Random, home_node, one_custodian};
 use crate::cluster::quorate::again;
 use crate::cluster::{Cluster, health};
+use crate::machine::poll;
 use anyhow::Context;
 use serde_json::json;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Others cosign new entries within a second or two.
 const COSIGNED: Duration = Duration::from_secs(3);
-/// A custodian finds out what it lost within this, from its start on.
+/// Time for a restarted custodian to detect the rollback.
 const CLOSED_MAX: Duration = Duration::from_secs(40);
-/// How many entries a custodian's log has.
 const LOG_SIZE: &str = "quorate_custodian_log_entries";
 
 /// Copies disks when it is injected, and puts the copies back when it recovers.
@@ -35,7 +33,7 @@ impl Rollback {
     }
 }
 
-/// Entries in a custodian's log, as its most advanced node says.
+/// Returns the largest log size that any of the nodes reports.
 fn log_size(cluster: &Cluster, nodes: &[usize]) -> u64 {
     let of = |at: &usize| health::metric(cluster.nodes[*at].place.health, LOG_SIZE);
     let sizes = nodes.iter().filter_map(|at| of(at).ok());
@@ -47,11 +45,10 @@ impl Nemesis for Rollback {
         if !self.custodian {
             return home_node(cluster, rng);
         }
-        // Two that forget may lose keys for good: more than a policy's fault tolerance.
+        // A second rollback could exceed the policy's fault tolerance and lose keys.
         match cluster.nodes.iter().find(|n| n.lost_entries) {
             Some(node) => Err(format!("{} lost entries already", node.cluster)),
-            None => one_cluster(cluster, rng, |c| c.role != "home")
-                .ok_or("there is no custodian".into()),
+            None => one_custodian(cluster, rng),
         }
     }
 
@@ -63,7 +60,7 @@ impl Nemesis for Rollback {
             image.copy_to(&old)?;
             self.old.push((*at, old));
         }
-        Ok("its disk comes back as it is now".into())
+        Ok("its disk will be rolled back to this point".into())
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
@@ -91,20 +88,16 @@ impl Nemesis for Rollback {
     }
 }
 
-/// Waits until a custodian says that it lost a part of its log, notes whether it does, and has the loss accepted.
+/// Records whether a custodian detects its rollback, and if so accepts the loss.
 fn find_out(cluster: &mut Cluster, nodes: &[usize], kept: u64, lost: u64) -> anyhow::Result<()> {
     let name = cluster.nodes[nodes[0]].cluster.clone();
     let at_ms = cluster.notes.now_ms();
-    let until = Instant::now() + CLOSED_MAX;
     let closed = |at: &usize| {
         let said = health::get(cluster.nodes[*at].place.health, "/readyz");
         said.is_ok_and(|(_, body)| body.contains("closed:"))
     };
-    let mut closed_ms = None;
-    while lost > 0 && closed_ms.is_none() && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(200));
-        closed_ms = nodes.iter().any(closed).then(|| cluster.notes.now_ms());
-    }
+    let detected = lost > 0 && poll(CLOSED_MAX, 200, || nodes.iter().any(closed));
+    let closed_ms = detected.then(|| cluster.notes.now_ms());
     let line = json!({"custodian": name, "kept": kept, "lost": lost, "at_ms": at_ms, "closed_ms": closed_ms});
     cluster.notes.add("rollbacks", line);
     if closed_ms.is_none() {
@@ -113,7 +106,7 @@ fn find_out(cluster: &mut Cluster, nodes: &[usize], kept: u64, lost: u64) -> any
     for at in nodes {
         cluster.nodes[*at].lost_entries = true;
     }
-    // First its own operators, then those of the others, who would not cosign its new history.
+    // The other custodians must accept it too, or they would not cosign the new log.
     let others = cluster.layout.clusters[1..].iter().map(|c| &c.name);
     let others = others.filter(|other| **other != name);
     for custodian in [&name].into_iter().chain(others) {
@@ -134,8 +127,7 @@ fn accept(cluster: &Cluster, custodian: &str, log: &str) -> anyhow::Result<()> {
     cluster.quorate.run(&[&accept[..], &why].concat()).map(drop)
 }
 
-/// A thief copies every disk, vault and key, and custodians' memory, while the nodes work. At the end all of it is tried
-/// together with the homes' memory when nobody has read for longer than a lease lasts.
+/// Copies the disks, vaults, keys and memory of running nodes for the `theft` checker.
 pub struct Theft;
 
 impl Nemesis for Theft {
@@ -154,14 +146,14 @@ impl Nemesis for Theft {
                 if cluster.nodes[*at].home {
                     taken.busy.push(core);
                 } else {
-                    // Neither a message nor the key of one was ever there.
+                    // A custodian's memory must contain neither messages nor data keys.
                     taken.files.push(core.clone());
                     taken.cores.push(core);
                 }
             }
             cluster.taken.push(taken);
         }
-        Ok("copied while it works".into())
+        Ok("copied while running".into())
     }
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {

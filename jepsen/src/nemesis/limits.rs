@@ -1,4 +1,4 @@
-//! Nodes with too little processor time, disk throughput or memory, by cgroups of version 1.
+//! Limits a node's CPU, disk throughput or memory with cgroups v1.
 
 use super::{Injection, Nemesis, Random};
 use crate::cluster::Cluster;
@@ -7,16 +7,14 @@ use rand::RngExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// How names of our cgroups begin.
 const PREFIX: &str = "quorate-jepsen-";
-/// Hundredths of one processor.
 const CPU_PERCENT: std::ops::RangeInclusive<u32> = 1..=4;
-/// Memory besides what the node has, in KiB.
+/// In addition to the node's current usage.
 const MEMORY_KIB: std::ops::RangeInclusive<u64> = 64..=768;
 /// Writes a second.
 const WRITES: std::ops::RangeInclusive<u32> = 8..=60;
 
-/// Where a controller's hierarchy of version 1 is mounted.
+/// Returns the mount point of a cgroup v1 controller.
 pub fn hierarchy(controller: &str) -> anyhow::Result<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/mounts")?;
     let at = mounts.lines().find_map(|l| {
@@ -28,7 +26,7 @@ pub fn hierarchy(controller: &str) -> anyhow::Result<PathBuf> {
     Ok(at.into())
 }
 
-/// A cgroup with one process in it; both go back when it is dropped.
+/// A cgroup with one process. Dropping it releases the process and removes the group.
 struct Group {
     at: PathBuf,
     pid: String,
@@ -52,23 +50,21 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         let parent = self.at.parent().unwrap_or(Path::new("/"));
-        // A process that has ended is in no group.
+        // This fails if the process has exited.
         let _ = std::fs::write(parent.join("cgroup.procs"), &self.pid);
         let _ = std::fs::remove_dir(&self.at);
     }
 }
 
-/// What there is too little of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Short {
     Cpu,
-    /// Writes to its disk.
     Disk,
-    /// Memory: what it takes from now on, cached files included.
+    /// New allocations, including the page cache.
     Memory,
 }
 
-/// One home node that gets too little of something.
+/// Limits one resource of one home node.
 pub struct Starve {
     of: Short,
     group: Option<Group>,
@@ -88,7 +84,7 @@ impl Nemesis for Starve {
             Short::Disk => {
                 let (writes, device) =
                     (rng.random_range(WRITES), std::fs::metadata(&node.image.mount)?.dev());
-                // As the kernel packs them: linux/kdev_t.h, new_encode_dev.
+                // See new_encode_dev in linux/kdev_t.h.
                 let (major, minor) = (device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xf_ff00);
                 let limit = format!("{major}:{minor} {writes}");
                 let settings = vec![("blkio.throttle.write_iops_device", limit)];
@@ -103,7 +99,7 @@ impl Nemesis for Starve {
             Short::Memory => {
                 let kib = rng.random_range(MEMORY_KIB);
                 let settings = vec![("memory.limit_in_bytes", (kib << 10).to_string())];
-                (format!("{kib} KiB more than it has, files included"), "memory", settings)
+                (format!("{kib} KiB of new memory, including cache"), "memory", settings)
             }
         };
         self.group = Some(Group::make(controller, &settings, pid)?);
@@ -116,21 +112,21 @@ impl Nemesis for Starve {
             Short::Cpu => ("cpu.stat", "nr_throttled"),
             Short::Memory => ("memory.failcnt", ""),
         };
-        let group = self.group.as_ref().ok_or("nothing was done")?;
+        let group = self.group.as_ref().ok_or("the fault was not injected")?;
         let text = std::fs::read_to_string(group.at.join(file)).unwrap_or_default();
         let line = text.lines().find(|l| l.contains(word));
         let count = line.and_then(|l| l.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0);
         match (count, self.of) {
             (0, Short::Disk) => Err("it wrote nothing".into()),
-            (0, _) => Err("it never wanted more".into()),
+            (0, _) => Err("it never reached the limit".into()),
             (n, Short::Disk) => Ok(format!("{n} writes went through")),
-            (n, _) => Ok(format!("it was held back {n} times")),
+            (n, _) => Ok(format!("it reached the limit {n} times")),
         }
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
         self.group = None;
-        // A node that wants too much memory is killed.
+        // The kernel may have killed the node at the memory limit.
         cluster.start_ended(nodes)
     }
 }

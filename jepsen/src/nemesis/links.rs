@@ -1,38 +1,29 @@
-//! Faults of the network. Clients are at the home's place, and their links stay
-//! whole in partitions: a node that its peers have lost still answers them.
+//! Network faults. Partitions spare the clients' links, so an isolated node still gets requests.
 
 use super::{Expect, Injection, Nemesis, Random, home_node, one_cluster, promise};
 use crate::cluster::{CLIENTS_PORT, Cluster};
 use crate::machine::inside::command_in;
-use crate::net::{Rule, Traffic};
+use crate::machine::net::{Rule, Traffic};
+use crate::machine::poll;
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How a network is cut.
+/// The kind of a partition. [`NEMESES`](super::NEMESES) describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// One home node from everyone.
     One,
-    /// Two halves.
     Half,
-    /// One direction of one home node.
     OneWay,
-    /// Each home node hears only the next one.
     Ring,
-    /// Two home nodes from each other.
     Bridge,
-    /// A custodian from everyone.
     Jurisdiction,
-    /// The home from custodians.
     Custodians,
-    /// A leader of the home from its home's other nodes only.
     Leader,
-    /// Identity authorities, auditors and everybody else who speaks to custodians directly, from custodians.
     Authorities,
 }
 
-/// Shapes of a partition that is asked for without one.
+/// The plain `partition` fault picks one of these at random.
 const SHAPES: [Shape; 7] = [
     Shape::One,
     Shape::Half,
@@ -86,7 +77,7 @@ impl Nemesis for Partition {
             }
             Shape::Ring => {
                 home.shuffle(rng);
-                ("hear one other node each", home, Vec::new())
+                ("receive from one other node each", home, Vec::new())
             }
             Shape::Bridge => {
                 home.shuffle(rng);
@@ -115,14 +106,14 @@ impl Nemesis for Partition {
         };
         let (a, mut b) = (cluster.ports(&nodes), cluster.ports(&peers));
         if shape == Shape::Authorities {
-            // Their programs run where the clients are.
+            // Authorities and auditors run in the clients' namespace.
             b = vec![cluster.switch.port(CLIENTS_PORT).map_err(|e| e.to_string())?];
         }
         self.what = what;
         self.cuts = vec![(a.clone(), b.clone()), (b, a.clone())];
         if shape == Shape::OneWay {
             let heard = rng.random_bool(0.5);
-            self.what = if heard { "hears no node" } else { "heard by no node" };
+            self.what = if heard { "cannot receive" } else { "cannot send" };
             self.cuts.remove(usize::from(!heard));
         }
         if shape == Shape::Ring {
@@ -145,7 +136,7 @@ impl Nemesis for Partition {
         Ok(self.what.into())
     }
 
-    /// Clients still reach a node that is cut off: it must answer none of them as if it led.
+    /// Clients still reach an isolated node, which must not answer them as a leader.
     fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
         let isolated = matches!(self.shape, Some(Shape::One | Shape::Jurisdiction));
         isolated.then(|| promise(nodes, cluster)).flatten()
@@ -153,29 +144,27 @@ impl Nemesis for Partition {
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
         match self.dropped(cluster) - self.dropped_before {
-            0 => Err("no packet met the cut".into()),
+            0 => Err("no packet was dropped".into()),
             n => Ok(format!("{n} packets were dropped")),
         }
     }
 }
 
-/// The home node that leads most groups; any if none says so.
+/// Returns the home node that leads the most groups, or a random one if none leads.
 fn leader(cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
     let any = home_node(cluster, rng)?;
     let led = cluster.home().into_iter().map(|at| (cluster.leads(at).len(), at)).max();
     Ok(led.filter(|(groups, _)| *groups > 0).map_or(any, |(_, at)| vec![at]))
 }
 
-/// A leader sends entries and hears no answer; then it is cut off until another leads, and
-/// learns what became of them.
+/// Drops the replies to a leader, then isolates it until another node is elected.
 #[derive(Default)]
 pub struct Depose {
     another_led: bool,
 }
 
-/// So long it speaks and hears nobody.
+/// How long the leader can still send.
 const DEAF: Duration = Duration::from_millis(700);
-/// Longest wait for another leader.
 const DEPOSED_MAX: Duration = Duration::from_secs(10);
 
 impl Nemesis for Depose {
@@ -191,29 +180,25 @@ impl Nemesis for Depose {
         cluster.switch.change(&to, &from, |rule| rule.cut = true);
         std::thread::sleep(DEAF);
         cluster.switch.change(&from, &to, |rule| rule.cut = true);
-        let until = Instant::now() + DEPOSED_MAX;
-        while !self.another_led && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(50));
-            let others = peers.iter().map(|i| cluster.leads(*i).len()).sum::<usize>();
-            self.another_led = others >= led && others > 0;
-        }
+        self.another_led = poll(DEPOSED_MAX, 50, || {
+            peers.iter().map(|i| cluster.leads(*i).len()).sum::<usize>() >= led.max(1)
+        });
         cluster.heal_links();
-        Ok("deaf, then cut off until another led".into())
+        Ok("received no replies, then was cut off until another node led".into())
     }
 
     fn observe(&mut self, _: &mut Cluster, _: &[usize]) -> Result<String, String> {
         match self.another_led {
-            true => Ok("another led".into()),
-            false => Err("no other led in time".into()),
+            true => Ok("another node was elected".into()),
+            false => Err("no other node was elected in time".into()),
         }
     }
 }
 
-/// A leader sends and hears no answer for longer than a home tries: the entries that it sent are there, and it
-/// cannot know.
+/// Drops the replies to a leader until it times out, although its entries were replicated.
 pub struct Deaf;
 
-/// A home gives an operation up after 20 s.
+/// Longer than the home's operation timeout of 20 s.
 const DEAF_LONG: Duration = Duration::from_secs(22);
 
 impl Nemesis for Deaf {
@@ -227,25 +212,25 @@ impl Nemesis for Deaf {
         let (from, to) = (cluster.ports(&peers), cluster.ports(nodes));
         cluster.switch.change(&from, &to, |rule| rule.cut = true);
         std::thread::sleep(DEAF_LONG);
-        Ok("hears no home node".into())
+        Ok("receives nothing from other home nodes".into())
     }
 }
 
-/// Every TCP connection of a node ends with a reset, again and again.
+/// Repeatedly resets all TCP connections of a node.
 #[derive(Default)]
 pub struct Reset {
     closed: usize,
 }
 
-/// How often, and how far apart.
+/// The number of resets and their interval.
 const RESETS: (u32, Duration) = (6, Duration::from_millis(400));
 
 impl Nemesis for Reset {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
         for _ in 0..RESETS.0 {
-            let mut command = command_in(cluster.nodes[nodes[0]].netns(), "ss".as_ref());
+            let mut command = command_in(&cluster.nodes[nodes[0]].netns, "ss".as_ref());
             let out = command.args(["-K", "-H", "-t", "state", "established"]).output()?;
-            // It prints what it closed.
+            // `ss` prints one line per closed connection.
             self.closed += out.stdout.iter().filter(|b| **b == b'\n').count();
             std::thread::sleep(RESETS.1);
         }
@@ -272,7 +257,7 @@ impl Links {
     }
 }
 
-/// What went from or to `nodes`, and everybody's ports.
+/// Returns the traffic from and to `nodes`, and the list of all ports.
 fn traffic(cluster: &Cluster, nodes: &[usize]) -> (Traffic, Vec<usize>) {
     let (of, all) = (cluster.ports(nodes), (0..cluster.switch.ports().len()).collect::<Vec<_>>());
     let (a, b) = (cluster.switch.traffic(&of, &all), cluster.switch.traffic(&all, &of));
@@ -311,7 +296,7 @@ impl Nemesis for Links {
             |old: &mut Rule| *old = Rule { delay_us: old.delay_us + rule.delay_us, ..rule };
         let ports = cluster.ports(nodes);
         cluster.switch.change(&ports, &outside, change);
-        // The other direction; within the set it has been done.
+        // The reverse direction. Links within the set were already changed.
         outside.retain(|port| !ports.contains(port));
         cluster.switch.change(&outside, &ports, change);
         Ok(format!("{rule:?}").into())

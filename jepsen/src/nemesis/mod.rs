@@ -1,10 +1,9 @@
-//! Faults, and when they are injected.
+//! Faults and their schedule.
 //!
-//! A fault is a type with [`Nemesis`] and a line in [`NEMESES`], or a program named as `script:PATH`, which is run with
-//! `inject` and with `recover`.
+//! A fault implements [`Nemesis`] and has a row in [`NEMESES`], or is an external `script:PATH`.
 //!
-//! The schedule follows from the seed alone: times, faults, and the random numbers that each fault gets. If a nemesis
-//! looks for a leader, the node it finds is not in the seed; the history has it.
+//! The seed determines the schedule and each fault's random numbers. It does not determine which
+//! node is the leader at that time, so the history records the affected nodes.
 
 mod custodians;
 mod disk;
@@ -29,32 +28,31 @@ use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 use std::time::Duration;
 
-/// What came of injecting a fault.
+/// The result of injecting a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// The fault is there.
     Installed {
-        /// What was done, in words.
         what: String,
-        /// The nodes that it was done to.
         nodes: Vec<String>,
         /// Raft groups that those nodes led right before.
         led: Vec<String>,
-        /// What is promised while it holds.
         expect: Option<Expect>,
     },
-    /// It was not tried.
-    Skipped { why: String },
-    /// It was tried, and nobody knows how far it came.
-    Indeterminate { why: String },
+    Skipped {
+        why: String,
+    },
+    /// The injection failed, and may have been applied partly.
+    Indeterminate {
+        why: String,
+    },
 }
 
-/// What must be so under a fault; `liveness` has the limits.
+/// The behaviour that the `liveness` checker expects during a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expect {
-    /// Operations go on: a minority of the home or one custodian is gone.
+    /// Operations succeed: only a minority of the home, or one custodian, is down.
     Progress,
     /// None succeeds: the home has no quorum.
     Stop,
@@ -70,10 +68,9 @@ impl Expect {
     }
 }
 
-/// Random numbers that follow from the run's seed.
 pub type Random = ChaCha8Rng;
 
-/// What was done, in words, and groups that the nodes led only afterwards.
+/// A description of the fault, and the groups whose leadership the nodes gained through it.
 pub struct Injected {
     what: String,
     led: Vec<String>,
@@ -85,40 +82,36 @@ impl<T: Into<String>> From<T> for Injected {
     }
 }
 
-/// After an error nobody knows how far it came.
 pub type Injection = anyhow::Result<Injected>;
 
-/// A fault. Nodes are places in [`Cluster::nodes`].
+/// A fault. Nodes are indexes into [`Cluster::nodes`].
 pub trait Nemesis: Send {
-    /// Chooses the nodes to hurt; `Err` says why the fault is skipped. Usually one home node.
+    /// Chooses the target nodes, or returns the reason to skip the fault.
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         home_node(cluster, rng)
     }
 
-    /// Hurts `nodes`. After an error [`Nemesis::recover`] is called all the same.
+    /// Injects the fault. [`Nemesis::recover`] is called even if this fails.
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection;
 
-    /// What is promised while the fault holds.
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        let _ = (cluster, nodes);
+    /// Returns the expected behaviour while the fault is active.
+    fn promise(&self, _cluster: &Cluster, _nodes: &[usize]) -> Option<Expect> {
         None
     }
 
-    /// Whether the fault had an effect, asked right before [`Nemesis::recover`]. `Err` says what was not seen.
-    fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
-        let _ = (cluster, nodes);
+    /// Checks, just before recovery, that the fault had an effect, and describes the result.
+    fn observe(&mut self, _cluster: &mut Cluster, _nodes: &[usize]) -> Result<String, String> {
         Ok("nothing to observe".into())
     }
 
-    /// Takes the fault away. Usually links are all that was changed. After an error the run fails.
-    fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-        let _ = nodes;
+    /// Removes the fault. An error fails the run.
+    fn recover(&mut self, cluster: &mut Cluster, _nodes: &[usize]) -> anyhow::Result<()> {
         cluster.heal_links();
         Ok(())
     }
 }
 
-/// Chooses nodes and hurts them; which ones, and what came of it.
+/// Injects a fault, and returns its target nodes and the outcome.
 pub fn inject(
     nemesis: &mut dyn Nemesis,
     cluster: &mut Cluster,
@@ -148,22 +141,19 @@ pub fn inject(
 /// One fault of the schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// Milliseconds after the begin.
+    /// Relative to the start of the run.
     pub at_ms: u64,
-    /// Milliseconds that it holds.
     pub hold_ms: u64,
     pub nemesis: String,
-    /// The seed of its random numbers.
     pub seed: u64,
 }
 
-/// Nothing happens before.
+/// Delay before the first fault.
 const QUIET_MS: u64 = 3_000;
-/// How long a fault holds.
 const HOLD_MS: std::ops::Range<u64> = 3_000..12_000;
-/// The first of each that promises something holds so long at least: `liveness` has time to judge it.
+/// Minimum duration of the first injection of each [`PROMISING`] fault, for `liveness`.
 const HOLD_JUDGED_MS: u64 = 10_000;
-/// Faults that promise something, always or mostly.
+/// Faults that usually have an [`Expect`].
 const PROMISING: &[&str] = &[
     "kill",
     "kill-home",
@@ -177,10 +167,8 @@ const PROMISING: &[&str] = &[
     "minority",
     "dark",
 ];
-/// Between two faults.
 const GAP_MS: std::ops::Range<u64> = 2_000..6_000;
 
-/// Which fault is injected when, in a run of that length.
 pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut steps = Vec::new();
@@ -188,7 +176,7 @@ pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
     let mut at_ms = QUIET_MS.min(end_ms / 4);
     let mut round: Vec<&String> = Vec::new();
     while !names.is_empty() {
-        // Each once before any is twice.
+        // Use every fault once before repeating any.
         if round.is_empty() {
             round = names.iter().collect();
             round.shuffle(&mut rng);
@@ -217,7 +205,7 @@ pub fn time_for_each(seed: u64, names: &[String]) -> Duration {
     Duration::from_millis(last.map_or(0, |s| s.at_ms + s.hold_ms))
 }
 
-/// What is promised while these nodes are gone: nothing if more than one custodian is.
+/// Returns the expectation while `gone` are down. There is none if several custodians are.
 fn promise(gone: &[usize], cluster: &Cluster) -> Option<Expect> {
     let lost = |members: &[usize]| {
         let n = members.iter().filter(|i| gone.contains(i)).count();
@@ -240,7 +228,7 @@ fn led(nodes: &[usize], cluster: &Cluster) -> Vec<String> {
     nodes.iter().flat_map(of).collect()
 }
 
-/// A home node; with even chance one that leads, if one says so.
+/// Picks a home node, and prefers a leader half the time.
 fn home_node(cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
     let home = cluster.home();
     let any = home.choose(rng).copied().ok_or("the home has no node")?;
@@ -248,7 +236,11 @@ fn home_node(cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> 
     Ok(vec![leader.flatten().copied().unwrap_or(any)])
 }
 
-/// All nodes of one cluster that `fits`.
+fn one_custodian(cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
+    one_cluster(cluster, rng, |c| c.role != "home").ok_or("there is no custodian".into())
+}
+
+/// Picks a random cluster that `fits`, and returns its nodes.
 fn one_cluster(
     cluster: &Cluster,
     rng: &mut Random,
@@ -258,10 +250,9 @@ fn one_cluster(
     all.choose(rng).map(|c| cluster.members(&c.name))
 }
 
-/// Which nodes are hurt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Victims {
-    /// Mostly one, sometimes a whole cluster or everything.
+    /// Usually one node, sometimes a whole cluster or all nodes.
     #[default]
     Random,
     Home,
@@ -276,8 +267,7 @@ impl Victims {
             (Self::All, _) | (Self::Random, 9..) => (0..cluster.nodes.len()).collect(),
             (Self::Random, ..5) => return home_node(cluster, rng),
             (Self::Random, _) => {
-                let custodian = one_cluster(cluster, rng, |c| c.role != "home");
-                let mut nodes = custodian.ok_or("there is no custodian")?;
+                let mut nodes = one_custodian(cluster, rng)?;
                 nodes.shuffle(rng);
                 nodes.truncate(if draw == 8 { nodes.len() } else { 1 });
                 nodes

@@ -1,12 +1,10 @@
-//! Faults of processes: killed, stopped, told a wrong time.
+//! Process faults: kills, pauses and clock errors.
 
 use super::{Expect, Injection, Nemesis, Random, Victims, one_cluster, promise};
 use crate::cluster::{Cluster, Dial};
+use crate::machine::Ticker;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// `kill -9`; recovery starts the nodes again.
@@ -32,7 +30,7 @@ impl Nemesis for Kill {
     }
 }
 
-/// `SIGSTOP`, later `SIGCONT`: leases and elections go on around the nodes.
+/// `SIGSTOP`, later `SIGCONT`. Leases expire and elections happen in between.
 pub struct Pause;
 
 fn signal(cluster: &Cluster, nodes: &[usize], name: &str) -> anyhow::Result<()> {
@@ -59,25 +57,21 @@ impl Nemesis for Pause {
     }
 }
 
-/// How a clock goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrong {
-    /// It jumps, once.
     Jump,
-    /// It jumps there and back, several times a second.
+    /// Jumps back and forth several times a second.
     Strobe,
-    /// It runs fast or slow.
     Drift,
 }
 
-/// How often a clock is set that does not stay wrong by the same.
+/// Update interval of a strobing or drifting clock.
 const TICK: Duration = Duration::from_millis(150);
 
-/// Sets the wall clock of one node of a cluster that has more than one: a single node has nobody to
-/// compare its clock with, and says so.
+/// Skews the wall clock of a node that has peers. A single node could not detect the error.
 pub struct Clock {
     how: Wrong,
-    ticks: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
+    ticks: Option<Ticker<u32>>,
 }
 
 impl Clock {
@@ -85,21 +79,13 @@ impl Clock {
         Self { how, ticks: None }
     }
 
-    /// Sets the clock to what `offset` says of the n-th tick, until recovery.
+    /// Sets the clock's offset to `offset(n)` at tick `n`, until recovery.
     fn tick(&mut self, dial: Dial, offset: impl Fn(u32) -> f64 + Send + 'static) {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let ticks = std::thread::spawn(move || {
-            for n in 1.. {
-                // A disk that is full for a moment leaves the clock as it is.
-                let _ = dial.set(offset(n));
-                std::thread::sleep(TICK);
-                if stopped.load(Ordering::Relaxed) {
-                    return;
-                }
-            }
-        });
-        self.ticks = Some((stop, ticks));
+        self.ticks = Some(Ticker::start(TICK, move |n: &mut u32| {
+            *n += 1;
+            // If the disk is briefly full, the clock keeps its offset.
+            let _ = dial.set(offset(*n));
+        }));
     }
 }
 
@@ -121,7 +107,7 @@ impl Nemesis for Clock {
             }
             Wrong::Strobe => {
                 self.tick(dial, move |n| if n % 2 == 0 { offset } else { 0.0 });
-                format!("wall clock {offset:+} s and back, again and again").into()
+                format!("wall clock {offset:+} s and back, repeatedly").into()
             }
             Wrong::Drift => {
                 let percent = offset.signum() * f64::from(rng.random_range(5..=100));
@@ -134,11 +120,7 @@ impl Nemesis for Clock {
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-        if let Some((stop, ticks)) = self.ticks.take() {
-            stop.store(true, Ordering::Relaxed);
-            // One that panicked sets nothing any more, either.
-            let _ = ticks.join();
-        }
+        self.ticks.take().map(Ticker::stop);
         nodes.iter().try_for_each(|at| cluster.dial(*at)?.set(0.0))
     }
 }

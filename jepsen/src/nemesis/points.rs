@@ -2,13 +2,13 @@
 
 use super::trace::Trace;
 use super::{Injected, Injection, Nemesis, Random};
-use crate::cluster::{Cluster, health};
+use crate::cluster::Cluster;
+use crate::machine::poll;
 use anyhow::{Context, ensure};
 use rand::RngExt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Where a node can be made to die: the steps of opening an epoch, writing, storing, releasing and
-/// destroying; after how many hits at most.
+/// The failpoints, each with the largest number of hits to skip before crashing.
 pub const POINTS: &[(&str, u32)] = &[
     ("home::intent_committed", 0),
     ("home::before_send", 2),
@@ -26,23 +26,20 @@ pub const POINTS: &[(&str, u32)] = &[
     ("custodian-shred-before-propose", 0),
     ("custodian-shred-after-commit", 0),
 ];
-/// How a node ends at a failpoint.
 const EXIT_FAILPOINT: i32 = 77;
-/// An armed node may take so long to be ready; one that dies before was hit as well.
 const READY_MAX: Duration = Duration::from_secs(20);
 
-/// A node that has not come there when its time is over may take so much longer.
+/// Additional time for the node to reach the failpoint when the fault ends.
 const LATE_MAX: Duration = Duration::from_secs(10);
 
-/// A node that dies at a failpoint; it is made leader, so that it gets there.
+/// Crashes a node at a failpoint. The node is made leader, so that it reaches the point.
 #[derive(Default)]
 pub struct Crash {
-    /// `None`: a random one.
+    /// `None` picks a random one.
     point: Option<(&'static str, u32)>,
 }
 
 impl Crash {
-    /// At the failpoint of that name.
     pub fn at(point: &str) -> anyhow::Result<Self> {
         let known = POINTS.iter().find(|(name, _)| *name == point);
         let names = || POINTS.iter().map(|(n, _)| *n).collect::<Vec<_>>().join(", ");
@@ -53,12 +50,12 @@ impl Crash {
 
 impl Nemesis for Crash {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        // Few runs destroy anything.
+        // Most workloads never shred.
         let often: Vec<_> = POINTS.iter().filter(|(n, _)| !n.contains("shred")).collect();
         let (point, _) = self.point.get_or_insert(*often[rng.random_range(0..often.len())]);
         let nodes = match point.starts_with("home::") {
             true => cluster.home(),
-            // The first custodian: others may have officers or be one of many.
+            // Use the first custodian, which every topology has.
             false => cluster.members(&cluster.layout.clusters[1].name),
         };
         Ok(vec![nodes[rng.random_range(0..nodes.len())]])
@@ -72,17 +69,11 @@ impl Nemesis for Crash {
         };
         cluster.kill_node(at);
         cluster.start_node_with(at, &[("FAILPOINTS", &what)])?;
-        let until = Instant::now() + READY_MAX;
-        while Instant::now() < until
-            && cluster.nodes[at].running()
-            && health::ready(cluster.nodes[at].place.health).is_err()
-        {
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        cluster.nodes[at].wait_started(READY_MAX);
         cluster.hand_leadership_to(at);
         let mut led = super::led(nodes, cluster);
         if led.is_empty() && !cluster.nodes[at].running() {
-            // Nobody else gets there.
+            // Only a leader reaches these failpoints.
             led.push(format!("{}: died at a leader's step", cluster.nodes[at].name));
         }
         Ok(Injected { what, led })
@@ -90,14 +81,11 @@ impl Nemesis for Crash {
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
         let node = &mut cluster.nodes[nodes[0]];
-        let until = Instant::now() + LATE_MAX;
-        while node.running() && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        poll(LATE_MAX, 100, || !node.running());
         match node.process.as_mut().and_then(|p| p.ended()) {
-            Some(Some(EXIT_FAILPOINT)) => Ok("the node died there".into()),
+            Some(Some(EXIT_FAILPOINT)) => Ok("the node crashed at the failpoint".into()),
             Some(code) => Err(format!("the node ended with {code:?}")),
-            None => Err("the node never came there; is it a debug build?".into()),
+            None => Err("the node never reached the failpoint; is it a debug build?".into()),
         }
     }
 
@@ -107,13 +95,13 @@ impl Nemesis for Crash {
     }
 }
 
-/// `SIGKILL` when a home node enters a system call: the exact step, in the middle of anything.
+/// Sends `SIGKILL` when a home node enters a system call.
 #[derive(Default)]
 pub struct Syscall {
     tracer: Option<Trace>,
 }
 
-/// The calls, and at most how many of them each thread makes before.
+/// System calls, each with the highest per-thread call number to kill at.
 const CALLS: [(&str, u32); 4] =
     [("fdatasync", 12), ("pwrite64", 20), ("write", 40), ("sendto", 60)];
 

@@ -1,4 +1,4 @@
-//! A fault that is somebody's program.
+//! A fault that is implemented by an external program.
 
 use super::{Injection, Nemesis, Random};
 use crate::cluster::{Cluster, Node};
@@ -8,9 +8,10 @@ use rand::Rng;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Runs `PATH inject` and `PATH recover` inside, with the deployment in its environment:
-/// `QUORATE_DEPLOYMENT`, `QUORATE_SEED` (a number), and `QUORATE_NODES`, a line for each node:
-/// name, network namespace, process id (0: none), directory.
+/// Runs `PATH inject` and `PATH recover` in the run's namespaces.
+///
+/// The environment has `QUORATE_DEPLOYMENT`, `QUORATE_SEED` and `QUORATE_NODES`. The last has one
+/// line per node: name, network namespace, process id (0 if stopped) and directory.
 pub struct Script {
     path: PathBuf,
     seed: u64,
@@ -26,7 +27,7 @@ impl Script {
     fn run(&self, what: &str, cluster: &Cluster) -> anyhow::Result<String> {
         let line = |n: &Node| {
             let pid = n.pid().unwrap_or(0);
-            format!("{} {} {pid} {}\n", n.name, n.netns(), n.dir().display())
+            format!("{} {} {pid} {}\n", n.name, n.netns, n.dir().display())
         };
         let mut command = Command::new(&self.path);
         command.arg(what).env("QUORATE_DEPLOYMENT", &cluster.dir);

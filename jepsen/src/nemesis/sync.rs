@@ -6,14 +6,12 @@ use crate::cluster::Cluster;
 use rand::RngExt;
 use serde_json::json;
 
-/// System calls that make writes durable.
 const CALLS: &str = "fsync,fdatasync";
-/// Which of each thread's calls is the first to fail, at most.
+/// The highest per-thread call number at which failures begin.
 const FIRST_MAX: u32 = 12;
-/// How strace names calls that it changed.
+/// The mark that strace puts on the calls it changed.
 const INJECTED: &str = "(INJECTED)";
 
-/// One home node's fsync.
 #[derive(Default)]
 pub struct Sync {
     lies: bool,
@@ -21,18 +19,18 @@ pub struct Sync {
 }
 
 impl Sync {
-    /// All calls report success, and nothing is written; at the end the power goes.
+    /// Makes fsync report success without syncing, and cuts the power at the end.
     pub fn lying() -> Self {
         Self { lies: true, tracer: None }
     }
 
-    /// For `fsync-discipline`: when it failed, and when the node had stopped.
+    /// Records the times of the failure and of the node's exit, for `fsync-discipline`.
     fn note(&self, cluster: &mut Cluster, at: usize) -> Result<String, String> {
-        let tracer = self.tracer.as_ref().ok_or("nothing was done")?;
-        let failed = tracer.first(INJECTED).ok_or("the node made nothing durable")?;
+        let tracer = self.tracer.as_ref().ok_or("the fault was not injected")?;
+        let failed = tracer.first(INJECTED).ok_or("the node never called fsync")?;
         let failed_ms = cluster.notes.at_ms(failed);
         let ended = !cluster.nodes[at].running();
-        // Threads end all the time, with 0.
+        // Match the exit code, because ordinary threads exit with 0 all the time.
         let stopped = tracer.first("+++ exited with 70 +++").filter(|_| ended);
         let stopped_ms = stopped.map(|s| cluster.notes.at_ms(s).max(failed_ms));
         let line = json!({
@@ -42,7 +40,7 @@ impl Sync {
         cluster.notes.add("fsync", line);
         Ok(match stopped_ms {
             Some(ms) => format!("fsync failed, {} ms later the node had stopped", ms - failed_ms),
-            None => "fsync failed, and the node went on".into(),
+            None => "fsync failed, and the node kept running".into(),
         })
     }
 }
@@ -54,7 +52,7 @@ impl Nemesis for Sync {
             true => ("retval=0".to_owned(), "its fsync does nothing".to_owned()),
             false => (
                 format!("error=EIO:when={first}+"),
-                format!("its fsync fails from some thread's number {first} on"),
+                format!("its fsync fails, starting at call {first} of any thread"),
             ),
         };
         self.tracer = Some(Trace::attach(&cluster.nodes[nodes[0]], CALLS, &inject)?);
@@ -67,7 +65,7 @@ impl Nemesis for Sync {
         }
         let seen = self.tracer.as_ref().map(Trace::seen).unwrap_or_default();
         match seen.matches(INJECTED).count() {
-            0 => Err("the node made nothing durable".into()),
+            0 => Err("the node never called fsync".into()),
             n => Ok(format!("{n} calls did nothing")),
         }
     }
@@ -78,7 +76,7 @@ impl Nemesis for Sync {
             self.tracer = None;
             return cluster.start_ended(nodes);
         }
-        // Before anything tells the truth again.
+        // Cut the power before a real fsync can run.
         cluster.nodes[at].image.cut()?;
         self.tracer = None;
         cluster.kill_node(at);

@@ -1,18 +1,18 @@
-//! strace at a running node: it sees system calls, and changes some.
+//! Attaches strace to a running node, to observe and change its system calls.
 
 use crate::cluster::Node;
 use anyhow::Context;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-/// Lets the node go when it is dropped.
+/// Detaches on drop.
 pub(super) struct Trace {
     tracer: Child,
     log: PathBuf,
 }
 
 impl Trace {
-    /// Watches these calls of a node, comma-separated, and does to them what `inject` says.
+    /// Traces the comma-separated `calls`, and applies the strace expression `inject` to them.
     pub(super) fn attach(node: &Node, calls: &str, inject: &str) -> anyhow::Result<Self> {
         let pid = node.pid()?;
         let log = node.log.with_extension("strace");
@@ -23,7 +23,7 @@ impl Trace {
             .args(["-e", &format!("inject={calls}:{inject}")])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            // Not with -o: that is written when its buffer is full.
+            // The output of -o would be buffered.
             .stderr(seen)
             .spawn()
             .context("start strace; is it installed?")?;
@@ -34,7 +34,7 @@ impl Trace {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// When it saw the first line with `what`, in Unix seconds.
+    /// Returns the Unix time of the first line that contains `what`.
     pub(super) fn first(&self, what: &str) -> Option<f64> {
         let seen = self.seen();
         let line = seen.lines().find(|l| l.contains(what))?;
@@ -46,7 +46,7 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        // It ends with what it traces.
+        // strace has already exited if the node has.
         let _ = self.tracer.kill();
         let _ = self.tracer.wait();
     }

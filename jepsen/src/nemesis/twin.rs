@@ -1,7 +1,6 @@
-//! A custodian that shows one auditor another log than everybody else.
+//! A split-view attack: a custodian shows one auditor a fork of its log.
 //!
-//! It runs twice with the same keys, starting with the same log; both sign correctly, and no hash is wrong. Only the
-//! other custodians, who cosign one log of each, can tell.
+//! Both logs are valid and correctly signed. Only the missing cosignatures reveal the fork.
 
 use super::{Injection, Nemesis, Random, one_cluster};
 use crate::cluster::Cluster;
@@ -13,14 +12,12 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// How the program says that too few others cosigned.
+/// Text in the error about too few cosignatures.
 const REFUSED: &str = "do not meet the policy's quorum";
 
-/// A custodian's log, split.
 #[derive(Default)]
 pub struct Split(Option<SplitView>);
 
-/// What one auditor is shown.
 struct SplitView {
     custodian: String,
     twin: Twin,
@@ -55,15 +52,15 @@ impl Nemesis for Split {
         std::fs::write(&policy, cluster.quorate.run(&["log", "policy"])?)?;
         let twin = cluster.start_twin(nodes[0])?;
         let view = self.0.insert(SplitView { twin, custodian, policy, seen: None });
-        // From here on the two logs differ, whatever comes into the first one.
+        // This entry makes the two logs diverge.
         let why = "told to one auditor only";
         let freeze = ["custodian", "freeze", &view.custodian, "--reason", why];
-        again(|| view.twin.auditor.run(&freeze)).context("have the second one write something")?;
-        Ok("runs twice, and one auditor is shown the second log".into())
+        again(|| view.twin.auditor.run(&freeze)).context("write to the fork's log")?;
+        Ok("forked, and one auditor is shown the fork".into())
     }
 
     fn observe(&mut self, _: &mut Cluster, _: &[usize]) -> Result<String, String> {
-        let view = self.0.as_mut().ok_or("nothing was done")?;
+        let view = self.0.as_mut().ok_or("the fault was not injected")?;
         let shown = view.twin.auditor.json(&["log", "checkpoint", &view.custodian]);
         let shown = shown.map_err(|e| format!("{e:#}"))?;
         let accepted = view.accepted().map_err(|e| format!("{e:#}"))?;
@@ -83,7 +80,7 @@ impl Nemesis for Split {
         let Some((shown, accepted)) = view.seen.take() else {
             return Ok(());
         };
-        // The log that everybody sees is cosigned within a second or two.
+        // The real log is cosigned within a second or two.
         let control = again(|| {
             anyhow::ensure!(view.accepted()?, "not cosigned yet");
             Ok(())

@@ -1,9 +1,9 @@
-//! The processes of a run.
+//! The client processes of a run.
 
 use super::record::Recorder;
-use crate::client::{Client, Reach};
 use crate::history::{Kind, Process};
-use crate::workload::{Done, Invocation, Workload};
+use crate::workload::client::{Client, Reach};
+use crate::workload::{Invocation, Workload};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::net::SocketAddr;
@@ -13,37 +13,38 @@ use std::time::{Duration, Instant};
 
 /// Longest wait between two operations of a process.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Between two attempts of a last read.
+/// Delay between attempts of a final read.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What the processes share.
 pub struct Team {
-    /// Where they write what they see.
     pub recorder: Arc<Recorder>,
     pub workload: Box<dyn Workload>,
     pub reach: Reach,
     /// Client planes of the home's nodes.
     pub nodes: Vec<SocketAddr>,
-    /// How many there are at a time.
     pub concurrency: u64,
-    /// Operations a second, all together.
+    /// Operations per second, across all processes.
     pub rate: f64,
     pub seed: u64,
-    /// Numbers of processes after those of the workers.
+    /// The next process number that no worker has used.
     pub late: AtomicU64,
 }
 
 impl Team {
-    /// Performs one operation and writes both lines; whether its process may go on.
+    /// Performs one operation, records its invocation and completion, and returns the outcome.
     pub(super) async fn perform(&self, process: u64, client: &mut Client, of: &Invocation) -> Kind {
         let who = Process::Client(process);
         self.recorder.push(who, Kind::Invoke, of.f, of.value.clone(), None);
-        let Done { kind, value, error } = self.workload.perform(client, of).await;
+        let (kind, value, error) = match self.workload.perform(client, of).await {
+            Ok(value) => (Kind::Ok, value, None),
+            Err(e) if e.is_certain() => (Kind::Fail, of.value.clone(), Some(e.why)),
+            Err(e) => (Kind::Info, of.value.clone(), Some(e.why)),
+        };
         self.recorder.push(who, kind, of.f, value, error);
         kind
     }
 
-    /// One worker's loop until `until`. It speaks to one node, as a process of a user's would.
+    /// Runs one worker until the deadline. Like a real client, it stays with one node.
     pub async fn work(self: Arc<Self>, worker: u64, until: Instant) {
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed);
         rng.set_stream(worker + 1);
@@ -62,7 +63,7 @@ impl Team {
             }
             let of = self.workload.next(&mut rng);
             if self.perform(process, &mut client, &of).await == Kind::Info {
-                // What it asked for may still happen: its number is never used again.
+                // The operation may still take effect, so its process number is retired.
                 process += self.concurrency;
                 self.late.fetch_max(process + self.concurrency, Ordering::Relaxed);
                 client = self.reach.client(node);
@@ -70,7 +71,7 @@ impl Team {
         }
     }
 
-    /// Reads everything through every node, each until it succeeds; what did not within `limit`.
+    /// Retries the final reads on every node, and returns those that failed until `limit`.
     pub async fn read_all(self: Arc<Self>, limit: Duration) -> Vec<String> {
         let until = Instant::now() + limit;
         let mut tasks = Vec::new();
@@ -84,7 +85,7 @@ impl Team {
                     loop {
                         match team.perform(process, &mut client, &of).await {
                             Kind::Ok => break,
-                            // An import may still happen: its process never acts again.
+                            // An import may still take effect, so its process number is retired.
                             Kind::Info => process = team.late.fetch_add(1, Ordering::Relaxed),
                             _ => {}
                         }

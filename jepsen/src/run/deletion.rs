@@ -1,10 +1,10 @@
-//! The end of a run that destroys keys. Some are destroyed everywhere, and custodians replace the wrapping keys of the
-//! time: from then on no disk opens them, nor do the old disks of fewer custodians than the policy asks for.
+//! The final phase of a `custody` run, which prepares the `deletion-permanence` check.
 //!
 //! ```text
 //!  read ─▶ copy custodians' disks ─▶ shred some chats ─▶ rotate all wrapping keys ─▶ stop ─▶ attack-{before,after}.json
 //! ```
 
+use super::blocking;
 use super::clients::Team;
 use super::disks::Destroyed;
 use crate::cluster::Cluster;
@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Chats that are destroyed, at most; half of what there is stays.
+/// At least half of the chats are always kept.
 const CHATS_MAX: usize = 3;
-/// Rotated keys are destroyed within this.
+/// Time for custodians to destroy their old wrapping keys.
 const ROTATED_MAX: Duration = Duration::from_secs(90);
 
-/// Chats whose text came when they were read last, in hex.
+/// Returns the ids of the chats whose last read succeeded.
 fn readable(history: &History) -> BTreeSet<String> {
     let mut out = BTreeSet::new();
     let ops = history.ops().iter();
@@ -41,21 +41,17 @@ fn readable(history: &History) -> BTreeSet<String> {
     out
 }
 
-/// Destroys the keys of some chats, and what their shares were wrapped under.
+/// Shreds the keys of some chats, and rotates the custodians' wrapping keys.
 pub async fn destroy(
     team: &Arc<Team>,
-    mut cluster: Cluster,
+    cluster: Cluster,
 ) -> anyhow::Result<(Cluster, anyhow::Result<Destroyed>)> {
     let chats = readable(&team.recorder.history()?);
     let chats: Vec<String> = chats.iter().take(CHATS_MAX.min(chats.len() / 2)).cloned().collect();
-    let copying = tokio::task::spawn_blocking(move || {
-        let custodians = (0..cluster.nodes.len()).filter(|at| !cluster.nodes[*at].home);
-        let custodians: Vec<usize> = custodians.collect();
-        let copied = custodians.into_iter().map(|at| cluster.take_disk(at, "before"));
-        let copied = copied.collect::<anyhow::Result<Vec<_>>>();
-        (cluster, copied)
-    });
-    let (cluster, before) = copying.await?;
+    let copy_disks = |cluster: &mut Cluster| -> anyhow::Result<Vec<_>> {
+        cluster.custodian_nodes().into_iter().map(|at| cluster.take_disk(at, "before")).collect()
+    };
+    let (cluster, before) = blocking(cluster, copy_disks).await?;
     let tasks = chats.into_iter().map(|chat| {
         let team = team.clone();
         tokio::spawn(async move {
@@ -70,11 +66,7 @@ pub async fn destroy(
     for task in tasks.collect::<Vec<_>>() {
         chats.extend(task.await?);
     }
-    let rotating = tokio::task::spawn_blocking(move || {
-        let rotated = rotate(&cluster);
-        (cluster, rotated)
-    });
-    let (cluster, rotated) = rotating.await?;
+    let (cluster, rotated) = blocking(cluster, |cluster| rotate(cluster)).await?;
     let enough = || {
         ensure!(!chats.is_empty(), "no chat that could be read was destroyed");
         rotated?;
@@ -83,7 +75,7 @@ pub async fn destroy(
     Ok((cluster, enough()))
 }
 
-/// Every custodian takes its next wrapping key; done when no node has the old one any more.
+/// Rotates every custodian's wrapping key, and waits until no node has the old one.
 fn rotate(cluster: &Cluster) -> anyhow::Result<()> {
     let names = cluster.layout.clusters[1..].iter().map(|c| &c.name);
     for name in names.clone() {
@@ -99,7 +91,7 @@ fn rotate(cluster: &Cluster) -> anyhow::Result<()> {
     for name in names {
         loop {
             let nodes = cluster.quorate.json(&["custodian", "status", name])?;
-            let nodes = nodes.as_array().context("a list of nodes")?;
+            let nodes = nodes.as_array().context("the status is not a list of nodes")?;
             let only = |node: &serde_json::Value| {
                 let versions = &node["versions"];
                 let here = versions["wrapping_here"].as_array().map_or(0, Vec::len);

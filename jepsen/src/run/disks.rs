@@ -1,4 +1,4 @@
-//! What lies on the nodes' disks when a run is over.
+//! Extracts records from the nodes' disks at the end of a run.
 //!
 //! ```text
 //!  stop ─▶ quorate-node dump --names ─▶ records/{log,entries,releases,counts,epochs,shares}
@@ -9,27 +9,24 @@ use super::records::Records;
 use crate::cluster::taken::{self, Taken};
 use crate::cluster::{Cluster, Node, WIRE};
 use crate::machine::process::binary;
-use crate::workload::CANARY;
+use crate::machine::{done, poll};
+use crate::workload::{CANARY, LEASES_OVER};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Shares that are still on their way when the load ends are waited for so long.
+/// Time for the home to deliver its remaining shares after the load ends.
 const DELIVERED_MAX: Duration = Duration::from_secs(30);
-/// A node may take so long to stop.
 const STOP_MAX: Duration = Duration::from_secs(30);
-/// Longest a lease lives in the built-in topologies, and some more for its node's sweep.
-const LEASES_OVER: Duration = Duration::from_millis(5_000 + 1_500);
-/// Data keys that the thief is sent for.
+/// Number of data keys to attack.
 const TARGETS_MAX: usize = 8;
 
-/// Lines of one node's dump.
 struct Dump {
     custodian: bool,
-    /// Its log lost entries, and its people accepted that: nothing is compared with what it released or held.
+    /// The custodian was rolled back, so its releases and shares are not compared.
     lost_entries: bool,
     cluster: String,
     node: u64,
@@ -39,12 +36,8 @@ struct Dump {
 impl Dump {
     fn of(node: &Node) -> anyhow::Result<Self> {
         let data = node.dir().join("data");
-        let out = Command::new(binary("quorate-node")?)
-            .args(["dump", "--names", "--json"])
-            .arg(&data)
-            .output()?;
-        let said = String::from_utf8_lossy(&out.stderr);
-        ensure!(out.status.success(), "dump of {}: {said}", node.name);
+        let dump = ["dump", "--names", "--json"];
+        let out = done(Command::new(binary("quorate-node")?).args(dump).arg(&data))?;
         let lines = out.stdout.split(|b| *b == b'\n').filter(|l| !l.is_empty());
         let lines = lines.map(serde_json::from_slice::<Value>);
         let lines = lines.collect::<Result<Vec<_>, _>>()?;
@@ -75,7 +68,7 @@ fn answers(entry: &&Value) -> bool {
     entry["kind"].as_str().is_some_and(|k| k.ends_with("release"))
 }
 
-/// What an entry means for freezes of everything.
+/// Classifies an entry for the `frozen-releases` checker.
 fn about_freezes(entry: &Value) -> Option<&'static str> {
     let kind = entry["kind"].as_str()?;
     let acts = entry["acts"].as_array();
@@ -93,26 +86,20 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Waits until no sealed share is on its way. Whatever the home still keeps then, a thief of its disks has for longer
-/// than he should.
+/// Waits until the home's outbox is empty. Sealed shares must not stay on its disks.
 fn wait_delivered(cluster: &Cluster) -> anyhow::Result<()> {
-    let until = Instant::now() + DELIVERED_MAX;
-    loop {
-        // A home's metrics have this figure only as new as the last status that somebody asked for.
+    let mut waiting = 0;
+    let delivered = poll(DELIVERED_MAX, 500, || {
+        // The home updates this metric only on a status request, so ask for the status.
         let status = cluster.quorate.json(&["status"]).unwrap_or_default();
-        let waiting = status["outbox"].as_u64().unwrap_or(0);
-        if waiting == 0 {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < until,
-            "{waiting} sealed shares are still in the home's outbox {DELIVERED_MAX:?} after everything was healed"
-        );
-        std::thread::sleep(Duration::from_millis(500));
-    }
+        waiting = status["outbox"].as_u64().unwrap_or(0);
+        waiting == 0
+    });
+    ensure!(delivered, "{waiting} sealed shares are still in the home's outbox after recovery");
+    Ok(())
 }
 
-/// Stops the cluster and writes down what its disks hold.
+/// Stops the cluster, and writes the records and attack descriptions.
 pub fn read(
     cluster: &mut Cluster,
     dir: &Path,
@@ -162,14 +149,14 @@ pub fn read(
     let of = |chat: &Value| destroyed.chats.iter().any(|c| *chat == **c);
     let dead = targets(&|key, d| gone.contains(key) && of(&d["chat"]));
     attack("attack-before.json", &dead, destroyed.before.iter().collect())?;
-    // One custodian wakes up with its old disk.
+    // One custodian's old disks are restored.
     let back = destroyed.before.first().map(|taken| taken.site.clone());
     let back = destroyed.before.iter().filter(|t| Some(&t.site) == back.as_ref());
     attack("attack-after.json", &dead, now.iter().chain(back).collect())?;
     delivered
 }
 
-/// Custodians' logs as they lie on each disk, and the releases that homes have receipts for.
+/// Records the log on each custodian disk, and the releases that the home has receipts for.
 fn logs(dumps: &[Dump], at_ms: u64, records: &mut Records) -> anyhow::Result<()> {
     let mut nodes: BTreeMap<&str, u64> = BTreeMap::new();
     let mut longest: BTreeMap<&str, &Dump> = BTreeMap::new();
@@ -239,7 +226,7 @@ fn logs(dumps: &[Dump], at_ms: u64, records: &mut Records) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Every dealing by its key, as the home node says that knows most of it.
+/// Returns each key split by key id, in the most advanced state that any home node has.
 fn dealings(dumps: &[Dump]) -> BTreeMap<String, Value> {
     let known = |d: &Value| match d["state"].as_str() {
         Some("opened" | "abandoned") => 2,
@@ -256,7 +243,7 @@ fn dealings(dumps: &[Dump]) -> BTreeMap<String, Value> {
     out
 }
 
-/// What each custodian's disk holds of each key; keys that were destroyed somewhere on purpose.
+/// Records all shares and tombstones, and returns the keys that were shredded or expired.
 fn shares(
     dumps: &[Dump],
     dealings: &BTreeMap<String, Value>,
@@ -280,7 +267,7 @@ fn shares(
     Ok(gone)
 }
 
-/// Dealings whose fate is settled, but for those that were destroyed on purpose.
+/// Records the opened and abandoned key splits, except those in `gone`.
 fn epochs(
     dealings: &BTreeMap<String, Value>,
     gone: &BTreeSet<String>,
@@ -293,7 +280,7 @@ fn epochs(
     for (key, dealing) in dealings.iter().filter(|(key, _)| !gone.contains(*key)) {
         let (structure, opened) = match dealing["state"].as_str() {
             Some("opened") => (&dealing["structure"], true),
-            // Its tree went with it; nobody may hold a share of it, whatever the tree.
+            // Its structure was deleted. Any will do, because no share may remain.
             Some("abandoned") => (&structure, false),
             _ => continue,
         };
@@ -303,8 +290,7 @@ fn epochs(
     Ok(())
 }
 
-/// The memory of home nodes, by their place, when nobody has read anything for longer than a lease lasts: no data key has
-/// any business there. Only in runs with a thief.
+/// In runs with `theft`, dumps the home nodes' memory after all leases have expired.
 fn idle(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<usize, String>> {
     if cluster.taken.is_empty() {
         return Ok(BTreeMap::new());
@@ -316,7 +302,7 @@ fn idle(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<usize, String>> {
     home.into_iter().map(taken).collect()
 }
 
-/// What went over the links, if that was kept.
+/// Returns the packet captures as a site for `attack.json`, if there are any.
 fn links(dir: &Path) -> Option<Value> {
     let files = std::fs::read_dir(dir.join(WIRE)).ok()?.flatten();
     let named = |file: std::fs::DirEntry| format!("{WIRE}/{}", file.file_name().to_string_lossy());
@@ -324,13 +310,13 @@ fn links(dir: &Path) -> Option<Value> {
     Some(json!({"name": "links", "files": files}))
 }
 
-/// Takes every disk, every vault with its key, and all logs; `idle` is the memory of some nodes.
+/// Collects all disks, vaults, key files and logs, and adds the memory dumps in `idle`.
 fn steal(cluster: &mut Cluster, mut idle: BTreeMap<usize, String>) -> anyhow::Result<Vec<Taken>> {
     let mut all = Vec::new();
     for at in 0..cluster.nodes.len() {
         let mut taken = cluster.take_disk(at, "end")?;
         let log = cluster.nodes[at].log.file_name();
-        let log = log.context("a log has a name")?.to_string_lossy();
+        let log = log.context("the log has no file name")?.to_string_lossy();
         taken.files.push(format!("logs/{log}"));
         taken.cores.extend(idle.remove(&at));
         all.push(taken);
@@ -338,7 +324,7 @@ fn steal(cluster: &mut Cluster, mut idle: BTreeMap<usize, String>) -> anyhow::Re
     Ok(all)
 }
 
-/// Keys that were destroyed after the last read, and what custodians had before.
+/// The chats that were shredded after the final reads, and the custodians' disks from before.
 pub struct Destroyed {
     pub chats: Vec<String>,
     pub before: Vec<Taken>,

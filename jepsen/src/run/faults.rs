@@ -11,23 +11,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// What became of a step.
 #[derive(Clone, Debug, Serialize)]
 pub struct StepReport {
     pub step: Step,
     pub outcome: Outcome,
     /// Whether the fault had an effect.
     pub hit: bool,
-    /// What was seen of it, in words.
     pub seen: String,
 }
 
-/// What the nemesis saw.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
-    /// Every step that was reached.
     pub injected: Vec<StepReport>,
-    /// Nodes that ended by themselves, with the ends of their logs.
+    /// Nodes that exited unexpectedly, with the ends of their logs.
     pub ended: Vec<String>,
 }
 
@@ -97,7 +93,7 @@ fn wait(recorder: &Recorder, until_ms: u64, stop: &AtomicBool) {
     }
 }
 
-/// Notes nodes that ended by themselves, and starts them again.
+/// Records and restarts the nodes that exited unexpectedly.
 fn restart_ended(cluster: &mut Cluster, report: &mut Report) -> anyhow::Result<()> {
     for at in 0..cluster.nodes.len() {
         let node = &mut cluster.nodes[at];
@@ -108,7 +104,7 @@ fn restart_ended(cluster: &mut Cluster, report: &mut Report) -> anyhow::Result<(
             continue;
         }
         if node.outdated {
-            // It found out what its disk lacks.
+            // It has detected the rollback.
             cluster.replace(at)?;
             continue;
         }

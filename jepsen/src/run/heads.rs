@@ -1,28 +1,25 @@
-//! Heads of the custodians' logs, as anybody sees them during a run: every
-//! node's checkpoint, asked for again and again at its audit plane.
+//! Polls the checkpoint of every custodian node during a run.
 
-use crate::client::Reach;
 use crate::cluster::layout::Layout;
+use crate::workload::client::Reach;
 use anyhow::Context;
 use base64::Engine;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How often a node is asked.
 const EVERY: Duration = Duration::from_millis(700);
-/// Longest wait for a checkpoint.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Asks until it is ended.
 pub struct Heads {
     seen: Arc<Mutex<Vec<Value>>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Heads {
-    /// Of all custodians' nodes; times are since `start`.
+    /// Starts polling. Recorded times are relative to `start`.
     pub fn watch(layout: &Layout, start: Instant) -> anyhow::Result<Self> {
         let seen = Arc::<Mutex<Vec<Value>>>::default();
         let mut tasks = Vec::new();
@@ -37,7 +34,7 @@ impl Heads {
                 tasks.push(tokio::spawn(async move {
                     let mut last = None;
                     loop {
-                        // One that is hurt does not answer.
+                        // A node under a fault may not answer.
                         if let Ok(note) = client.get("/checkpoint", None).await
                             && let Some(head) = head(&note)
                             && last.as_ref() != Some(&head)
@@ -47,7 +44,7 @@ impl Heads {
                                 "at_ms": start.elapsed().as_millis() as u64,
                             });
                             last = Some(head);
-                            seen.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+                            seen.lock().push(line);
                         }
                         tokio::time::sleep(EVERY).await;
                     }
@@ -57,10 +54,10 @@ impl Heads {
         Ok(Self { seen, tasks })
     }
 
-    /// Asks no more; what was seen, as `audit-truth` reads it.
+    /// Stops polling, and returns the records for `audit-truth`.
     pub fn end(self) -> Vec<Value> {
         self.tasks.iter().for_each(JoinHandle::abort);
-        std::mem::take(&mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.seen.lock())
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the harness saw itself, besides the history; `analyze` counts it in.
+//! Turns the harness's own observations into findings, which `analyze` includes in the verdict.
 
 use super::faults::{Report, StepReport};
 use super::stalls::Stalls;
@@ -9,23 +9,22 @@ use crate::verdict::Verdict;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longer stalls of the harness itself make elections of their own.
+/// Longer stalls of the machine cause elections without any fault.
 const STALL_MS_MAX: u64 = 5_000;
 
-/// What the harness saw, as `seen.json` has it.
+/// The content of `seen.json`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Seen {
     pub faults: Report,
-    /// What was not well after the last recovery.
+    /// Problems that remained after the last recovery.
     pub recovery: Vec<String>,
     /// Milliseconds from the last recovery until every node was ready.
     pub ready_ms: Option<u64>,
     pub stalls: Stalls,
-    /// How often each function must have succeeded, or the run shows too little.
+    /// The successes that each function needs for a conclusive run.
     pub successes_min: BTreeMap<String, usize>,
 }
 
-/// Judges what the harness saw.
 pub fn own_findings(seen: &Seen, steps: usize, history: &History) -> Vec<OwnFinding> {
     let injected = &seen.faults.injected;
     let mut coverage = Vec::new();
@@ -40,12 +39,11 @@ pub fn own_findings(seen: &Seen, steps: usize, history: &History) -> Vec<OwnFind
     let met_leader =
         |i: &StepReport| matches!(&i.outcome, Outcome::Installed { led, .. } if !led.is_empty());
     if steps > 0 && !injected.iter().any(met_leader) {
-        coverage.push("no fault met a node that led a group".into());
+        coverage.push("no fault hit a leader".into());
     }
     let longest = seen.stalls.longest_ms;
-    let stalls = (longest > STALL_MS_MAX).then(|| {
-        format!("the harness itself stood still for {longest} ms: take load off the machine")
-    });
+    let stalls = (longest > STALL_MS_MAX)
+        .then(|| format!("the harness stalled for {longest} ms: reduce the machine's load"));
     let findings = [
         ("recovery", Verdict::False, seen.recovery.clone()),
         ("unexpected-ends", Verdict::False, seen.faults.ended.clone()),
@@ -61,7 +59,7 @@ pub fn own_findings(seen: &Seen, steps: usize, history: &History) -> Vec<OwnFind
     findings.map(one).into()
 }
 
-/// Functions that succeeded too seldom to say anything.
+/// Lists the functions that have too few successes.
 fn too_few(history: &History, needed: &BTreeMap<String, usize>) -> Vec<String> {
     let mut ok: BTreeMap<&str, usize> = BTreeMap::new();
     for op in history.ops().iter().filter(|op| op.process != Process::Nemesis) {

@@ -16,8 +16,6 @@ mod records;
 mod stalls;
 
 use crate::analyze::{Analysis, analyze};
-use crate::client::log::LogReader;
-use crate::client::{Reach, open_keystore};
 use crate::cluster::attach::NEMESES;
 use crate::cluster::notes::Notes;
 use crate::cluster::officers::Officers;
@@ -26,8 +24,11 @@ use crate::cluster::taken::STOLEN;
 use crate::cluster::{Cluster, Options, READY_MAX, topology};
 use crate::doctor;
 use crate::history::History;
+pub use crate::machine::say;
 use crate::verdict::Verdict;
 use crate::workload::Setting;
+use crate::workload::client::log::LogReader;
+use crate::workload::client::{Reach, open_keystore};
 use crate::{nemesis, store, workload};
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -43,13 +44,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Seconds that a client usually waits for an answer.
+/// The default request timeout.
 pub const PATIENCE_S: u64 = 5;
-/// Accounts that share the load: the release budget of one is finite.
+/// The load is spread over several accounts, because each has a limited release budget.
 const ACCOUNTS: usize = 8;
-/// After the last recovery every read succeeds within this.
+/// Time for all final reads to succeed after the last recovery.
 const LAST_READS_MAX: Duration = Duration::from_secs(90);
-/// Replicas reach one state within this.
 const CONVERGE_MAX: Duration = Duration::from_secs(60);
 
 /// Options that runs and suites share.
@@ -58,10 +58,10 @@ pub struct Common {
     /// Topology: a name from `list`, or a file
     #[arg(long, default_value = "small")]
     pub topology: String,
-    /// Operations a second, all processes together
+    /// Operations per second, across all clients
     #[arg(long, default_value_t = 20.0)]
     pub rate: f64,
-    /// Processes at a time
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=200))]
     pub concurrency: u64,
     /// Seconds that a client waits for an answer
@@ -71,7 +71,7 @@ pub struct Common {
     #[arg(long, default_value = "store")]
     #[serde(skip)]
     pub store: PathBuf,
-    /// Delay packets as long as between the jurisdictions
+    /// Add realistic latency between jurisdictions
     #[arg(long)]
     pub distances: bool,
     /// Add to the environment of every node, NAME=VALUE
@@ -81,7 +81,7 @@ pub struct Common {
     #[arg(long)]
     #[serde(skip)]
     pub capture: bool,
-    /// Keep disk images whatever the verdict
+    /// Keep disk images even if the run passes
     #[arg(long)]
     #[serde(skip)]
     pub keep: bool,
@@ -90,7 +90,7 @@ pub struct Common {
 /// Options of one run.
 #[derive(Clone, Debug, Args, Serialize)]
 pub struct Spec {
-    /// What clients do: a name from `list`
+    /// Workload: a name from `list`
     #[arg(long, default_value = "append")]
     pub workload: String,
     /// Faults to inject, comma-separated; `none` for a control
@@ -122,11 +122,15 @@ pub struct Finished {
     pub results: Analysis,
 }
 
-/// Writes a line about the run's progress to standard error.
-pub fn say(what: &str) {
-    use std::io::Write;
-    // Nobody is there to be told that nobody listens.
-    let _ = writeln!(std::io::stderr(), "{what}");
+/// Runs blocking `work` on another thread, and returns the cluster with the result.
+fn blocking<T: Send + 'static>(
+    mut cluster: Cluster,
+    work: impl FnOnce(&mut Cluster) -> T + Send + 'static,
+) -> tokio::task::JoinHandle<(Cluster, T)> {
+    tokio::task::spawn_blocking(move || {
+        let result = work(&mut cluster);
+        (cluster, result)
+    })
 }
 
 impl Spec {
@@ -171,7 +175,7 @@ impl Spec {
     }
 }
 
-/// Why this run is not possible.
+/// Lists the reasons why this run is not possible.
 fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
     if spec.attach.is_some() {
         let works = |n: &String| NEMESES.contains(&n.as_str()) || n.starts_with("script:");
@@ -184,7 +188,7 @@ fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
     let workload = &spec.workload;
     if ["custody", "members", "orders"].contains(&&**workload) && spec.injects("policy") {
         return vec![format!(
-            "policy does not go with {workload}, which judges answers by the topology's own policy"
+            "the fault policy cannot be used with {workload}, which assumes a fixed policy"
         )];
     }
     let mut needed = vec!["root", "namespaces", "netns", "tun", "loop"];
@@ -193,15 +197,13 @@ fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
     doctor.missing(&needed)
 }
 
-/// Starts a cluster, runs clients and faults, and checks the result. An error says nothing about the system under test.
-/// Must be called inside (see [`crate::machine::inside`]), unless it attaches.
+/// Starts a cluster, runs clients and faults, and checks the result.
+///
+/// An error is a failure of the harness, not of the system under test. Unless it attaches, it must
+/// run in [`crate::machine::inside`].
 pub async fn run(spec: &Spec, doctor: &doctor::Report) -> anyhow::Result<Finished> {
     let missing = missing(spec, doctor);
-    ensure!(
-        missing.is_empty(),
-        "this machine cannot do it (see quorate-jepsen doctor): {}",
-        missing.join("; ")
-    );
+    ensure!(missing.is_empty(), "cannot run (see quorate-jepsen doctor): {}", missing.join("; "));
     spec.nemesis.iter().try_for_each(|name| nemesis::find(name).map(drop))?;
     let dir =
         store::new_run(&spec.common.store, &spec.test()).context("make the run's directory")?;
@@ -216,7 +218,7 @@ pub async fn run(spec: &Spec, doctor: &doctor::Report) -> anyhow::Result<Finishe
     store::write_json(&dir.join(store::OWN), &own)?;
     let results = analyze(&dir)?;
     if results.verdict != Verdict::False && !spec.common.keep {
-        // Nothing mounts them any more that would be missed.
+        // Images are needed only to investigate a failure.
         for images in ["disks", STOLEN] {
             let _ = std::fs::remove_dir_all(dir.join(images));
         }
@@ -236,7 +238,7 @@ fn write_spec(
     value["checks"] = json!(records::checks(spec));
     value["liveness"] = records::liveness(&spec.workload);
     if spec.nemesis.iter().any(|n| n.starts_with("crash")) {
-        // How a node says at which failpoint it died.
+        // A node logs this when it crashes at a failpoint.
         value["expected_log"] = json!(["quorate-node: failpoint: "]);
     }
     value["doctor"] = json!(doctor);
@@ -273,13 +275,14 @@ async fn in_cluster(
     let prepared = workload.prepare(&mut reach.client(*first)).await;
     prepared.with_context(|| format!("prepare {}", spec.workload))?;
     if let Some(later_s) = workload::later_s(&spec.workload) {
-        let mut custodians = (0..cluster.nodes.len()).filter(|at| !cluster.nodes[*at].home);
-        custodians.try_for_each(|at| cluster.dial(at)?.set(later_s as f64))?;
+        for at in cluster.custodian_nodes() {
+            cluster.dial(at)?.set(later_s as f64)?;
+        }
     }
     let start = Instant::now();
     cluster.notes = Notes::since(start);
     let recorder = Arc::new(Recorder::new(start));
-    let watch = stalls::Watch::begin(start);
+    let watch = stalls::watch(start);
     let heads = Heads::watch(&cluster.layout, start)?;
     let team = Arc::new(Team {
         recorder: recorder.clone(),
@@ -299,14 +302,11 @@ async fn in_cluster(
     let stop = Arc::new(AtomicBool::new(false));
     let nemesis = {
         let (steps, recorder, stop) = (steps.to_vec(), recorder.clone(), stop.clone());
-        tokio::task::spawn_blocking(move || {
-            let report = faults::follow(&mut cluster, &steps, &recorder, &stop);
-            (cluster, report)
-        })
+        blocking(cluster, move |cluster| faults::follow(cluster, &steps, &recorder, &stop))
     };
     let all = async {
         for worker in workers {
-            // A worker that panicked is seen in the history: its operation never ends.
+            // A panicked worker shows in the history as an operation that never completes.
             let _ = worker.await;
         }
     };
@@ -317,20 +317,21 @@ async fn in_cluster(
     stop.store(true, Ordering::Relaxed);
     let (cluster, faults) = nemesis.await?;
     let faults = faults?;
-    // What comes after the load keeps the machine busy by itself.
-    let stalls = watch.seen();
+    // The later phases load the machine themselves, so their stalls do not count.
+    let stalls = watch.stop();
     ensure!(!interrupted, "interrupted");
     let (recovery, ready_ms) = settle(spec, dir, cluster, &team, heads).await?;
-    say(&format!("{} lines of history", recorder.lines()));
     let history = recorder.history()?;
+    say(&format!("{} lines of history", history.ops().len()));
     store::write_history(dir, &history)?;
     let fs = history.ops().iter().map(|op| op.f.clone());
     let successes_min = fs.map(|f| (f.clone(), team.workload.successes_min(&f))).collect();
     Ok((Seen { faults, recovery, ready_ms, stalls, successes_min }, history))
 }
 
-/// Waits until every node is ready, reads everything, and looks at replicas and disks. Returns what is not well, and
-/// after how many milliseconds every node was ready.
+/// Waits for recovery, performs the final reads, and inspects replicas and disks.
+///
+/// Returns the problems found, and the milliseconds until all nodes were ready.
 async fn settle(
     spec: &Spec,
     dir: &Path,
@@ -349,23 +350,19 @@ async fn settle(
     }
     say("no more faults; waiting until every node is ready");
     let recovered = Instant::now();
-    let waited = tokio::task::spawn_blocking(move || {
-        let ready = cluster.wait_ready(READY_MAX);
-        (cluster, ready)
-    });
-    let (cluster, ready) = waited.await?;
+    let (cluster, ready) = blocking(cluster, |cluster| cluster.wait_ready(READY_MAX)).await?;
     if let Err(e) = ready {
         return Ok((vec![format!("{e:#}")], None));
     }
     let ready_ms = Some(recovered.elapsed().as_millis() as u64);
     let missing = team.clone().read_all(LAST_READS_MAX).await.into_iter();
-    let missing = missing.map(|m| format!("never read after the end: {m}"));
+    let missing = missing.map(|m| format!("a final read never succeeded: {m}"));
     let mut recovery: Vec<String> = missing.collect();
     let (cluster, destroyed) = match spec.workload.as_str() {
         "custody" if spec.attach.is_none() => {
-            say("destroying keys for good");
+            say("shredding keys");
             let (cluster, destroyed) = deletion::destroy(team, cluster).await?;
-            let told = destroyed.map_err(|why| say(&format!("not all was destroyed: {why:#}")));
+            let told = destroyed.map_err(|why| say(&format!("shredding failed: {why:#}")));
             (cluster, told.ok())
         }
         _ => (cluster, None),
@@ -381,7 +378,7 @@ async fn settle(
     Ok((recovery, ready_ms))
 }
 
-/// A running deployment, accounts that are logged in, and what else the workload needs.
+/// Starts or attaches to a deployment, and creates the accounts that the workload needs.
 fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster, Setting)> {
     let (mut cluster, quorum, names) = match &spec.attach {
         None => {
@@ -391,7 +388,7 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
         Some(theirs) => {
             let cluster = Cluster::attach(theirs, dir)?;
             let quorum = Quorum::of_topology(&cluster.policy_text()?)?;
-            // Nobody there has such a name.
+            // Avoid collisions with existing accounts.
             let names = format!("jepsen-{:08x}-", rand::random::<u32>());
             (cluster, quorum, names)
         }
@@ -426,7 +423,7 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
     Ok((cluster, setting))
 }
 
-/// Compares replicas, and reads disks of our own, when everything was read; what is not well.
+/// Compares the replicas and, if `dir` is given, reads their disks. Returns the problems found.
 fn after(
     mut cluster: Cluster,
     dir: Option<PathBuf>,
@@ -436,10 +433,10 @@ fn after(
 ) -> Vec<String> {
     let now_ms = || start.elapsed().as_millis() as u64;
     let (healed_ms, mut lines) = (now_ms(), Vec::new());
-    let level = cluster.converged(CONVERGE_MAX, |seen| {
+    let level = cluster.converged(CONVERGE_MAX, |node, (group, applied, hash)| {
         lines.push(json!({
-            "cluster": format!("{}/{}", seen.cluster, seen.group), "node": seen.node,
-            "applied": seen.applied, "hash": seen.hash,
+                "cluster": format!("{}/{group}", node.cluster), "node": node.place.id,
+                "applied": applied, "hash": hash,
             "healed_ms": healed_ms, "at_ms": now_ms(),
         }));
     });

@@ -1,17 +1,15 @@
-//! The history while it is made.
+//! Records the history during a run.
 
 use crate::history::{History, Kind, Op, Process, Value};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Instant;
 
-/// Takes operations in the order they are told.
 pub struct Recorder {
     start: Instant,
     ops: Mutex<Vec<Op>>,
 }
 
 impl Recorder {
-    /// Time begins at `start`.
     pub fn new(start: Instant) -> Self {
         Self { start, ops: Mutex::default() }
     }
@@ -20,30 +18,16 @@ impl Recorder {
         self.start
     }
 
-    /// A line of the history, now.
     pub fn push(&self, process: Process, kind: Kind, f: &str, value: Value, error: Option<String>) {
-        let mut ops = self.ops.lock().unwrap_or_else(PoisonError::into_inner);
-        // Under the lock: the order of lines is the order of times.
-        let index = ops.len() as u64;
-        ops.push(Op {
-            index,
-            time: self.start.elapsed().as_nanos() as u64,
-            process,
-            kind,
-            f: f.to_owned(),
-            value,
-            error,
-        });
+        let mut ops = self.ops.lock();
+        // Read the clock under the lock, so that times increase with the index.
+        let (index, time) = (ops.len() as u64, self.start.elapsed().as_nanos() as u64);
+        ops.push(Op { index, time, process, kind, f: f.to_owned(), value, error });
     }
 
-    pub fn lines(&self) -> usize {
-        let ops = self.ops.lock().unwrap_or_else(PoisonError::into_inner);
-        ops.len()
-    }
-
-    /// The history so far. Lines that are no history are a bug of the harness.
+    /// Returns the history so far. An error indicates a bug in the harness.
     pub fn history(&self) -> anyhow::Result<History> {
-        let ops = self.ops.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let ops = self.ops.lock().clone();
         History::new(ops).map_err(anyhow::Error::msg)
     }
 }

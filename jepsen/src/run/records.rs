@@ -1,5 +1,4 @@
-//! Facts beside the history, one JSON object a line in `records/NAME.jsonl`.
-//! The checker that reads a record defines its fields.
+//! Writes `records/NAME.jsonl`, and selects the checkers that read these files.
 
 use super::Spec;
 use crate::history::{History, Kind, Operation, Process};
@@ -10,7 +9,6 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-/// Checks that every run leaves records for.
 const EVERY_RUN: [&str; 6] = [
     "audit-before-release",
     "audit-truth",
@@ -20,7 +18,7 @@ const EVERY_RUN: [&str; 6] = [
     "theft",
 ];
 
-/// Checks of records that only such a workload, or such a fault, leaves.
+/// Pairs of a workload or fault, and a checker that it enables.
 const SOME_RUNS: [(&str, &str); 10] = [
     ("custody", "late-nodes"),
     ("custody", "deletion-permanence"),
@@ -34,7 +32,6 @@ const SOME_RUNS: [(&str, &str); 10] = [
     ("rollback-custodian", "rollback-detected"),
 ];
 
-/// Checks of records that this run asks for.
 pub fn checks(spec: &Spec) -> Vec<&'static str> {
     if spec.attach.is_some() {
         return vec!["convergence"];
@@ -48,14 +45,15 @@ pub fn checks(spec: &Spec) -> Vec<&'static str> {
     all
 }
 
-/// What `liveness` expects under faults that promise something. Operations that run whole programs, or
-/// may be answered from what the harness knows, tell nothing about it.
+/// Returns the limits for the `liveness` checker.
+///
+/// Operations that run external programs, or that the harness may answer itself, are excluded.
 pub fn liveness(workload: &str) -> Value {
     let mut limits = json!({"settle_ms": 6_000, "window_ms_min": 2_000, "min_ok": 3});
-    // Others have successes such as "there is no such message".
+    // Other workloads can succeed without a key, for example with "no such message".
     limits["opens"] = json!(["append", "register", "set"].contains(&workload));
     let tell: &[&str] = match workload {
-        // Most of its processes wait for programs.
+        // Its other operations mostly wait for external programs.
         "custody" => &["release"],
         "log" => &["add"],
         _ => &[],
@@ -67,8 +65,9 @@ pub fn liveness(workload: &str) -> Value {
     limits
 }
 
-/// What a nemesis noted of a failed fsync, as its checker reads it: with how many operations began between the failure and the
-/// node's end and succeeded through it. The home has `nodes`.
+/// Adds to an fsync record how many operations succeeded on the node after the failure.
+///
+/// `nodes` is the size of the home's cluster.
 pub fn with_acknowledged(mut note: Value, history: &History, spec: &Spec, nodes: usize) -> Value {
     let mut taken = |name: &str| {
         let value = note.as_object_mut().and_then(|note| note.remove(name));
@@ -77,7 +76,7 @@ pub fn with_acknowledged(mut note: Value, history: &History, spec: &Spec, nodes:
     let (at, to_ms) = (taken("at"), taken("to_ms"));
     let from_ms = note["failed_ms"].as_u64().unwrap_or(0);
     let there = |process| match process {
-        // As `Team::work` has it.
+        // This must match how `Team::work` assigns nodes.
         Process::Client(n) => (n % spec.common.concurrency) % nodes.max(1) as u64 == at,
         Process::Nemesis => false,
     };
@@ -88,21 +87,18 @@ pub fn with_acknowledged(mut note: Value, history: &History, spec: &Spec, nodes:
     note
 }
 
-/// Records being written.
 pub struct Records {
     dir: PathBuf,
     open: BTreeMap<&'static str, BufWriter<File>>,
 }
 
 impl Records {
-    /// Of the run in `dir`.
     pub fn of(dir: &Path) -> anyhow::Result<Self> {
         let dir = dir.join("records");
         std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
         Ok(Self { dir, open: BTreeMap::new() })
     }
 
-    /// One more line.
     pub fn line(&mut self, name: &'static str, value: &Value) -> anyhow::Result<()> {
         let path = self.dir.join(format!("{name}.jsonl"));
         let into = match self.open.entry(name) {
@@ -114,7 +110,7 @@ impl Records {
         writeln!(into, "{value}").with_context(|| format!("write {}", path.display()))
     }
 
-    /// All lines are in their files from now on.
+    /// Flushes all files.
     pub fn close(self) -> anyhow::Result<()> {
         for (name, mut file) in self.open {
             file.flush().with_context(|| format!("write {name}"))?;

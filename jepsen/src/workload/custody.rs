@@ -1,17 +1,14 @@
-//! Keys that are destroyed. Each chat has one message under one data key:
-//! `store` writes it, `release` reads it, `shred` destroys the key's shares at every
-//! custodian: by an operator, and where a custodian has officers by their quorum.
+//! Stores, reads (`release`) and shreds keys. Each chat has one message under one data key.
 //!
-//! A chat's id names its key. Reading is answered with the id when the text came, with
-//! `[id :gone]` when custodians without whom nothing opens say that they destroyed their
-//! share, with `[id :absent]` when there is no such message. A shred is acknowledged once the
-//! leases of before are over: until then the home may still read.
+//! A read returns the chat id on success, `[id :gone]` if a blocking set of custodians reports its
+//! shares as destroyed, or `[id :absent]` if the message does not exist. A shred completes only
+//! after earlier leases have expired, because the home can read until then.
 
-use super::{Doing, Done, Invocation, Keys, Setting, Workload, content};
-use crate::client::log::LogReader;
-use crate::client::{Client, Failure};
+use super::{Completion, Invocation, Keys, LEASES_OVER, Setting, Workload, content, malformed};
 use crate::cluster::officers::Officers;
 use crate::history::Value;
+use crate::workload::client::log::LogReader;
+use crate::workload::client::{Client, Failure};
 use anyhow::Context;
 use quorate_protocol::api::QuorumProblem;
 use rand::RngExt;
@@ -24,11 +21,9 @@ use std::time::Duration;
 const WINDOW: i64 = 6;
 /// Operations on one chat.
 const USES: u32 = 30;
-/// Longest a lease lives in the built-in topologies, and some more for its node's sweep.
-const LEASES_OVER: Duration = Duration::from_millis(5_000 + 1_500);
-/// Destroying may take so long at all custodians together.
+/// Time limit for shredding at all custodians.
 const SHRED_MAX: Duration = Duration::from_secs(20);
-/// How a custodian says that it destroyed its share.
+/// Text in a custodian's refusal for a shredded share.
 const DESTROYED: &str = "the share was destroyed";
 
 pub struct Custody {
@@ -54,54 +49,22 @@ impl Custody {
         used.find(|key| self.keys.chat(*key).to_string() == chat)
     }
 
-    async fn act(&self, client: &mut Client, of: &Invocation) -> Done {
-        let Value::Text(chat) = &of.value else {
-            return Done::failed(of, "not a chat");
-        };
-        let Some(key) = self.key_of(chat) else {
-            return Done::failed(of, "no such chat was begun");
-        };
-        match of.f {
-            "store" => match self.keys.begin(key, client).await {
-                Ok(true) => Done::ok(of.value.clone()),
-                Ok(false) => Done::failed(of, "it was stored before"),
-                Err(why) => Done::unwritten(of, &why),
-            },
-            // Else what is stored later lies under another key.
-            "shred" if !self.keys.begun(key).await => Done::failed(of, "not stored yet"),
-            "shred" => self.shred(chat, of).await,
-            _ => {
-                let read = client.message(&self.keys.planned(key), 1).await;
-                self.released(of, read.map(drop))
-            }
-        }
-    }
-
-    fn released(&self, of: &Invocation, read: Result<(), Failure>) -> Done {
-        let with = |word: &str| {
-            let word = Value::Keyword(word.into());
-            Done::ok(Value::List(vec![of.value.clone(), word]))
-        };
-        let why = match read {
-            Ok(()) => return Done::ok(of.value.clone()),
-            Err(why) => why,
-        };
+    fn released(&self, of: &Invocation, read: Result<(), Failure>) -> Completion {
+        let Err(why) = read else { return Ok(of.value.clone()) };
         let destroyed = why.quorum.as_deref().map(destroyed).unwrap_or_default();
-        if self.setting.quorum.blocked(&destroyed) {
-            return with("gone");
-        }
-        match why.code.as_deref() {
-            Some("not_found" | "chat_unknown") => with("absent"),
-            _ => Done::unread(of, &why),
-        }
+        let state = match why.code.as_deref() {
+            _ if self.setting.quorum.blocked(&destroyed) => "gone",
+            Some("not_found" | "chat_unknown") => "absent",
+            _ => return Err(why),
+        };
+        Ok(Value::List(vec![of.value.clone(), Value::keyword(state)]))
     }
 
-    async fn shred(&self, chat: &str, of: &Invocation) -> Done {
-        let keys = match self.log.keys_of(chat).await {
-            Ok(keys) if !keys.is_empty() => keys,
-            Ok(_) => return Done::failed(of, "nothing was stored for it"),
-            Err(why) => return Done::failed(of, &why.why),
-        };
+    async fn shred(&self, chat: &str, of: &Invocation) -> Completion {
+        let keys = self.log.keys_of(chat).await.map_err(Failure::before)?;
+        if keys.is_empty() {
+            return Err(Failure::certain("nothing was stored for it"));
+        }
         let named: Vec<String> = keys.iter().map(|key| format!("{chat}:{key}")).collect();
         let (officers, quorate) = (self.officers.clone(), self.setting.quorate.clone());
         let custodians = self.setting.quorum.custodians();
@@ -127,21 +90,18 @@ impl Custody {
         let why = match tokio::time::timeout(SHRED_MAX, work).await {
             Ok(Ok(undone)) if undone.is_empty() => {
                 tokio::time::sleep(LEASES_OVER).await;
-                return Done::ok(of.value.clone());
+                return Ok(of.value.clone());
             }
             Ok(Ok(undone)) => undone.join("; "),
             Ok(Err(e)) => e.to_string(),
             Err(_) => format!("not done within {SHRED_MAX:?}"),
         };
-        // Some shares may be gone, and an order may still be on its way.
-        Done::unwritten(
-            of,
-            &Failure { outcome: crate::client::Outcome::Unknown, ..Failure::certain(why) },
-        )
+        // Some shares may be gone, and a command may still be running.
+        Err(Failure::unknown(why))
     }
 }
 
-/// Custodians that say so of their share.
+/// Returns the custodians that report their share as destroyed.
 fn destroyed(problem: &QuorumProblem) -> BTreeSet<&str> {
     let refused = problem.refused.iter();
     refused
@@ -150,6 +110,7 @@ fn destroyed(problem: &QuorumProblem) -> BTreeSet<&str> {
         .collect()
 }
 
+#[async_trait::async_trait]
 impl Workload for Custody {
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation {
         let chat = self.keys.chat(self.keys.pick(rng.random())).to_string();
@@ -161,8 +122,17 @@ impl Workload for Custody {
         Invocation { f, value: Value::Text(chat) }
     }
 
-    fn perform<'a>(&'a self, client: &'a mut Client, of: &'a Invocation) -> Doing<'a> {
-        Box::pin(self.act(client, of))
+    async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
+        let Value::Text(chat) = &of.value else { return Err(malformed()) };
+        let key = self.key_of(chat).ok_or_else(malformed)?;
+        match of.f {
+            "store" if self.keys.begin(key, client).await? => Ok(of.value.clone()),
+            "store" => Err(Failure::certain("it was stored before")),
+            // A message stored after the shred would use a different key.
+            "shred" if !self.keys.begun(key).await => Err(Failure::certain("not stored yet")),
+            "shred" => self.shred(chat, of).await,
+            _ => self.released(of, client.message(&self.keys.planned(key), 1).await.map(drop)),
+        }
     }
 
     fn last_reads(&self) -> Vec<Invocation> {
@@ -174,7 +144,7 @@ impl Workload for Custody {
     fn successes_min(&self, f: &str) -> usize {
         match f {
             "shred" => 2,
-            // Each chat once.
+            // It succeeds only once per chat.
             "store" => 4,
             _ => 10,
         }

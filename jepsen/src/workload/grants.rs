@@ -1,4 +1,4 @@
-//! What a grant opens, and what it does not.
+//! Reads messages with valid and invalid grants, and revokes devices.
 //!
 //! | operation | answered |
 //! |---|---|
@@ -7,10 +7,12 @@
 //! | `:revoke device` | once custodians know |
 //! | `:spend ceiling`: five chats are read under one grant for so many keys | `[grant ceiling]` |
 
-use super::{Doing, Done, Invocation, Keys, PROGRAM_MAX, Preparing, Setting, Workload, content};
-use crate::client::{Client, Failure, Room, Wallet, limited_grant, open_keystore, unusual_grant};
+use super::{Completion, Invocation, Keys, PROGRAM_MAX, Setting, Workload, content, malformed};
 use crate::history::Value;
-use anyhow::{Context, ensure};
+use crate::workload::client::{
+    Client, Failure, Room, Wallet, limited_grant, open_keystore, unusual_grant,
+};
+use anyhow::Context;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::sync::{Arc, OnceLock};
@@ -18,13 +20,11 @@ use std::sync::{Arc, OnceLock};
 /// Chats in use at a time, and operations on one.
 const WINDOW: i64 = 4;
 const USES: u32 = 60;
-/// Chats that only `:spend` reads: mostly no key of theirs is leased.
+/// Chats that only `:spend` reads, so that their keys are usually not leased.
 const COLD: std::ops::Range<i64> = 10_000..10_005;
-/// Keys that custodians may release under a grant of `:spend`, at most.
 const CEILING_MAX: i64 = 3;
 /// Devices that are revoked in the course of a run.
 const DEVICES: i64 = 4;
-/// How grants differ from a good one.
 pub const FORMS: [&str; 8] =
     ["good", "over", "early", "stretched", "elsewhere", "other-home", "later-epochs", "nothing"];
 
@@ -34,23 +34,19 @@ pub struct Grants {
     /// The chat of the account whose devices are revoked.
     own: Keys,
     devices: OnceLock<Vec<(String, Arc<Wallet>)>>,
-    /// Statements about one account follow each other.
+    /// Serialises revocations, because an account's statements form a chain.
     revoking: tokio::sync::Mutex<()>,
 }
 
-/// The text came, or somebody said why not. An answer that tells nothing of the grant is no answer.
-fn judged(of: &Invocation, asked: Vec<Value>, read: Result<(), Failure>) -> Done {
-    const OF_GRANTS: [&str; 4] = ["grant_", "device_", "not_member", "epoch_before"];
+/// Appends a read's result to `request`. An error that is unrelated to the grant fails the read.
+fn judged(request: Vec<Value>, read: Result<(), Failure>) -> Completion {
+    const PREFIXES: [&str; 4] = ["grant_", "device_", "not_member", "epoch_before"];
+    let refusal = |code: &String| PREFIXES.iter().any(|prefix| code.starts_with(prefix));
     let answer = match read {
-        Ok(()) => Value::Keyword("text".into()),
-        Err(why) => match &why.code {
-            Some(code) if OF_GRANTS.iter().any(|begin| code.starts_with(begin)) => {
-                Value::Text(code.clone())
-            }
-            _ => return Done::unread(of, &why),
-        },
+        Ok(()) => Value::keyword("text"),
+        Err(why) => Value::Text(why.code.clone().filter(refusal).ok_or(why)?),
     };
-    Done::ok(Value::List(asked.into_iter().chain([answer]).collect()))
+    Ok(Value::List(request.into_iter().chain([answer]).collect()))
 }
 
 impl Grants {
@@ -65,94 +61,36 @@ impl Grants {
         }
     }
 
-    async fn begin(&self, client: &mut Client) -> anyhow::Result<()> {
+    async fn spend(&self, client: &mut Client, ceiling: i64) -> Completion {
+        let rooms: Vec<Room> = COLD.map(|key| self.keys.planned(key)).collect();
+        let chats = rooms.iter().map(|room| room.id).collect();
+        let (grant, hash) =
+            limited_grant(&rooms[0].wallet, chats, ceiling as u32).map_err(Failure::certain)?;
+        for room in &rooms {
+            // The checker takes the results from the custodians' logs.
+            let _ = client.message_under(room, 1, &grant).await;
+        }
+        Ok(Value::List(vec![Value::Text(hash), Value::Int(ceiling)]))
+    }
+}
+
+#[async_trait::async_trait]
+impl Workload for Grants {
+    async fn prepare(&self, client: &mut Client) -> anyhow::Result<()> {
         let mut devices = Vec::new();
         for n in 0..DEVICES {
             let dir = self.setting.scratch.join(format!("device-{n}"));
             let add = ["device", "add", "--to", crate::machine::text(&dir)?];
-            let ran = self.setting.program(0, &add, PROGRAM_MAX).await?;
-            let (code, printed) = ran.context("adding a device took too long")?;
-            ensure!(code == 0, "a device is not let in: {}", printed.trim());
+            self.setting.program(0, &add, PROGRAM_MAX).await?.success().context("add a device")?;
             let wallet = open_keystore(&self.setting.quorate.dir, &dir)?;
             devices.push((wallet.device().to_string(), wallet));
         }
         let _ = self.devices.set(devices);
-        let there = |why: Failure| anyhow::anyhow!(why.why);
-        self.own.room(0, client).await.map_err(there)?;
+        self.own.room(0, client).await?;
         for key in COLD {
-            self.keys.room(key, client).await.map_err(there)?;
+            self.keys.room(key, client).await?;
         }
         Ok(())
-    }
-
-    async fn show(&self, client: &mut Client, of: &Invocation, key: i64, form: &str) -> Done {
-        let room = match self.keys.room(key, client).await {
-            Ok(room) => room,
-            Err(why) => return Done::failed(of, &why.why),
-        };
-        let grant = match unusual_grant(&room.wallet, form, room.id) {
-            Ok(grant) => grant,
-            Err(why) => return Done::failed(of, &format!("{why:#}")),
-        };
-        let read = client.message_under(&room, 1, &grant).await.map(drop);
-        let asked = vec![Value::Int(key), Value::Keyword(form.into())];
-        judged(of, asked, read)
-    }
-
-    async fn spend(&self, client: &mut Client, of: &Invocation, ceiling: i64) -> Done {
-        let rooms: Vec<Room> = COLD.map(|key| self.keys.planned(key)).collect();
-        let chats = rooms.iter().map(|room| room.id).collect();
-        let (grant, hash) = match limited_grant(&rooms[0].wallet, chats, ceiling as u32) {
-            Ok(both) => both,
-            Err(why) => return Done::failed(of, &format!("{why:#}")),
-        };
-        for room in &rooms {
-            // What comes of it is seen in custodians' logs.
-            let _ = client.message_under(room, 1, &grant).await;
-        }
-        Done::ok(Value::List(vec![Value::Text(hash), of.value.clone()]))
-    }
-
-    async fn revoke(&self, of: &Invocation, device: &str) -> Done {
-        let _alone = self.revoking.lock().await;
-        let revoke = ["device", "revoke", device];
-        let why = match self.setting.program(0, &revoke, PROGRAM_MAX).await {
-            Ok(Some((0, _))) => return Done::ok(of.value.clone()),
-            Ok(Some((code, printed))) => format!("exit code {code}: {}", printed.trim()),
-            Ok(None) => "it took too long".into(),
-            Err(why) => format!("{why:#}"),
-        };
-        let outcome = crate::client::Outcome::Unknown;
-        Done::unwritten(of, &Failure { outcome, ..Failure::certain(why) })
-    }
-
-    async fn act(&self, client: &mut Client, of: &Invocation) -> Done {
-        match (of.f, &of.value) {
-            ("show", Value::List(parts)) => match parts.as_slice() {
-                [Value::Int(key), Value::Keyword(form)] => self.show(client, of, *key, form).await,
-                _ => Done::failed(of, "not a grant"),
-            },
-            ("spend", Value::Int(ceiling)) => self.spend(client, of, *ceiling).await,
-            (f, Value::Int(n)) => {
-                let devices = self.devices.get().map_or(&[][..], Vec::as_slice);
-                let Some((id, wallet)) = devices.get(*n as usize) else {
-                    return Done::failed(of, "no such device");
-                };
-                if f == "revoke" {
-                    return self.revoke(of, id).await;
-                }
-                let room = Room { id: self.own.chat(0), wallet: wallet.clone() };
-                let read = client.message(&room, 1).await.map(drop);
-                judged(of, vec![of.value.clone()], read)
-            }
-            _ => Done::failed(of, "nothing that is done here"),
-        }
-    }
-}
-
-impl Workload for Grants {
-    fn prepare<'a>(&'a self, client: &'a mut Client) -> Preparing<'a> {
-        Box::pin(self.begin(client))
     }
 
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation {
@@ -174,8 +112,27 @@ impl Workload for Grants {
         Invocation { f, value }
     }
 
-    fn perform<'a>(&'a self, client: &'a mut Client, of: &'a Invocation) -> Doing<'a> {
-        Box::pin(self.act(client, of))
+    async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
+        if let Some([Value::Int(key), Value::Keyword(form)]) = of.value.as_list() {
+            let room = self.keys.room(*key, client).await?;
+            let grant = unusual_grant(&room.wallet, form, room.id).map_err(Failure::certain)?;
+            let read = client.message_under(&room, 1, &grant).await.map(drop);
+            return judged(vec![Value::Int(*key), Value::keyword(form)], read);
+        }
+        let n = of.value.as_int().ok_or_else(malformed)?;
+        if of.f == "spend" {
+            return self.spend(client, n).await;
+        }
+        let device = self.devices.get().and_then(|all| all.get(n as usize));
+        let (id, wallet) = device.ok_or_else(malformed)?;
+        if of.f == "revoke" {
+            let _guard = self.revoking.lock().await;
+            let output = self.setting.program(0, &["device", "revoke", id], PROGRAM_MAX).await;
+            output.and_then(|output| output.success()).map_err(Failure::unknown)?;
+            return Ok(of.value.clone());
+        }
+        let room = Room { id: self.own.chat(0), wallet: wallet.clone() };
+        judged(vec![of.value.clone()], client.message(&room, 1).await.map(drop))
     }
 
     fn last_reads(&self) -> Vec<Invocation> {

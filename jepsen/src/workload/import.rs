@@ -1,99 +1,79 @@
-//! Chats from elsewhere: `quorate import` is killed on the way, run again until
-//! it is done, and `quorate export` must give back what went in.
+//! Kills and resumes `quorate import`, and compares the result of `quorate export` with the input.
 //!
-//! `:import n` brings file `n` in. `:export n` is answered `[n :same]` or `[n :other]`.
+//! `:import n` imports file `n`. `:export n` returns `[n :same]` or `[n :other]`.
 
-use super::{CANARY, Doing, Done, Invocation, PROGRAM_MAX, Setting, Workload};
-use crate::client::{Client, Failure, Outcome};
+use super::{CANARY, Completion, Invocation, PROGRAM_MAX, Setting, Workload, malformed};
 use crate::history::Value;
-use anyhow::{Context, ensure};
+use crate::workload::client::{Client, Failure};
+use anyhow::Context;
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Files in use at a time.
 const WINDOW: i64 = 2;
 /// Messages in a file.
 const MESSAGES: i64 = 120;
-/// When an import is killed, if it is, in milliseconds.
+/// The delay before an interrupted import is killed.
 const KILL_MS: std::ops::Range<u64> = 50..1_500;
 
-/// One file.
-#[derive(Default)]
-struct State {
-    /// The archive it became.
-    archive: Option<String>,
-}
+/// The id of a file's archive, once it has been imported.
+type Archive = Arc<tokio::sync::Mutex<Option<String>>>;
 
 pub struct Import {
     setting: Setting,
-    files: Mutex<BTreeMap<i64, Arc<tokio::sync::Mutex<State>>>>,
-    first: std::sync::atomic::AtomicI64,
-    /// The load is over: nothing is killed any more, and nothing imported twice.
-    over: std::sync::atomic::AtomicBool,
+    files: Mutex<BTreeMap<i64, Archive>>,
+    first: AtomicI64,
+    /// Set for the final reads, in which imports are neither killed nor repeated.
+    over: AtomicBool,
 }
 
 impl Import {
     pub fn new(setting: Setting) -> Self {
-        Self {
-            setting,
-            files: Mutex::default(),
-            first: std::sync::atomic::AtomicI64::new(0),
-            over: std::sync::atomic::AtomicBool::new(false),
-        }
+        Self { setting, files: Mutex::default(), first: 0.into(), over: false.into() }
     }
 
-    fn file(&self, n: i64) -> Arc<tokio::sync::Mutex<State>> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        files.entry(n).or_default().clone()
-    }
-
-    fn path(&self, n: i64) -> PathBuf {
-        self.setting.scratch.join(format!("import-{n}.json"))
+    fn file(&self, n: i64) -> Archive {
+        self.files.lock().entry(n).or_default().clone()
     }
 
     async fn bring_in(&self, n: i64, limit: Duration) -> anyhow::Result<()> {
         let file = self.file(n);
         let mut state = file.lock().await;
-        if state.archive.is_some() && self.over.load(Relaxed) {
+        if state.is_some() && self.over.load(Relaxed) {
             return Ok(());
         }
-        let path = self.path(n);
+        let path = self.setting.scratch.join(format!("import-{n}.json"));
         if !path.exists() {
             std::fs::write(&path, serde_json::to_vec(&export(n))?)?;
         }
         let at = crate::machine::text(&path)?;
         let args = ["import", "telegram", at, "--quiet"];
-        let ran = self.setting.program(n as usize, &args, limit);
-        let (code, printed) = ran.await?.context("killed on the way")?;
-        ensure!(code == 0, "exit code {code}: {}", printed.trim());
+        let printed = self.setting.program(n as usize, &args, limit).await?.success()?;
         let last = printed.lines().last().unwrap_or_default();
         let summary: serde_json::Value = serde_json::from_str(last)?;
         let archive = summary["archive"].as_str().context("it names no archive")?;
-        state.archive = Some(archive.to_owned());
+        *state = Some(archive.to_owned());
         Ok(())
     }
 
-    /// Whether what comes out is what went in.
     async fn take_out(&self, n: i64) -> anyhow::Result<bool> {
         let file = self.file(n);
         let state = file.lock().await;
-        let archive = state.archive.as_deref().context("not imported yet")?;
+        let archive = state.as_deref().context("not imported yet")?;
         let out = ["export", "telegram", archive, "--out", "-", "--quiet"];
-        let ran = self.setting.program(n as usize, &out, PROGRAM_MAX).await?;
-        let (code, printed) = ran.context("it took too long")?;
-        ensure!(code == 0, "exit code {code}: {}", printed.trim());
+        let printed = self.setting.program(n as usize, &out, PROGRAM_MAX).await?.success()?;
         let back: serde_json::Value = serde_json::from_str(&printed)?;
         Ok(back == export(n))
     }
 }
 
-/// A chat as Telegram Desktop exports one.
+/// Generates a chat in Telegram Desktop's export format.
 fn export(n: i64) -> serde_json::Value {
     let message = |id: i64| {
         let text = format!("{CANARY} – message {id} of file {n}, 测试 🙂");
@@ -110,9 +90,10 @@ fn export(n: i64) -> serde_json::Value {
     })
 }
 
+#[async_trait::async_trait]
 impl Workload for Import {
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation {
-        // The window moves on now and then.
+        // Occasionally advance to the next file.
         if rng.random_range(0..16) == 0 {
             self.first.fetch_add(1, Relaxed);
         }
@@ -124,38 +105,24 @@ impl Workload for Import {
         Invocation { f, value: Value::Int(n) }
     }
 
-    fn perform<'a>(&'a self, _: &'a mut Client, of: &'a Invocation) -> Doing<'a> {
-        Box::pin(async move {
-            let Value::Int(n) = of.value else {
-                return Done::failed(of, "not a file");
-            };
-            if of.f == "export" {
-                return match self.take_out(n).await {
-                    Ok(same) => {
-                        let word = Value::Keyword(if same { "same" } else { "other" }.into());
-                        Done::ok(Value::List(vec![of.value.clone(), word]))
-                    }
-                    Err(why) => Done::failed(of, &format!("{why:#}")),
-                };
-            }
-            let limit = match !self.over.load(Relaxed) && rand::random_bool(0.5) {
-                true => Duration::from_millis(rand::random_range(KILL_MS)),
-                false => PROGRAM_MAX,
-            };
-            match self.bring_in(n, limit).await {
-                Ok(()) => Done::ok(of.value.clone()),
-                Err(why) => {
-                    let why = Failure::certain(format!("{why:#}"));
-                    let outcome = Outcome::Unknown;
-                    Done::unwritten(of, &Failure { outcome, ..why })
-                }
-            }
-        })
+    async fn perform(&self, _: &mut Client, of: &Invocation) -> Completion {
+        let n = of.value.as_int().ok_or_else(malformed)?;
+        if of.f == "export" {
+            let same = self.take_out(n).await.map_err(Failure::certain)?;
+            let word = Value::keyword(if same { "same" } else { "other" });
+            return Ok(Value::List(vec![of.value.clone(), word]));
+        }
+        let limit = match !self.over.load(Relaxed) && rand::random_bool(0.5) {
+            true => Duration::from_millis(rand::random_range(KILL_MS)),
+            false => PROGRAM_MAX,
+        };
+        self.bring_in(n, limit).await.map_err(Failure::unknown)?;
+        Ok(of.value.clone())
     }
 
     fn last_reads(&self) -> Vec<Invocation> {
         self.over.store(true, Relaxed);
-        let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.lock();
         let one = |n: &i64| {
             let value = Value::Int(*n);
             ["import", "export"].map(|f| Invocation { f, value: value.clone() })

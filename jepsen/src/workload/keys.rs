@@ -1,140 +1,110 @@
-//! Keys of a workload: each is a chat of its own, made when it is first used.
+//! Maps a workload's keys to chats, which are created on first use.
 //!
-//! A few keys are in use at a time, each for so many operations, as Jepsen's
-//! `independent` has it: a checker's work grows fast with a key's history, and
-//! chats that are made while faults are on open epochs under them.
+//! As in Jepsen's `independent`, each key is retired after a number of operations. That keeps the
+//! checkers' work small, and makes new epochs open during faults.
 
 use super::fresh;
-use crate::client::ChatId;
-use crate::client::{Client, Failure, Room, Wallet};
+use crate::workload::client::ChatId;
+use crate::workload::client::{Client, Failure, Room, Wallet};
+use parking_lot::Mutex;
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{Content, CreateChat, NewMessage};
+use quorate_protocol::api::{AddChat, Content, CreateChat, NewMessage};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 
-/// A key's chat before it is known to be there.
+/// The requests that set up a chat. Each is cleared when it has succeeded.
 struct Plan {
-    room: Room,
-    create: CreateChat,
+    create: Option<AddChat>,
     first: Option<NewMessage>,
-    made: bool,
-    begun: bool,
 }
 
 struct Entry {
     plan: tokio::sync::Mutex<Plan>,
     room: Room,
-    used: std::sync::atomic::AtomicU32,
+    used: AtomicU32,
 }
 
-/// Keys by number.
 pub struct Keys {
     people: Vec<Arc<Wallet>>,
-    window: i64,
     uses: u32,
     first: Option<Content>,
     all: Mutex<BTreeMap<i64, Arc<Entry>>>,
     /// The keys in use.
     open: Mutex<Vec<i64>>,
-    next: std::sync::atomic::AtomicI64,
+    next: AtomicI64,
 }
 
 impl Keys {
-    /// `window` keys at a time, each for `uses` operations; with `first`, a chat begins with that message.
+    /// Uses `window` keys at a time, each for `uses` operations. `first` starts every chat.
     pub fn new(people: Vec<Arc<Wallet>>, window: i64, uses: u32, first: Option<Content>) -> Self {
-        Self {
-            people,
-            window,
-            uses,
-            first,
-            all: Mutex::default(),
-            open: Mutex::new((0..window).collect()),
-            next: std::sync::atomic::AtomicI64::new(window),
-        }
+        let open = Mutex::new((0..window).collect());
+        Self { people, uses, first, all: Mutex::default(), open, next: window.into() }
     }
 
-    /// One of the keys in use; `pick` chooses.
+    /// Selects an active key by the random number `pick`, and replaces it if it is used up.
     pub fn pick(&self, pick: u32) -> i64 {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = pick as usize % self.window as usize;
-        let used = self.entry(open[at]).used.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        if used >= self.uses {
-            open[at] = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let mut open = self.open.lock();
+        let at = pick as usize % open.len();
+        if self.entry(open[at]).used.fetch_add(1, Relaxed) >= self.uses {
+            open[at] = self.next.fetch_add(1, Relaxed);
         }
         open[at]
     }
 
     pub fn used(&self) -> Vec<i64> {
-        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.keys().copied().collect()
+        self.all.lock().keys().copied().collect()
     }
 
     fn entry(&self, key: i64) -> Arc<Entry> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.entry(key)
-            .or_insert_with(|| {
-                let wallet = self.people[key as usize % self.people.len()].clone();
-                let (id, genesis) = wallet.found_chat(false);
-                let genesis = Statement::from(&genesis);
-                let room = Room { id, wallet };
-                let mut profile = Content::new();
-                profile.insert("title".into(), format!("key {key}").into());
-                let first = self
-                    .first
-                    .clone()
-                    .map(|content| NewMessage { idempotency_key: fresh(), content });
-                let plan = Plan {
-                    room: room.clone(),
-                    create: CreateChat { idempotency_key: fresh(), profile, genesis },
-                    begun: first.is_none(),
-                    first,
-                    made: false,
-                };
-                Arc::new(Entry {
-                    plan: tokio::sync::Mutex::new(plan),
-                    room,
-                    used: std::sync::atomic::AtomicU32::new(0),
-                })
-            })
-            .clone()
+        let new = || {
+            let wallet = self.people[key as usize % self.people.len()].clone();
+            let (id, genesis) = wallet.found_chat(false);
+            let genesis = Statement::from(&genesis);
+            let mut profile = Content::new();
+            profile.insert("title".into(), format!("key {key}").into());
+            let body = CreateChat { idempotency_key: fresh(), profile, genesis };
+            let message = |content| NewMessage { idempotency_key: fresh(), content };
+            let first = self.first.clone().map(message);
+            let plan = Plan { create: Some(AddChat { body }), first }.into();
+            Arc::new(Entry { plan, room: Room { id, wallet }, used: 0.into() })
+        };
+        self.all.lock().entry(key).or_insert_with(new).clone()
     }
 
-    /// The chat of a key, which is made if it is not there yet. What failed is tried again by the next.
+    /// Returns a key's chat, and creates it if needed.
+    ///
+    /// A failure is certain, because the caller's own operation has not been sent yet.
     pub async fn room(&self, key: i64, client: &mut Client) -> Result<Room, Failure> {
-        self.begin(key, client).await?;
+        self.begin(key, client).await.map_err(Failure::before)?;
         Ok(self.planned(key))
     }
 
-    /// The same; whether the first message was written by this call and by none before.
+    /// Sets up a key's chat, and returns whether this call wrote its first message.
     pub async fn begin(&self, key: i64, client: &mut Client) -> Result<bool, Failure> {
         let entry = self.entry(key);
         let mut plan = entry.plan.lock().await;
-        let mut fresh = false;
-        // Making one again under the same keys is safe, whatever became of it before.
-        if !plan.made {
-            client.create_chat(&plan.room, &plan.create).await?;
-            plan.made = true;
+        // Retries reuse the idempotency keys, so they are safe after an unknown outcome.
+        if let Some(create) = &plan.create {
+            client.call(&entry.room, create).await?;
+            plan.create = None;
         }
-        if !plan.begun {
-            let first = plan.first.clone().into_iter().collect();
-            let written = client.append(&plan.room, first).await?;
-            fresh = written.messages.iter().all(|m| !m.repeated);
-            plan.begun = true;
-        }
-        Ok(fresh)
+        let Some(first) = plan.first.clone() else { return Ok(false) };
+        let written = client.append(&entry.room, vec![first]).await?;
+        plan.first = None;
+        Ok(written.messages.iter().all(|m| !m.repeated))
     }
 
-    /// Whether a key's first message is known to be there.
+    /// Whether a key's first message has been acknowledged.
     pub async fn begun(&self, key: i64) -> bool {
-        self.entry(key).plan.lock().await.begun
+        self.entry(key).plan.lock().await.first.is_none()
     }
 
-    /// A key's chat, there or not.
+    /// Returns a key's chat without creating it.
     pub fn planned(&self, key: i64) -> Room {
         self.entry(key).room.clone()
     }
 
-    /// The id of a key's chat, there or not.
     pub fn chat(&self, key: i64) -> ChatId {
         self.entry(key).room.id
     }

@@ -1,41 +1,35 @@
-//! What custodians publish, read by several readers who remember what they saw.
+//! Verifies the custodians' logs with several readers, each of which keeps its own copies.
 //!
-//! Each reader keeps a copy of each log and extends it: `:read-log [reader custodian]` is answered with the size and the root that
-//! it came to, or with `:broken` when the log is not what it was. `:receipt custodian` takes a receipt that the home has and looks
-//! for its entry: answered with the entry, or with `:broken`. `:add` writes and reads messages, so that logs grow.
+//! - `:read-log [reader custodian]` updates a copy, and returns its size and root, or `:broken`.
+//! - `:receipt custodian` proves one of the home's receipts, and returns its entry or `:broken`.
+//! - `:add` writes a message, so that the logs grow.
 
-use super::{Doing, Done, Invocation, Keys, PROGRAM_MAX, Setting, Workload, content, fresh};
-use crate::client::Client;
+use super::{Completion, Invocation, Keys, PROGRAM_MAX, Setting, Workload, malformed, new_message};
 use crate::history::Value;
-use anyhow::Context;
-use quorate_protocol::api::NewMessage;
+use crate::machine::text;
+use crate::workload::client::{Client, Failure};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use serde_json::Value as Json;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use tokio::sync::Mutex;
 
 /// Chats in use at a time.
 const WINDOW: i64 = 3;
-/// Operations on one chat: each has a key of its own, which stands in every log.
+/// Operations per chat. Few, because each new chat adds an entry to every log.
 const USES: u32 = 20;
-/// Readers with copies of their own.
 const READERS: usize = 3;
-/// How the program says that a log, or a receipt, is not what it must be.
-const BROKEN: [&str; 3] = ["log_not_believed", "receipt_not_believed", "not as it should be"];
+/// Texts in the errors of `quorate` that indicate an invalid log or receipt.
+const BROKEN: [&str; 3] = ["log_not_believed", "receipt_not_believed", "The log has findings"];
 
 pub struct Log {
     keys: Keys,
     custodians: Vec<String>,
-    /// One program at a time works on a reader's copies.
+    /// Serialises access to each reader's copies.
     readers: [Mutex<()>; READERS],
     next: AtomicI64,
     files: AtomicU64,
     setting: Setting,
-}
-
-fn broken(asked: Vec<Value>, why: &str) -> Done {
-    let answer = [Value::Keyword("broken".into()), Value::Text(why.trim().into())];
-    Done::ok(Value::List(asked.into_iter().chain(answer).collect()))
 }
 
 impl Log {
@@ -51,75 +45,35 @@ impl Log {
         }
     }
 
-    async fn act(&self, client: &mut Client, of: &Invocation) -> Done {
-        let asked = match &of.value {
-            Value::List(parts) => parts.clone(),
-            Value::Int(v) => return self.add(client, of, *v).await,
-            other => vec![other.clone()],
-        };
-        let done = match asked.as_slice() {
-            [Value::Int(reader), Value::Text(custodian)] => {
-                self.read(*reader as usize % READERS, custodian).await
-            }
-            [Value::Text(custodian)] => self.receipt(custodian).await,
-            _ => return Done::failed(of, "neither a log nor a receipt"),
-        };
-        match done {
-            Ok(Ok(more)) => Done::ok(Value::List(asked.into_iter().chain(more).collect())),
-            Ok(Err(why)) => broken(asked, &why),
-            Err(why) => Done::failed(of, &format!("{why:#}")),
-        }
-    }
-
-    async fn add(&self, client: &mut Client, of: &Invocation, v: i64) -> Done {
-        let room = match self.keys.room(self.keys.pick(v as u32), client).await {
-            Ok(room) => room,
-            Err(why) => return Done::failed(of, &why.why),
-        };
-        let message = NewMessage { idempotency_key: fresh(), content: content(v) };
-        match client.append(&room, vec![message]).await {
-            Ok(_) => Done::ok(of.value.clone()),
-            Err(why) => Done::unwritten(of, &why),
-        }
-    }
-
-    /// Runs the program; what it printed, or that something is not what it must be.
-    async fn ask(&self, args: &[&str]) -> anyhow::Result<Result<serde_json::Value, String>> {
-        let ran = self.setting.program(0, args, PROGRAM_MAX).await?;
-        let (code, printed) = ran.context("it took too long")?;
-        if code == 0 {
-            return Ok(Ok(serde_json::from_str(&printed)?));
-        }
-        match BROKEN.iter().any(|b| printed.contains(b)) {
-            true => Ok(Err(printed)),
-            false => anyhow::bail!("exit code {code}: {}", printed.trim()),
-        }
-    }
-
-    async fn read(
+    /// Runs `quorate`, and returns its parsed output or `:broken` with the error.
+    async fn verify(
         &self,
-        reader: usize,
-        custodian: &str,
-    ) -> anyhow::Result<Result<Vec<Value>, String>> {
-        let _alone = self.readers[reader].lock().await;
+        args: &[&str],
+        parse: fn(Json) -> Vec<Value>,
+    ) -> anyhow::Result<Vec<Value>> {
+        let output = self.setting.program(0, args, PROGRAM_MAX).await?;
+        if output.code != 0 && BROKEN.iter().any(|text| output.text.contains(text)) {
+            return Ok(vec![Value::keyword("broken"), Value::Text(output.text.trim().into())]);
+        }
+        Ok(parse(serde_json::from_str(&output.success()?)?))
+    }
+
+    async fn read(&self, reader: usize, custodian: &str) -> anyhow::Result<Vec<Value>> {
+        let _guard = self.readers[reader].lock().await;
         let keep = self.setting.scratch.join(format!("reader-{reader}"));
         std::fs::create_dir_all(&keep)?;
-        let keep = crate::machine::text(&keep)?;
-        let told = self.ask(&["log", "verify", custodian, "--keep", keep]).await?;
-        Ok(told.map(|told| {
-            let root = told["root"].as_str().unwrap_or_default().to_owned();
-            let size = told["size"].as_i64().unwrap_or(-1);
-            vec![Value::Int(size), Value::Text(root)]
-        }))
+        let parse = |log: Json| {
+            let root = log["root"].as_str().unwrap_or_default().to_owned();
+            vec![Value::Int(log["size"].as_i64().unwrap_or(-1)), Value::Text(root)]
+        };
+        self.verify(&["log", "verify", custodian, "--keep", text(&keep)?], parse).await
     }
 
-    async fn receipt(&self, custodian: &str) -> anyhow::Result<Result<Vec<Value>, String>> {
+    async fn receipt(&self, custodian: &str) -> anyhow::Result<Vec<Value>> {
         let n = self.files.fetch_add(1, Relaxed);
         let file = self.setting.scratch.join(format!("receipt-{n}.tlog-proof"));
-        let out = ["--out", crate::machine::text(&file)?];
-        let save = [&["receipt", "save", custodian][..], &out].concat();
-        let told = self.ask(&save).await?;
-        Ok(told.map(|told| vec![Value::Int(told["receipt"]["entry"].as_i64().unwrap_or(-1))]))
+        let parse = |out: Json| vec![Value::Int(out["receipt"]["entry"].as_i64().unwrap_or(-1))];
+        self.verify(&["receipt", "save", custodian, "--out", text(&file)?], parse).await
     }
 }
 
@@ -130,6 +84,7 @@ fn read_log(reader: i64, custodian: &str) -> Invocation {
     }
 }
 
+#[async_trait::async_trait]
 impl Workload for Log {
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation {
         let custodian = &self.custodians[rng.random_range(0..self.custodians.len())];
@@ -140,8 +95,20 @@ impl Workload for Log {
         }
     }
 
-    fn perform<'a>(&'a self, client: &'a mut Client, of: &'a Invocation) -> Doing<'a> {
-        Box::pin(self.act(client, of))
+    async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
+        let request = of.value.as_list().unwrap_or(std::slice::from_ref(&of.value));
+        let result = match request {
+            [Value::Int(v)] => {
+                let room = self.keys.room(self.keys.pick(*v as u32), client).await?;
+                return client.append(&room, vec![new_message(*v)]).await.map(|_| of.value.clone());
+            }
+            [Value::Int(n), Value::Text(custodian)] => {
+                self.read(*n as usize % READERS, custodian).await
+            }
+            [Value::Text(custodian)] => self.receipt(custodian).await,
+            _ => return Err(malformed()),
+        };
+        Ok(Value::List([request.to_vec(), result.map_err(Failure::certain)?].concat()))
     }
 
     fn last_reads(&self) -> Vec<Invocation> {

@@ -1,12 +1,11 @@
-//! Who may read a chat: people are let in and removed, and read.
+//! Adds and removes chat members, who try to read.
 //!
-//! A chat and a person are one register: in or out. `read` is answered true
-//! when the text came and false when the home or its custodians say that the
-//! person is no member. Once a removal is acknowledged no text may come.
+//! Each pair of chat and account is a boolean register. A read returns true if it succeeds, and
+//! false if it is refused with `not_member`.
 
-use super::{Doing, Done, Invocation, Keys, Setting, Workload, content};
-use crate::client::{Change, Client, Failure, Room};
+use super::{Completion, Invocation, Keys, Setting, Workload, content, malformed};
 use crate::history::Value;
+use crate::workload::client::{Change, Client, Room};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -14,10 +13,8 @@ use rand_chacha::ChaCha8Rng;
 const WINDOW: i64 = 2;
 /// Operations on one chat.
 const USES: u32 = 120;
-/// People who come and go in each chat.
+/// Accounts per chat that are added and removed.
 const GUESTS: i64 = 2;
-/// What home and custodians say of somebody who is not in the chat.
-const NOT_IN: &str = "not_member";
 
 pub struct Members {
     keys: Keys,
@@ -29,45 +26,6 @@ impl Members {
         let keys = Keys::new(setting.people.clone(), WINDOW, USES, Some(content(0)));
         Self { keys, setting }
     }
-
-    async fn act(&self, client: &mut Client, of: &Invocation) -> Done {
-        let Value::List(parts) = &of.value else {
-            return Done::failed(of, "not about a member");
-        };
-        let [Value::Int(key), Value::Int(guest), ..] = parts.as_slice() else {
-            return Done::failed(of, "not about a member");
-        };
-        let room = match self.keys.room(*key, client).await {
-            Ok(room) => room,
-            Err(why) => return Done::failed(of, &why.why),
-        };
-        // The creator is the person of the key's own number.
-        let people = &self.setting.people;
-        let who = &people[(*key + 1 + *guest) as usize % people.len()];
-        let change = match of.f {
-            "add-member" => Change::Add,
-            "remove-member" => Change::Remove,
-            _ => {
-                let room = Room { id: room.id, wallet: who.clone() };
-                let read = client.message(&room, 1).await.map(drop);
-                return answered(of, *key, *guest, read);
-            }
-        };
-        let changed = client.change_members(&room, change, who, &self.setting.quorum);
-        match changed.await {
-            Ok(()) => Done::ok(of.value.clone()),
-            Err(why) => Done::unwritten(of, &why),
-        }
-    }
-}
-
-fn answered(of: &Invocation, key: i64, guest: i64, read: Result<(), Failure>) -> Done {
-    let seen = match read {
-        Ok(()) => true,
-        Err(why) if why.code.as_deref() == Some(NOT_IN) => false,
-        Err(why) => return Done::unread(of, &why),
-    };
-    Done::ok(Value::List(vec![Value::Int(key), Value::Int(guest), Value::Bool(seen)]))
 }
 
 fn read(key: i64, guest: i64) -> Invocation {
@@ -77,6 +35,7 @@ fn read(key: i64, guest: i64) -> Invocation {
     }
 }
 
+#[async_trait::async_trait]
 impl Workload for Members {
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation {
         let key = self.keys.pick(rng.random());
@@ -89,8 +48,25 @@ impl Workload for Members {
         Invocation { f, value: Value::List(vec![Value::Int(key), Value::Int(guest)]) }
     }
 
-    fn perform<'a>(&'a self, client: &'a mut Client, of: &'a Invocation) -> Doing<'a> {
-        Box::pin(self.act(client, of))
+    async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
+        let Some(&[Value::Int(key), Value::Int(guest), ..]) = of.value.as_list() else {
+            return Err(malformed());
+        };
+        let room = self.keys.room(key, client).await?;
+        // Skip account number `key`, which created the chat.
+        let people = &self.setting.people;
+        let who = &people[(key + 1 + guest) as usize % people.len()];
+        if of.f != "read" {
+            let change = if of.f == "add-member" { Change::Add } else { Change::Remove };
+            client.change_members(&room, change, who, &self.setting.quorum).await?;
+            return Ok(of.value.clone());
+        }
+        let member = match client.message(&Room { id: room.id, wallet: who.clone() }, 1).await {
+            Ok(_) => true,
+            Err(why) if why.code.as_deref() == Some("not_member") => false,
+            Err(why) => return Err(why),
+        };
+        Ok(Value::List(vec![Value::Int(key), Value::Int(guest), Value::Bool(member)]))
     }
 
     fn last_reads(&self) -> Vec<Invocation> {
@@ -99,7 +75,7 @@ impl Workload for Members {
     }
 
     fn successes_min(&self, f: &str) -> usize {
-        // Most changes find the person in or out already.
+        // Most changes fail, because the account is already in the requested state.
         if f == "read" { 10 } else { 4 }
     }
 }

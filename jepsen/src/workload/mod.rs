@@ -1,10 +1,9 @@
-//! What clients do.
+//! Workloads: the operations that clients generate and perform.
 //!
-//! A workload makes invocations from rng and performs them with a client; the
-//! run records both sides. An own workload is a type with [`Workload`] and a
-//! line in [`find`]; what its history must satisfy is a checker of that name.
+//! A workload implements [`Workload`], is listed in [`find`] and [`WORKLOADS`], and has checkers.
 
 mod append;
+pub mod client;
 mod custody;
 mod grants;
 mod import;
@@ -17,113 +16,91 @@ mod set;
 
 pub use keys::Keys;
 
-use crate::client::log::LogReader;
-use crate::client::{Client, Failure, Wallet};
 use crate::cluster::officers::Officers;
 use crate::cluster::quorate::Quorate;
 use crate::cluster::quorum::Quorum;
-use crate::history::{Kind, Value};
-use anyhow::Context;
+use crate::history::Value;
+use crate::workload::client::log::LogReader;
+use crate::workload::client::{Client, Failure, Wallet};
+use anyhow::{Context, ensure};
+use async_trait::async_trait;
+use quorate_protocol::api::{Content, Message, NewMessage};
 use rand_chacha::ChaCha8Rng;
-use std::future::Future;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a process is about to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invocation {
     pub f: &'static str,
     pub value: Value,
 }
 
-/// What became of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Done {
-    /// Ok, fail or info.
-    pub kind: Kind,
-    /// What the completion carries.
-    pub value: Value,
-    /// Why it failed or is not known.
-    pub error: Option<String>,
-}
+/// The value of a successful operation. A failure is recorded as `fail` if certain, else `info`.
+pub type Completion = Result<Value, Failure>;
 
-impl Done {
-    pub fn ok(value: Value) -> Self {
-        Self { kind: Kind::Ok, value, error: None }
-    }
-
-    /// A read that brought nothing: it had no effect, so it certainly failed.
-    pub fn unread(of: &Invocation, why: &Failure) -> Self {
-        Self::failed(of, &why.why)
-    }
-
-    pub fn failed(of: &Invocation, why: &str) -> Self {
-        Self { kind: Kind::Fail, value: of.value.clone(), error: Some(why.to_owned()) }
-    }
-
-    /// A write that brought no good answer.
-    pub fn unwritten(of: &Invocation, why: &Failure) -> Self {
-        let kind = if why.is_certain() { Kind::Fail } else { Kind::Info };
-        Self { kind, value: of.value.clone(), error: Some(why.why.clone()) }
-    }
-}
-
-/// A completion that is awaited.
-pub type Doing<'a> = Pin<Box<dyn Future<Output = Done> + Send + 'a>>;
-
-/// What is awaited before the load begins.
-pub type Preparing<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
-
+#[async_trait]
 pub trait Workload: Send + Sync {
-    /// What must be there before the load begins, made with a client of some node.
-    fn prepare<'a>(&'a self, client: &'a mut Client) -> Preparing<'a> {
-        let _ = client;
-        Box::pin(async { Ok(()) })
+    /// Creates the data that must exist before the load begins.
+    async fn prepare(&self, _client: &mut Client) -> anyhow::Result<()> {
+        Ok(())
     }
-    /// The next invocation of some process.
     fn next(&self, rng: &mut ChaCha8Rng) -> Invocation;
-    /// Performs one.
-    fn perform<'a>(&'a self, client: &'a mut Client, of: &'a Invocation) -> Doing<'a>;
-    /// Reads of everything, at the end; each is repeated until it succeeds.
+    async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion;
+    /// Returns the final reads. Each is retried until it succeeds.
     fn last_reads(&self) -> Vec<Invocation>;
-    /// How often a function must succeed, or the run shows too little.
-    fn successes_min(&self, f: &str) -> usize {
-        let _ = f;
+    /// Returns the successes that a function needs for a conclusive run.
+    fn successes_min(&self, _f: &str) -> usize {
         10
     }
 }
 
-/// What workloads have to work with.
+fn malformed() -> Failure {
+    Failure::certain("malformed invocation")
+}
+
+/// The accounts and tools that workloads use.
 #[derive(Clone)]
 pub struct Setting {
     pub people: Vec<Arc<Wallet>>,
-    /// Their wallets, for programs.
+    /// The keystore directory of each account.
     pub wallets: Vec<PathBuf>,
     pub home: String,
-    /// Which custodians suffice.
     pub quorum: Quorum,
     pub quorate: Quorate,
-    /// Officers of custodians, where the workload wants them.
     pub officers: Vec<Officers>,
-    /// The log of the first custodian that has some, as their auditor reads it.
+    /// An auditor's view of one custodian's log.
     pub log: Option<Arc<LogReader>>,
     pub scratch: PathBuf,
 }
 
-/// A program that takes longer is killed: a run ends some time.
+/// Time limit for an external program.
 const PROGRAM_MAX: Duration = Duration::from_secs(20);
+/// The lease lifetime of the built-in topologies, plus time for the node's sweep.
+pub const LEASES_OVER: Duration = Duration::from_millis(5_000 + 1_500);
+
+/// A program's exit code, with its standard output on success and its standard error otherwise.
+struct ProgramOutput {
+    code: i32,
+    text: String,
+}
+
+impl ProgramOutput {
+    fn success(self) -> anyhow::Result<String> {
+        ensure!(self.code == 0, "exit code {}: {}", self.code, self.text.trim());
+        Ok(self.text)
+    }
+}
 
 impl Setting {
-    /// Runs `quorate` with the wallet of some person, killed after `limit`: exit code, and what it printed of it.
+    /// Runs `quorate --json` with an account's keystore. Kills it and fails after `limit`.
     async fn program(
         &self,
         person: usize,
         args: &[&str],
         limit: Duration,
-    ) -> anyhow::Result<Option<(i32, String)>> {
+    ) -> anyhow::Result<ProgramOutput> {
         let child = tokio::process::Command::new(&self.quorate.program)
             .arg("--deployment")
             .arg(&self.quorate.dir)
@@ -136,16 +113,11 @@ impl Setting {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
-        let Ok(out) = tokio::time::timeout(limit, child.wait_with_output()).await else {
-            return Ok(None);
-        };
-        let out = out?;
-        let code = out.status.code().context("a signal ended it")?;
-        let printed = match code {
-            0 => out.stdout,
-            _ => out.stderr,
-        };
-        Ok(Some((code, String::from_utf8_lossy(&printed).into_owned())))
+        let out = tokio::time::timeout(limit, child.wait_with_output()).await;
+        let out = out.context("killed at its time limit")??;
+        let code = out.status.code().context("killed by a signal")?;
+        let text = if code == 0 { out.stdout } else { out.stderr };
+        Ok(ProgramOutput { code, text: String::from_utf8_lossy(&text).into_owned() })
     }
 }
 
@@ -158,46 +130,23 @@ pub fn with_officers(name: &str) -> usize {
     }
 }
 
-/// How far custodians' clocks jump once a workload is prepared, in seconds: past the cool-off of its orders.
+/// Returns how far to advance the custodians' clocks after preparation, to skip a cool-off.
 pub fn later_s(name: &str) -> Option<i64> {
     (name == "orders").then_some(2 * 60 * 60)
 }
 
-/// Names of workloads, with what they do.
 pub const WORKLOADS: &[(&str, &str)] = &[
-    (
-        "set",
-        "messages with numbers are appended, and all of them read: nothing acknowledged may be missing",
-    ),
-    ("register", "one message a chat is read, replaced and compared-and-replaced: linearizable"),
-    ("append", "numbers are appended to chats and chats read, as Jepsen's list-append"),
-    (
-        "members",
-        "people are let into chats and removed, and read: linearizable for each chat and person",
-    ),
-    (
-        "custody",
-        "messages are written, their keys destroyed by operators and officers, and read: what is gone stays gone",
-    ),
-    (
-        "import",
-        "exports are imported by `quorate`, which is killed on the way and goes on, and exported: the same comes back",
-    ),
-    (
-        "grants",
-        "messages are read under grants that are good, over, altered or for something else, and by devices that are revoked",
-    ),
-    (
-        "orders",
-        "disclosure orders that enough custodians approved, and one too few, are executed: what they name, or nothing",
-    ),
-    (
-        "log",
-        "custodians' logs are read again and again by several readers, and receipts checked against them",
-    ),
+    ("set", "append numbers and read them all: no acknowledged one may be missing"),
+    ("register", "read, write and compare-and-set one message per chat: must be linearizable"),
+    ("append", "append numbers to chats and read the chats, like Jepsen's list-append"),
+    ("members", "add and remove members, who try to read: must be linearizable"),
+    ("custody", "write messages, shred their keys, and read: shredded keys must stay gone"),
+    ("import", "kill and resume imports: the export must equal the imported file"),
+    ("grants", "read with valid, expired, altered and misdirected grants, and revoked devices"),
+    ("orders", "execute disclosure orders that have enough approvals, or one too few"),
+    ("log", "verify the custodians' logs and receipts repeatedly, with several readers"),
 ];
 
-/// The workload of that name.
 pub fn find(name: &str, setting: Setting) -> anyhow::Result<Box<dyn Workload>> {
     Ok(match name {
         "set" => Box::new(set::Set::new(setting.people)),
@@ -216,27 +165,26 @@ pub fn find(name: &str, setting: Setting) -> anyhow::Result<Box<dyn Workload>> {
     })
 }
 
-/// A fresh idempotency key.
 fn fresh() -> String {
     hex::encode(rand::random::<[u8; 16]>())
 }
 
-/// Stands in every message and nowhere else: a thief looks for it.
+/// Occurs in every message and nowhere else. The simulated attacker searches for it.
 pub const CANARY: &str = "canary 8c1f5b0e27d94a63";
 
-/// The content that carries a number.
-fn content(v: i64) -> quorate_protocol::api::Content {
-    let mut content = quorate_protocol::api::Content::new();
+fn content(v: i64) -> Content {
+    let mut content = Content::new();
     content.insert("v".into(), v.into());
     content.insert("said".into(), CANARY.into());
     content
 }
 
-/// The number in a message; what came back is not what was written when it has none.
-fn number(message: &quorate_protocol::api::Message) -> Result<i64, Failure> {
+fn new_message(v: i64) -> NewMessage {
+    NewMessage { idempotency_key: fresh(), content: content(v) }
+}
+
+/// Extracts the number from a message that was read.
+fn number(message: &Message) -> Result<i64, Failure> {
     let v = message.content.get("v").and_then(serde_json::Value::as_i64);
-    v.ok_or_else(|| Failure {
-        outcome: crate::client::Outcome::Unknown,
-        ..Failure::certain(format!("message {} carries no number", message.id))
-    })
+    v.ok_or_else(|| Failure::certain(format!("message {} carries no number", message.id)))
 }

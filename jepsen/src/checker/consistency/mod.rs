@@ -1,0 +1,8 @@
+//! Checkers for the consistency of messages and replicas.
+
+pub(crate) mod convergence;
+pub(crate) mod imports;
+pub mod linearizable;
+pub(crate) mod list_append;
+pub(crate) mod no_cross_chat;
+pub(crate) mod set_full;

@@ -1,0 +1,161 @@
+//! A client of one home node. It never retries, and distinguishes failed from unknown outcomes.
+
+mod grants;
+pub mod log;
+mod members;
+
+pub use grants::{limited_grant, unusual_grant};
+pub use members::Change;
+pub use quorate_client::Signer as Wallet;
+pub use quorate_core::types::{ChatId, Outcome};
+
+use bytes::Bytes;
+use quorate_client::client::transport::tls_config;
+use quorate_client::operation::{Operation, PageLimit};
+use quorate_client::{ClientError, ClientOptions, Deployment, Keystore};
+use quorate_protocol::api::{self, ListMessages, PageQuery};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Includes the TLS handshake.
+const CONNECT_MS_MAX: u64 = 2_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct Failure {
+    /// Never `Done`.
+    pub outcome: Outcome,
+    /// The problem's code, if the home gave one.
+    pub code: Option<String>,
+    pub why: String,
+    /// Which custodians refused a key, if that was the reason.
+    pub quorum: Option<Box<api::QuorumProblem>>,
+}
+
+impl Failure {
+    /// The request certainly had no effect.
+    pub fn certain(why: impl std::fmt::Display) -> Self {
+        Self { outcome: Outcome::NotDone, code: None, why: format!("{why:#}"), quorum: None }
+    }
+    /// The request may have taken effect.
+    pub fn unknown(why: impl std::fmt::Display) -> Self {
+        Self { outcome: Outcome::Unknown, ..Self::certain(why) }
+    }
+    /// Marks the failure as certain, for a read or for a step before the actual write.
+    #[must_use]
+    pub fn before(self) -> Self {
+        Self { outcome: Outcome::NotDone, ..self }
+    }
+    pub fn is_certain(&self) -> bool {
+        self.outcome == Outcome::NotDone
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(e: ClientError) -> Self {
+        // Checkers cannot use an error with the outcome "done", so it counts as unknown.
+        let certain = e.outcome() == Outcome::NotDone;
+        let outcome = if certain { Outcome::NotDone } else { Outcome::Unknown };
+        let ClientError::Problem(p) = e else {
+            return Self { outcome, ..Self::certain(e) };
+        };
+        let why = format!("{}: {}", p.code, p.detail);
+        Self { outcome, why, code: Some(p.code), quorum: p.quorum.map(Box::new) }
+    }
+}
+
+/// A chat, and the device that accesses it.
+#[derive(Clone)]
+pub struct Room {
+    pub id: ChatId,
+    pub wallet: Arc<Wallet>,
+}
+
+#[derive(Clone)]
+pub struct Reach {
+    tls: Arc<rustls::ClientConfig>,
+    options: ClientOptions,
+}
+
+impl Reach {
+    /// Trusts the CA in `ca_pem`, and waits at most `limit` for each reply.
+    pub fn new(ca_pem: &[u8], limit: Duration) -> anyhow::Result<Self> {
+        let attempt_ms_max = limit.as_millis() as u64;
+        let options =
+            ClientOptions { attempt_ms_max, connect_ms_max: CONNECT_MS_MAX, attempts_max: 1 };
+        Ok(Self { tls: tls_config(ca_pem, None)?, options })
+    }
+
+    pub fn client(&self, at: SocketAddr) -> Client {
+        let node = [format!("https://{at}")];
+        let client = quorate_client::Client::with_tls(&node, self.tls.clone(), self.options);
+        Client(client.expect("a socket address is an endpoint"))
+    }
+}
+
+pub struct Client(quorate_client::Client);
+
+impl Client {
+    /// Calls an operation as the room's device.
+    pub async fn call<O: Operation>(
+        &mut self,
+        room: &Room,
+        operation: &O,
+    ) -> Result<O::Reply, Failure> {
+        Ok(self.0.with_signer(room.wallet.clone()).call(operation).await?)
+    }
+
+    /// Appends messages, all or none.
+    pub async fn append(
+        &mut self,
+        room: &Room,
+        messages: Vec<api::NewMessage>,
+    ) -> Result<api::Appended, Failure> {
+        let body = api::Append { messages };
+        self.call(room, &api::AppendMessages { chat: room.id, body }).await
+    }
+
+    pub async fn message(&mut self, room: &Room, id: u64) -> Result<api::Message, Failure> {
+        self.call(room, &api::GetMessage { chat: room.id, id }).await.map_err(Failure::before)
+    }
+
+    /// Reads a message with the given grant.
+    pub async fn message_under(
+        &mut self,
+        room: &Room,
+        id: u64,
+        grant: &str,
+    ) -> Result<api::Message, Failure> {
+        let reply = self.0.with_token(grant).call(&api::GetMessage { chat: room.id, id }).await;
+        reply.map_err(|e| Failure::from(e).before())
+    }
+
+    /// Reads all messages of a chat, in id order.
+    pub async fn messages(&mut self, room: &Room) -> Result<Vec<api::Message>, Failure> {
+        let (mut all, mut from) = (Vec::new(), 1);
+        loop {
+            let query = PageQuery { from: Some(from), limit: PageLimit(256) };
+            let page = self.call(room, &ListMessages { chat: room.id, query }).await;
+            let page = page.map_err(Failure::before)?;
+            all.extend(page.messages);
+            match page.next {
+                Some(next) if next > from => from = next,
+                Some(next) => return Err(Failure::certain(format!("page {from} links to {next}"))),
+                None => return Ok(all),
+            }
+        }
+    }
+
+    pub async fn get(&mut self, path: &str, token: Option<&str>) -> Result<Bytes, Failure> {
+        Ok(match token {
+            Some(token) => self.0.with_token(token).get_bytes(path).await?,
+            None => self.0.get_bytes(path).await?,
+        })
+    }
+}
+
+pub fn open_keystore(deployment: &Path, dir: &Path) -> anyhow::Result<Arc<Wallet>> {
+    Ok(Deployment::find(Some(deployment))?.signer(&Keystore::load(dir)?)?)
+}
