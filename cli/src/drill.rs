@@ -5,7 +5,9 @@
 //! had confirmed. Each case begins and ends with the control: reads that succeed.
 
 use crate::commands::new_chat;
+use crate::commands::{decide_locally, local_keyring};
 use futures::future::try_join_all;
+use quorate_authz::officers::{Act, ThawScope};
 use quorate_client::accounts::{TrustedCustodians, enrolment};
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::deployment::Deployment;
@@ -222,6 +224,10 @@ impl Drill {
         case: Case,
         mut here: Option<&mut Embedded>,
     ) -> Result<Measured, Failure> {
+        // Fail before the freeze if nobody here can end it.
+        let thawing = self.custodians.iter().filter(|_| !self.leave_frozen);
+        let keyrings: Vec<_> =
+            thawing.map(|c| local_keyring(&self.deployment, c)).collect::<Result<_, _>>()?;
         let watch =
             Watch::start(through_each(&self.deployment, &self.client)?, &self.chat, self.message);
         watch.light(Instant::now()).await?;
@@ -233,9 +239,12 @@ impl Drill {
             }
         }
         let thawed = Instant::now();
-        if !self.leave_frozen {
-            self.at_each("/v1/thaw").await?;
-        }
+        let scope = self.scope.parse().map_or(ThawScope::All, ThawScope::Chat);
+        try_join_all(keyrings.iter().map(async |keyring| {
+            let operator = self.deployment.operator(keyring.custodian.as_str())?;
+            decide_locally(&operator, keyring, Act::Thaw { scope }, &self.reason).await
+        }))
+        .await?;
         let (confirmed, dark, last, reads_after) = darkened?;
         if !self.leave_frozen {
             watch.light(thawed).await?;

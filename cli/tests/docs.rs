@@ -75,7 +75,7 @@ fn commands_that_the_pages_name_exist() {
 #[test]
 fn a_command_that_is_not_there_is_found_out() {
     assert!(known("policy lint FILE").is_ok());
-    assert!(known("custodian status|freeze|thaw").is_ok());
+    assert!(known("custodian status|freeze|lock").is_ok());
     assert!(known("policy polish FILE").is_err());
     assert!(known("custodian status|melt").is_err());
     assert!(known("frobnicate").is_err());

@@ -10,6 +10,7 @@
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
+use quorate_authz::officers::testkit;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
@@ -191,6 +192,11 @@ impl Neighbours for Witnesses {
 }
 
 async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Custodian {
+    let approvals = vec![
+        testkit::approve_home("ae", "Home LLC", [0; 32]),
+        testkit::approve_custodians(&policy()),
+        testkit::approve_policy(&policy()),
+    ];
     let parts = Parts {
         place: place(),
         signing: SigningKeys { log: key(8), witness: key(9) },
@@ -203,7 +209,8 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
         provider: None,
         config: None,
         options: CustodianOptions {
-            policies: vec![policy().canonical()],
+            first_statements: testkit::keyring(DEPLOYMENT, &place().custodian)
+                .set_up(approvals, system_clock()()),
             ..CustodianOptions::default()
         },
     };

@@ -17,12 +17,12 @@ mod world;
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
+use quorate_authz::officers::{Act, Keyring, ShredKey};
+use quorate_cli::commands::{decide_locally, local_keyring};
 use quorate_client::client::{Client, NewChat};
 use quorate_client::deployment::Deployment as Reach;
 use quorate_protocol::api::NewMessage;
-use quorate_protocol::api::operator::{
-    FreezeRequest, OperatorDone, OperatorStatus, ShredKey, ShredRequest,
-};
+use quorate_protocol::api::operator::{FreezeRequest, OperatorDone, OperatorStatus};
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, skipped};
 use rand::rngs::StdRng;
@@ -188,7 +188,11 @@ impl Site {
         tasks.push(rt.spawn(open_chats(client, self.ledger.clone())));
         for custodian in CUSTODIANS {
             let client = self.reach().operator(custodian).unwrap();
-            tasks.push(rt.spawn(restrict(client, custodian, self.ledger.clone())));
+            tasks.push(rt.spawn(restrict(
+                client,
+                local_keyring(&self.reach(), custodian).unwrap(),
+                self.ledger.clone(),
+            )));
         }
         tasks
     }
@@ -272,15 +276,16 @@ impl Site {
         for (custodian, keys) in &ledger.tombstones {
             let client = self.reach().operator(custodian).unwrap();
             for keys in keys.iter().collect::<Vec<_>>().chunks(64) {
-                let one = |(chat, key_id): &&(String, String)| ShredKey {
-                    chat: chat.clone(),
-                    key_id: key_id.clone(),
-                };
-                let request =
-                    ShredRequest { keys: keys.iter().map(one).collect(), reason: "again".into() };
-                let done: OperatorDone = self.world.wait(client.post("/v1/shred", &request))?;
-                let said = done.detail.strip_prefix("shares: ").context("shares")?;
-                let lost = said.split(", ").filter(|o| *o != "alreadytombstoned");
+                let keyring = local_keyring(&self.reach(), custodian).unwrap();
+                let keys = keys.iter().map(|(chat, key)| shred_key(chat, key)).collect();
+                let done = self.world.wait(decide_locally(
+                    &client,
+                    &keyring,
+                    Act::Shred { keys },
+                    "again",
+                ))?;
+                let (_, said) = done.detail.split_once("shares: ").context("shares")?;
+                let lost = said.split(", ").filter(|o| !o.starts_with("already destroyed"));
                 let lost: Vec<_> = lost.collect();
                 ensure!(lost.is_empty(), "{custodian} lost tombstones: {lost:?}");
             }
@@ -332,7 +337,8 @@ async fn open_chats(client: Client, ledger: Shared) {
     }
 }
 
-async fn restrict(client: Client, custodian: &'static str, ledger: Shared) {
+async fn restrict(client: Client, keyring: Keyring, ledger: Shared) {
+    let custodian = keyring.custodian.as_str();
     loop {
         let chat = hex::encode(rand::random::<[u8; 32]>());
         let freeze = FreezeRequest { scope: chat.clone(), reason: "power cut".into() };
@@ -344,11 +350,8 @@ async fn restrict(client: Client, custodian: &'static str, ledger: Shared) {
             });
         }
         let key_id = hex::encode(rand::random::<[u8; 16]>());
-        let shred = ShredRequest {
-            keys: vec![ShredKey { chat: chat.clone(), key_id: key_id.clone() }],
-            reason: "power cut".into(),
-        };
-        let done: Result<OperatorDone, _> = client.post("/v1/shred", &shred).await;
+        let shred = Act::Shred { keys: vec![shred_key(&chat, &key_id)] };
+        let done = decide_locally(&client, &keyring, shred, "power cut").await;
         if done.is_ok() {
             note(&ledger, |l| {
                 let there = l.tombstones.entry(custodian.into()).or_default();
@@ -357,6 +360,10 @@ async fn restrict(client: Client, custodian: &'static str, ledger: Shared) {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+fn shred_key(chat: &str, key: &str) -> ShredKey {
+    ShredKey { chat: chat.parse().unwrap(), key: key.parse().unwrap() }
 }
 
 fn number(name: &str) -> Option<u64> {

@@ -168,7 +168,7 @@ fn init(role: ClusterRole, args: Init, context: &Context) -> CommandResult {
     context.done(&value, || {
         let policy = match home {
             true => "\nPut the policy into policy.toml in each node's directory (`quorate policy lint` checks it).",
-            false => "",
+            false => "\nThe custodian serves no home until it has officers and they approve one: `quorate officer bootstrap`, docs/lawful-access.md.",
         };
         format!(
             "Created {role} {name} of deployment {deployment}\n\

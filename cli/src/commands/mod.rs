@@ -21,6 +21,7 @@ mod transfer;
 use crate::output::Output;
 #[cfg(feature = "embedded")]
 pub(crate) use local::deploy::make as make_deployment;
+pub use officers::statements::{decide_locally, local_keyring};
 use quorate_client::accounts::Keystore;
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;

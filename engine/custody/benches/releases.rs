@@ -18,6 +18,7 @@ use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
 use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
+use quorate_authz::officers::{Act, testkit};
 use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::seal::RecipientKey;
@@ -29,9 +30,8 @@ use quorate_core::types::{
     PublicKey, RequestId, Secret, Structure,
 };
 use quorate_custody::{
-    ApprovePolicy, AttestKey, Chained, Command, Custody, Effect, KeyKind, Operator, Place,
-    Proposal, RegisterAuthority, RequestError, StoreItem, StoreShares, UseVersion, Voters, Wrapped,
-    committed, prepare_release,
+    AttestKey, Chained, Command, Custody, Effect, KeyKind, Officers, Operator, Place, Proposal,
+    RequestError, StoreItem, StoreShares, UseVersion, Voters, Wrapped, committed, prepare_release,
 };
 use quorate_protocol::peer::{KeyRef, Reason, ReleaseRequest};
 use rand::SeedableRng;
@@ -157,20 +157,21 @@ impl World {
         });
         let founded = Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, &genesis, &[&signer(1)]);
         let chat = chat_id(&founded);
-        let reason = "agreed".to_owned();
+        let approvals = vec![
+            testkit::approve_policy(&policy()),
+            testkit::approve_home("ae", "Home LLC", CA),
+            Act::ApproveAuthority { record },
+        ];
+        let set_up = testkit::keyring(DEPLOYMENT, &testkit::ch()).set_up(approvals, T0).into_iter();
+        let set_up = set_up
+            .map(|statement| Command::Officers(Officers { operator: operator.clone(), statement }));
         let (kind, version, fingerprint) = (KeyKind::Wrapping, 1, [9; 32]);
         let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
         let mut commands = vec![
             Command::Voters(Voters { voters: BTreeSet::from([1, 2, 3]) }),
-            Command::ApprovePolicy(ApprovePolicy {
-                operator: operator.clone(),
-                reason: reason.clone(),
-                canonical: policy().canonical(),
-            }),
             attest(1),
             attest(2),
             Command::UseVersion(UseVersion { kind, version, fingerprint, statement: None }),
-            Command::RegisterAuthority(RegisterAuthority { operator, reason, record }),
             Command::AccountStatement(Chained::by_client(account)),
             Command::ChatStatement(Chained::by_client(founded)),
         ];
@@ -186,7 +187,7 @@ impl World {
         }
         let mut rng = ChaCha20Rng::seed_from_u64(1);
         let mut kv = MemKv::default();
-        for command in commands {
+        for command in set_up.chain(commands) {
             let proposal = Proposal::new(T0, vec![command], &mut rng).encode();
             for effect in apply(&machine(Arc::new(Afresh)), &mut kv, &proposal) {
                 assert!(!matches!(effect, Effect::Refused { .. }), "{effect:?}");

@@ -22,7 +22,7 @@ mod state;
 pub mod unlock;
 
 pub use apply::{ABANDON_MS_MAX, Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
-pub use command::register::{CUSTODIANS_MAX, RegisterAuthority, RegisterCustodians, RegisterHome};
+pub use command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
 pub use leader::{departure::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};

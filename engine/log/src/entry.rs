@@ -54,16 +54,10 @@ pub enum EntryKind {
     Release,
     /// Dealings that were never opened, forgotten.
     Abandon,
-    /// Shares destroyed by officers.
-    Shred,
     /// Shares destroyed at the time fixed when they were dealt.
     Expire,
     /// Releases stopped.
     Freeze,
-    /// Releases resumed.
-    Thaw,
-    /// A policy that may be dealt under from now on.
-    ApprovePolicy,
     /// A node holds a key version durably.
     AttestKey,
     /// A key version comes into use.
@@ -74,11 +68,11 @@ pub enum EntryKind {
     Voters,
     /// Openings of former entries were erased.
     EraseOpenings,
-    /// An identity authority counts from now on.
+    /// Operators added the descriptor of an unapproved identity authority. Always refused.
     RegisterAuthority,
     /// An authority has a new statement key.
     RotateAuthority,
-    /// Which entity runs a home.
+    /// Operators added the descriptor of an unapproved home. Always refused.
     RegisterHome,
     /// A statement about an account.
     AccountStatement,
@@ -98,6 +92,8 @@ pub enum EntryKind {
     KeyHandover,
     /// The first officers.
     OfficerBootstrap,
+    /// Officers who lost their quorum are replaced, with the endorsement of other custodians.
+    OfficerRecovery,
     /// Something for officers to decide on.
     OfficerProposal,
     /// An officer's decision, and what it led to.
@@ -108,12 +104,10 @@ pub enum EntryKind {
     OrderRelease,
     /// Shares asked for under a deletion's mandate; granted or refused key by key.
     MandateRelease,
-    /// Which other custodians' word counts.
+    /// Operators added the descriptor of an unapproved custodian. Always refused.
     RegisterCustodians,
     /// Another custodian showed a head of this log that this log does not have: it was rolled back.
     HeadLost,
-    /// A log may go on from a head that does not follow from what was cosigned.
-    HeadAccepted,
     /// A node started; what it runs, by its own word.
     NodeStarted,
     /// An auditor had shares opened, none of which left.

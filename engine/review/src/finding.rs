@@ -120,6 +120,9 @@ codes! {
         "ask the home for the epoch's number, and compare";
     SignedOrderMissing: "order_paper_missing", Warning, Proven,
         "ask the custodian for the signed order; its hash must equal the order id in the log";
+    /// New officers were appointed without the quorum of the former ones.
+    OfficersReplaced: "officers_replaced", Warning, Proven,
+        "ask the former officers and the endorsing custodians to confirm that the quorum was lost";
     /// A receipt lacks its custodian's signature.
     ReceiptInvented: "receipt_invented", Breach, Proven,
         "the home forged this receipt: ask its operator, and do not trust its unverified statements";

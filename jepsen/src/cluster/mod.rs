@@ -20,7 +20,6 @@ use crate::machine::{done, poll, run};
 use anyhow::{Context, bail, ensure};
 use layout::{ClusterPlace, Layout, NodePlace};
 use notes::Notes;
-use officers::Officers;
 use quorate::Quorate;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -140,7 +139,6 @@ pub struct Cluster {
     pub switch: Switch,
     pub wallets: PathBuf,
     pub quorate: Quorate,
-    pub officers: Vec<Officers>,
     /// Observations of faults, for `records/`.
     pub notes: Notes,
     pub taken: Vec<Taken>,
@@ -194,8 +192,8 @@ impl Cluster {
         options: Options,
     ) -> anyhow::Result<Self> {
         let (quorate, wallets) = (Quorate::of(&dir)?, dir.join("wallets"));
-        let (officers, taken, notes) = (Vec::new(), Vec::new(), Notes::since(Instant::now()));
-        Ok(Self { dir, layout, nodes, switch, wallets, quorate, officers, notes, taken, options })
+        let (taken, notes) = (Vec::new(), Notes::since(Instant::now()));
+        Ok(Self { dir, layout, nodes, switch, wallets, quorate, notes, taken, options })
     }
 
     pub fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
@@ -336,10 +334,6 @@ impl Cluster {
             }
             rule
         });
-    }
-
-    pub fn officers_of(&self, custodian: &str) -> Option<&Officers> {
-        self.officers.iter().find(|o| o.custodian == custodian)
     }
 
     pub fn home(&self) -> Vec<usize> {

@@ -117,14 +117,9 @@ fn find_out(cluster: &mut Cluster, nodes: &[usize], kept: u64, lost: u64) -> any
 }
 
 fn accept(cluster: &Cluster, custodian: &str, log: &str) -> anyhow::Result<()> {
-    if let Some(officers) = cluster.officers_of(custodian) {
-        let tip = cluster.quorate.json(&["log", "checkpoint", log])?;
-        let root = tip["root"].as_str().unwrap_or_default();
-        return officers.decide(&["accept-checkpoint", log, &tip["size"].to_string(), root]);
-    }
-    let accept = ["custodian", "accept-checkpoint", custodian, "--log", log];
-    let why = ["--reason", "chaos"];
-    cluster.quorate.run(&[&accept[..], &why].concat()).map(drop)
+    let tip = cluster.quorate.json(&["log", "checkpoint", log])?;
+    let (size, root) = (tip["size"].to_string(), tip["root"].as_str().unwrap_or_default());
+    cluster.quorate.decide(custodian, &["accept-checkpoint", log, &size, root])
 }
 
 /// Copies the disks, vaults, keys and memory of running nodes for the `theft` checker.

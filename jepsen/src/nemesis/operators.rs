@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// A node that is restarted in order stops, and is ready again, within this.
 const TURN_MAX: Duration = Duration::from_secs(40);
 
-/// Custodians freeze everything; their operators thaw it, or their officers do.
+/// Custodians freeze everything; their officers thaw it.
 #[derive(Default)]
 pub struct Freeze {
     /// All of them: from then on nothing opens.
@@ -51,13 +51,7 @@ impl Nemesis for Freeze {
     }
 
     fn recover(&mut self, cluster: &mut Cluster, _: &[usize]) -> anyhow::Result<()> {
-        let thaw = |name: String| match cluster.officers_of(&name) {
-            Some(officers) => again(|| officers.decide(&["thaw"])),
-            None => again(|| {
-                let thaw = ["custodian", "thaw", &name, "--reason", "chaos"];
-                cluster.quorate.run(&thaw).map(drop)
-            }),
-        };
+        let thaw = |name: String| again(|| cluster.quorate.decide(&name, &["thaw"]));
         self.frozen.drain(..).try_for_each(thaw)
     }
 }
@@ -175,9 +169,7 @@ impl Nemesis for Policy {
         if cluster.layout.clusters.len() < 5 {
             return Err("with three custodians there is no other policy that may lose one".into());
         }
-        let (home, custodians): (Vec<_>, Vec<_>) =
-            (0..cluster.nodes.len()).partition(|at| cluster.nodes[*at].home);
-        Ok([custodians, home].concat())
+        Ok(cluster.home())
     }
 
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
@@ -194,6 +186,14 @@ impl Nemesis for Policy {
         policy.insert("threshold".into(), next.into());
         let text = toml::to_string(&all)?;
         self.before = in_force(cluster);
+        let proposed = cluster.quorate.dir.join("next-policy.toml");
+        std::fs::write(&proposed, &text)?;
+        let (proposed, dir) =
+            (proposed.to_string_lossy(), cluster.quorate.dir.to_string_lossy().into_owned());
+        let approve = ["approve-policy", &proposed, "--descriptors", &dir];
+        for custodian in &cluster.layout.clusters[1..] {
+            again(|| cluster.quorate.decide(&custodian.name, &approve))?;
+        }
         for at in nodes {
             std::fs::write(file(cluster, *at), &text)?;
             restart(cluster, *at)?;

@@ -75,7 +75,6 @@ fn about_freezes(entry: &Value) -> Option<&'static str> {
     let thaw = |act: &Value| act == "thaw";
     match kind {
         "freeze" if entry["scope"] == "all" => Some("freeze"),
-        "thaw" => Some("thaw"),
         _ if acts.is_some_and(|acts| acts.iter().any(thaw)) => Some("thaw"),
         _ if kind.ends_with("release") && entry["released"] != 0 => Some("release"),
         _ => None,

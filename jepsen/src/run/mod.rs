@@ -18,7 +18,6 @@ mod stalls;
 use crate::analyze::{Analysis, analyze};
 use crate::cluster::attach::NEMESES;
 use crate::cluster::notes::Notes;
-use crate::cluster::officers::Officers;
 use crate::cluster::quorum::Quorum;
 use crate::cluster::taken::STOLEN;
 use crate::cluster::{Cluster, Options, READY_MAX, topology};
@@ -380,7 +379,7 @@ async fn settle(
 
 /// Starts or attaches to a deployment, and creates the accounts that the workload needs.
 fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster, Setting)> {
-    let (mut cluster, quorum, names) = match &spec.attach {
+    let (cluster, quorum, names) = match &spec.attach {
         None => {
             let quorum = Quorum::of_topology(&options.topology)?;
             (Cluster::start(options, dir)?, quorum, "p".to_owned())
@@ -401,25 +400,16 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
         wallets.push(wallet);
     }
     let mut log = None;
-    let custodians = cluster.layout.clusters[1..].iter().rev();
-    for custodian in custodians.take(workload::with_officers(&spec.workload)) {
-        let installed = Officers::install(&cluster.quorate, &custodian.name)?;
-        let reader = LogReader::new(&cluster.layout, custodian, &installed.auditor)?;
-        log = log.or(Some(Arc::new(reader)));
-        cluster.officers.push(installed);
+    if let ("custody" | "orders", Some(custodian)) =
+        (spec.workload.as_str(), cluster.layout.clusters.last())
+    {
+        let auditor = cluster.quorate.admit_auditor(&custodian.name)?;
+        log = Some(Arc::new(LogReader::new(&cluster.layout, custodian, &auditor)?));
     }
     let scratch = dir.join("scratch");
     std::fs::create_dir_all(&scratch)?;
-    let setting = Setting {
-        people,
-        wallets,
-        home,
-        quorum,
-        quorate: cluster.quorate.clone(),
-        officers: cluster.officers.clone(),
-        log,
-        scratch,
-    };
+    let setting =
+        Setting { people, wallets, home, quorum, quorate: cluster.quorate.clone(), log, scratch };
     Ok((cluster, setting))
 }
 

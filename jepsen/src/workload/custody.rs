@@ -5,7 +5,6 @@
 //! after earlier leases have expired, because the home can read until then.
 
 use super::{Completion, Invocation, Keys, LEASES_OVER, Setting, Workload, content, malformed};
-use crate::cluster::officers::Officers;
 use crate::history::Value;
 use crate::workload::client::log::LogReader;
 use crate::workload::client::{Client, Failure};
@@ -29,16 +28,13 @@ const DESTROYED: &str = "the share was destroyed";
 pub struct Custody {
     keys: Keys,
     setting: Setting,
-    officers: Officers,
     log: Arc<LogReader>,
 }
 
 impl Custody {
     pub fn new(setting: Setting) -> anyhow::Result<Self> {
-        let officers = setting.officers.first().cloned();
         Ok(Self {
             keys: Keys::new(setting.people.clone(), WINDOW, USES, Some(content(1))),
-            officers: officers.context("no custodian has officers")?,
             log: setting.log.clone().context("nobody reads its log")?,
             setting,
         })
@@ -66,23 +62,15 @@ impl Custody {
             return Err(Failure::certain("nothing was stored for it"));
         }
         let named: Vec<String> = keys.iter().map(|key| format!("{chat}:{key}")).collect();
-        let (officers, quorate) = (self.officers.clone(), self.setting.quorate.clone());
+        let quorate = self.setting.quorate.clone();
         let custodians = self.setting.quorum.custodians();
         let custodians: Vec<String> = custodians.into_iter().map(str::to_owned).collect();
         let work = tokio::task::spawn_blocking(move || {
             let mut undone = Vec::new();
             for custodian in custodians {
-                let by_officers = custodian == officers.custodian;
-                let flag = if by_officers { "--share" } else { "--key" };
-                let keys = named.iter().flat_map(|key| [flag, key.as_str()]);
-                let done = if by_officers {
-                    let act: Vec<&str> = ["shred"].into_iter().chain(keys).collect();
-                    officers.decide(&act)
-                } else {
-                    let act = ["custodian", "shred", &custodian, "--reason", "chaos", "--yes"];
-                    let act: Vec<&str> = act.into_iter().chain(keys).collect();
-                    quorate.run(&act).map(drop)
-                };
+                let keys = named.iter().flat_map(|key| ["--share", key.as_str()]);
+                let action: Vec<&str> = ["shred", "--yes"].into_iter().chain(keys).collect();
+                let done = quorate.decide(&custodian, &action);
                 undone.extend(done.err().map(|e| format!("{custodian}: {e:#}")));
             }
             undone

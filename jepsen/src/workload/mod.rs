@@ -16,7 +16,6 @@ mod set;
 
 pub use keys::Keys;
 
-use crate::cluster::officers::Officers;
 use crate::cluster::quorate::Quorate;
 use crate::cluster::quorum::Quorum;
 use crate::history::Value;
@@ -69,7 +68,6 @@ pub struct Setting {
     pub home: String,
     pub quorum: Quorum,
     pub quorate: Quorate,
-    pub officers: Vec<Officers>,
     /// An auditor's view of one custodian's log.
     pub log: Option<Arc<LogReader>>,
     pub scratch: PathBuf,
@@ -118,15 +116,6 @@ impl Setting {
         let code = out.status.code().context("killed by a signal")?;
         let text = if code == 0 { out.stdout } else { out.stderr };
         Ok(ProgramOutput { code, text: String::from_utf8_lossy(&text).into_owned() })
-    }
-}
-
-/// How many custodians need officers for a workload, the last ones of the topology.
-pub fn with_officers(name: &str) -> usize {
-    match name {
-        "custody" => 1,
-        "orders" => usize::MAX,
-        _ => 0,
     }
 }
 

@@ -118,8 +118,7 @@ fn draw_up(setting: &Setting, chat: &str, dates: (&str, &str)) -> anyhow::Result
         let opened = quorate.json(&open)?;
         let id = opened["order"].as_str().context("the order has no id")?;
         for custodian in &all[..count] {
-            let officers = setting.officers.iter().find(|o| o.custodian == *custodian);
-            officers.context("a custodian has no officers")?.approve(id)?;
+            quorate.approve_order(custodian, id)?;
         }
         let expected = match count >= enough {
             true => named.clone(),

@@ -43,7 +43,7 @@ pub use log::cosigning::{COSIGN_EVERY, COSIGNING_LAG_WARN, WitnessLag};
 pub use log::publish::PUBLISH_EVERY;
 pub use log::started::running_binary;
 pub use log::waiting::{COSIGNED_WAIT_MAX, Waiting};
-pub use open::{GROUP, OpenProblem, log_key, machine, policies};
+pub use open::{GROUP, OpenProblem, log_key, machine};
 pub use requests::service::HomeService;
 pub use statements::exchange::{
     EXCHANGE_EVERY, ExchangeAsk, ExchangeService, ExchangeTold, Neighbour, Neighbours,
@@ -102,8 +102,8 @@ pub struct CustodianOptions {
     pub handover_max: Duration,
     /// Log entries are pruned after this, once an auditor signed for them.
     pub keep_entries: Duration,
-    /// Policies (canonical form) that its operators put into this node's configuration.
-    pub policies: Vec<Vec<u8>>,
+    /// Signed statements of officers that the leader submits at the first start.
+    pub first_statements: Vec<quorate_authz::envelope::Envelope>,
 }
 
 impl Default for CustodianOptions {
@@ -118,7 +118,7 @@ impl Default for CustodianOptions {
             tick: Duration::from_secs(1),
             handover_max: Duration::from_millis(HANDOVER_MS_MIN),
             keep_entries: Duration::from_secs(365 * 24 * 60 * 60),
-            policies: Vec::new(),
+            first_statements: Vec::new(),
         }
     }
 }

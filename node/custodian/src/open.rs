@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::policy::{LoadError, load};
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::{Custody, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
@@ -18,8 +17,9 @@ use quorate_net::clock::system_clock;
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::grants::GrantMemory;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::files::{self, FileError};
-use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -54,14 +54,6 @@ pub enum OpenProblem {
         which: &'static str,
         /// The file.
         path: PathBuf,
-    },
-    /// The policy file.
-    #[error("{path}: {source}")]
-    Policy {
-        /// The file.
-        path: PathBuf,
-        /// Why it is refused.
-        source: LoadError,
     },
     /// Whom to tell of orders.
     #[error(transparent)]
@@ -127,7 +119,7 @@ impl Custodian {
         let retention = config.retention.unwrap_or_default();
         let hours = |h: u64| Duration::from_secs(h * 60 * 60);
         let options = CustodianOptions {
-            policies: policies(config, &trust)?,
+            first_statements: first_statements(config)?,
             sealing_rotate: hours(rotation.sealing_h),
             wrapping_rotate: hours(24 * rotation.wrapping_days),
             // A tick is a second.
@@ -259,28 +251,11 @@ fn signing_key(
     Ok(key)
 }
 
-/// The canonical policies this custodian's operators put into its policy file;
-/// none when there is no such file. Judged for every known home, and only
-/// those that name this custodian.
-///
-/// # Errors
-/// [`OpenProblem`] when the file is there and refused.
-pub fn policies(config: &Config, trust: &TrustStore) -> Result<Vec<Vec<u8>>, OpenProblem> {
-    let Some(path) = config.trust.policy.as_deref().filter(|p| p.exists()) else {
+fn first_statements(config: &Config) -> Result<Vec<Envelope>, FileError> {
+    let path = config.trust.own.with_file_name(FIRST_STATEMENTS_FILE);
+    if !path.exists() {
         return Ok(Vec::new());
-    };
-    let own = custodian(trust.own())?;
-    let text = String::from_utf8_lossy(&files::read(path)?).into_owned();
-    let mut out = Vec::new();
-    for home in trust.of_role(ClusterRole::Home) {
-        let file = load(&text, &facts(trust, &home))
-            .map_err(|source| OpenProblem::Policy { path: path.to_owned(), source })?;
-        for named in file.policies.values() {
-            let canonical = named.policy.canonical();
-            if named.policy.identities().contains_key(&own) && !out.contains(&canonical) {
-                out.push(canonical);
-            }
-        }
     }
-    Ok(out)
+    let parsed = serde_json::from_slice(&files::read(&path)?);
+    parsed.map_err(|e| FileError::Content { path, what: e.to_string() })
 }

@@ -7,8 +7,6 @@ use super::releases::{Asked, Under};
 use super::watch::Side;
 use super::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::grant::Afresh;
-use quorate_authz::identity::AuthorityRecord;
-use quorate_authz::officers::{ApprovedCustodian, KeyHash};
 use quorate_authz::standing::DeviceStanding;
 use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientKey};
@@ -23,7 +21,7 @@ use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hash of the home's CA.
-const HOME_CA: [u8; 32] = [0xca; 32];
+pub const HOME_CA: [u8; 32] = [0xca; 32];
 
 /// What a liar does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,54 +143,14 @@ impl Custodian {
         }
     }
 
-    /// The identity authority and the home, registered by its operators.
-    pub fn registrations(record: AuthorityRecord) -> Vec<Command> {
-        let reason = || "agreed".to_owned();
-        vec![
-            Command::RegisterAuthority(RegisterAuthority {
-                operator: operator(),
-                reason: reason(),
-                record,
-            }),
-            Command::RegisterHome(RegisterHome {
-                operator: operator(),
-                reason: reason(),
-                home: home(),
-                entity: "Home LLC".into(),
-                ca: HOME_CA,
-            }),
-        ]
-    }
-
-    /// The others, by their identity keys.
-    pub fn believes(identities: &BTreeMap<CustodianId, [u8; 32]>) -> Command {
-        let one = |(id, key): (&CustodianId, &[u8; 32])| {
-            let entity = format!("Keys of {id}");
-            let identity = KeyHash(*key);
-            (id.clone(), ApprovedCustodian { entity, identity })
-        };
-        Command::RegisterCustodians(RegisterCustodians {
-            operator: operator(),
-            reason: "agreed".into(),
-            custodians: identities.iter().map(one).collect(),
-        })
-    }
-
     /// What it must have committed before it serves.
-    pub fn setup(&self, canonical: &[u8]) -> Vec<Command> {
+    pub fn setup(&self) -> Vec<Command> {
         let voters: BTreeSet<u64> = (1..=self.cluster.replicas.len() as u64).collect();
         let keys = [
             (KeyKind::Wrapping, wrapping_fingerprint(&self.vault.0), None),
             (KeyKind::Sealing, self.sealing.public().hash(), Some(self.statement.clone())),
         ];
-        let mut out = vec![
-            Command::Voters(Voters { voters: voters.clone() }),
-            Command::ApprovePolicy(ApprovePolicy {
-                operator: operator(),
-                reason: "agreed".into(),
-                canonical: canonical.to_vec(),
-            }),
-        ];
+        let mut out = vec![Command::Voters(Voters { voters: voters.clone() })];
         for (kind, fingerprint, statement) in keys {
             for node in &voters {
                 out.push(Command::AttestKey(AttestKey {
@@ -458,9 +416,7 @@ impl World {
             }
             Ticket::Restriction(forbidden) => {
                 let applied = done.remove(0).into_value();
-                if let Effect::Done | Effect::Unchanged | Effect::Decided { carried: true, .. } =
-                    applied.effect
-                {
+                if let Effect::Done | Effect::Unchanged | Effect::Shredded(_) = applied.effect {
                     let c = &mut self.custodians[number];
                     let waits = Unconfirmed {
                         incarnation: c.incarnation,

@@ -1,19 +1,21 @@
 //! Papers that open without a reader's grant: people's deletion statements, and orders that
 //! each custodian's officers decide on. Whoever took the home shows both as it likes.
 
-use super::custodian::{Custodian, Ticket};
+use super::custodian::{Custodian, HOME_CA, Ticket};
 use super::people::PERSONS;
-use super::world::{DEPLOYMENT, Event, World, home};
+use super::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, Whose};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
-    Act, Bootstrap, Decision, DocumentHash, Officer, OfficerKey, Proposal, ShredKey, Statement,
-    Subject, ThawScope, Verdict,
+    Act, Decision, DocumentHash, Keyring, OfficerKey, Proposal, ShredKey, Statement, Subject,
+    ThawScope, Verdict, testkit,
 };
 use quorate_authz::orders::{COOL_OFF_MS_MIN, Order, OrderScope, order_id};
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, Nonce, OrderId, RequestId};
 use quorate_custody::{Command, Officers};
 use quorate_home::read;
@@ -50,21 +52,28 @@ impl Papers {
         Self { officers, readers: readers.collect(), orders: Vec::new(), deletions: Vec::new() }
     }
 
-    /// What makes them officers; operators do alone what they must before it.
-    pub fn bootstrap(&self, number: usize, custodian: &CustodianId) -> Command {
-        let keys = &self.officers[number];
-        let officers = keys.iter().enumerate().map(|(n, key)| Officer {
-            name: format!("officer {n}"),
-            public: OfficerKey(key.public()),
-        });
-        let statement = Statement::Bootstrap(Bootstrap {
-            custodian: custodian.clone(),
-            officers: officers.collect(),
-            quorum: 2,
-            floor: None,
-            waits: None,
-        });
-        hand_in(&statement, &keys.iter().collect::<Vec<_>>())
+    /// Appoints a custodian's officers, who approve the policy and every entity.
+    pub fn set_up(
+        &self,
+        number: usize,
+        custodian: &CustodianId,
+        policy: &Policy,
+        record: AuthorityRecord,
+    ) -> Vec<Command> {
+        let keys = self.officers[number].iter().enumerate();
+        let keys = keys
+            .map(|(n, key)| (format!("officer {n}"), SigningKey::from_seed(&key.seed())))
+            .collect();
+        let approvals = vec![
+            testkit::approve_policy(policy),
+            testkit::approve_custodians(policy),
+            testkit::approve_home(home().as_str(), "Home LLC", HOME_CA),
+            Act::ApproveAuthority { record },
+        ];
+        let keyring = Keyring { deployment: DEPLOYMENT, custodian: custodian.clone(), keys };
+        let submit =
+            |statement| Command::Officers(Officers { operator: Custodian::operator(), statement });
+        keyring.set_up(approvals, T0_MS).into_iter().map(submit).collect()
     }
 }
 

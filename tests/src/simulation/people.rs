@@ -3,7 +3,7 @@
 //! or not at all; custodians also tell one another.
 
 use super::Mutant;
-use super::custodian::{Custodian, Ticket};
+use super::custodian::Ticket;
 use super::facts::Fact;
 use super::world::{self, DEPLOYMENT, Event, T0_MS, World};
 use quorate_authz::chain::{ChainId, Source};
@@ -103,6 +103,8 @@ pub struct People {
     pub chats: Vec<Chat>,
     statements: BTreeMap<u64, Statement>,
     founding: Vec<Command>,
+    /// The identity authority, for officers to approve.
+    pub record: AuthorityRecord,
 }
 
 impl People {
@@ -123,7 +125,7 @@ impl People {
             identity_key: PublicKey(SigningKey::generate(rng).public()),
             keys: vec![key],
         };
-        let mut founding = Custodian::registrations(record);
+        let mut founding = Vec::new();
         let mut persons = Vec::new();
         for n in 0..PERSONS {
             let device = Device::new(rng);
@@ -145,7 +147,14 @@ impl People {
             });
             founding.push(Command::AccountStatement(Chained::by_client(envelope)));
         }
-        Self { authority, persons, chats: Vec::new(), statements: BTreeMap::new(), founding }
+        Self {
+            authority,
+            persons,
+            chats: Vec::new(),
+            statements: BTreeMap::new(),
+            founding,
+            record,
+        }
     }
 
     /// What every custodian has committed before anything begins.

@@ -143,10 +143,9 @@ impl World {
         for (n, (id, key)) in identities.iter().enumerate() {
             let replicas = rng.random_range(1..=3);
             let mut c = Custodian::new(id.clone(), shards + n, replicas, key, &mut rng);
-            let mut setup = c.setup(&policy.canonical());
-            setup.push(Custodian::believes(policy.identities()));
+            let mut setup = c.setup();
+            setup.extend(papers.set_up(n, id, &policy, people.record.clone()));
             setup.extend(people.founding());
-            setup.push(papers.bootstrap(n, id));
             let bytes = quorate_custody::Proposal::new(T0_MS, setup, &mut rng).encode();
             c.cluster.commit(bytes, &mut recorder, None);
             custodians.push(c);

@@ -2,7 +2,6 @@
 //! offline, reported, and not clean once the home makes a receipt up.
 
 use super::officers::{Officers, done, refused};
-use super::orders::appoint;
 use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
 use serde_json::Value;
@@ -24,13 +23,11 @@ pub(super) fn value(ran: Ran, code: i32) -> Value {
 
 /// An auditor whom the officers of every custodian admitted.
 pub(super) fn auditor(world: &World) -> PathBuf {
-    let mut officers = Officers::new(world);
-    let public = ["anna", "bo", "cy"].map(|n| format!("{n}={}", officers.key(n)));
+    let officers = Officers::new(world);
     let key = world.scratch().join("auditor.key");
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in CUSTODIANS {
-        appoint(world, &officers, custodian, &public);
         let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
         world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());

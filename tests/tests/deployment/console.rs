@@ -145,7 +145,8 @@ fn pages_show_what_is_there_in_a_real_browser() {
         text(&paper),
     ]);
     // Things for officers to decide on, with markup in them that must stay text.
-    let [anna, clerk, court] = ["anna.key", "clerk.key", "court.key"].map(|f| scratch.join(f));
+    let anna = world.dir().join("officers/anna.key");
+    let [clerk, court] = ["clerk.key", "court.key"].map(|f| scratch.join(f));
     world.quorate_ok(&["officer", "init-key", "--out", text(&clerk)]);
     world.quorate_ok(&["order", "recipient-key", "--out", text(&court)]);
     let public = scratch.join("court.key.pub");

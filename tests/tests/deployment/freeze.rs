@@ -49,8 +49,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
     assert!(status.contains("FROZEN all") && status.contains("a court asks"));
 
-    let thaw = ["custodian", "thaw", CUSTODIANS[1]];
-    world.quorate_ok(&[&thaw[..], &reason].concat());
+    world.decide(CUSTODIANS[1], &["thaw"]);
     let back = eventually(Duration::from_secs(10), || {
         let ran = world.quorate(&get);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");

@@ -251,15 +251,11 @@ fn repeated(
     let reply = ch.ask(h, &other);
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
 
-    let officers = |what: &str| {
-        let args = ["custodian", what, "ch", "--reason", "a court asks"];
-        h.world.quorate_ok(&args);
-    };
-    officers("freeze");
+    h.world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
     assert_eq!(told(&request), Err(Refusal::Frozen));
     let fresh = ch.release(h, good, chat, first).map(|_| ());
     assert_eq!(fresh, Err(Refusal::Frozen));
-    officers("thaw");
+    h.world.decide("ch", &["thaw"]);
     assert_eq!(told(&request), Ok(()));
     let seen = counted(h.world, "ch");
     assert!(seen.contains("frozen") && seen.contains("request_mismatch"));

@@ -47,7 +47,7 @@ async fn send(
 
 /// A file with the token of an auditor whom ch's officers admit.
 pub(crate) fn admitted_auditor(world: &World, dir: &std::path::Path) -> std::path::PathBuf {
-    let officers = Officers::installed(world, "ch");
+    let officers = Officers::new(world);
     let key = dir.join("auditor.key");
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let named = format!("auditor={}", made["public"].as_str().unwrap());
@@ -167,7 +167,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     let world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("audited");
     world.send(&chat, &["a record".into()]);
-    let officers = Officers::installed(&world, "ch");
+    let officers = Officers::new(&world);
     let key = world.scratch().join("auditor.key");
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let public = made["public"].as_str().unwrap();

@@ -2,12 +2,11 @@
 //! order up to its approval, all through the `quorate` binary.
 
 use super::world::{Ran, World, topology};
+use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
 use serde_json::Value;
 use std::path::PathBuf;
 
 const CH: &str = "ch";
-/// Whom [`Officers::installed`] appoints.
-const INSTALLED: [&str; 3] = ["anna", "bo", "cy"];
 
 /// People with keys in files.
 pub struct Officers<'a> {
@@ -16,45 +15,11 @@ pub struct Officers<'a> {
 }
 
 impl<'a> Officers<'a> {
-    /// Nobody yet.
+    /// Anna, Bo and Cy: the officers of every custodian in a local deployment.
     pub fn new(world: &'a World) -> Self {
-        let keys = Vec::new();
+        let file = |name: &str| (name.to_owned(), world.dir().join(format!("officers/{name}.key")));
+        let keys = LOCAL_OFFICERS.map(file).to_vec();
         Self { world, keys }
-    }
-    /// Anna, Bo and Cy, two of whom must agree, as `custodian`'s first officers.
-    pub fn installed(world: &'a World, custodian: &str) -> Self {
-        Self::installed_at(world, &[custodian])
-    }
-    /// The same people at several custodians.
-    pub fn installed_at(world: &'a World, custodians: &[&str]) -> Self {
-        let mut out = Self::new(world);
-        let public = INSTALLED.map(|n| out.key(n));
-        for custodian in custodians {
-            out.install(custodian, &public);
-        }
-        out
-    }
-    /// Those whom [`Self::installed`] appointed before.
-    pub fn known(world: &'a World) -> Self {
-        let file = |name: &str| (name.to_owned(), world.scratch().join(format!("{name}.key")));
-        let keys = INSTALLED.map(file).to_vec();
-        Self { world, keys }
-    }
-    fn install(&self, custodian: &str, public: &[String; 3]) {
-        let world = self.world;
-        let paper = world.scratch().join(format!("first-{custodian}.json"));
-        let paper = paper.to_str().unwrap();
-        let named = INSTALLED.iter().zip(public);
-        let named: Vec<String> = named.map(|(n, key)| format!("{n}={key}")).collect();
-        let mut first = vec!["officer", "bootstrap", custodian, "--quorum", "2", "--out", paper];
-        for one in &named {
-            first.extend(["--officer", one]);
-        }
-        world.quorate_ok(&first);
-        for name in INSTALLED {
-            world.quorate_ok(&["officer", "sign", paper, "--key", self.file(name), "--yes"]);
-        }
-        world.quorate_ok(&["officer", "submit", custodian, paper]);
     }
     /// Draws a key; its public half.
     pub fn key(&mut self, name: &str) -> String {
@@ -65,7 +30,7 @@ impl<'a> Officers<'a> {
     }
     /// The key file of `name`.
     pub fn file(&self, name: &str) -> &str {
-        let found = self.keys.iter().find(|(n, _)| n == name);
+        let found = self.keys.iter().rfind(|(n, _)| n == name);
         found.unwrap().1.to_str().unwrap()
     }
     /// What a command prints with `--json`.
@@ -94,9 +59,16 @@ pub fn refused(ran: Ran, why: &str) {
 
 #[test]
 fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
-    let world = World::start(&topology(1, [1; 3], ""));
-    let chat = world.chat("asked for");
-    world.send(&chat, &["a record".into()]);
+    // As in production, `ch` and `is` start without officers.
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    for custodian in [CH, "is"] {
+        std::fs::remove_file(
+            world.dir().join(custodian).join("node-1").join(FIRST_STATEMENTS_FILE),
+        )
+        .unwrap();
+    }
+    world.d.start_all().unwrap();
+    world.leader(CH);
     let mut o = Officers::new(&world);
     let names = ["anna", "bo", "cy"];
     let public = names.map(|n| o.key(n));
@@ -127,10 +99,31 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let shown = world.quorate_ok(&["officer", "list", CH]);
     assert!(shown.contains("2 of 3 officers must agree") && shown.contains("anna"), "{shown}");
 
+    assert!(
+        shown.contains("WAITING FOR OFFICERS: home ae") && !shown.contains("in effect"),
+        "{shown}"
+    );
+    let path = |file: &str| world.dir().join(file).to_str().unwrap().to_owned();
+    let descriptor = |name: &str| path(&format!("{name}/descriptor.json"));
+    let approve = |action: &[&str]| {
+        world.decide(CH, &[&["--key", o.file("anna"), "--also", o.file("bo")], action].concat())
+    };
+    approve(&["approve-home", &descriptor("ae")]);
+    for authority in &world.d.layout.authorities {
+        approve(&["approve-authority", &descriptor(&authority.name)]);
+    }
+    approve(&["approve-custodians", &descriptor(CH), &descriptor("is"), &descriptor("sg")]);
+    approve(&["approve-policy", &path("ae/node-1/policy.toml"), "--descriptors", &path("")]);
+    let chat = world.chat("asked for");
+    world.send(&chat, &["a record".into()]);
+
     // An operator stops everything alone and starts nothing again.
     let why = ["--reason", "drill"];
     world.quorate_ok(&[&["custodian", "freeze", CH][..], &why].concat());
-    refused(world.quorate(&[&["custodian", "thaw", CH][..], &why].concat()), "takes their quorum");
+    refused(
+        world.quorate(&[&["custodian", "thaw", CH][..], &why].concat()),
+        "unrecognized subcommand",
+    );
     let propose = ["officer", "propose", CH, "--key", o.file("anna"), "--reason", "over", "thaw"];
     world.quorate_ok(&propose);
     let open = o.json(&["officer", "list", CH]);
@@ -177,4 +170,47 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
 
     // What the order is about is still read by nobody else than before.
     assert!(world.quorate_ok(&["message", "get", &chat, "1"]).contains("a record"));
+}
+
+#[test]
+fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    world.send(&world.chat("held"), &["a record".into()]);
+    let auditor = super::audit::auditor(&world);
+    world.quorate_ok(&["custodian", "freeze", CH, "--reason", "seized"]);
+    let mut o = Officers::new(&world);
+    let mut statement = |names: [&str; 2]| {
+        let file = format!("{}/{}.json", world.scratch().display(), names[0]);
+        let [one, two] = names.map(|name| format!("--officer={name}={}", o.key(name)));
+        world.quorate_ok(&["officer", "recover", CH, &one, &two, "--quorum=2", "--out", &file]);
+        for name in names {
+            world.quorate_ok(&["officer", "sign", &file, "--key", o.file(name), "--yes"]);
+        }
+        file
+    };
+    let (real, forged) = (statement(["di", "ed"]), statement(["olga", "otto"]));
+    let submit = |file: &str| world.quorate(&["officer", "submit", CH, file]);
+    let thaw = |one, two| {
+        let keys = ["--key", o.file(one), "--also", o.file(two), "thaw"];
+        world.quorate(&[&["officer", "propose", CH, "--reason=over"][..], &keys].concat())
+    };
+
+    // Attacks: operators alone, with half of the others, with one more officer, with other names.
+    refused(submit(&real), "0 of 2 other custodians");
+    world.decide("is", &["endorse-officers", &real]);
+    refused(submit(&real), "1 of 2 other custodians");
+    world.decide("sg", &["--key", o.file("anna"), "endorse-officers", &real]);
+    refused(submit(&real), "1 of 2 other custodians");
+    let open = o.json(&["officer", "list", "sg"]);
+    done(o.as_officer("bo", &["approve", "sg", open["proposals"][0]["id"].as_str().unwrap()]));
+    refused(submit(&forged), "0 of 2 other custodians");
+    refused(thaw("di", "ed"), "no officer");
+
+    // Control: the endorsed statement works, once.
+    done(submit(&real));
+    refused(submit(&real), "this is version 2");
+    refused(thaw("anna", "bo"), "no officer");
+    assert!(done(thaw("di", "ed")).contains("carried out: thaw"));
+    let audit = world.quorate(&["--json", "audit", "run", "--key", auditor.to_str().unwrap()]);
+    assert!(audit.out.contains("officers_replaced"), "{audit:?}");
 }

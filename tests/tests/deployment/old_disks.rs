@@ -91,7 +91,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
 }
 
 /// Entries and root of a custodian's newest checkpoint, for a command line.
-fn head(world: &World, custodian: &str) -> [String; 2] {
+pub(super) fn head(world: &World, custodian: &str) -> [String; 2] {
     let shown = world.quorate_ok(&["--json", "log", "checkpoint", custodian]);
     let shown: Value = serde_json::from_str(&shown).unwrap();
     let root = shown["root"].as_str().unwrap();
@@ -111,14 +111,13 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("before the image");
     world.send(&chat, &["kept".into()]);
-    Officers::installed_at(&world, &["is", "ch"]);
     let is = node("is", 1);
     let old = image(&mut world, &is);
     let then: u64 = head(&world, "is")[0].parse().unwrap();
     let lost = world.chat("after the image");
     world.send(&lost, &["lost at is".into()]);
     let seen = eventually(WAIT, || {
-        let (size, lag) = cosigned(&Officers::known(&world));
+        let (size, lag) = cosigned(&Officers::new(&world));
         anyhow::ensure!(size > then && lag == 0, "{size} of {then}, lag {lag}");
         Ok(())
     });
@@ -126,12 +125,12 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     put_back(&mut world, &is, &old);
     not_ready(&world, &is, "closed");
 
-    let o = Officers::known(&world);
-    // Where there are officers no operator accepts a loss, neither here nor at the witness.
+    let o = Officers::new(&world);
+    // No operator accepts a loss, neither here nor at the witness.
     for at in ["is", "ch"] {
         let alone = ["custodian", "accept-head", at, "--log", "is"];
         let ran = world.quorate(&[&alone[..], &["--reason", "in a hurry"]].concat());
-        refused(ran, "takes their quorum");
+        refused(ran, "unrecognized subcommand");
     }
     let propose = |at: &str, by: &[&str]| {
         let [size, root] = head(&world, "is");

@@ -5,7 +5,7 @@
 //! again with the failpoint `custodian-clock`, two hours ahead.
 
 use super::officers::{Officers, done, refused};
-use super::world::{CUSTODIANS, HOME, World, eventually, message, node, offline, topology};
+use super::world::{HOME, World, eventually, message, node, offline, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
 use serde_json::Value;
@@ -39,22 +39,6 @@ fn fill(world: &World, chat: &str) {
         let batch = (0..BATCH).map(|_| message("later")).collect();
         world.wait(client.append(chat, batch)).unwrap();
     }
-}
-
-pub(super) fn appoint(world: &World, o: &Officers<'_>, custodian: &str, public: &[String]) {
-    let paper = world.scratch().join(format!("first-{custodian}.json"));
-    let paper = text(&paper);
-    let mut first = vec!["officer", "bootstrap", custodian, "--quorum", "2"];
-    first.extend(["--out", paper]);
-    for one in public {
-        first.extend(["--officer", one]);
-    }
-    world.quorate_ok(&first);
-    for name in ["anna", "bo", "cy"] {
-        let key = o.file(name);
-        world.quorate_ok(&["officer", "sign", paper, "--key", key, "--yes"]);
-    }
-    world.quorate_ok(&["officer", "submit", custodian, paper]);
 }
 
 /// Two officers approve, and the cool-off passes.
@@ -152,11 +136,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let ruling = ruling_of(&scratch);
     let (id, officers) = {
         let mut o = Officers::new(&world);
-        let public = ["anna", "bo", "cy"].map(|n| format!("{n}={}", o.key(n)));
         o.key("clerk");
-        for custodian in ["ch", "is"] {
-            appoint(&world, &o, custodian, &public);
-        }
         let recipient = format!("{}.pub", text(&key));
         let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
@@ -330,11 +310,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let ruling = ruling_of(&scratch);
     let (id, officers) = {
         let mut o = Officers::new(&world);
-        let public = ["anna", "bo", "cy"].map(|n| format!("{n}={}", o.key(n)));
         o.key("clerk");
-        for custodian in CUSTODIANS {
-            appoint(&world, &o, custodian, &public);
-        }
         let recipient = format!("{}.pub", text(&key));
         let mut open = vec!["order", "open", "ch", "is", "sg", "--key", o.file("clerk")];
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);

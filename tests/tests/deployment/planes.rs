@@ -304,7 +304,7 @@ fn grant_of_a_stranger(person: &Signer) -> String {
 /// Tokens of auditors: of one whom ch's officers admitted, for ch and for another custodian, and of
 /// one whom nobody admitted.
 fn auditors(world: &World) -> [(&'static str, String); 4] {
-    let officers = Officers::installed(world, "ch");
+    let officers = Officers::new(world);
     let [admitted, stranger] = ["admitted", "stranger"].map(|name| {
         let path = world.scratch().join(format!("auditor-{name}.key"));
         world.quorate_ok(&["audit", "init-key", "--out", path.to_str().unwrap()]);

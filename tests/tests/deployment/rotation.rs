@@ -250,8 +250,8 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     .unwrap();
     let ran = world.quorate(&["message", "get", &chat, "1"]);
     assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
-    let accept = ["custodian", "accept-head", "is", "--log", "is"];
-    world.quorate_ok(&[&accept[..], &["--reason", "an image is all we have"]].concat());
+    let [size, root] = super::old_disks::head(&world, "is");
+    world.decide("is", &["accept-checkpoint", "is", &size, &root]);
     eventually(WAIT, || reads(&world, &chat)).unwrap();
     // With other people at today's node the old root opens nothing of today's, and they do.
     world.d.stop(&is).unwrap();
@@ -314,8 +314,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     }
     let key = format!("{gone}:{}", of_gone.key.key_id);
     for custodian in CUSTODIANS {
-        let shred = ["custodian", "shred", custodian, "--key", &key];
-        world.quorate_ok(&[&shred[..], &["--reason", "asked", "--yes"]].concat());
+        world.decide(custodian, &["shred", "--share", &key, "--yes"]);
     }
     for name in &names {
         rotated(&world, name);

@@ -36,7 +36,7 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
     assert!(world.quorate_ok(&get).contains("secret"));
 
     let shred = |world: &World, c: &str, more: &[&str]| {
-        let args = ["custodian", "shred", c, "--key", &key, "--reason", "asked"];
+        let args = ["officer", "propose", c, "--reason", "asked", "shred", "--share", &key];
         world.quorate(&[&args[..], more].concat())
     };
     let unasked = shred(&world, "ch", &[]);
@@ -48,7 +48,7 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
         assert_eq!(done.code, Some(0), "{done:?}");
         assert!(done.out.contains("shares: destroyed (log entry "), "{done:?}");
         let again = shred(&world, custodian, &["--yes"]);
-        assert!(again.out.contains("shares: alreadytombstoned"), "{again:?}");
+        assert!(again.out.contains("shares: already destroyed"), "{again:?}");
     }
     let refused = |world: &World| {
         let ran = world.quorate(&get);

@@ -1,7 +1,6 @@
 //! Officers are told at an address of their own that an order waits, and of what it is about nothing.
 
 use super::officers::Officers;
-use super::orders::appoint;
 use super::world::{HOME, World, eventually, node, topology};
 use quorate_net::pki::{CertSource, tls};
 use serde_json::Value;
@@ -78,9 +77,7 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     world.quorate_ok(&["order", "recipient-key", "--out", text(&recipient)]);
     let recipient = format!("{}.pub", text(&recipient));
     let mut o = Officers::new(&world);
-    let public = ["anna", "bo", "cy"].map(|n| format!("{n}={}", o.key(n)));
     o.key("clerk");
-    appoint(&world, &o, "ch", &public);
     assert_eq!(*posted.lock().unwrap(), Vec::<String>::new(), "nothing waits");
     let mut open = vec!["order", "open", "ch", "--key", o.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);

@@ -216,6 +216,13 @@ impl World {
         ran.out
     }
 
+    /// Has a quorum of `custodian`'s officers approve an action of `officer propose`.
+    pub fn decide(&self, custodian: &str, action: &[&str]) -> String {
+        self.quorate_ok(
+            &[&["officer", "propose", custodian, "--reason", "agreed"], action].concat(),
+        )
+    }
+
     /// The leader of a custodian, as its node `asked` sees it.
     pub fn leader(&self, cluster: &str) -> u64 {
         let found = eventually(Duration::from_secs(20), || {

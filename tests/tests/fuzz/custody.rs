@@ -12,7 +12,7 @@ use quorate_authz::identity::{
 use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
 use quorate_authz::officers::{
     self, Act, ApprovedCustodian, Bootstrap, Decision, DocumentHash, Floor, KeyHash, Officer,
-    OfficerKey, Statement, ThawScope, Verdict, Waits,
+    OfficerKey, ShredKey, Statement, ThawScope, Verdict, Waits, testkit,
 };
 use quorate_authz::orders::{Order, OrderScope, order_id};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP, SIGN_OFFICER};
@@ -79,18 +79,7 @@ fn member(operator: &Operator) -> Member {
         account: account_id(&account),
         chat: chat_id(&chat),
         told: vec![
-            Command::RegisterAuthority(RegisterAuthority {
-                operator: operator.clone(),
-                reason: "why".into(),
-                record,
-            }),
-            Command::RegisterHome(RegisterHome {
-                operator: operator.clone(),
-                reason: "why".into(),
-                home: HomeId::new("ae").expect("a valid name"),
-                entity: "Home LLC".into(),
-                ca: CA,
-            }),
+            by_quorum(operator, Act::ApproveAuthority { record }),
             Command::AccountStatement(chained(&account)),
             Command::ChatStatement(chained(&chat)),
         ],
@@ -191,14 +180,15 @@ fn script() -> Vec<Vec<u8>> {
     };
     let reason = || "why".to_owned();
     let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
+    let mut by_officers = said_by_officers(&operator, key(0));
     let mut commands = vec![
         vec![Command::Voters(Voters { voters: [1, 2, 3].into() }), attest(1), attest(2)],
         vec![Command::UseVersion(UseVersion { kind, version, fingerprint, statement: None })],
-        vec![Command::ApprovePolicy(ApprovePolicy {
-            operator: operator.clone(),
-            reason: reason(),
-            canonical: policy.canonical(),
-        })],
+        by_officers.remove(0),
+        vec![
+            by_quorum(&operator, testkit::approve_policy(&policy)),
+            by_quorum(&operator, testkit::approve_home("ae", "Home LLC", CA)),
+        ],
         vec![Command::StoreShares(StoreShares {
             home: home.clone(),
             ca: CA,
@@ -214,17 +204,12 @@ fn script() -> Vec<Vec<u8>> {
             reason: reason(),
             scope: FreezeScope::Chat(key(0).chat),
         })],
-        vec![Command::Thaw(Thaw {
-            operator: operator.clone(),
-            reason: reason(),
-            scope: FreezeScope::Chat(key(0).chat),
-        })],
+        vec![by_quorum(&operator, Act::Thaw { scope: ThawScope::Chat(key(0).chat) })],
         vec![Command::Abandon(Abandon { home, ca: CA, keys: vec![key(3), key(9)] })],
-        vec![Command::Shred(Shred {
-            operator: operator.clone(),
-            reason: reason(),
-            keys: vec![key(1)],
-        })],
+        vec![by_quorum(
+            &operator,
+            Act::Shred { keys: vec![ShredKey { chat: key(1).chat, key: key(1).key_id }] },
+        )],
         vec![Command::ExpireShares(ExpireShares { up_to_ms: START_MS + 2000 })],
         vec![Command::DropVersion(DropVersion { kind, version })],
         vec![Command::EraseOpenings(EraseOpenings {
@@ -234,15 +219,21 @@ fn script() -> Vec<Vec<u8>> {
             chat: None,
         })],
     ];
-    commands.push(vec![Command::RegisterCustodians(RegisterCustodians {
-        operator: operator.clone(),
-        reason: reason(),
-        custodians: [approved("is", 2)].into(),
-    })]);
-    commands.extend(said_by_officers(&operator, key(0)));
+    let (party, entity) = (Party::Custodian(name("is")), "Keys of is".into());
+    commands.push(vec![Command::Unapproved(Unapproved { operator, party, entity })]);
+    commands.extend(by_officers);
     let propose =
         |(i, c): (usize, Vec<Command>)| Proposal::new(START_MS + i as u64, c, dice.rng()).encode();
     commands.into_iter().enumerate().map(propose).collect()
+}
+
+fn by_quorum(operator: &Operator, act: Act) -> Command {
+    let keys = [21, 22].map(|n| (String::new(), testkit::key(n))).into();
+    let keyring = officers::Keyring { deployment: DEPLOYMENT, custodian: name("ch"), keys };
+    Command::Officers(Officers {
+        operator: operator.clone(),
+        statement: keyring.decide(act, "why", 0, START_MS),
+    })
 }
 
 fn approved(custodian: &str, identity: u8) -> (CustodianId, ApprovedCustodian) {
@@ -272,6 +263,15 @@ fn said_by_officers(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
         quorum: 2,
         floor: Some(Floor::default()),
         waits: Some(Waits { cool_off_ms: None, recovery_ms: Some(officers::WAIT_MS_MAX) }),
+        recovery: None,
+    });
+    let recovery = Statement::Bootstrap(Bootstrap {
+        custodian: name("ch"),
+        officers: (24..=25).map(officer).collect(),
+        quorum: 2,
+        floor: None,
+        waits: None,
+        recovery: Some(officers::RosterRecovery { replaces: 1, expires_ms: START_MS + 1_000_000 }),
     });
     let proposal = |number, act| {
         Statement::Proposal(officers::Proposal {
@@ -333,6 +333,10 @@ fn said_by_officers(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
         vec![Command::Officers(order)],
         vec![Command::Officers(hand_in(&yes, &[22]))],
         vec![Command::OrderRelease(release)],
+        vec![Command::RecoverOfficers(RecoverOfficers {
+            submitted: hand_in(&recovery, &[24, 25]),
+            endorsed_by: [(name("is"), [3; 32])].into(),
+        })],
     ]
 }
 

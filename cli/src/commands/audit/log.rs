@@ -140,12 +140,6 @@ impl Log {
     }
 }
 
-/// A custodian's newest checkpoint, as its log key signed it.
-pub(crate) async fn newest(custodian: &str, context: &Context) -> Result<Checkpoint, Failure> {
-    let args = LogArgs { custodian: custodian.to_owned(), at: Vec::new(), policy: None };
-    Ok(Log::open(&args, None, context)?.head().await?.1.checkpoint)
-}
-
 fn head_value(TrustedHead { checkpoint, cosigned, .. }: &TrustedHead) -> Value {
     let cosigned = cosigned.iter();
     let cosigned = cosigned.map(|(key, s)| json!({"witness": key.name().as_str(), "time_s": s}));

@@ -1,9 +1,9 @@
 //! `quorate officer`: a custodian's officers and their proposals.
 
-use super::propose::{ProposalArgs, Proposer, WaitsArgs, floor, officer};
+use super::propose::{DAY_MS, ProposalArgs, Proposer, WaitsArgs, floor, officer};
 use super::statements::{
     add_signature, confirm_statement, custodian_id, deployment_id, load, officer_of, officers,
-    read_key, save, signed, submit_and_show,
+    read_key, save, signed, submit_and_show, wrong,
 };
 use super::text::{describe, names_of};
 use crate::commands::Context;
@@ -11,9 +11,12 @@ use crate::commands::args::{At, Signer};
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{Bootstrap, Floor, Officer, Statement};
+use quorate_authz::officers::{
+    Bootstrap, Floor, Officer, OfficerRefusal, RosterRecovery, Statement, Waits,
+};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_net::clock::system_clock;
 use quorate_protocol::api::officers::{OfficersView, TrustedRole, TrustedState, TrustedView};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -27,7 +30,20 @@ pub enum OfficerCommand {
         out: PathBuf,
     },
     /// Write a statement that appoints a custodian's first officers; all of them sign it before it is submitted
-    Bootstrap(Box<First>),
+    Bootstrap {
+        #[command(flatten)]
+        roster: RosterArgs,
+        #[command(flatten)]
+        waits: WaitsArgs,
+        /// Higher minimum for policies, as CUSTODIANS,ENTITIES,FAILURE-DOMAINS
+        #[arg(long, value_name = "N,N,N", value_parser = floor)]
+        floor: Option<Floor>,
+    },
+    /// Write a statement that replaces officers who have lost their quorum for good
+    ///
+    /// Within 14 days, all new officers sign it, more than half of the other custodians endorse it
+    /// (`officer propose … endorse-officers`), and you submit it.
+    Recover(RosterArgs),
     /// Show a custodian's officers, rules and open proposals
     List {
         /// The custodian
@@ -42,7 +58,7 @@ pub enum OfficerCommand {
         #[command(flatten)]
         signer: Signer,
     },
-    /// Submit a signed statement: first officers, a proposal, a decision or an order
+    /// Submit a signed statement: new officers, a proposal, a decision or an order
     Submit {
         /// The custodian
         custodian: String,
@@ -52,7 +68,7 @@ pub enum OfficerCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct First {
+pub struct RosterArgs {
     /// The custodian
     custodian: String,
     /// An officer, as NAME=KEY (the public key that `init-key` showed, hex); repeat for each
@@ -61,11 +77,6 @@ pub struct First {
     /// How many must agree
     #[arg(long, value_name = "N")]
     quorum: u8,
-    #[command(flatten)]
-    waits: WaitsArgs,
-    /// Higher minimum for policies, as CUSTODIANS,ENTITIES,FAILURE-DOMAINS
-    #[arg(long, value_name = "N,N,N", value_parser = floor)]
-    floor: Option<Floor>,
     /// New file for the statement, for each officer's `officer sign`
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
@@ -95,15 +106,14 @@ pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
                 format!("Created officer {id}\n  public key {public}\n  key file   {out}; keep a copy in a safe")
             })
         }
-        OfficerCommand::Bootstrap(args) => {
-            let statement = Statement::Bootstrap(Bootstrap {
-                custodian: custodian_id(&args.custodian)?,
-                officers: args.officers,
-                quorum: args.quorum,
-                floor: args.floor,
-                waits: args.waits.waits(),
-            });
-            write(&signed(&statement, &deployment_id(context)?, &[])?, &args.out, context)
+        OfficerCommand::Bootstrap { roster, waits, floor } => {
+            appoint(roster, floor, waits.waits(), None, context)
+        }
+        OfficerCommand::Recover(roster) => {
+            let current = officers(&roster.custodian, context).await?.roster;
+            let replaces = current.ok_or_else(|| wrong(OfficerRefusal::NoRoster))?.version;
+            let recovery = RosterRecovery { replaces, expires_ms: system_clock()() + 14 * DAY_MS };
+            appoint(roster, None, None, Some(recovery), context)
         }
         OfficerCommand::List { custodian } => {
             let view = officers(&custodian, context).await?;
@@ -132,6 +142,18 @@ pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
     }
 }
 
+fn appoint(
+    RosterArgs { custodian, officers, quorum, out }: RosterArgs,
+    floor: Option<Floor>,
+    waits: Option<Waits>,
+    recovery: Option<RosterRecovery>,
+    context: &Context,
+) -> CommandResult {
+    let custodian = custodian_id(&custodian)?;
+    let bootstrap = Bootstrap { custodian, officers, quorum, floor, waits, recovery };
+    write(&signed(&Statement::Bootstrap(bootstrap), &deployment_id(context)?, &[])?, &out, context)
+}
+
 fn write(envelope: &Envelope, path: &Path, context: &Context) -> CommandResult {
     save(envelope, path)?;
     let (hash, signatures) = (hex::encode(envelope.hash()), envelope.signatures.len());
@@ -143,9 +165,7 @@ fn write(envelope: &Envelope, path: &Path, context: &Context) -> CommandResult {
 fn list(view: &OfficersView) -> Result<String, Failure> {
     let custodian = &view.custodian;
     let mut out = match &view.roster {
-        None => format!(
-            "{custodian} has no officers: its operators thaw, shred and approve policies alone"
-        ),
+        None => format!("{custodian} has no officers yet, and serves no home"),
         Some(r) => {
             let all = r.officers.iter().map(|o| format!("\n  {} {}", o.id, o.name));
             let (quorum, count) = (r.quorum, r.officers.len());

@@ -1,13 +1,17 @@
 //! What an officer can propose.
 
-use super::statements::{custodian_id, deployment_id, officer_of, read_key, signed, wrong};
+use super::statements::{
+    custodian_id, deployment_id, load, local_keyring, officer_of, proposal_number, read_key,
+    signed, wrong,
+};
+use super::text::describe;
 use crate::commands::args::{At, pair};
 use crate::commands::{Context, policy};
+use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Act, ApprovedCustodian, Dependence, Floor, KeyHash, Officer, OfficerKey, Proposal, ShredKey,
-    Statement, ThawScope, Waits,
+    Act, Bootstrap, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -15,10 +19,8 @@ use quorate_core::types::{
     AuthorityId, ChatId, CustodianId, HomeId, LogHead, LogRoot, OfficerId, PublicKey,
 };
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::trust::ca_hash;
+use quorate_net::pki::{Descriptor, approvals};
 use quorate_protocol::api::officers::OfficersView;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -27,9 +29,9 @@ pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// The officer who proposes, and others on this machine who agree.
 #[derive(Debug, clap::Args)]
 pub struct Proposer {
-    /// Your officer's key file
+    /// Your officer's key file [default in a local deployment: two of its officers]
     #[arg(long, value_name = "FILE")]
-    key: PathBuf,
+    key: Option<PathBuf>,
     /// Another key file on this machine that signs, too: of an officer who agrees, or a new officer's
     #[arg(long, value_name = "FILE")]
     also: Vec<PathBuf>,
@@ -41,12 +43,19 @@ pub struct Proposer {
 impl Proposer {
     /// Signs a proposal.
     pub(crate) fn sign(&self, at: &At, act: Act, context: &Context) -> Result<Envelope, Failure> {
-        let keys = std::iter::once(&self.key).chain(&self.also).map(|path| read_key(path));
-        let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
+        let mut keys = match &self.key {
+            Some(path) => vec![read_key(path)?],
+            None => {
+                let keyring = local_keyring(&context.deployment()?, &at.custodian)?;
+                keyring.keys.into_iter().take(2).map(|(_, key)| key).collect()
+            }
+        };
+        for path in &self.also {
+            keys.push(read_key(path)?);
+        }
         let proposal = Proposal {
             custodian: custodian_id(&at.custodian)?,
-            // Every program's JSON can carry 53 bits.
-            number: rand::random::<u64>() >> 11,
+            number: proposal_number(),
             act,
             reason: at.reason.clone(),
             by: officer_of(&keys[0]),
@@ -164,6 +173,16 @@ pub enum ProposalArgs {
         /// A key, as CHAT:KEY (both hex); repeat for more
         #[arg(long = "share", value_name = "CHAT:KEY", required = true, value_parser = share)]
         shares: Vec<ShredKey>,
+        /// Confirm: this cannot be undone
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Agree that another custodian replaces officers who have lost their quorum
+    ///
+    /// First verify the loss, and compare the statement's hash, with people whom you know at that custodian.
+    EndorseOfficers {
+        /// The file from its `officer recover`, signed by the new officers
+        statement: PathBuf,
     },
     /// Store and release shares for a home. Compare the descriptor's fingerprint with its owner first
     ApproveHome {
@@ -255,7 +274,19 @@ impl ProposalArgs {
             Self::Thaw { chat } => {
                 Act::Thaw { scope: chat.map_or(ThawScope::All, ThawScope::Chat) }
             }
-            Self::Shred { shares } => Act::Shred { keys: shares },
+            Self::Shred { shares, yes: true } => Act::Shred { keys: shares },
+            Self::Shred { shares, .. } => {
+                let what =
+                    format!("this destroys {} shares at {} for good", shares.len(), view.custodian);
+                return Err(Failure::usage(what, "if you are sure, run it again with --yes"));
+            }
+            Self::EndorseOfficers { statement } => {
+                let envelope = load(&statement)?;
+                remark(&describe(&envelope, None)?);
+                Act::EndorseOfficers {
+                    appointment: Box::new(Bootstrap::read(&envelope).map_err(wrong)?),
+                }
+            }
             Self::AdmitAuditor(AuditorArgs { auditor: (name, public), for_days }) => {
                 let expires_ms = now_ms().saturating_add(for_days * DAY_MS);
                 Act::AdmitAuditor { auditor: Auditor { name, public, expires_ms } }
@@ -271,12 +302,7 @@ impl ProposalArgs {
                 Act::AcceptHead { head: LogHead { log, size, root } }
             }
             Self::ApproveHome { descriptor: path } => {
-                let d = descriptor(&path, ClusterRole::Home)?;
-                Act::ApproveHome {
-                    home: HomeId::new(&d.id).map_err(wrong)?,
-                    entity: d.legal_entity.clone(),
-                    ca: KeyHash(ca_hash(&d).map_err(wrong)?),
-                }
+                approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?
             }
             Self::WithdrawHome { home } => Act::WithdrawHome { home },
             Self::ApproveAuthority { descriptor: path } => {
@@ -286,13 +312,8 @@ impl ProposalArgs {
             }
             Self::WithdrawAuthority { authority } => Act::WithdrawAuthority { authority },
             Self::ApproveCustodians { descriptors } => {
-                let mut custodians = BTreeMap::new();
-                for path in descriptors {
-                    let d = descriptor(&path, ClusterRole::Custodian)?;
-                    let (entity, identity) = (d.legal_entity.clone(), KeyHash(d.identity_hash()));
-                    custodians.insert(custodian_id(&d.id)?, ApprovedCustodian { entity, identity });
-                }
-                Act::ApproveCustodians { custodians }
+                let all = descriptors.iter().map(|path| descriptor(path, ClusterRole::Custodian));
+                approvals::approve_custodians(&all.collect::<Result<Vec<_>, _>>()?)
             }
         })
     }
@@ -302,13 +323,5 @@ fn approve_policy(input: &policy::Input, name: &str) -> Result<Act, Failure> {
     let (file, facts) = policy::read(input)?;
     let named = file.policies.get(name);
     let named = named.ok_or_else(|| wrong(format!("the file has no policy \"{name}\"")))?;
-    let mut members = BTreeMap::new();
-    for id in named.policy.custodians() {
-        let facts = facts.custodians.get(&id);
-        let facts = facts.ok_or_else(|| wrong(format!("no descriptor of {id} was given")))?;
-        let blocs = file.blocs.iter().filter(|(_, m)| m.contains(&id));
-        let blocs = blocs.map(|(bloc, _)| bloc.clone()).collect();
-        members.insert(id, Dependence { entity: facts.entity.clone(), blocs });
-    }
-    Ok(Act::ApprovePolicy { canonical: hex::encode(named.policy.canonical()), members })
+    Ok(approvals::approve_policy(&named.policy, &file, &facts))
 }

@@ -9,12 +9,15 @@ use crate::commands::operator::{newest, with_entry};
 use crate::key_file;
 use crate::output::remark;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{OfficerKey, Statement};
-use quorate_client::deployment::read_limited;
+use quorate_authz::officers::{Act, Keyring, OfficerKey, Statement};
+use quorate_client::Client;
+use quorate_client::deployment::{Deployment, read_limited};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};
+use quorate_net::clock::system_clock;
+use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
 use quorate_protocol::api::officers::{HandIn, OfficersView};
 use quorate_protocol::api::operator::OperatorDone;
 use std::path::Path;
@@ -29,6 +32,44 @@ pub(crate) fn read_key(path: &Path) -> Result<SigningKey, Failure> {
         let public = key.public().to_vec();
         (key, public)
     })
+}
+
+/// Reads the keys of a local deployment's officers.
+pub fn local_keyring(deployment: &Deployment, custodian: &str) -> Result<Keyring, Failure> {
+    let dir = deployment.dir.join(LOCAL_OFFICERS_DIR);
+    if !dir.is_dir() {
+        let what =
+            "this needs officers' keys, which only a local deployment keeps in its directory";
+        return Err(Failure::usage(
+            what,
+            "name your key with --key; for a drill, use --leave-frozen",
+        ));
+    }
+    let key = |name: &str| Ok((name.to_owned(), read_key(&dir.join(format!("{name}.key")))?));
+    Ok(Keyring {
+        deployment: deployment.file.deployment.parse().map_err(wrong)?,
+        custodian: custodian_id(custodian)?,
+        keys: LOCAL_OFFICERS.into_iter().map(key).collect::<Result<_, Failure>>()?,
+    })
+}
+
+/// Has a quorum of `keyring` approve `act`, and submits it through an operator's client.
+pub async fn decide_locally(
+    operator: &Client,
+    keyring: &Keyring,
+    act: Act,
+    reason: &str,
+) -> Result<OperatorDone, Failure> {
+    post(operator, &keyring.decide(act, reason, proposal_number(), system_clock()())).await
+}
+
+/// Draws 53 bits, which every JSON parser can read.
+pub(crate) fn proposal_number() -> u64 {
+    rand::random::<u64>() >> 11
+}
+
+async fn post(operator: &Client, envelope: &Envelope) -> Result<OperatorDone, Failure> {
+    Ok(operator.post("/v1/officers/statements", &HandIn { statement: envelope.into() }).await?)
 }
 
 pub(crate) fn officer_of(key: &SigningKey) -> OfficerId {
@@ -95,9 +136,7 @@ pub(crate) async fn submit(
     envelope: &Envelope,
     context: &Context,
 ) -> Result<OperatorDone, Failure> {
-    let body = HandIn { statement: envelope.into() };
-    let client = context.deployment()?.operator(custodian)?;
-    Ok(client.post("/v1/officers/statements", &body).await?)
+    post(&context.deployment()?.operator(custodian)?, envelope).await
 }
 
 pub(crate) async fn submit_and_show(

@@ -3,7 +3,9 @@
 use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{Act, Floor, Statement, Subject, ThawScope, Verdict, Waits};
+use quorate_authz::officers::{
+    Act, Bootstrap, Floor, Statement, Subject, ThawScope, Verdict, Waits,
+};
 use quorate_authz::orders::Order;
 use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
@@ -41,15 +43,7 @@ pub(crate) fn describe(
         None => id.to_string(),
     };
     Ok(match statement {
-        Statement::Bootstrap(b) => {
-            let mut out =
-                format!("First officers of {}, of whom {} must agree:", b.custodian, b.quorum);
-            for o in &b.officers {
-                out += &format!("\n  {} {}", o.public.id(), o.name);
-            }
-            let rules = b.floor.iter().map(floor).chain(b.waits.iter().map(waits));
-            out + &rules.map(|rule| format!("\n  {rule}")).collect::<String>()
-        }
+        Statement::Bootstrap(b) => bootstrap(&b),
         Statement::Proposal(p) => format!(
             "Officers of {}: {}\n  reason: {}\n  proposed by {}, to be decided before {}",
             p.custodian,
@@ -71,6 +65,19 @@ pub(crate) fn describe(
         }
         Statement::Order(o) => order(&o),
     })
+}
+
+fn bootstrap(b: &Bootstrap) -> String {
+    let which = if b.recovery.is_some() { "New" } else { "First" };
+    let mut lines =
+        vec![format!("{which} officers of {}, of whom {} must agree:", b.custodian, b.quorum)];
+    lines.extend(b.officers.iter().map(|o| format!("{} {}", o.public.id(), o.name)));
+    lines.extend(b.floor.iter().map(floor).chain(b.waits.iter().map(waits)));
+    lines.extend(b.recovery.map(|r| {
+let (until, hash) = (time(r.expires_ms), hex::encode(b.hash()));
+format!("they replace the current officers WITHOUT their quorum; valid until {until}; hash {hash}")
+}));
+    lines.join("\n  ")
 }
 
 pub(crate) fn order(order: &Order) -> String {
@@ -154,6 +161,9 @@ fn action(act: &Act, name: &dyn Fn(&OfficerId) -> String) -> Result<String, Fail
             format!(
                 "store and release shares for home {home} of {entity}, with certificates of CA {ca}"
             )
+        }
+        Act::EndorseOfficers { appointment } => {
+            format!("endorse this statement\n  {}", bootstrap(appointment))
         }
         Act::WithdrawHome { home } => format!("stop serving home {home}"),
         Act::ApproveAuthority { record } => format!(

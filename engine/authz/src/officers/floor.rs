@@ -1,14 +1,13 @@
-//! The local floor: what no approval passes under.
+//! The floor: a custodian's minimum for policies, which no approval can go below.
 
 use quorate_core::types::CustodianId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Highest number a floor may ask for. Checking one costs the number of ways
-/// to choose one fewer out of a policy's members, inside `apply`.
+/// Largest number in a floor. The check tries all smaller sets of custodians inside `apply`.
 pub const FLOOR_MAX: u8 = 4;
 
-/// What a policy must at least ask for before this custodian deals under it.
+/// The minimum that every set of custodians that satisfies a policy must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Floor {
@@ -16,68 +15,49 @@ pub struct Floor {
     pub threshold: u8,
     /// Legal entities among them.
     pub entities: u8,
-    /// Independent groups among them: custodians that share an entity or a
-    /// declared bloc, directly or over others, are one group.
+    /// Independent groups. Custodians that share a legal entity or a failure domain, directly or
+    /// through others, form one group.
     pub blocs: u8,
 }
 
 impl Default for Floor {
-    /// Two of each: nobody alone, no owner alone, no bloc alone.
     fn default() -> Self {
         Self { threshold: 2, entities: 2, blocs: 2 }
     }
 }
 
-/// What officers state a custodian depends on.
+/// The legal entity and failure domains of a custodian, as stated by the approving officers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Dependence {
-    /// The legal entity that runs it.
     pub entity: String,
-    /// Blocs it is in; may overlap.
     #[serde(default)]
     pub blocs: BTreeSet<String>,
 }
 
-/// Why a policy or a floor is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FloorRefusal {
-    /// Some smaller set suffices.
     #[error(
-        "{names} would suffice: {have} {what}, this custodian's floor is {floor}; deal under a stricter policy"
+        "{names} would suffice: {have} {what}, this custodian's floor is {floor}; use a stricter policy"
     )]
-    Under {
-        /// Custodians, entities or groups.
-        what: &'static str,
-        /// What suffices.
-        names: String,
-        /// How many that is.
-        have: usize,
-        /// The floor.
-        floor: u8,
-    },
-    /// Not every custodian of the policy is described, or others are.
+    Under { what: &'static str, names: String, have: usize, floor: u8 },
     #[error(
-        "the approval must state entity and blocs of exactly the policy's custodians; {0} does not fit"
+        "the approval must state entity and failure domains of exactly the policy's custodians; {0} does not fit"
     )]
     Members(CustodianId),
-    /// A floor of 0, or higher than can be checked.
     #[error("a floor of {0}; 1 to 4 are allowed")]
     Value(u8),
 }
 
 impl Floor {
-    /// Whether the numbers are ones that can be held.
-    ///
-    /// # Errors
-    /// [`FloorRefusal::Value`] when a number is 0 or above [`FLOOR_MAX`].
+    /// Checks that each number is between 1 and [`FLOOR_MAX`].
     pub fn check(&self) -> Result<(), FloorRefusal> {
         let bad = |n: &u8| !(1..=FLOOR_MAX).contains(n);
         let found = [self.threshold, self.entities, self.blocs];
         found.into_iter().find(bad).map_or(Ok(()), |n| Err(FloorRefusal::Value(n)))
     }
 
-    /// The stricter of both, number by number.
+    /// Returns the larger value of each number.
     pub fn higher(&self, other: &Floor) -> Floor {
         Floor {
             threshold: self.threshold.max(other.threshold),
@@ -86,25 +66,7 @@ impl Floor {
         }
     }
 
-    /// Whether every sufficient set has enough custodians; all that can be
-    /// said before officers stated entities and blocs.
-    ///
-    /// # Errors
-    /// [`FloorRefusal::Under`].
-    pub fn admits_threshold(
-        &self,
-        custodians: &BTreeSet<CustodianId>,
-        satisfied: &dyn Fn(&BTreeSet<CustodianId>) -> bool,
-    ) -> Result<(), FloorRefusal> {
-        let alone = |c: &CustodianId| (c.to_string(), BTreeSet::from([c.clone()]));
-        let singles: Vec<_> = custodians.iter().map(alone).collect();
-        enough("custodians", self.threshold, &singles, satisfied)
-    }
-
-    /// Whether every sufficient set meets the floor.
-    ///
-    /// # Errors
-    /// [`FloorRefusal`].
+    /// Checks that every set of custodians that satisfies a policy meets the floor.
     pub fn admits(
         &self,
         custodians: &BTreeSet<CustodianId>,
@@ -118,7 +80,9 @@ impl Floor {
         if let Some((id, _)) = members.iter().find(|(_, d)| d.entity.trim().is_empty()) {
             return Err(FloorRefusal::Members(id.clone()));
         }
-        self.admits_threshold(custodians, satisfied)?;
+        let alone = |c: &CustodianId| (c.to_string(), BTreeSet::from([c.clone()]));
+        let singles: Vec<_> = custodians.iter().map(alone).collect();
+        enough("custodians", self.threshold, &singles, satisfied)?;
         let mut entities: BTreeMap<&str, BTreeSet<CustodianId>> = BTreeMap::new();
         for (id, d) in members {
             entities.entry(&d.entity).or_default().insert(id.clone());
@@ -132,7 +96,7 @@ impl Floor {
 
 type Group = (String, BTreeSet<CustodianId>);
 
-/// Custodians joined by what they share.
+/// Groups custodians that share a legal entity or a failure domain.
 fn groups(members: &BTreeMap<CustodianId, Dependence>) -> Vec<Group> {
     let mut out: Vec<(BTreeSet<String>, BTreeSet<CustodianId>)> = Vec::new();
     for (id, d) in members {
@@ -155,7 +119,7 @@ fn groups(members: &BTreeMap<CustodianId, Dependence>) -> Vec<Group> {
     out.into_iter().map(|(_, c)| (name(&c), c)).collect()
 }
 
-/// That no `floor - 1` of `parts` together satisfy.
+/// Fails if fewer than `floor` of `parts` together satisfy the policy.
 fn enough(
     what: &'static str,
     floor: u8,

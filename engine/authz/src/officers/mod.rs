@@ -1,20 +1,21 @@
-//! A custodian's officers: who they are, and what they decide together.
+//! A custodian's officers, and the rules for their signed statements.
 //!
 //! ```text
 //!  bootstrap (every first officer signs) ─▶ Roster
-//!  proposal ─▶ ProposalState ─ decision ─ decision ─▶ the quorum stands ─▶ carried out, once
+//!  proposal ─▶ ProposalState ─ decision ─ decision ─▶ quorum reached ─▶ carried out, once
 //! ```
 //!
-//! An approval names the hash of the very bytes it approves, so a proposal
-//! that was edited has none. Approvals are counted against the roster of the
-//! moment: those of an officer who left do not count. Everything here takes
-//! the present state and gives the next one or a refusal; `custody` keeps it.
+//! An approval names the hash of the proposal's bytes, so editing a proposal voids its approvals.
+//! Only approvals of current officers count. The functions here compute the next state or a
+//! refusal; `quorate-custody` stores the state.
 
 mod floor;
+mod keyring;
 mod proposal;
 mod roster;
 
 pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
+pub use keyring::Keyring;
 pub(super) use proposal::within_life;
 pub use proposal::{
     Act, ApprovedCustodian, Decision, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal,
@@ -22,7 +23,7 @@ pub use proposal::{
 };
 pub use roster::{
     Bootstrap, NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, Officer, RETIRED_MAX, Roster,
-    WAIT_MS_MAX, Waits, quorum_max,
+    RosterRecovery, WAIT_MS_MAX, Waits, quorum_max,
 };
 
 use super::envelope::{Envelope, EnvelopeError};
@@ -76,7 +77,7 @@ hex32!(
     OfficerKey
 );
 hex32!(
-    /// A proposal: the hash of its signed bytes.
+    /// The hash of a proposal's signed bytes.
     ProposalId
 );
 hex32!(
@@ -84,50 +85,40 @@ hex32!(
     DocumentHash
 );
 hex32!(
-    /// The hash of a key or a CA, as the descriptor has it that it came with.
+    /// The hash of an identity key or a CA in a descriptor.
     KeyHash
 );
 
 impl OfficerKey {
-    /// The officer this key belongs to.
     pub fn id(&self) -> OfficerId {
         OfficerId(blake3::derive_key(labels::OFFICER_ID, &self.0))
     }
 }
 
-/// Everything signed under [`labels::SIGN_OFFICER`]. The type stands inside
-/// the signed bytes, so that no statement passes for another.
+/// A payload signed under [`labels::SIGN_OFFICER`].
+///
+/// The type is part of the signed bytes, so one statement cannot pass for another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Statement {
-    /// The first roster.
     Bootstrap(Bootstrap),
-    /// Something to decide on.
     Proposal(Proposal),
-    /// An officer's decision on a proposal or an order.
     Decision(Decision),
-    /// A disclosure order.
     Order(Order),
 }
 
 impl Statement {
-    /// What `envelope` says; nothing about who signed it.
-    ///
-    /// # Errors
-    /// [`OfficerRefusal::Envelope`].
+    /// Parses the payload without checking signatures.
     pub fn read(envelope: &Envelope) -> Result<Self, OfficerRefusal> {
         Ok(envelope.read("officers' statement")?)
     }
 }
 
-/// What a decision depends on beside the roster.
+/// The custodian that evaluates a statement, and the time of its log entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// The deployment.
     pub deployment: &'a DeploymentId,
-    /// The custodian that decides.
     pub custodian: &'a CustodianId,
-    /// Entry time.
     pub now_ms: WallMs,
 }
 
@@ -147,7 +138,7 @@ impl Context<'_> {
         Ok(keys.into_iter().map(OfficerKey).collect())
     }
 
-    /// The one key that signed.
+    /// Returns the signer, and fails unless there is exactly one.
     pub(super) fn signer(&self, envelope: &Envelope) -> Result<OfficerKey, OfficerRefusal> {
         match self.signers(envelope)?.as_slice() {
             [one] => Ok(*one),
@@ -156,133 +147,76 @@ impl Context<'_> {
     }
 }
 
-/// Why officers' statements are not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OfficerRefusal {
-    /// Malformed, unsigned, or a signature does not hold.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// A statement of another type was expected.
-    #[error("this is no {0}; sign the right statement")]
+    #[error("this statement is not a {0}")]
     Type(&'static str),
-    /// It was signed for another custodian.
     #[error(
         "the statement is for custodian {named}, this is {here}; every custodian's officers sign for themselves"
     )]
-    OtherCustodian {
-        /// In the statement.
-        named: CustodianId,
-        /// Here.
-        here: CustodianId,
-    },
-    /// A roster exists; it changes by its own quorum only.
+    OtherCustodian { named: CustodianId, here: CustodianId },
     #[error(
         "this custodian has officers already; its roster changes by their quorum (`quorate approve`)"
     )]
     AlreadyBootstrapped,
-    /// No roster exists.
     #[error("this custodian has no officers yet; begin with `quorate officer bootstrap`")]
     NoRoster,
-    /// Too few or too many officers.
-    #[error("{0} officers; 2 to 16 are allowed: one alone could act unseen")]
+    #[error("{0} officers; 2 to 16 are allowed")]
     OfficerCount(usize),
-    /// Zero, one, or more approvals than can be had.
     #[error(
         "a quorum of {quorum} with {officers} officers; 2 to {max} are allowed, so that nobody acts alone and one lost key locks nobody out"
     )]
-    Quorum {
-        /// Asked for.
-        quorum: u8,
-        /// How many there are.
-        officers: usize,
-        /// The most allowed.
-        max: usize,
-    },
-    /// A name is empty, too long, not printable, or used twice.
-    #[error("an officer's name must be 1 to 64 printable bytes and nobody else's here: {0:?}")]
+    Quorum { quorum: u8, officers: usize, max: usize },
+    #[error("an officer's name must be unique and 1 to 64 printable bytes long: {0:?}")]
     Name(String),
-    /// A key is an officer's now or was once.
     #[error(
-        "officer {0} is or was in the roster; keys never come back: make a fresh one (`quorate officer init-key`)"
+        "key {0} is or was in the roster and cannot be used again; create a new one with `quorate officer init-key`"
     )]
     KeyUsed(OfficerId),
-    /// The key that joins did not sign.
-    #[error("the new key {0} did not sign; its holder signs too, to show possession")]
+    #[error("the new key {0} did not sign; its holder must sign to prove possession")]
     Possession(OfficerId),
-    /// Not an officer of this custodian, or not any more.
-    #[error("{0} is no officer of this custodian")]
+    #[error("this custodian has no officer {0}")]
     NotAnOfficer(OfficerId),
-    /// More signatures than one, or of others than the statement names.
-    #[error("a decision carries the signature of the officer it names and no other; it has {0}")]
+    #[error("a decision needs exactly one signature, of the officer it names; it has {0}")]
     Signers(usize),
-    /// The statement names another officer than the one who signed.
     #[error("the statement names officer {named}, {signed} signed it")]
-    NotTheSigner {
-        /// Named.
-        named: OfficerId,
-        /// Signed.
-        signed: OfficerId,
-    },
-    /// The officer decided before.
+    NotTheSigner { named: OfficerId, signed: OfficerId },
     #[error("officer {0} has decided on this already; every officer counts once")]
     Twice(OfficerId),
-    /// It ran out.
     #[error("it expired at {expires_ms}, entry time is {now_ms}; make a new one")]
-    Expired {
-        /// When.
-        expires_ms: WallMs,
-        /// Entry time.
-        now_ms: WallMs,
-    },
-    /// It would live too long.
+    Expired { expires_ms: WallMs, now_ms: WallMs },
     #[error("it would expire in {life_ms} ms; at most {max_ms} ms are allowed")]
-    Life {
-        /// From now.
-        life_ms: u64,
-        /// Most.
-        max_ms: u64,
-    },
-    /// The same bytes were seen before, whatever became of them.
-    #[error("this very statement was submitted before; make a new one with another number")]
+    Life { life_ms: u64, max_ms: u64 },
+    #[error("this statement was submitted before; make a new one")]
     Replayed,
-    /// There is nothing of this id.
-    #[error(
-        "nothing of the id {0} is to be decided here; any change of the bytes changes the id and voids approvals"
-    )]
+    #[error("no proposal or order has the id {0}; editing a statement changes its id")]
     Unknown(String),
-    /// It was decided, withdrawn or carried out.
     #[error("it is {0} and takes no further decision")]
     Closed(&'static str),
-    /// The one who made it is no officer any more.
     #[error("officer {0}, who proposed it, has left; propose it again")]
     ProposerGone(OfficerId),
-    /// Too many are open.
     #[error("{0} proposals are open; decide or withdraw some")]
     TooMany(usize),
-    /// What it asks for is not possible.
+    /// The proposed action is not possible.
     #[error("{0}")]
     Act(String),
-    /// Under the custodian's own floor.
     #[error(transparent)]
     Floor(#[from] FloorRefusal),
-    /// The submitter of an order may not decide on it.
     #[error("officer {0} submitted the order and may not decide on it; two others must")]
     Submitter(OfficerId),
-    /// An order is not what an order must be.
     #[error("the order's {what} {why}")]
-    Order {
-        /// Which field.
-        what: &'static str,
-        /// What is wrong with it.
-        why: String,
-    },
+    Order { what: &'static str, why: String },
+    #[error("the statement replaces version {named} of the roster, but this is version {current}")]
+    RosterVersion { named: u64, current: u64 },
 }
 
 pub(super) fn line(text: &str, max: usize) -> bool {
     (1..=max).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-#[cfg(debug_assertions)]
+// Also in release builds, for benchmarks and the simulation. No program links it.
 #[doc(hidden)]
 pub mod testkit;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Proposals and the decisions on them.
 
 use super::{
-    Context, Dependence, Floor, KeyHash, Officer, OfficerKey, OfficerRefusal, ProposalId, Roster,
-    Statement, Waits, line,
+    Bootstrap, Context, Dependence, Floor, KeyHash, Officer, OfficerKey, OfficerRefusal,
+    ProposalId, Roster, Statement, Waits, line,
 };
 use crate::auditor::Auditor;
 use crate::envelope::Envelope;
@@ -13,190 +13,135 @@ use quorate_core::types::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest life of a proposal, in milliseconds.
 pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
-/// Most proposals open at once.
 pub const PROPOSALS_OPEN_MAX: usize = 64;
-/// Longest reason, in bytes.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Something to decide on. Its id is the hash of its bytes.
+/// An action that an officer asks the others to approve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
-    /// Whose officers decide.
     pub custodian: CustodianId,
-    /// Fresh for every proposal, so that the same act can be decided again.
+    /// A fresh number, so that the same action can be proposed again under another id.
     pub number: u64,
-    /// What is to be done.
     pub act: Act,
-    /// Why, for the log: 1 to 1,024 printable bytes.
+    /// Recorded in the log; 1 to 1,024 printable bytes.
     pub reason: String,
-    /// The officer who proposes. Proposing is approving.
+    /// The proposer, whose signature counts as an approval.
     pub by: OfficerId,
-    /// Not to be decided from then on.
     pub expires_ms: WallMs,
 }
 
-/// What a quorum of officers can do.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An action that needs a quorum of officers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
+#[strum(serialize_all = "snake_case")]
 pub enum Act {
-    /// One officer more; the new key signs the proposal as well.
+    /// The new key must also sign the proposal.
     AddOfficer {
-        /// Who.
         officer: Officer,
     },
-    /// One officer fewer. The officer's own approval does not count.
+    /// The officer's own approval does not count.
     RemoveOfficer {
-        /// Who.
         officer: OfficerId,
     },
-    /// A lost or stolen key makes place for a new one, which signs as well.
-    /// The old key's approval does not count.
+    /// The new key must also sign the proposal. The old key's approval does not count.
     ReplaceKey {
-        /// Whose.
         officer: OfficerId,
-        /// The new key.
         public: OfficerKey,
     },
-    /// Another number of officers must agree.
     SetQuorum {
-        /// How many.
         quorum: u8,
     },
-    /// A stricter floor. There is no way down.
+    /// Numbers below the current floor change nothing.
     RaiseFloor {
-        /// The new floor; numbers below the one in force change nothing.
         floor: Floor,
     },
-    /// Other waits, within what the code allows.
     SetWaits {
-        /// Which, and how long.
         waits: Waits,
     },
-    /// Deal under a policy.
     ApprovePolicy {
-        /// Its canonical form, in hex.
+        /// The policy's canonical form, in hex.
         canonical: String,
-        /// Entity and blocs of every custodian in it.
         members: BTreeMap<CustodianId, Dependence>,
     },
-    /// End a freeze.
     Thaw {
-        /// Which.
         scope: ThawScope,
     },
-    /// Destroy shares for ever.
+    /// Destroys the shares of 1 to 64 keys for good.
     Shred {
-        /// 1 to 64.
         keys: Vec<ShredKey>,
     },
-    /// Let an auditor read the log's entries and openings.
+    /// Lets an auditor read the log's entries and disclosed fields.
     AdmitAuditor {
-        /// Who, and until when.
         auditor: Auditor,
     },
-    /// An auditor reads them no more.
     DismissAuditor {
-        /// Who.
         auditor: AuditorId,
     },
-    /// Store and release for a home. Another CA of it needs another approval.
+    /// Serves a home. `ca` is the BLAKE3 hash of its CA certificates (DER).
     ApproveHome {
-        /// Which.
         home: HomeId,
-        /// The legal entity that runs it.
         entity: String,
-        /// BLAKE3 of its CA certificates (DER), as its descriptor has them.
         ca: KeyHash,
     },
-    /// Nothing more for a home.
     WithdrawHome {
-        /// Which.
         home: HomeId,
     },
-    /// Let an identity authority attest people.
+    /// Lets an identity authority confirm accounts.
     ApproveAuthority {
-        /// The authority, its keys and its entity.
         record: AuthorityRecord,
     },
-    /// What an identity authority signs counts no longer.
     WithdrawAuthority {
-        /// Which.
         authority: AuthorityId,
     },
-    /// Believe these custodians what they tell of accounts and chats, and no others.
+    /// Sets the trusted custodians. The set includes this one, so that all can approve the same set.
     ApproveCustodians {
-        /// All of them, the one that decides included: the same set can be approved everywhere.
         custodians: BTreeMap<CustodianId, ApprovedCustodian>,
     },
-    /// Let a log go on from a head that does not follow from what was cosigned. This custodian's
-    /// own: open again after a rollback. Another's: witness its new history.
+    /// Accepts a log after a rollback: reopens this custodian, or cosigns another's new history.
+    #[serde(rename = "accept_head")]
+    #[strum(serialize = "accept_head")]
     AcceptHead {
-        /// Where it goes on.
         head: LogHead,
+    },
+    /// Agrees that another custodian replaces officers who have lost their quorum.
+    EndorseOfficers {
+        appointment: Box<Bootstrap>,
     },
 }
 
-/// Whom officers mean by a custodian's name.
+/// The legal entity and identity key that officers approved under a custodian's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApprovedCustodian {
-    /// The legal entity that runs it.
     pub entity: String,
-    /// Hash of its identity key, as policies have it.
     pub identity: KeyHash,
 }
 
-/// Which freeze ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ThawScope {
-    /// The one of everything.
     All,
-    /// The one of a chat.
     Chat(ChatId),
 }
 
-/// One dealing of one chat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ShredKey {
-    /// The chat.
     pub chat: ChatId,
-    /// The dealing.
     pub key: KeyId,
 }
 
-/// Most keys one proposal may shred.
 const SHRED_KEYS_MAX: usize = 64;
 
 impl Act {
-    /// Its name, for the log and for people.
+    /// Returns the name used in log entries.
     pub fn name(&self) -> &'static str {
-        match self {
-            Act::AddOfficer { .. } => "add_officer",
-            Act::RemoveOfficer { .. } => "remove_officer",
-            Act::ReplaceKey { .. } => "replace_key",
-            Act::SetQuorum { .. } => "set_quorum",
-            Act::RaiseFloor { .. } => "raise_floor",
-            Act::SetWaits { .. } => "set_waits",
-            Act::ApprovePolicy { .. } => "approve_policy",
-            Act::Thaw { .. } => "thaw",
-            Act::Shred { .. } => "shred",
-            Act::AdmitAuditor { .. } => "admit_auditor",
-            Act::DismissAuditor { .. } => "dismiss_auditor",
-            Act::ApproveHome { .. } => "approve_home",
-            Act::WithdrawHome { .. } => "withdraw_home",
-            Act::ApproveAuthority { .. } => "approve_authority",
-            Act::WithdrawAuthority { .. } => "withdraw_authority",
-            Act::ApproveCustodians { .. } => "approve_custodians",
-            Act::AcceptHead { .. } => "accept_head",
-        }
+        self.into()
     }
 
-    /// The key that joins with it.
+    /// Returns the key that this action adds to the roster.
     fn joins(&self) -> Option<OfficerKey> {
         match self {
             Act::AddOfficer { officer } => Some(officer.public),
@@ -205,7 +150,7 @@ impl Act {
         }
     }
 
-    /// The officer whose own approval does not count.
+    /// Returns the officer whose own approval does not count.
     fn concerned(&self) -> Option<&OfficerId> {
         match self {
             Act::RemoveOfficer { officer } | Act::ReplaceKey { officer, .. } => Some(officer),
@@ -214,25 +159,20 @@ impl Act {
     }
 }
 
-/// What a decision is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
-    /// A proposal, by the hash of its bytes.
     Proposal(ProposalId),
-    /// An order, by the hash of its bytes.
     Order(OrderId),
 }
 
-/// What an officer says to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Yes.
     Approve,
-    /// No. Also takes an approval of one's own back, as long as nothing was done.
+    /// Also revokes the officer's own earlier approval.
     Reject,
-    /// Whoever made it takes it back.
+    /// Only the proposer or submitter may withdraw.
     Withdraw,
 }
 
@@ -240,24 +180,16 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Decision {
-    /// Whose officer decides.
     pub custodian: CustodianId,
-    /// On what.
     pub subject: Subject,
-    /// How.
     pub verdict: Verdict,
-    /// The officer; signs alone.
     pub officer: OfficerId,
-    /// Why: 1 to 1,024 printable bytes.
+    /// Recorded in the log; 1 to 1,024 printable bytes.
     pub reason: String,
 }
 
 impl Decision {
-    /// Reads a decision and checks that the officer it names signed it, alone.
-    /// Says nothing about whether that is an officer here.
-    ///
-    /// # Errors
-    /// [`OfficerRefusal`].
+    /// Parses a decision and checks its signature, but not that the signer is in the roster.
     pub fn verified(envelope: &Envelope, at: &Context<'_>) -> Result<Self, OfficerRefusal> {
         let Statement::Decision(d) = Statement::read(envelope)? else {
             return Err(OfficerRefusal::Type("decision of an officer"));
@@ -281,52 +213,38 @@ fn reason(text: &str) -> Result<(), OfficerRefusal> {
     Err(OfficerRefusal::Act(why))
 }
 
-/// What became of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProposalOutcome {
-    /// Nothing yet; decided by nobody once it has expired.
+    /// Also the outcome of an expired proposal.
     Open,
-    /// The quorum stood and it was done.
     Carried,
-    /// The quorum stood and it could not be done.
+    /// The quorum was reached, but the action was not possible.
     Failed,
-    /// So many are against it that the quorum cannot stand.
+    /// Too many officers rejected it for a quorum to be reached.
     Rejected,
-    /// Taken back by the proposer.
     Withdrawn,
-    /// The quorum stood; it is carried out once enough other custodians have cosigned that.
+    /// The quorum was reached, and the action waits for cosignatures.
     Decided,
 }
 
-/// A proposal and where it stands. Kept under its id for ever, so that the
-/// same bytes are never decided twice.
+/// A proposal and its votes. It is never deleted, so that it cannot be replayed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposalState {
-    /// As it was signed.
     pub envelope: Envelope,
-    /// Who proposed.
     pub by: OfficerId,
-    /// From then on it is void.
     pub expires_ms: WallMs,
-    /// Who is for it, the proposer included.
+    /// Includes the proposer.
     pub approvals: BTreeSet<OfficerId>,
-    /// Who is against it.
     pub rejections: BTreeSet<OfficerId>,
-    /// What became of it.
     pub outcome: ProposalOutcome,
 }
 
 impl ProposalState {
-    /// Its id.
     pub fn id(&self) -> ProposalId {
         ProposalId(self.envelope.hash())
     }
 
-    /// What it asks for.
-    ///
-    /// # Errors
-    /// Never for a state that [`propose`] made.
     pub fn proposal(&self) -> Result<Proposal, OfficerRefusal> {
         match Statement::read(&self.envelope)? {
             Statement::Proposal(p) => Ok(p),
@@ -334,27 +252,21 @@ impl ProposalState {
         }
     }
 
-    /// Whether enough of the present officers are for it.
-    ///
-    /// # Errors
-    /// As [`ProposalState::proposal`].
+    /// Returns whether the proposal is open and a quorum of current officers has approved it.
     pub fn stands(&self, roster: &Roster) -> Result<bool, OfficerRefusal> {
         let p = self.proposal()?;
         let for_it = roster.count(&self.approvals, p.act.concerned());
         Ok(self.outcome == ProposalOutcome::Open && for_it >= roster.quorum())
     }
 
-    /// Whether it takes decisions at `now_ms`.
     pub fn open(&self, now_ms: WallMs) -> bool {
         self.outcome == ProposalOutcome::Open && now_ms < self.expires_ms
     }
 }
 
-/// A new proposal, signed by the proposer, any further officers who agree at
-/// once, and a key that joins. The caller refuses an id it has seen before.
+/// Checks a new proposal. Every officer who signed it counts as approving.
 ///
-/// # Errors
-/// [`OfficerRefusal`].
+/// The caller must refuse an id that it has seen before.
 pub fn propose(
     roster: &Roster,
     envelope: &Envelope,
@@ -386,7 +298,7 @@ pub fn propose(
         }
         Some(_) => {}
     }
-    // What cannot be done is said now, not after the quorum signed.
+    // Refuse an impossible action now, before more officers sign it.
     roster.after(&p.act)?;
     if let Act::Shred { keys } = &p.act
         && !(1..=SHRED_KEYS_MAX).contains(&keys.len())
@@ -420,11 +332,7 @@ pub(crate) fn within_life(
     Ok(())
 }
 
-/// The state after one more decision. Whether the quorum stands then is
-/// [`ProposalState::stands`].
-///
-/// # Errors
-/// [`OfficerRefusal`]; the state does not change then.
+/// Returns the state after one more decision.
 pub fn decide(
     roster: &Roster,
     state: &ProposalState,
@@ -443,7 +351,7 @@ pub fn decide(
         ProposalOutcome::Failed => return Err(OfficerRefusal::Closed("failed")),
         ProposalOutcome::Rejected => return Err(OfficerRefusal::Closed("rejected")),
         ProposalOutcome::Withdrawn => return Err(OfficerRefusal::Closed("withdrawn")),
-        // Whoever proposed it can still take it back.
+        // The proposer can still withdraw it.
         ProposalOutcome::Decided if d.verdict == Verdict::Withdraw => {}
         ProposalOutcome::Decided => {
             return Err(OfficerRefusal::Closed("decided, and waits for cosignatures"));

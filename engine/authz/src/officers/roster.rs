@@ -1,62 +1,83 @@
 //! The roster: who a custodian's officers are and how many must agree.
 
-use super::{Act, Context, Floor, OfficerKey, OfficerRefusal, Statement, line};
+use super::{
+    Act, Context, Floor, OfficerKey, OfficerRefusal, PROPOSAL_LIFE_MS_MAX, Statement, line,
+    within_life,
+};
 use crate::envelope::Envelope;
 use crate::identity::RECOVERY_WAIT_MS_MIN;
 use crate::orders::COOL_OFF_MS_MIN;
-use quorate_core::types::{CustodianId, OfficerId};
+use quorate_core::types::{CustodianId, OfficerId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Fewest officers of a custodian.
 pub const OFFICERS_MIN: usize = 2;
-/// Most officers of a custodian.
 pub const OFFICERS_MAX: usize = 16;
-/// Longest name of an officer, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// Most keys a roster remembers as used up.
+/// Most former officers' keys that a roster remembers.
 pub const RETIRED_MAX: usize = 1024;
 
-/// One officer: a key and whose it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Officer {
-    /// For people; 1 to [`NAME_BYTES_MAX`] bytes, unique in the roster.
+    /// 1 to [`NAME_BYTES_MAX`] bytes, unique in the roster.
     pub name: String,
-    /// Ed25519 public key.
     pub public: OfficerKey,
 }
 
-/// The first roster. Every officer in it signs.
+/// Appoints a custodian's officers. Every officer in it signs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bootstrap {
-    /// Whose officers.
     pub custodian: CustodianId,
     /// [`OFFICERS_MIN`] to [`OFFICERS_MAX`].
     pub officers: Vec<Officer>,
     /// How many must agree; 2 to [`quorum_max`].
     pub quorum: u8,
-    /// A stricter floor from the beginning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<Floor>,
-    /// Other waits from the beginning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<Waits>,
+    /// Present if these officers replace others who have lost their quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RosterRecovery>,
 }
 
-/// Longest wait that can be set, in milliseconds: what waits longer than a month is forgotten.
+/// Binds a recovery to one roster and a deadline, so that it cannot be replayed or saved for later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RosterRecovery {
+    /// The [`Roster::version`] to replace.
+    pub replaces: u64,
+    pub expires_ms: WallMs,
+}
+
+impl Bootstrap {
+    pub fn read(envelope: &Envelope) -> Result<Self, OfficerRefusal> {
+        match Statement::read(envelope)? {
+            Statement::Bootstrap(bootstrap) => Ok(bootstrap),
+            _ => Err(OfficerRefusal::Type("bootstrap of officers")),
+        }
+    }
+
+    /// Returns the hash by which other custodians endorse it: that of its compact JSON statement.
+    pub fn hash(&self) -> [u8; 32] {
+        let payload = serde_json::to_string(&Statement::Bootstrap(self.clone()));
+        Envelope { payload: payload.expect("statements serialise"), signatures: Vec::new() }.hash()
+    }
+}
+
+/// Longest waiting period that officers can set.
 pub const WAIT_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 
-/// How long things wait at a custodian. What is absent stays as it was.
+/// Waiting periods at a custodian. An absent value stays unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Waits {
     /// An approved order, before its first release: [`COOL_OFF_MS_MIN`] to [`WAIT_MS_MAX`].
     #[serde(default)]
     pub cool_off_ms: Option<u64>,
-    /// A recovery, before it can be finished: [`RECOVERY_WAIT_MS_MIN`] to [`WAIT_MS_MAX`]. One that
-    /// began before keeps the wait it began with.
+    /// An account recovery: [`RECOVERY_WAIT_MS_MIN`] to [`WAIT_MS_MAX`]. Running ones are unaffected.
     #[serde(default)]
     pub recovery_ms: Option<u64>,
 }
@@ -81,7 +102,7 @@ impl Waits {
     }
 }
 
-/// A custodian's officers. Exists only if valid.
+/// A custodian's current officers and the rules that they set. Always valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     officers: BTreeMap<OfficerId, Officer>,
@@ -89,68 +110,99 @@ pub struct Roster {
     retired: BTreeSet<OfficerId>,
     floor: Option<Floor>,
     waits: Waits,
+    version: u64,
 }
 
-/// The highest quorum of `officers`: one fewer than all, from three on. One
-/// lost key then never locks the others out. Two officers must both agree.
+/// Returns the largest quorum. With three officers or more, it tolerates one lost key.
 pub fn quorum_max(officers: usize) -> usize {
     officers.saturating_sub(1).max(OFFICERS_MIN)
 }
 
 impl Roster {
-    /// The roster of a `Bootstrap`, signed by all its officers and nobody else.
-    ///
-    /// # Errors
-    /// [`OfficerRefusal`]; the caller refuses when a roster exists.
+    /// Creates the first roster. The caller must refuse if there is one already.
     pub fn bootstrap(envelope: &Envelope, at: &Context<'_>) -> Result<Self, OfficerRefusal> {
-        let Statement::Bootstrap(b) = Statement::read(envelope)? else {
-            return Err(OfficerRefusal::Type("bootstrap of officers"));
-        };
-        at.meant(&b.custodian)?;
+        let b = Bootstrap::read(envelope)?;
+        if b.recovery.is_some() {
+            return Err(OfficerRefusal::NoRoster);
+        }
+        b.floor.as_ref().map(Floor::check).transpose()?;
         let mut out = Self {
             officers: BTreeMap::new(),
             quorum: b.quorum,
             retired: BTreeSet::new(),
-            floor: None,
+            floor: b.floor,
             waits: Waits::default(),
+            version: 1,
         };
-        if let Some(floor) = &b.floor {
-            floor.check()?;
-            out.floor = Some(*floor);
-        }
         if let Some(waits) = b.waits {
             out = out.waiting(waits)?;
         }
-        for officer in b.officers {
-            out.admit(officer)?;
-        }
-        let signed: BTreeSet<_> = at.signers(envelope)?.iter().map(OfficerKey::id).collect();
-        if let Some(missing) = out.officers.keys().find(|id| !signed.contains(id)) {
-            return Err(OfficerRefusal::Possession(*missing));
-        }
-        if let Some(stranger) = signed.iter().find(|id| !out.officers.contains_key(id)) {
-            return Err(OfficerRefusal::NotAnOfficer(*stranger));
-        }
-        out.valid()
+        out.appoint(b, envelope, at)
     }
 
-    /// The officers.
+    /// Replaces the officers without their quorum. Floor and waiting periods stay.
+    ///
+    /// The caller must check that the other custodians endorsed the statement.
+    pub fn recover(&self, envelope: &Envelope, at: &Context<'_>) -> Result<Self, OfficerRefusal> {
+        let b = Bootstrap::read(envelope)?;
+        let (Some(recovery), None, None) = (b.recovery, b.floor, b.waits) else {
+            return Err(OfficerRefusal::Type("recovery that changes only officers and quorum"));
+        };
+        if recovery.replaces != self.version {
+            return Err(OfficerRefusal::RosterVersion {
+                named: recovery.replaces,
+                current: self.version,
+            });
+        }
+        within_life(recovery.expires_ms, PROPOSAL_LIFE_MS_MAX, at)?;
+        let mut next = Self { quorum: b.quorum, version: self.version + 1, ..self.clone() };
+        for (id, old) in &self.officers {
+            if !b.officers.iter().any(|new| new.public == old.public) {
+                next.retire(id)?;
+            }
+        }
+        next.officers.clear();
+        next.appoint(b, envelope, at)
+    }
+
+    /// Adds the officers of `b`, who must be exactly the signers of `envelope`.
+    fn appoint(
+        mut self,
+        b: Bootstrap,
+        envelope: &Envelope,
+        at: &Context<'_>,
+    ) -> Result<Self, OfficerRefusal> {
+        at.meant(&b.custodian)?;
+        for officer in b.officers {
+            self.admit(officer)?;
+        }
+        let signed: BTreeSet<_> = at.signers(envelope)?.iter().map(OfficerKey::id).collect();
+        if let Some(missing) = self.officers.keys().find(|id| !signed.contains(id)) {
+            return Err(OfficerRefusal::Possession(*missing));
+        }
+        if let Some(stranger) = signed.iter().find(|id| !self.has(id)) {
+            return Err(OfficerRefusal::NotAnOfficer(*stranger));
+        }
+        self.valid()
+    }
+
+    /// Returns a number that starts at 1 and grows with every change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
     pub fn officers(&self) -> &BTreeMap<OfficerId, Officer> {
         &self.officers
     }
-    /// How many must agree.
     pub fn quorum(&self) -> usize {
         usize::from(self.quorum)
     }
-    /// Whether `id` is an officer now.
     pub fn has(&self, id: &OfficerId) -> bool {
         self.officers.contains_key(id)
     }
-    /// The floor that officers raised, beside the one the custodian was built with.
+    /// Returns the floor that the officers set, which applies on top of the built-in one.
     pub fn floor(&self) -> Option<Floor> {
         self.floor
     }
-    /// How long things wait here, where officers said so.
     pub fn waits(&self) -> Waits {
         self.waits
     }
@@ -162,7 +214,7 @@ impl Roster {
         Ok(self)
     }
 
-    /// How many of `who` are officers now and not `except`.
+    /// Counts the current officers in `who`, leaving out `except`.
     pub fn count<'a>(
         &self,
         who: impl IntoIterator<Item = &'a OfficerId>,
@@ -171,13 +223,9 @@ impl Roster {
         who.into_iter().filter(|id| self.has(id) && Some(*id) != except).count()
     }
 
-    /// The roster after `act`; `None` when `act` does not concern the roster.
-    /// Who agreed and who showed possession was checked before.
-    ///
-    /// # Errors
-    /// [`OfficerRefusal`] when the roster would not be valid.
+    /// Returns the roster after `act`, or `None` if `act` does not change it. Checks no signatures.
     pub fn after(&self, act: &Act) -> Result<Option<Self>, OfficerRefusal> {
-        let mut next = self.clone();
+        let mut next = Self { version: self.version + 1, ..self.clone() };
         match act {
             Act::AddOfficer { officer } => next.admit(officer.clone())?,
             Act::RemoveOfficer { officer } => {
@@ -193,17 +241,7 @@ impl Roster {
                 next.floor = Some(self.floor.map_or(*floor, |old| old.higher(floor)));
             }
             Act::SetWaits { waits } => next = next.waiting(*waits)?,
-            Act::ApprovePolicy { .. }
-            | Act::Thaw { .. }
-            | Act::Shred { .. }
-            | Act::AdmitAuditor { .. }
-            | Act::DismissAuditor { .. }
-            | Act::ApproveHome { .. }
-            | Act::WithdrawHome { .. }
-            | Act::ApproveAuthority { .. }
-            | Act::WithdrawAuthority { .. }
-            | Act::ApproveCustodians { .. }
-            | Act::AcceptHead { .. } => return Ok(None),
+            _ => return Ok(None),
         }
         next.valid().map(Some)
     }
@@ -226,7 +264,7 @@ impl Roster {
         let gone = gone.ok_or(OfficerRefusal::NotAnOfficer(*id))?;
         if self.retired.len() == RETIRED_MAX {
             return Err(OfficerRefusal::Act(format!(
-                "{RETIRED_MAX} keys were used up here; no more can be remembered"
+                "the limit of {RETIRED_MAX} former officers' keys is reached"
             )));
         }
         self.retired.insert(*id);

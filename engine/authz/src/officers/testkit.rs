@@ -35,6 +35,7 @@ pub fn bootstrap(n: u8, quorum: u8) -> Statement {
         quorum,
         floor: None,
         waits: None,
+        recovery: None,
     })
 }
 /// Officers 1 to `n`.
@@ -47,4 +48,28 @@ pub fn without(r: &Roster, n: u8) -> Roster {
 }
 pub fn decision(subject: Subject, verdict: Verdict, n: u8) -> Decision {
     Decision { custodian: ch(), subject, verdict, officer: id(n), reason: "because".into() }
+}
+/// Officers 1 to 3 of `custodian`.
+pub fn keyring(deployment: DeploymentId, custodian: &CustodianId) -> Keyring {
+    let keys = (1..=3).map(|n| (officer(n).name, key(n))).collect();
+    Keyring { deployment, custodian: custodian.clone(), keys }
+}
+/// Approves a policy whose custodians are independent of each other.
+pub fn approve_policy(policy: &quorate_core::policy::Policy) -> Act {
+    let member = |id: CustodianId| {
+        let entity = format!("Keys of {id}");
+        (id, Dependence { entity, blocs: [].into() })
+    };
+    let members = policy.custodians().into_iter().map(member).collect();
+    Act::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
+}
+pub fn approve_custodians(policy: &quorate_core::policy::Policy) -> Act {
+    let one = |(id, key): (&CustodianId, &[u8; 32])| {
+        (id.clone(), ApprovedCustodian { entity: format!("Keys of {id}"), identity: KeyHash(*key) })
+    };
+    Act::ApproveCustodians { custodians: policy.identities().iter().map(one).collect() }
+}
+pub fn approve_home(name: &str, entity: &str, ca: [u8; 32]) -> Act {
+    let home = quorate_core::types::HomeId::new(name).unwrap();
+    Act::ApproveHome { home, entity: entity.into(), ca: KeyHash(ca) }
 }

@@ -1,5 +1,4 @@
-//! What officers sign to say whom their custodian believes, held still by `docs/format.md`:
-//! payload, proposal id, first signature.
+//! Checks the test vectors for approvals in `docs/format.md`: payload, id and first signature.
 
 use super::testkit::{T0, id, sign};
 use super::*;

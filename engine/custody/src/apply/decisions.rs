@@ -1,75 +1,124 @@
-//! What officers sign: the first roster, proposals, decisions, orders. Each is
-//! decided by `authz` on the rows of the moment; here it is kept and recorded.
+//! Applies officers' statements: appointments, proposals, decisions and orders.
+//!
+//! `quorate-authz` checks each against the current rows; this module stores and logs the result.
 
 use super::{Draft, Run};
 use crate::command::Officers;
 use crate::command::reply::Effect;
+use crate::command::trust::RecoverOfficers;
 use crate::state::budget::ORDER_BUDGET;
+use crate::state::chains::custodians;
 use crate::state::memberships;
 use crate::state::rows::{self, ROSTER};
 use crate::state::view;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId, ProposalOutcome,
+    Bootstrap, Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId, ProposalOutcome,
     ProposalState, Roster, Statement, Subject, Verdict, decide, propose,
 };
-use quorate_authz::orders::{self, OrderScope, OrderState};
+use quorate_authz::orders::{self, OrderScope};
+use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{ChatId, OrderId};
 use quorate_log::{HexBytes, OpeningKind};
 use std::collections::BTreeSet;
 
-type Answer = Result<Result<Effect, OfficerRefusal>, KvError>;
+/// Ends a statement early. A refusal is logged; a store error stops the node.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ActionError {
+    #[error(transparent)]
+    Refused(#[from] OfficerRefusal),
+    #[error(transparent)]
+    Store(#[from] KvError),
+}
+
+pub(super) type ActionResult<T = Effect> = Result<T, ActionError>;
+
+pub(super) fn impossible(reason: impl std::fmt::Display) -> ActionError {
+    OfficerRefusal::Act(reason.to_string()).into()
+}
+
+/// Records a refusal in the entry, and passes store errors on.
+pub(super) fn conclude(draft: &mut Draft<'_>, result: ActionResult) -> Result<Effect, KvError> {
+    match result {
+        Ok(effect) => Ok(effect),
+        Err(ActionError::Refused(e)) => Ok(draft.refuse(e.to_string())),
+        Err(ActionError::Store(e)) => Err(e),
+    }
+}
 
 fn damaged(e: &OfficerRefusal) -> KvError {
-    KvError(format!("a kept statement of officers is damaged: {e}"))
+    KvError(format!("a stored statement of officers is damaged: {e}"))
 }
 
-fn taken(detail: String) -> Effect {
-    let carried = false;
-    Effect::Decided { detail, carried }
-}
-
-impl Run<'_> {
+impl<'a> Run<'a> {
     pub(super) fn officers(
         &mut self,
         draft: &mut Draft<'_>,
         c: &Officers,
     ) -> Result<Effect, KvError> {
-        draft.entry.operator = Some(c.operator.mark());
-        draft.entry.officer_statement = Some(HexBytes(c.statement.hash()));
-        let custody = self.custody;
-        let Some(deployment) = &custody.deployment else {
-            return Ok(draft.refuse("this custodian serves no deployment yet"));
-        };
-        let at = Context { deployment, custodian: &custody.custodian, now_ms: draft.time_ms() };
-        let answer = match Statement::read(&c.statement) {
-            Err(e) => Err(e),
-            Ok(Statement::Bootstrap(_)) => self.bootstrap(&c.statement, &at)?,
-            Ok(statement) => match view::roster(self.kv)? {
-                None => Err(OfficerRefusal::NoRoster),
-                Some(roster) => match statement {
-                    Statement::Order(_) => self.order(draft, &c.statement, &at)?,
-                    Statement::Proposal(_) => self.proposal(draft, &roster, &c.statement, &at)?,
-                    _ => self.decision(draft, &roster, &c.statement, &at)?,
-                },
-            },
-        };
-        Ok(answer.unwrap_or_else(|e| draft.refuse(e.to_string())))
+        let result = self.officers_statement(draft, c);
+        conclude(draft, result)
     }
 
-    fn bootstrap(&mut self, envelope: &Envelope, at: &Context<'_>) -> Answer {
-        if view::roster(self.kv)?.is_some() {
-            return Ok(Err(OfficerRefusal::AlreadyBootstrapped));
+    pub(super) fn recover_officers(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &RecoverOfficers,
+    ) -> Result<Effect, KvError> {
+        let result = self.replace_roster(draft, c);
+        conclude(draft, result)
+    }
+
+    fn begin_statement(&self, draft: &mut Draft<'_>, c: &Officers) -> ActionResult<Context<'a>> {
+        draft.entry.operator = Some(c.operator.mark());
+        draft.entry.officer_statement = Some(HexBytes(c.statement.hash()));
+        let deployment = self.custody.deployment.as_ref();
+        let deployment =
+            deployment.ok_or_else(|| impossible("this custodian serves no deployment yet"))?;
+        Ok(Context { deployment, custodian: &self.custody.custodian, now_ms: draft.time_ms() })
+    }
+
+    pub(super) fn current_roster(&self) -> ActionResult<Roster> {
+        Ok(view::roster(self.kv)?.ok_or(OfficerRefusal::NoRoster)?)
+    }
+
+    fn officers_statement(&mut self, draft: &mut Draft<'_>, c: &Officers) -> ActionResult {
+        let (at, signed) = (self.begin_statement(draft, c)?, &c.statement);
+        match (Statement::read(signed)?, view::roster(self.kv)?) {
+            (Statement::Bootstrap(_), None) => self.appoint(&Roster::bootstrap(signed, &at)?),
+            (Statement::Bootstrap(_), Some(_)) => Err(OfficerRefusal::AlreadyBootstrapped.into()),
+            (_, None) => Err(OfficerRefusal::NoRoster.into()),
+            (Statement::Order(_), Some(_)) => self.order(draft, signed, &at),
+            (Statement::Proposal(_), Some(roster)) => self.proposal(draft, &roster, signed, &at),
+            (Statement::Decision(_), Some(roster)) => self.decision(draft, &roster, signed, &at),
         }
-        let roster = match Roster::bootstrap(envelope, at) {
-            Ok(roster) => roster,
-            Err(e) => return Ok(Err(e)),
-        };
-        rows::put(self.kv, &[ROSTER], &roster)?;
-        self.forget_operators()?;
+    }
+
+    fn appoint(&mut self, roster: &Roster) -> ActionResult {
+        rows::put(self.kv, &[ROSTER], roster)?;
         let (n, quorum) = (roster.officers().len(), roster.quorum());
-        Ok(Ok(taken(format!("{n} officers, {quorum} of them must agree"))))
+        Ok(Effect::Decided { detail: format!("{n} officers, {quorum} of them must agree") })
+    }
+
+    /// Replaces the officers if more than half of the other custodians endorsed the new ones.
+    ///
+    /// Only custodians that the old officers approved count, so operators cannot add their own.
+    fn replace_roster(&mut self, draft: &mut Draft<'_>, c: &RecoverOfficers) -> ActionResult {
+        let (at, signed) = (self.begin_statement(draft, &c.submitted)?, &c.submitted.statement);
+        draft.entry.statement = Some(HexBytes(Bootstrap::read(signed)?.hash()));
+        let next = self.current_roster()?.recover(signed, &at)?;
+        let others = custodians(self.kv)?.map(|row| row.others).unwrap_or_default();
+        let endorsers =
+            others.iter().filter(|(id, other)| c.endorsed_by.get(id) == Some(&other.identity.0));
+        draft.entry.acts = endorsers.map(|(id, _)| format!("endorsed_by:{id}")).collect();
+        let (have, of, needed) = (draft.entry.acts.len(), others.len(), others.len() / 2 + 1);
+        if have < needed {
+            return Err(impossible(format!(
+                "{have} of {of} other custodians confirmed that they endorse the new officers, {needed} must; their officers run `quorate officer propose … endorse-officers`"
+            )));
+        }
+        self.cancel_waiting(|_, _| true)?;
+        self.appoint(&next)
     }
 
     fn proposal(
@@ -78,29 +127,24 @@ impl Run<'_> {
         roster: &Roster,
         envelope: &Envelope,
         at: &Context<'_>,
-    ) -> Answer {
+    ) -> ActionResult {
         let id = ProposalId(envelope.hash());
         draft.entry.proposal = Some(HexBytes(id.0));
         if view::proposal(self.kv, &id)?.is_some() {
-            return Ok(Err(OfficerRefusal::Replayed));
+            return Err(OfficerRefusal::Replayed.into());
         }
-        let state = match propose(roster, envelope, at) {
-            Ok(state) => state,
-            Err(e) => return Ok(Err(e)),
-        };
+        let state = propose(roster, envelope, at)?;
         let p = state.proposal().map_err(|e| damaged(&e))?;
         draft.entry.officer = Some(p.by);
         draft.entry.reason = Some(p.reason);
         draft.entry.acts.push(p.act.name().into());
         let open = view::proposals_open(self.kv, at.now_ms)?.len();
         if open >= PROPOSALS_OPEN_MAX {
-            return Ok(Err(OfficerRefusal::TooMany(open)));
+            return Err(OfficerRefusal::TooMany(open).into());
         }
-        // Said now, not after the quorum signed.
-        if let Err(why) = self.possible(draft, roster, &p.act)? {
-            return Ok(Err(OfficerRefusal::Act(why)));
-        }
-        self.settle(draft, roster, state).map(Ok)
+        // Refuse an impossible action now, before more officers sign it.
+        self.check_action(draft, roster, &p.act)?;
+        self.settle(draft, roster, state)
     }
 
     fn decision(
@@ -109,11 +153,8 @@ impl Run<'_> {
         roster: &Roster,
         envelope: &Envelope,
         at: &Context<'_>,
-    ) -> Answer {
-        let d = match Decision::verified(envelope, at) {
-            Ok(d) => d,
-            Err(e) => return Ok(Err(e)),
-        };
+    ) -> ActionResult {
+        let d = Decision::verified(envelope, at)?;
         draft.entry.officer = Some(d.officer);
         draft.entry.reason = Some(d.reason.clone());
         let verdict = match d.verdict {
@@ -123,61 +164,43 @@ impl Run<'_> {
         };
         draft.entry.acts.push(verdict.into());
         match d.subject {
-            Subject::Order(id) => self.on_order(draft, roster, id, &d, at),
             Subject::Proposal(id) => {
                 draft.entry.proposal = Some(HexBytes(id.0));
-                let Some(state) = view::proposal(self.kv, &id)? else {
-                    return Ok(Err(OfficerRefusal::Unknown(id.to_string())));
-                };
-                match decide(roster, &state, &d, at) {
-                    Ok(next) => {
-                        // Decided, taken back, and never carried out.
-                        if next.outcome == ProposalOutcome::Withdrawn {
-                            self.forget_proposal(id)?;
-                        }
-                        self.settle(draft, roster, next).map(Ok)
-                    }
-                    Err(e) => Ok(Err(e)),
+                let state = view::proposal(self.kv, &id)?;
+                let state = state.ok_or_else(|| OfficerRefusal::Unknown(id.to_string()))?;
+                let next = decide(roster, &state, &d, at)?;
+                if next.outcome == ProposalOutcome::Withdrawn {
+                    self.cancel_waiting(|proposal, _| proposal == id)?;
                 }
+                self.settle(draft, roster, next)
+            }
+            Subject::Order(id) => {
+                draft.entry.order = Some(id);
+                let state = view::order(self.kv, &id)?;
+                let state = state.ok_or_else(|| OfficerRefusal::Unknown(id.to_string()))?;
+                let next = state.decide(roster, &d, at)?;
+                rows::put(self.kv, &rows::order_key(&id), &next)?;
+                if d.verdict == Verdict::Approve {
+                    rows::put(self.kv, &rows::approval_key(&id, &d.officer), &draft.entry.index)?;
+                }
+                let status = next.status(roster, self.custody.cool_off_ms, at.now_ms);
+                Ok(Effect::Decided { detail: format!("the order is {} here", status.name()) })
             }
         }
     }
 
-    fn on_order(
+    fn order(
         &mut self,
         draft: &mut Draft<'_>,
-        roster: &Roster,
-        id: OrderId,
-        d: &Decision,
+        envelope: &Envelope,
         at: &Context<'_>,
-    ) -> Answer {
-        draft.entry.order = Some(id);
-        let Some(state) = view::order(self.kv, &id)? else {
-            return Ok(Err(OfficerRefusal::Unknown(id.to_string())));
-        };
-        let next = match state.decide(roster, d, at) {
-            Ok(next) => next,
-            Err(e) => return Ok(Err(e)),
-        };
-        rows::put(self.kv, &rows::order_key(&id), &next)?;
-        if d.verdict == Verdict::Approve {
-            let key = rows::approval_key(&id, &d.officer);
-            rows::put(self.kv, &key, &draft.entry.index)?;
-        }
-        let status = next.status(roster, self.custody.cool_off_ms, at.now_ms);
-        Ok(Ok(taken(format!("the order is {} here", status.name()))))
-    }
-
-    fn order(&mut self, draft: &mut Draft<'_>, envelope: &Envelope, at: &Context<'_>) -> Answer {
+    ) -> ActionResult {
         let id = orders::order_id(envelope);
         draft.entry.order = Some(id);
         if view::order(self.kv, &id)?.is_some() {
-            return Ok(Err(OfficerRefusal::Replayed));
+            return Err(OfficerRefusal::Replayed.into());
         }
-        let state: OrderState = match orders::submit(envelope, at) {
-            Ok(state) => state,
-            Err(e) => return Ok(Err(e)),
-        };
+        let state = orders::submit(envelope, at)?;
         let order = state.order().map_err(|e| damaged(&e))?;
         draft.entry.officer = Some(state.submitter);
         draft.entry.reason = Some(order.reason);
@@ -187,24 +210,23 @@ impl Run<'_> {
         for account in &order.scope.accounts {
             draft.open(OpeningKind::Account, account.0);
         }
-        let chats = match self.chats_of(&order.scope)? {
-            Ok(chats) => chats,
-            Err(why) => return Ok(Err(OfficerRefusal::Order { what: "scope", why })),
-        };
+        let chats = self
+            .chats_of(&order.scope)?
+            .map_err(|why| OfficerRefusal::Order { what: "scope", why })?;
         if let Err(retry_ms) = ORDER_BUDGET.spend(self.kv, at.now_ms, 1)? {
-            draft.refuse("the budget for orders is spent");
-            return Ok(Ok(Effect::OverBudget { retry_ms }));
+            draft.refuse("the budget for orders is exhausted");
+            return Ok(Effect::OverBudget { retry_ms });
         }
         for chat in &chats {
             draft.chat(chat);
             self.kv.put(&rows::order_chat_key(&id, chat), &[])?;
         }
         rows::put(self.kv, &rows::order_key(&id), &state)?;
-        Ok(Ok(taken(format!("order {id} is open here"))))
+        Ok(Effect::Decided { detail: format!("order {id} is open here") })
     }
 
-    /// The chats that the scope's accounts lead to now. They stay the order's chats: what
-    /// officers saw is what opens, whoever joins what later.
+    /// Returns the chats of the scope's accounts. The order keeps this list, so that it opens only
+    /// chats that the officers saw.
     fn chats_of(
         &mut self,
         scope: &OrderScope,
@@ -215,37 +237,28 @@ impl Run<'_> {
         memberships::chats_of(self.kv, scope)
     }
 
-    /// Keeps `state`, after carrying it out if its quorum stands.
+    /// Stores `state`. If its quorum is reached, runs the action and returns that action's effect.
     fn settle(
         &mut self,
         draft: &mut Draft<'_>,
         roster: &Roster,
         mut state: ProposalState,
-    ) -> Result<Effect, KvError> {
+    ) -> ActionResult {
         let id = state.id();
-        let mut effect = taken(format!("proposal {id} is taken in"));
+        let mut effect = Effect::Decided { detail: format!("Recorded your vote on proposal {id}") };
         if state.stands(roster).map_err(|e| damaged(&e))? {
             let act = state.proposal().map_err(|e| damaged(&e))?.act;
-            let name = act.name();
-            let said;
-            (state.outcome, effect, said) = match self.carry_out(draft, roster, &act, id)? {
-                failed @ (Effect::Refused { .. } | Effect::OverBudget { .. }) => {
-                    (ProposalOutcome::Failed, failed, Some("failed"))
+            let result = self.permit(draft, roster, &act, id);
+            effect = conclude(draft, result)?;
+            let (outcome, name) = match effect {
+                Effect::Refused { .. } | Effect::OverBudget { .. } => {
+                    (ProposalOutcome::Failed, "failed")
                 }
-                Effect::Waits { needed, of } => {
-                    let detail = format!(
-                        "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this"
-                    );
-                    (ProposalOutcome::Decided, taken(detail), None)
-                }
-                _ => {
-                    let detail = format!("proposal {id} was carried out: {name}");
-                    let carried = true;
-                    let done = Effect::Decided { detail, carried };
-                    (ProposalOutcome::Carried, done, Some("carried"))
-                }
+                Effect::Waits { .. } => (ProposalOutcome::Decided, "decided"),
+                _ => (ProposalOutcome::Carried, "carried"),
             };
-            draft.entry.acts.extend(said.map(str::to_owned));
+            state.outcome = outcome;
+            draft.entry.acts.push(name.into());
         }
         let open = rows::proposal_open_key(state.expires_ms, &id);
         if state.outcome == ProposalOutcome::Open {

@@ -2,7 +2,7 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};
-use crate::command::{Abandon, ExpireShares, Shred};
+use crate::command::{Abandon, ExpireShares};
 use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
 use crate::state::rows::{self, EXPIRY, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
@@ -58,18 +58,6 @@ impl Run<'_> {
             outcomes.push(outcome);
         }
         Ok(Effect::Abandoned(outcomes))
-    }
-
-    pub(super) fn shred(&mut self, draft: &mut Draft<'_>, c: &Shred) -> Result<Effect, KvError> {
-        draft.entry.operator = Some(c.operator.mark());
-        draft.entry.reason = Some(c.reason.clone());
-        if let Some(refused) = self.needs_quorum(draft)? {
-            for key in &c.keys {
-                draft.key(&key.chat, key.key_id, KeyOutcome::Refused, None);
-            }
-            return Ok(refused);
-        }
-        self.shred_keys(draft, &c.keys)
     }
 
     /// Destroys shares. The caller has checked the permission.

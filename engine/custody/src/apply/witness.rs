@@ -1,12 +1,11 @@
-//! Heads of logs: recorded before they are cosigned, and what happens when this log lost one.
+//! Records checkpoints and cosignatures, and closes or reopens a rolled-back custodian.
 
 use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
 use crate::command::{Command, Cosigned, LoseHead, Stamped, Witness};
 use crate::state::rows::{self, COSIGNED, LOST};
 use crate::state::witness::{
-    AcceptHead, COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, WitnessedRow, cosigned, lost,
-    witnessed,
+    COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, WitnessedRow, cosigned, lost, witnessed,
 };
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{LogHead, LogRoot, WallMs};
@@ -19,7 +18,7 @@ fn checkpoint(note: &str) -> Result<Checkpoint, String> {
 }
 
 impl Run<'_> {
-    /// Commands that leave no entry.
+    /// Applies a command that writes no log entry.
     pub(super) fn beside_the_log(
         &mut self,
         stamped: &Stamped,
@@ -34,13 +33,10 @@ impl Run<'_> {
             },
             (Ok(()), Command::Cosigned(c)) => {
                 let effect = self.cosigned(c, time_ms)?;
-                self.act_on_cosigned(&stamped.blinds, time_ms)?;
+                self.perform_cosigned(&stamped.blinds, time_ms)?;
                 effect
             }
-            (Ok(()), _) => {
-                let reason = "this command leaves an entry".into();
-                Effect::Refused { reason }
-            }
+            (Ok(()), _) => Effect::Refused { reason: "this command needs a log entry".into() },
         };
         let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
         Ok(Applied { entry, effect })
@@ -82,7 +78,7 @@ impl Run<'_> {
             Err(why) => return refused(why),
         };
         if !self.own_head(new.size, &new.root)? {
-            return refused("this log has no such head".into());
+            return refused("this log has no such checkpoint".into());
         }
         let known = cosigned(self.kv)?;
         let witnesses = c.by.len();
@@ -102,7 +98,7 @@ impl Run<'_> {
         };
         for (witness, time_s) in &c.by {
             let (size, time_s) = (new.size, *time_s);
-            // One that comes late takes nothing back.
+            // A delayed cosignature must not replace a newer one.
             if row.by.get(witness).is_none_or(|last| last.size <= size) {
                 row.by.insert(witness.clone(), CosignedBy { size, time_s });
             }
@@ -111,7 +107,7 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    /// Closes this custodian: nothing is released until its people accepted the loss.
+    /// Closes this custodian: it releases nothing until its officers accept the loss.
     pub(super) fn lose_head(
         &mut self,
         draft: &mut Draft<'_>,
@@ -124,13 +120,13 @@ impl Run<'_> {
         });
         draft.entry.reason = Some(format!("shown by {}", c.witness));
         if self.own_head(c.size, &c.root)? {
-            return Ok(draft.refuse("this log has this head"));
+            return Ok(draft.refuse("this log contains that checkpoint"));
         }
         let mut row = lost(self.kv)?.unwrap_or_default();
         if row.heads.contains(&(c.size, c.root)) {
             return Ok(Effect::Unchanged);
         }
-        // Above that it stays as closed as it is.
+        // Beyond the limit, the custodian closes without remembering the checkpoint.
         if row.heads.len() < LOST_MAX {
             row.heads.insert((c.size, c.root));
         }
@@ -139,25 +135,8 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    pub(super) fn accept_head(
-        &mut self,
-        draft: &mut Draft<'_>,
-        c: &AcceptHead,
-    ) -> Result<Effect, KvError> {
-        draft.entry.operator = Some(c.operator.mark());
-        draft.entry.reason = Some(c.reason.clone());
-        match self.needs_quorum(draft)? {
-            Some(refused) => {
-                draft.entry.head = Some(c.head.clone());
-                Ok(refused)
-            }
-            None => self.go_on_from(draft, &c.head),
-        }
-    }
-
-    /// Of this custodian's own log: opens it again. Of another's: witnesses it from `head` on. Who may
-    /// was decided before.
-    pub(super) fn go_on_from(
+    /// Reopens this custodian if `head` is of its own log. Otherwise cosigns that log from `head` on.
+    pub(super) fn accept_checkpoint(
         &mut self,
         draft: &mut Draft<'_>,
         head: &LogHead,
@@ -165,31 +144,28 @@ impl Run<'_> {
         draft.entry.head = Some(head.clone());
         if head.log != self.custody.custodian {
             let Some(row) = witnessed(self.kv, &head.log)? else {
-                return Ok(draft.refuse("nothing of that log was recorded here: it needs no leave"));
+                return Ok(draft.refuse(
+                    "this custodian never cosigned that log, so there is nothing to accept",
+                ));
             };
             if (row.head.size, row.head.root) == (head.size, head.root.0) {
                 return Ok(Effect::Unchanged);
             }
-            let row = WitnessedRow {
-                head: SeenHead {
-                    size: head.size,
-                    root: head.root.0,
-                    time_s: draft.time_ms() / 1000,
-                },
-                note: String::new(),
-            };
+            let seen =
+                SeenHead { size: head.size, root: head.root.0, time_s: draft.time_ms() / 1000 };
+            let row = WitnessedRow { head: seen, note: String::new() };
             rows::put(self.kv, &rows::witnessed_key(&head.log), &row)?;
             return Ok(Effect::Done);
         }
         if !self.own_head(head.size, &head.root.0)? {
-            return Ok(draft.refuse("this log has no such head; read its newest checkpoint"));
+            return Ok(draft.refuse("this log has no such checkpoint; use its newest one"));
         }
         let Some(mut row) = lost(self.kv)?.filter(|l| l.closed.is_some()) else {
             return Ok(Effect::Unchanged);
         };
         row.closed = None;
         rows::put(self.kv, &[LOST], &row)?;
-        // What was cosigned is of the history that was lost.
+        // The stored cosignatures belong to the lost history.
         self.kv.delete(&[COSIGNED])?;
         Ok(Effect::Done)
     }

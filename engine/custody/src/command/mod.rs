@@ -2,28 +2,24 @@
 
 mod keys;
 mod log;
-pub(crate) mod register;
 pub(crate) mod reply;
 mod shares;
+pub(crate) mod trust;
 
 pub use {keys::*, log::*, shares::*};
 
-use crate::command::register::{
-    CUSTODIANS_MAX, RegisterAuthority, RegisterCustodians, RegisterHome,
-};
-use crate::state::witness::AcceptHead;
+use crate::command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
 use quorate_authz::grant::GRANT_BYTES_MAX;
 use quorate_authz::identity::ENTITY_BYTES_MAX;
 use quorate_authz::officers::Statement;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
-use quorate_core::policy::POLICY_BYTES_MAX;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{ChatId, CustodianId, NodeId, WallMs};
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{Blinds, EntryKind, HexBytes, OperatorMark};
-use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
+use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,25 +87,15 @@ pub enum Command {
     StoreShares(StoreShares),
     Release(Release),
     Abandon(Abandon),
-    /// Destroy shares for ever.
-    Shred(Shred),
     Freeze(Freeze),
-    /// Resume releases.
-    Thaw(Thaw),
-    /// Allow dealings under a policy.
-    ApprovePolicy(ApprovePolicy),
     AttestKey(AttestKey),
     UseVersion(UseVersion),
     DropVersion(DropVersion),
     Voters(Voters),
     ExpireShares(ExpireShares),
     EraseOpenings(EraseOpenings),
-    /// Let an identity authority attest people.
-    RegisterAuthority(RegisterAuthority),
     /// Replaces an authority's statement key. Its identity key signs the envelope.
     RotateAuthority(Envelope),
-    /// Which legal entity runs a home.
-    RegisterHome(RegisterHome),
     AccountStatement(Chained),
     ChatStatement(Chained),
     KeyEvent(KeyEvent),
@@ -117,16 +103,14 @@ pub enum Command {
     OrderRelease(OrderRelease),
     Rewrap(Rewrap),
     MandateRelease(MandateRelease),
-    /// Whose word on accounts and chats counts.
-    RegisterCustodians(RegisterCustodians),
     Witness(Witness),
     Cosigned(Cosigned),
     LoseHead(LoseHead),
-    /// Let a log go on from a head that does not follow from what was cosigned.
-    AcceptHead(AcceptHead),
     NodeStarted(NodeStarted),
     CheckPossession(CheckPossession),
     Audits(Audits),
+    RecoverOfficers(RecoverOfficers),
+    Unapproved(Unapproved),
 }
 
 /// The next signed statement of an account chain or chat chain.
@@ -160,46 +144,12 @@ impl Operator {
     }
 }
 
-/// See [`Command::Shred`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shred {
-    /// Who; officers' quorum and deletion statements come with the next issues.
-    pub operator: Operator,
-    /// Why, at most [`REASON_BYTES_MAX`].
-    pub reason: String,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
-    pub keys: Vec<KeyRef>,
-}
-
 /// Stops releases within a scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freeze {
     pub operator: Operator,
     pub reason: String,
     pub scope: FreezeScope,
-}
-
-/// See [`Command::Thaw`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Thaw {
-    /// Who.
-    pub operator: Operator,
-    /// Why, at most [`REASON_BYTES_MAX`].
-    pub reason: String,
-    /// What; must be a freeze in force, scope for scope.
-    pub scope: FreezeScope,
-}
-
-/// See [`Command::ApprovePolicy`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ApprovePolicy {
-    /// Who.
-    pub operator: Operator,
-    /// Why, at most [`REASON_BYTES_MAX`].
-    pub reason: String,
-    /// The policy's canonical form, at most [`POLICY_BYTES_MAX`].
-    #[serde(with = "serde_bytes")]
-    pub canonical: Vec<u8>,
 }
 
 /// Erases the disclosed fields (salts and values) of earlier log entries.
@@ -265,19 +215,14 @@ impl Command {
             Command::StoreShares(_) => EntryKind::Store,
             Command::Release(_) => EntryKind::Release,
             Command::Abandon(_) => EntryKind::Abandon,
-            Command::Shred(_) => EntryKind::Shred,
             Command::Freeze(_) => EntryKind::Freeze,
-            Command::Thaw(_) => EntryKind::Thaw,
-            Command::ApprovePolicy(_) => EntryKind::ApprovePolicy,
             Command::AttestKey(_) => EntryKind::AttestKey,
             Command::UseVersion(_) => EntryKind::UseVersion,
             Command::DropVersion(_) => EntryKind::DropVersion,
             Command::Voters(_) => EntryKind::Voters,
             Command::ExpireShares(_) => EntryKind::Expire,
             Command::EraseOpenings(_) => EntryKind::EraseOpenings,
-            Command::RegisterAuthority(_) => EntryKind::RegisterAuthority,
             Command::RotateAuthority(_) => EntryKind::RotateAuthority,
-            Command::RegisterHome(_) => EntryKind::RegisterHome,
             Command::AccountStatement(_) => EntryKind::AccountStatement,
             Command::ChatStatement(_) => EntryKind::ChatStatement,
             Command::Rewrap(_) => EntryKind::Rewrap,
@@ -289,12 +234,16 @@ impl Command {
                 KeyEventKind::HandedOver => EntryKind::KeyHandover,
             },
             Command::Officers(c) => c.kind(),
+            Command::RecoverOfficers(_) => EntryKind::OfficerRecovery,
+            Command::Unapproved(c) => match c.party {
+                Party::Home(_) => EntryKind::RegisterHome,
+                Party::Authority(_) => EntryKind::RegisterAuthority,
+                Party::Custodian(_) => EntryKind::RegisterCustodians,
+            },
             Command::OrderRelease(_) => EntryKind::OrderRelease,
             Command::MandateRelease(_) => EntryKind::MandateRelease,
-            Command::RegisterCustodians(_) => EntryKind::RegisterCustodians,
             Command::Witness(_) | Command::Cosigned(_) => return None,
             Command::LoseHead(_) => EntryKind::HeadLost,
-            Command::AcceptHead(_) => EntryKind::HeadAccepted,
             Command::NodeStarted(_) => EntryKind::NodeStarted,
             Command::CheckPossession(_) => EntryKind::Possession,
             Command::Audits(Audits::Signed(_)) => EntryKind::AuditSigned,
@@ -315,16 +264,7 @@ impl Command {
                 count("keys", c.keys.len())
             }
             Command::Abandon(c) => count("keys", c.keys.len()),
-            Command::Shred(c) => {
-                signed_off(&c.operator, &c.reason)?;
-                count("keys", c.keys.len())
-            }
             Command::Freeze(c) => signed_off(&c.operator, &c.reason),
-            Command::Thaw(c) => signed_off(&c.operator, &c.reason),
-            Command::ApprovePolicy(c) => {
-                signed_off(&c.operator, &c.reason)?;
-                at_most("policy bytes", c.canonical.len(), POLICY_BYTES_MAX)
-            }
             Command::AttestKey(_) | Command::UseVersion(_) | Command::DropVersion(_) => Ok(()),
             Command::Voters(c) => at_most("voters", c.voters.len(), VOTERS_MAX),
             Command::ExpireShares(_) => Ok(()),
@@ -332,21 +272,10 @@ impl Command {
                 signed_off(&c.operator, &c.reason)?;
                 count("entries", c.entries.len())
             }
-            Command::RegisterAuthority(c) => signed_off(&c.operator, &c.reason),
-            Command::RegisterHome(c) => {
-                signed_off(&c.operator, &c.reason)?;
-                at_most("bytes of entity", c.entity.len(), ENTITY_BYTES_MAX)
-            }
             Command::RotateAuthority(e) => enveloped(e),
             Command::AccountStatement(c) | Command::ChatStatement(c) => {
                 fewer("custodians", c.told_by.len(), CUSTODIANS_MAX)?;
                 enveloped(&c.envelope)
-            }
-            Command::RegisterCustodians(c) => {
-                signed_off(&c.operator, &c.reason)?;
-                fewer("custodians", c.custodians.len(), CUSTODIANS_MAX)?;
-                let mut entities = c.custodians.values().map(|c| c.entity.len());
-                entities.try_for_each(|n| at_most("bytes of entity", n, ENTITY_BYTES_MAX))
             }
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
             Command::KeyEvent(c) => {
@@ -355,7 +284,12 @@ impl Command {
                 }
                 at_most("bytes of reason", c.reason.len(), REASON_BYTES_MAX)
             }
-            Command::Officers(c) => {
+            Command::Unapproved(c) => {
+                named(&c.operator)?;
+                at_most("bytes of entity", c.entity.len(), ENTITY_BYTES_MAX)
+            }
+            Command::Officers(c)
+            | Command::RecoverOfficers(RecoverOfficers { submitted: c, .. }) => {
                 named(&c.operator)?;
                 enveloped(&c.statement)
             }
@@ -373,7 +307,6 @@ impl Command {
                 at_most("bytes of checkpoint", c.note.len(), COSIGNED_BYTES_MAX)
             }
             Command::LoseHead(_) => Ok(()),
-            Command::AcceptHead(c) => signed_off(&c.operator, &c.reason),
             Command::NodeStarted(c) => {
                 at_most("bytes of version", c.program.version.len(), PROGRAM_VERSION_BYTES_MAX)
             }

@@ -57,10 +57,9 @@ pub enum Effect {
     },
     /// The number of disclosed fields that were erased.
     Erased(u32),
-    /// An officers' statement was accepted. `carried`: it completed a quorum and took effect.
+    /// A statement of officers was recorded. One that completes a quorum has its action's effect.
     Decided {
         detail: String,
-        carried: bool,
     },
     Done,
     Unchanged,

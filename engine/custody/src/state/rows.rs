@@ -83,6 +83,8 @@ tables! {
     WAITING = 0x48 "waiting-permission",
     APPROVED_AT = 0x49 "order-approval",
     RESTRICTED = 0x4a "chain-restriction",
+    // Custodian → the hash of its new officers, whom this custodian endorsed.
+    ENDORSED = 0x4b "endorsed-officers",
     AUDITED = 0x58 "signed-audit",
     PRUNED = 0x59 "pruned-entries",
     REGISTER = 0x5a "metadata-register",
@@ -311,6 +313,7 @@ keys! {
     link_key(chain: &ChainId, number: u64) = CHAIN, chain_bytes(chain), number.to_be_bytes();
     fork_key(chain: &ChainId) = FORK, chain_bytes(chain);
     restricted_key(chain: &ChainId) = RESTRICTED, chain_bytes(chain);
+    endorsed_key(custodian: &CustodianId) = ENDORSED, custodian.as_str();
     changed_key(entry: u64) = CHANGED, entry.to_be_bytes();
 
     proposal_key(id: &ProposalId) = PROPOSAL, id.0;

@@ -1,10 +1,9 @@
 //! Checkpoints: those of peer custodians that this one cosigned, and its own cosigned ones.
 
-use crate::command::Operator;
 use crate::state::audits::kept_from;
 use crate::state::rows::{self, COSIGNED, LOST, get};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{CustodianId, LogHead, WallMs};
+use quorate_core::types::{CustodianId, WallMs};
 use quorate_log::publish::SeenHead;
 use quorate_log::{Entry, Hash, Log, NodeRows, entry_bytes, root_at};
 use serde::{Deserialize, Serialize};
@@ -14,17 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const LOST_MAX: usize = 256;
 /// After this time, a newer checkpoint replaces the stored one even with fewer cosignatures.
 pub const COSIGNED_AGAIN_MS: u64 = 10_000;
-
-/// See [`Command::AcceptHead`](crate::Command::AcceptHead).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AcceptHead {
-    /// Who.
-    pub operator: Operator,
-    /// Why, at most [`REASON_BYTES_MAX`](crate::REASON_BYTES_MAX).
-    pub reason: String,
-    /// Where the log goes on. Of this custodian's own log: one that it has.
-    pub head: LogHead,
-}
 
 /// The newest recorded checkpoint of a peer custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Signed audits, what they let go, and the registers of homes.
 
-use super::officers::{DAY, carried, hand_in, paper, refused, with_officers};
+use super::officers::{DAY, carried, hand_in, paper, refused};
 use super::*;
 use quorate_authz::auditor::{Auditor, auditor_id};
 use quorate_authz::officers::Act;
@@ -30,7 +30,7 @@ fn prune(kept_from: u64) -> Command {
 
 /// A log of over 800 entries, and auditor 9 admitted.
 fn grown() -> Bench {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     let admitted = Auditor {
         name: "Treuhand".into(),
         public: PublicKey(auditor(9).public()),
@@ -60,8 +60,8 @@ fn only_an_admitted_auditor_signs_for_a_log_and_only_for_what_it_has() {
     let no = [
         (signed("ch", 600, good, 8), "no auditor"),
         (signed("is", 600, good, 9), "another log"),
-        (signed("ch", 600, [7; 32], 9), "no such head"),
-        (signed("ch", 9_000, good, 9), "no such head"),
+        (signed("ch", 600, [7; 32], 9), "no such checkpoint"),
+        (signed("ch", 9_000, good, 9), "no such checkpoint"),
     ];
     for (command, why) in no {
         let said = refused(&b.effect(command));
@@ -113,7 +113,7 @@ fn entries_go_when_they_are_old_and_audited_and_their_hashes_stay() {
 
 #[test]
 fn a_register_only_goes_on_from_what_was_recorded() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     let grew = |ca, number, previous: u8, hash: u8| {
         let head = DisclosureHead { number, previous: [previous; 32], hash: [hash; 32] };
         let home = home("ae");

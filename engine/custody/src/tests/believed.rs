@@ -1,12 +1,11 @@
 //! Whom a custodian with officers believes: nobody whom only an operator put forward.
 
-use super::chains::{World, authority, founded, of_account, register};
-use super::officers::{carried, hand_in, order_release, paper, refused, with_officers};
+use super::chains::{World, authority, founded, of_account};
+use super::officers::{carried, hand_in, order_release, paper, refused};
 use super::*;
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
-use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
 
 const OTHER_CA: [u8; 32] = [0xcb; 32];
@@ -44,72 +43,65 @@ fn turned_away(b: &Bench) {
 }
 
 #[test]
-fn without_officers_operators_say_which_homes_there_are() {
-    let mut b = Bench::ready();
-    assert_eq!(b.effect(dealt("zz", OTHER_CA, 1)), Effect::Stored(vec![StoreOutcome::Stored]));
-    assert_eq!(results(&b.effect(asked("zz", OTHER_CA, 1, 1))), [Ok(1)]);
-    for (done, ca) in [(Effect::Done, CA), (Effect::Unchanged, CA), (Effect::Done, OTHER_CA)] {
-        assert_eq!(b.effect(register_home("zz", "Other LLC", ca)), done);
-        assert_eq!(b.last_entry().operator.unwrap().name, "olga");
-    }
-    assert_eq!(home_row(&b.kv, &home("zz")).unwrap().unwrap().ca, OTHER_CA);
+fn without_officers_no_home_is_served() {
+    let mut b = Bench::empty();
+    refused(&b.effect(unapproved(Party::Home(home("ae")), "Home LLC")));
+    assert_eq!(b.last_entry().operator.unwrap().name, "olga");
+    assert_eq!(b.effect(dealt("ae", CA, 1)), Effect::Stored(vec![StoreOutcome::HomeNotApproved]));
+    assert_eq!(results(&b.effect(asked("ae", CA, 1, 1))), [Err(Refusal::HomeNotApproved)]);
 }
 
 #[test]
 fn a_home_of_an_operators_own_gets_nothing_until_a_quorum_approved_it() {
-    let mut b = with_officers();
-    // What took effect before stays.
+    let mut b = Bench::ready();
     b.effect(dealt("ae", CA, 1));
     assert_eq!(results(&b.effect(asked("ae", CA, 1, 1))), [Ok(1)]);
-    let own = refused(&b.effect(register_home("zz", "Other LLC", OTHER_CA)));
+    let own = refused(&b.effect(unapproved(Party::Home(home("yy")), "Other LLC")));
     assert!(own.starts_with("home_not_approved: ") && own.contains("approve-home"));
-    assert!(!homes(&b.kv).unwrap().contains_key(&home("zz")));
+    assert!(!homes(&b.kv).unwrap().contains_key(&home("yy")));
 
     let not_stored = Effect::Stored(vec![StoreOutcome::HomeNotApproved]);
     let not_released = [Err(Refusal::HomeNotApproved)];
-    assert_eq!(b.effect(dealt("zz", OTHER_CA, 2)), not_stored);
+    assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), not_stored);
     turned_away(&b);
-    assert_eq!(results(&b.effect(asked("zz", OTHER_CA, 2, 1))), not_released);
+    assert_eq!(results(&b.effect(asked("yy", OTHER_CA, 2, 1))), not_released);
     turned_away(&b);
     let Command::Abandon(c) = abandon(vec![key_ref(1, 1)]) else { panic!("an abandon") };
-    let c = Abandon { home: home("zz"), ..c };
+    let c = Abandon { home: home("yy"), ..c };
     let refused = Effect::Abandoned(vec![AbandonOutcome::Refused]);
     assert_eq!(b.effect(Command::Abandon(c)), refused);
     turned_away(&b);
     let Command::OrderRelease(c) = order_release(3, OrderId([1; 32]), vec![key_ref(1, 1)]) else {
         panic!("a release under an order")
     };
-    let c = OrderRelease { home: home("zz"), ..c };
+    let c = OrderRelease { home: home("yy"), ..c };
     assert_eq!(results(&b.effect(Command::OrderRelease(c))), not_released);
     turned_away(&b);
 
     // One of two is none.
-    let open = paper(1, approve_home("zz", OTHER_CA), &[1]);
+    let open = paper(1, approve_home("yy", OTHER_CA), &[1]);
     assert!(!carried(&b.effect(hand_in(open))));
-    assert_eq!(b.effect(dealt("zz", OTHER_CA, 2)), not_stored);
-    decided(&mut b, 2, approve_home("zz", OTHER_CA));
-    assert_eq!(b.last_entry().home, Some(home("zz")));
-    assert_eq!(b.effect(dealt("zz", OTHER_CA, 2)), Effect::Stored(vec![StoreOutcome::Stored]));
-    assert_eq!(results(&b.effect(asked("zz", OTHER_CA, 4, 2))), [Ok(2)]);
-    // Registering what is approved changes nothing and is no attack.
-    let again = b.effect(register_home("zz", "Other LLC", OTHER_CA));
-    assert_eq!(again, Effect::Unchanged);
+    assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), not_stored);
+    decided(&mut b, 2, approve_home("yy", OTHER_CA));
+    assert_eq!(b.last_entry().home, Some(home("yy")));
+    assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), Effect::Stored(vec![StoreOutcome::Stored]));
+    assert_eq!(results(&b.effect(asked("yy", OTHER_CA, 4, 2))), [Ok(2)]);
 
-    decided(&mut b, 3, Act::WithdrawHome { home: home("zz") });
-    assert_eq!(results(&b.effect(asked("zz", OTHER_CA, 5, 2))), not_released);
-    let twice = b.effect(hand_in(paper(4, Act::WithdrawHome { home: home("zz") }, &[1, 2])));
-    assert!(self::refused(&twice).contains("does not count here"));
+    decided(&mut b, 3, Act::WithdrawHome { home: home("yy") });
+    assert_eq!(results(&b.effect(asked("yy", OTHER_CA, 5, 2))), not_released);
+    let twice = b.effect(hand_in(paper(4, Act::WithdrawHome { home: home("yy") }, &[1, 2])));
+    assert!(self::refused(&twice).contains("no home yy is approved"));
 }
 
 /// Whoever has the trust directory can put another CA under a name that was approved.
 #[test]
 fn another_ca_of_an_approved_home_needs_another_approval() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(dealt("ae", CA, 1));
     let not_released = [Err(Refusal::HomeNotApproved)];
     assert_eq!(results(&b.effect(asked("ae", OTHER_CA, 1, 1))), not_released);
     assert!(b.last_entry().refused.unwrap().contains("another CA"));
-    let swapped = b.effect(register_home("ae", "Home LLC", OTHER_CA));
+    let swapped = b.effect(unapproved(Party::Home(home("ae")), "Home LLC"));
     assert!(refused(&swapped).contains("approve-home"));
     assert_eq!(results(&b.effect(asked("ae", CA, 2, 1))), [Ok(1)]);
     decided(&mut b, 1, approve_home("ae", OTHER_CA));
@@ -119,9 +111,9 @@ fn another_ca_of_an_approved_home_needs_another_approval() {
 
 #[test]
 fn an_authority_of_an_operators_own_attests_nobody_until_a_quorum_approved_it() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     let people = [authority("bank", "Bank", 100), authority("post", "Post", 102)];
-    let alone = refused(&b.effect(register(people[0].clone())));
+    let alone = refused(&b.effect(unapproved(Party::Authority(people[0].id.clone()), "Bank")));
     assert!(alone.starts_with("authority_not_approved: "), "{alone}");
     assert!(!b.last_entry().done);
     let account = || of_account(founded(1), Source::Client);
@@ -135,7 +127,7 @@ fn an_authority_of_an_operators_own_attests_nobody_until_a_quorum_approved_it() 
     let thief = AuthorityRecord { id: people[0].id.clone(), ..authority("thief", "Bank", 104) };
     let swapped = Act::ApproveAuthority { record: thief.clone() };
     assert!(refused(&b.effect(hand_in(paper(3, swapped, &[1, 2])))).contains("withdrawn first"));
-    refused(&b.effect(register(thief)));
+    refused(&b.effect(unapproved(Party::Authority(thief.id), "Bank")));
     let authority = people[0].id.clone();
     decided(&mut b, 4, Act::WithdrawAuthority { authority });
     refused(&b.effect(of_account(founded(2), Source::Client)));
@@ -160,24 +152,11 @@ fn told_by(who: &[(&str, u8)], envelope: &Envelope) -> Command {
 
 #[test]
 fn custodians_that_no_quorum_approved_are_not_heard() {
-    let register = |custodians| {
-        Command::RegisterCustodians(RegisterCustodians {
-            operator: operator(),
-            reason: "agreed".into(),
-            custodians,
-        })
-    };
     let mut b = World::new().b;
-    let before = set(&[("is", "Keys of is", 3)]);
-    assert_eq!(b.effect(register(before.clone())), Effect::Done);
-    assert_eq!(b.effect(register(before.clone())), Effect::Unchanged);
-    // Until there are officers, whoever is in the trust directory is heard.
-    let e = founded(3);
-    assert!(matches!(b.effect(told_by(&[("xx", 9)], &e)), Effect::Chained { .. }));
-    b.effect(hand_in(kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3])));
-
-    let more = set(&[("is", "Keys of is", 3), ("xx", "Olga Ltd", 9)]);
-    let alone = refused(&b.effect(register(more)));
+    refused(&b.effect(told_by(&[("is", 3)], &founded(3))));
+    let first = set(&[("ch", "Keys of ch", 2), ("is", "Keys of is", 3)]);
+    decided(&mut b, 0, Act::ApproveCustodians { custodians: first });
+    let alone = refused(&b.effect(unapproved(Party::Custodian(custodian("xx")), "Olga Ltd")));
     assert!(
         alone.starts_with("custodian_not_approved: ") && alone.contains("xx of Olga Ltd"),
         "{alone}"

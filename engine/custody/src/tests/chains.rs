@@ -39,11 +39,7 @@ pub(super) fn authority(name: &str, entity: &str, n: u8) -> AuthorityRecord {
     }
 }
 pub(super) fn register(record: AuthorityRecord) -> Command {
-    Command::RegisterAuthority(RegisterAuthority {
-        operator: operator(),
-        reason: "agreed".into(),
-        record,
-    })
+    by_quorum(Act::ApproveAuthority { record })
 }
 /// An account whose first device has key `n`, attested by the bank (key 100).
 pub(super) fn founded(n: u8) -> Envelope {
@@ -331,7 +327,7 @@ fn recovery_waits_by_this_custodians_log() {
     let begin = AccountChange::RecoverBegin { public: public(3) };
     let begin = w.account_next(begin, &[100, 102, 3]);
     // Without a home's entity nobody can tell who is independent of it.
-    let mut unknown = Bench::ready();
+    let mut unknown = Bench::appointed();
     unknown.effects(vec![
         register(authority("bank", "Bank", 100)),
         register(authority("post", "Post", 102)),
@@ -361,8 +357,6 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
     use quorate_authz::officers::{Act, Proposal, Statement, Waits};
     let mut w = World::new();
     let hand_in = |statement| Command::Officers(Officers { operator: operator(), statement });
-    let all = kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3]);
-    w.b.effect(hand_in(all));
     let set = |w: &mut World, number, recovery_ms| {
         let act =
             Act::SetWaits { waits: Waits { cool_off_ms: None, recovery_ms: Some(recovery_ms) } };
@@ -375,7 +369,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
             expires_ms: w.b.clock + DAY,
         });
         let effect = w.b.effect(hand_in(kit::sign(&proposal, &[1, 2])));
-        assert!(matches!(effect, Effect::Decided { carried: true, .. }), "{effect:?}");
+        assert!(effect == Effect::Done, "{effect:?}");
     };
     set(&mut w, 1, 14 * DAY);
     let begin = AccountChange::RecoverBegin { public: public(3) };

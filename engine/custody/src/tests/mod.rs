@@ -8,6 +8,7 @@ mod departure;
 mod grants;
 mod mandates;
 mod model;
+mod officer_recovery;
 mod officers;
 mod order_accounts;
 mod path;
@@ -22,6 +23,7 @@ use crate::state::rows;
 use quorate_authz::grant::{
     Action, Afresh, ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantHash, GrantRefusal, KnownGrants,
 };
+use quorate_authz::officers::{Act, ShredKey, Statement, ThawScope, testkit as kit};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
@@ -33,6 +35,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const HOUR: u64 = 60 * 60 * 1000;
 const T0: u64 = 1_700_000_000_000;
@@ -136,7 +139,24 @@ fn granted(mut command: Command, time_ms: u64) -> Command {
         let grant = Grant::sign(phone(), &device_key(), claims).unwrap();
         c.grant = grant.compact().to_owned();
     }
+    if let Command::Officers(c) = &mut command
+        && let Ok((act, reason)) = serde_json::from_str::<(Act, String)>(&c.statement.payload)
+    {
+        static NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        c.statement =
+            kit::keyring(DEPLOYMENT, &custodian("ch")).decide(act, &reason, number, time_ms);
+    }
     command
+}
+
+/// A placeholder for an action that two officers approve. [`granted`] signs it, once the time is known.
+fn by_quorum(act: Act) -> Command {
+    by_quorum_because(act, "court said so")
+}
+fn by_quorum_because(act: Act, reason: &str) -> Command {
+    let payload = serde_json::to_string(&(act, reason)).unwrap();
+    officers::hand_in(quorate_authz::envelope::Envelope { payload, signatures: Vec::new() })
 }
 
 fn home(name: &str) -> HomeId {
@@ -187,17 +207,28 @@ impl Bench {
         }
     }
 
-    /// With voters 1 to 3, the policy approved and wrapping version 1 in use.
-    fn ready() -> Self {
+    /// With officers 1 to 3, two of whom must agree.
+    fn appointed() -> Self {
         let mut b = Self::empty();
+        let done = b.effect(officers::hand_in(kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3])));
+        assert!(matches!(done, Effect::Decided { .. }), "{done:?}");
+        assert_eq!(b.last_entry().kind, quorate_log::EntryKind::OfficerBootstrap);
+        b
+    }
+
+    /// With officers, voters 1 to 3, the policy and homes `ae` and `zz` approved, and wrapping version 1 in use.
+    fn ready() -> Self {
+        let mut b = Self::appointed();
         let effects = b.effects(vec![
             voters([1, 2, 3]),
             approve(policy().canonical()),
+            register_home("ae", "Home LLC", CA),
+            register_home("zz", "Other LLC", CA),
             attest(KeyKind::Wrapping, 1, [9; 32], 1),
             attest(KeyKind::Wrapping, 1, [9; 32], 2),
             use_version(KeyKind::Wrapping, 1, [9; 32], None),
         ]);
-        assert_eq!(effects, vec![Effect::Done; 5]);
+        assert_eq!(effects, vec![Effect::Done; 7]);
         b
     }
 
@@ -268,11 +299,8 @@ fn voters<const N: usize>(nodes: [NodeId; N]) -> Command {
     Command::Voters(Voters { voters: BTreeSet::from(nodes) })
 }
 fn approve(canonical: Vec<u8>) -> Command {
-    Command::ApprovePolicy(ApprovePolicy {
-        operator: operator(),
-        reason: "agreed".into(),
-        canonical,
-    })
+    let Act::ApprovePolicy { members, .. } = kit::approve_policy(&policy()) else { unreachable!() };
+    by_quorum(Act::ApprovePolicy { canonical: hex::encode(canonical), members })
 }
 fn attest(kind: KeyKind, version: u32, fingerprint: [u8; 32], node: NodeId) -> Command {
     Command::AttestKey(AttestKey { kind, version, fingerprint, node })
@@ -289,13 +317,11 @@ fn drop_version(kind: KeyKind, version: u32) -> Command {
     Command::DropVersion(DropVersion { kind, version })
 }
 fn register_home(h: &str, entity: &str, ca: [u8; 32]) -> Command {
-    Command::RegisterHome(RegisterHome {
-        operator: operator(),
-        reason: "agreed".into(),
-        home: home(h),
-        entity: entity.into(),
-        ca,
-    })
+    by_quorum(kit::approve_home(h, entity, ca))
+}
+/// What a leader proposes when operators add a descriptor.
+fn unapproved(party: Party, entity: &str) -> Command {
+    Command::Unapproved(Unapproved { operator: operator(), party, entity: entity.into() })
 }
 fn item(c: u8, k: u8, share: u8) -> StoreItem {
     StoreItem {
@@ -331,13 +357,19 @@ fn abandon(keys: Vec<KeyRef>) -> Command {
     Command::Abandon(Abandon { home: home("ae"), ca: CA, keys })
 }
 fn shred(keys: Vec<KeyRef>) -> Command {
-    Command::Shred(Shred { operator: operator(), reason: "deletion".into(), keys })
+    by_quorum(Act::Shred {
+        keys: keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect(),
+    })
 }
 fn freeze(scope: FreezeScope) -> Command {
     Command::Freeze(Freeze { operator: operator(), reason: "seizure".into(), scope })
 }
 fn thaw(scope: FreezeScope) -> Command {
-    Command::Thaw(Thaw { operator: operator(), reason: "court said so".into(), scope })
+    let scope = match scope {
+        FreezeScope::All => ThawScope::All,
+        FreezeScope::Chat(chat) => ThawScope::Chat(chat),
+    };
+    by_quorum(Act::Thaw { scope })
 }
 fn expire(up_to_ms: u64) -> Command {
     Command::ExpireShares(ExpireShares { up_to_ms })

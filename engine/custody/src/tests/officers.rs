@@ -16,17 +16,6 @@ pub(super) fn hand_in(statement: Envelope) -> Command {
     Command::Officers(Officers { operator: operator(), statement })
 }
 
-/// Three officers, two of whom must agree.
-pub(super) fn with_officers() -> Bench {
-    let mut b = Bench::ready();
-    b.effect(register_home("ae", "Home LLC", CA));
-    let all = kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3]);
-    let done = b.effect(hand_in(all));
-    assert!(matches!(done, Effect::Decided { .. }), "{done:?}");
-    assert_eq!(b.last_entry().kind, EntryKind::OfficerBootstrap);
-    b
-}
-
 fn proposal(number: u64, act: Act) -> Proposal {
     Proposal {
         custodian: custodian("ch"),
@@ -55,29 +44,31 @@ pub(super) fn refused(effect: &Effect) -> String {
 }
 
 pub(super) fn carried(effect: &Effect) -> bool {
-    matches!(effect, Effect::Decided { carried: true, .. })
+    matches!(effect, Effect::Done | Effect::Unchanged | Effect::Shredded(_))
 }
 
 #[test]
-fn before_there_are_officers_operators_do_as_before() {
-    let mut b = Bench::ready();
-    b.effect(freeze(FreezeScope::All));
-    assert_eq!(b.effect(thaw(FreezeScope::All)), Effect::Done);
+fn before_there_are_officers_operators_can_only_freeze() {
+    let mut b = Bench::empty();
+    assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
+    assert!(refused(&b.effect(thaw(FreezeScope::All))).contains("no officers yet"));
     let early = b.effect(hand_in(paper(1, Act::SetQuorum { quorum: 2 }, &[1, 2])));
     assert!(refused(&early).contains("officer bootstrap"));
 }
 
 #[test]
 fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 5)]));
     let again = b.effect(hand_in(kit::sign(&kit::bootstrap(2, 2), &[1, 2])));
     assert!(refused(&again).contains("has officers already"));
     // One operator still stops everything, and alone starts nothing again.
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
-    for alone in [thaw(FreezeScope::All), shred(vec![key_ref(1, 1)]), approve(policy().canonical())]
+    let keys = vec![ShredKey { chat: chat(1), key: key(1) }];
+    for act in
+        [Act::Thaw { scope: ThawScope::All }, Act::Shred { keys }, kit::approve_policy(&policy())]
     {
-        assert!(refused(&b.effect(alone)).contains("quorum"));
+        assert!(refused(&b.effect(hand_in(paper(9, act, &[7, 8])))).contains("no officer"));
         assert!(!b.last_entry().done);
     }
     assert_eq!(results(&b.effect(release(1, vec![key_ref(1, 1)]))), [Err(Refusal::Frozen)]);
@@ -107,12 +98,12 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
 
 #[test]
 fn an_expired_an_edited_and_a_foreign_paper_move_nothing() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
     let act = Act::Thaw { scope: ThawScope::All };
     let mut edited = paper(1, act.clone(), &[1, 2]);
     edited.payload = edited.payload.replace("\"all\"", "\"ALL\"");
-    assert!(!matches!(b.effect(hand_in(edited)), Effect::Decided { .. }));
+    assert!(matches!(b.effect(hand_in(edited)), Effect::Refused { .. }));
     let mut unsigned = paper(1, act.clone(), &[1, 2]);
     unsigned.signatures.clear();
     assert!(refused(&b.effect(hand_in(unsigned))).contains("signatures"));
@@ -131,7 +122,7 @@ fn an_expired_an_edited_and_a_foreign_paper_move_nothing() {
 
 #[test]
 fn a_removed_officers_approval_is_gone_with_her() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
     let act = Act::Thaw { scope: ThawScope::All };
     let open =
@@ -147,7 +138,7 @@ fn a_removed_officers_approval_is_gone_with_her() {
 
 #[test]
 fn no_quorum_approves_a_policy_under_the_floor() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     let lone = |n: &str, entity: &str, bloc: &str| {
         let d = Dependence { entity: entity.into(), blocs: BTreeSet::from([bloc.to_owned()]) };
         (custodian(n), d)
@@ -204,7 +195,7 @@ fn epoch(c: u8, k: u8) -> StoreItem {
 #[test]
 fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
     use Refusal::NotAuthorised;
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     let t1 = T0 + DAY;
     for (time, c, k) in [(T0, 1, 1), (t1, 1, 2), (t1, 2, 9), (T0 + 3 * DAY, 1, 3)] {
         b.clock = time;
@@ -264,7 +255,7 @@ fn order_of(b: &Bench, id: &OrderId) -> Order {
 
 #[test]
 fn an_open_epoch_waits_for_its_successor_and_an_abandoned_one_is_none() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(store(1, vec![epoch(1, 1)]));
     let paper = order(T0, T0 + HOUR, &[1]);
     let id = order_id(&paper);
@@ -284,7 +275,7 @@ fn an_open_epoch_waits_for_its_successor_and_an_abandoned_one_is_none() {
 
 #[test]
 fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
-    let mut b = with_officers();
+    let mut b = Bench::ready();
     b.effect(store(1, vec![epoch(1, 2)]));
     let paper = order(T0, T0 + DAY, &[1]);
     let id = order_id(&paper);
@@ -339,7 +330,7 @@ proptest! {
     /// out exactly when the plain account below says so.
     #[test]
     fn who_gets_what_under_an_order(ops in prop::collection::vec(op(), 1..60)) {
-        let mut b = with_officers();
+        let mut b = Bench::ready();
         let (from, to) = (T0 + DAY, T0 + 3 * DAY);
         let paper = order(from, to, &[1]);
         let id = order_id(&paper);

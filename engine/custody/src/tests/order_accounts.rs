@@ -36,11 +36,6 @@ fn paper(scope: OrderScope) -> Envelope {
     kit::sign(&Statement::Order(order), &[3])
 }
 
-fn with_officers(b: &mut Bench) {
-    let first = b.effect(hand_in(kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3])));
-    assert!(matches!(first, Effect::Decided { .. }), "{first:?}");
-}
-
 /// Submits, approves and waits; the order's id.
 fn in_force(b: &mut Bench, paper: &Envelope) -> OrderId {
     let taken = b.effect(hand_in(paper.clone()));
@@ -120,7 +115,6 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let gone = w.next(shared, ChatChange::Remove { account: his });
     w.b.effect(of_chat(gone, Source::Client));
     let b = &mut w.b;
-    with_officers(b);
     let keys = [1, 2].map(|k| stored(b, shared, k));
     let other = stored(b, chat(9), 9);
     stored(b, chat(9), 10);
@@ -172,7 +166,6 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
 #[test]
 fn accounts_of_too_many_chats_are_refused_and_named() {
     let mut w = World::new();
-    with_officers(&mut w.b);
     let who = AccountId([7; 32]);
     let other = |n: usize| {
         let mut id = [0; 32];

@@ -149,19 +149,19 @@ fn abandon_is_for_fresh_unreleased_keys_only() {
 #[test]
 fn abandon_and_shred_have_budgets_that_come_back() {
     let mut b = Bench::ready();
-    let batch = |n: u64, c: u8| -> Vec<KeyRef> {
+    let batch = |n: u64, c: u8, size: u64| -> Vec<KeyRef> {
         let id = |i: u64| {
             let mut id = [c; 16];
             id[..8].copy_from_slice(&(n * 256 + i).to_be_bytes());
             KeyId(id)
         };
-        (0..256).map(|i| KeyRef { chat: chat(c), key_id: id(i) }).collect()
+        (0..size).map(|i| KeyRef { chat: chat(c), key_id: id(i) }).collect()
     };
-    for (c, budget) in [(1, SHRED_BUDGET), (2, ABANDON_BUDGET)] {
+    for (c, budget, size) in [(1, SHRED_BUDGET, 64), (2, ABANDON_BUDGET, 256)] {
         let command = |n| {
-            if c == 1 { shred(batch(n, c)) } else { abandon(batch(n, c)) }
+            if c == 1 { shred(batch(n, c, size)) } else { abandon(batch(n, c, size)) }
         };
-        for n in 0..budget.capacity / 256 {
+        for n in 0..budget.capacity / size {
             assert!(!matches!(b.effect(command(n)), Effect::OverBudget { .. }));
         }
         // Repeating costs nothing; more has to wait, and says how long.
@@ -169,7 +169,7 @@ fn abandon_and_shred_have_budgets_that_come_back() {
         let Effect::OverBudget { retry_ms } = b.effect(command(1000)) else {
             panic!("the budget is spent")
         };
-        assert_eq!(retry_ms, (256 * HOUR).div_ceil(budget.per_hour));
+        assert_eq!(retry_ms, (size * HOUR).div_ceil(budget.per_hour));
         assert!(!b.last_entry().done);
         b.clock += retry_ms - 1;
         assert!(matches!(b.effect(command(1000)), Effect::OverBudget { .. }));

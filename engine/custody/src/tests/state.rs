@@ -123,16 +123,17 @@ fn a_wrapping_version_is_dropped_only_when_nothing_lives_under_it() {
 
 #[test]
 fn policies_are_approved_only_where_this_custodian_stands_in_them() {
-    let mut b = Bench::empty();
+    let mut b = Bench::appointed();
     let good = policy().canonical();
     assert_eq!(b.effect(approve(good.clone())), Effect::Done);
     assert_eq!(b.effect(approve(good.clone())), Effect::Unchanged);
     assert_eq!(approved_policies(&b.kv).unwrap(), [policy().id()]);
-    let stranger = machine("sg", [2; 32]);
-    let impostor = machine("ch", [3; 32]);
-    for machine in [stranger, impostor] {
-        let mut b = Bench { machine, ..Bench::empty() };
-        assert!(matches!(b.effect(approve(good.clone())), Effect::Refused { .. }));
+    for (name, identity, why) in [("sg", 2, "not in the policy"), ("ch", 3, "another identity")] {
+        let mut b = Bench { machine: machine(name, [identity; 32]), ..Bench::empty() };
+        let signed = kit::keyring(DEPLOYMENT, &custodian(name))
+            .set_up(vec![kit::approve_policy(&policy())], T0);
+        let effects = b.effects(signed.into_iter().map(officers::hand_in).collect());
+        assert!(officers::refused(&effects[1]).contains(why));
         assert_eq!(approved_policies(&b.kv).unwrap(), []);
     }
     let mut cut = good;
@@ -178,6 +179,7 @@ fn the_largest_entries_fit() {
     let nasty = Operator { name: "\u{1}".repeat(OPERATOR_NAME_BYTES_MAX), certificate: [0xff; 32] };
     let reason = "\u{1}".repeat(REASON_BYTES_MAX);
     let long = home(&format!("a{}", "-".repeat(31)));
+    b.effect(register_home(long.as_str(), "Home LLC", [0xff; 32]));
     b.clock = quorate_log::TIME_MS_MAX;
     b.propose(vec![
         Command::StoreShares(StoreShares {
@@ -198,11 +200,12 @@ fn the_largest_entries_fit() {
             keys: wide(0).collect(),
         }),
         Command::Abandon(Abandon { home: long, ca: [0xff; 32], keys: wide(0).collect() }),
-        Command::Shred(Shred {
-            operator: nasty.clone(),
-            reason: reason.clone(),
-            keys: wide(1).collect(),
-        }),
+        by_quorum_because(
+            Act::Shred {
+                keys: wide(1).take(64).map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect(),
+            },
+            &"\"".repeat(REASON_BYTES_MAX),
+        ),
         Command::EraseOpenings(EraseOpenings {
             operator: nasty.clone(),
             reason: reason.clone(),

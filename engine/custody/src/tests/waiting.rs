@@ -1,8 +1,6 @@
 //! Permissions that act once others have cosigned them, and restrictions that act at once.
 
-use super::officers::{
-    DAY, carried, hand_in, order, order_release, paper, refused, say, with_officers,
-};
+use super::officers::{DAY, carried, hand_in, order, order_release, paper, refused, say};
 use super::witness::{beside, log_key};
 use super::*;
 use proptest::prelude::*;
@@ -26,15 +24,13 @@ fn others<const N: usize>(names: [&str; N]) -> BTreeMap<CustodianId, ApprovedCus
 }
 
 fn register_custodians<const N: usize>(names: [&str; N]) -> Command {
-    Command::RegisterCustodians(RegisterCustodians {
-        operator: operator(),
-        reason: "agreed".into(),
-        custodians: others(names),
-    })
+    let mut custodians = others(names);
+    custodians.extend(others(["ch"]));
+    by_quorum(Act::ApproveCustodians { custodians })
 }
 
 /// Two other custodians, and a share that somebody may want.
-fn watched(mut b: Bench) -> Bench {
+pub(super) fn watched(mut b: Bench) -> Bench {
     // As at their beginning: nothing waits.
     let mut kv = MemKv::default();
     std::mem::swap(&mut kv, &mut b.kv);
@@ -53,7 +49,7 @@ fn watched(mut b: Bench) -> Bench {
 }
 
 /// `by` cosign the log as it is.
-fn cosign(b: &mut Bench, by: &[&str]) {
+pub(super) fn cosign(b: &mut Bench, by: &[&str]) {
     let log = Log::load(&b.kv).unwrap();
     let name = log_name(&DEPLOYMENT, &custodian("ch"));
     let head = Checkpoint::new(&name, log.size(), log.root());
@@ -80,12 +76,12 @@ fn a_thaw_waits_for_both_others_and_a_freeze_for_nobody() {
     assert_eq!(released(&mut b, 1), [Err(Refusal::Frozen)]);
     waits(&b.effect(thaw(FreezeScope::All)));
     let entry = b.last_entry();
-    assert_eq!((entry.kind, entry.done), (EntryKind::Thaw, true));
-    assert_eq!(entry.acts, ["decided"]);
+    assert_eq!((entry.kind, entry.done), (EntryKind::OfficerProposal, true));
+    assert_eq!(entry.acts, ["thaw", "decided"]);
     assert_eq!(released(&mut b, 2), [Err(Refusal::Frozen)]);
-    // Said again, it waits once.
+    // A second proposal waits, too.
     waits(&b.effect(thaw(FreezeScope::All)));
-    assert_eq!(waiting(&b.kv).unwrap().len(), 1);
+    assert_eq!(waiting(&b.kv).unwrap().len(), 2);
     cosign(&mut b, &["is"]);
     assert_eq!(released(&mut b, 3), [Err(Refusal::Frozen)]);
     // One that is no custodian here is none of two.
@@ -141,7 +137,7 @@ fn a_deployment_is_set_up_before_anybody_can_cosign() {
 
 #[test]
 fn what_officers_permit_waits_and_what_they_forbid_does_not() {
-    let mut b = watched(with_officers());
+    let mut b = watched(Bench::ready());
     let auditor = Auditor {
         name: "ada".into(),
         public: PublicKey(kit::key(7).public()),
@@ -157,8 +153,7 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
     ];
     for (n, act) in permits.into_iter().enumerate() {
         let effect = b.effect(hand_in(paper(n as u64, act, &[1, 2])));
-        let Effect::Decided { detail, carried } = effect else { panic!("{effect:?}") };
-        assert!(!carried && detail.contains("once 2 of 2 other custodians"), "{detail}");
+        waits(&effect);
         assert_eq!(b.last_entry().acts.last().unwrap(), "decided");
     }
     let joins = paper(10, Act::AddOfficer { officer }, &[1, 2, 4]);
@@ -193,7 +188,7 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
 
 #[test]
 fn a_decision_that_waits_can_be_taken_back() {
-    let mut b = watched(with_officers());
+    let mut b = watched(Bench::ready());
     b.effect(freeze(FreezeScope::All));
     let act = Act::Thaw { scope: ThawScope::All };
     let decided = paper(1, act, &[1, 2]);
@@ -209,20 +204,8 @@ fn a_decision_that_waits_can_be_taken_back() {
 }
 
 #[test]
-fn what_operators_decided_ends_with_the_first_officers() {
-    let mut b = watched(Bench::ready());
-    waits(&b.effect(register_home("be", "Other LLC", CA)));
-    let first = kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3]);
-    assert!(matches!(b.effect(hand_in(first)), Effect::Decided { .. }));
-    // They are officers now, not when somebody has cosigned it.
-    assert!(refused(&b.effect(register_home("be", "Other LLC", CA))).contains("quorum"));
-    cosign(&mut b, &["br", "is"]);
-    assert!(home_row(&b.kv, &home("be")).unwrap().is_none());
-}
-
-#[test]
 fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
-    let mut b = watched(with_officers());
+    let mut b = watched(Bench::ready());
     b.clock += DAY;
     b.effect(store(1, vec![StoreItem { epoch: EPOCH + 1, ..item(1, 2, 2) }]));
     let paper = order(T0, T0 + HOUR, &[1]);

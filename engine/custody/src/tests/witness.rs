@@ -131,9 +131,7 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     let again = beside(&mut b, witness("is", 6, vec![], &signed("is", &new)));
     assert_eq!(again, Effect::NotWitnessed(WitnessRefusal::OldSize { seen: 9 }));
     let accept = |leaves: &[Hash], log: &str| {
-        Command::AcceptHead(AcceptHead {
-            operator: operator(),
-            reason: "is lost a disk".into(),
+        by_quorum(Act::AcceptHead {
             head: LogHead {
                 log: custodian(log),
                 size: leaves.len() as u64,
@@ -145,7 +143,7 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     assert!(matches!(unknown, Effect::Refused { .. }));
     assert_eq!(b.effect(accept(&new, "is")), Effect::Done);
     let entry = b.last_entry();
-    assert_eq!(entry.kind, EntryKind::HeadAccepted);
+    assert_eq!(entry.acts, ["accept_head", "carried"]);
     assert_eq!(entry.head.unwrap().size, 6);
     assert_eq!(b.effect(accept(&new, "is")), Effect::Unchanged);
     let grown = history(1, &forks, 8);
@@ -184,13 +182,7 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(release(3, keys.clone()))), frozen);
 
-    let accept = |head| {
-        Command::AcceptHead(AcceptHead {
-            operator: operator(),
-            reason: "restored from an image".into(),
-            head,
-        })
-    };
+    let accept = |head| by_quorum(Act::AcceptHead { head });
     let wrong = LogHead { root: LogRoot([8; 32]), ..own_head(&b) };
     assert!(matches!(b.effect(accept(wrong)), Effect::Refused { .. }));
     let head = own_head(&b);

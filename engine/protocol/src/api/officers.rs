@@ -17,7 +17,7 @@ pub struct OfficersView {
     pub custodian: String,
     /// The size of the custodian's log that this reply reflects.
     pub position: u64,
-    /// Who they are; `None`: nobody yet, operators decide alone.
+    /// `None` until the first officers are appointed. The custodian then serves no home.
     pub roster: Option<RosterView>,
     /// The minimum requirements for policies: built in, or raised by the officers.
     pub floor: Floor,
@@ -88,7 +88,9 @@ pub struct AuditorView {
 /// A custodian's officers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterView {
-    /// How many officers must agree.
+    /// Grows with every change. A recovery of the officers names the version that it replaces.
+    pub version: u64,
+    /// How many must agree.
     pub quorum: usize,
     pub officers: Vec<OfficerView>,
 }

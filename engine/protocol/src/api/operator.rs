@@ -5,8 +5,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Most keys one shred may name.
-pub const SHRED_KEYS_MAX: usize = 256;
 /// Longest reason, in characters.
 pub const REASON_CHARS_MAX: usize = 500;
 pub const OPERATOR_BODY_BYTES_MAX: usize = 256 << 10;
@@ -158,7 +156,7 @@ pub struct FreezeStatus {
     pub reason: String,
 }
 
-/// `POST /v1/freeze` and `POST /v1/thaw`
+/// `POST /v1/freeze`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FreezeRequest {
@@ -166,40 +164,6 @@ pub struct FreezeRequest {
     pub scope: String,
     /// 1 to 500 characters, recorded in the log.
     pub reason: String,
-}
-
-/// `POST /v1/accept-head`: let a log go on from a head that does not follow from what was cosigned.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct AcceptHeadRequest {
-    /// Whose log: this custodian's, which opens it again, or another's, which is witnessed anew.
-    pub log: String,
-    /// Entries of the checkpoint that it goes on from.
-    pub size: u64,
-    /// Its root, hex.
-    pub root: String,
-    /// Why; stands in the log. 1 to 500 characters.
-    pub reason: String,
-}
-
-/// `POST /v1/shred`: destroy these shares, for ever.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ShredRequest {
-    /// 1 to 256 dealings.
-    pub keys: Vec<ShredKey>,
-    /// Why; stands in the log. 1 to 500 characters.
-    pub reason: String,
-}
-
-/// One dealing of one chat.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ShredKey {
-    /// Hex chat id.
-    pub chat: String,
-    /// Hex key id.
-    pub key_id: String,
 }
 
 /// What an operator's change led to.

@@ -162,13 +162,12 @@ impl Replay {
             EntryKind::Release | EntryKind::OrderRelease | EntryKind::MandateRelease => {
                 self.release(entry, leaf, &fields);
             }
-            EntryKind::Abandon | EntryKind::Shred | EntryKind::Expire => self.destroy(entry),
+            EntryKind::Abandon | EntryKind::Expire => self.destroy(entry),
             EntryKind::OfficerProposal | EntryKind::OfficerDecision => {
                 self.officers(entry, &fields);
             }
             _ if !entry.done => {}
             EntryKind::Freeze => self.freeze(entry, &fields, true),
-            EntryKind::Thaw => self.freeze(entry, &fields, false),
             EntryKind::Order => {
                 if let Some(id) = entry.order {
                     self.orders.insert(id, OrderState::received(entry, &fields));
@@ -177,7 +176,13 @@ impl Replay {
             EntryKind::AccountStatement | EntryKind::ChatStatement => {
                 self.statement(entry, &fields);
             }
-            EntryKind::ApprovePolicy => self.policies.extend(entry.policy),
+            EntryKind::OfficerRecovery => {
+                let what = format!(
+                    "the officers were replaced without their quorum ({})",
+                    entry.acts.join(", ")
+                );
+                self.find(Code::OfficersReplaced, entry, what);
+            }
             EntryKind::Possession => {
                 let asked = entry.statement.map(|asked| (entry.index, asked.0));
                 self.checks.extend(asked);

@@ -109,12 +109,12 @@ fn a_release_that_the_log_itself_forbids_is_found() {
             }
         }),
         ("release_after_destruction", &|l| {
-            l.put(EntryKind::Shred, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::NotHeld));
+            l.put(EntryKind::OfficerProposal, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::NotHeld));
             l.store(LATE, CHAT, &[60]);
-            l.put(EntryKind::Shred, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
+            l.put(EntryKind::OfficerProposal, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
         }),
         ("log_backdated", &|l| {
-            l.put(EntryKind::Thaw, T0, |l| l.entry.done = false);
+            l.put(EntryKind::OfficerProposal, T0, |l| l.entry.done = false);
         }),
     ];
     for (n, (code, attack)) in cases.into_iter().enumerate() {

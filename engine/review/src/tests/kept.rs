@@ -178,8 +178,8 @@ fn time_to_dark_runs_until_enough_have_frozen() {
     assert_eq!(all[0].to_ms, Some(T0 + 9 * DAY + 1));
     w.logs[2].freeze(LATE, EntryKind::Freeze);
     w.logs[0].freeze(LATE + 4_000, EntryKind::Freeze);
-    w.logs[0].freeze(LATE + HOUR, EntryKind::Thaw);
-    w.logs[2].freeze(LATE + 2 * HOUR, EntryKind::Thaw);
+    w.logs[0].freeze(LATE + HOUR, EntryKind::OfficerProposal);
+    w.logs[2].freeze(LATE + 2 * HOUR, EntryKind::OfficerProposal);
     w.logs[1].freeze(LATE + 3 * HOUR, EntryKind::Freeze);
     let all = w.audit().unavailable;
     let [_, unavailable, alone] = &all[..] else { panic!("{all:#?}") };

@@ -111,6 +111,9 @@ impl Made {
         let entry = Entry::new(custodian(self.name), index, at_ms, kind, blinds.blinding);
         let openings = Vec::new();
         let mut line = Line { entry, openings, blinds };
+        if kind == EntryKind::OfficerProposal {
+            line.entry.acts = vec!["carried".into()];
+        }
         fill(&mut line);
         self.lines.push(line);
         index
@@ -289,7 +292,7 @@ impl World {
         let logs = NAMES.map(|name| {
             let lines = Vec::new();
             let mut log = Made { name, lines };
-            log.put(EntryKind::ApprovePolicy, T0, |l| {
+            log.put(EntryKind::OfficerProposal, T0, |l| {
                 l.entry.policy = Some(policy().id());
             });
             log.put(EntryKind::AccountStatement, T0, |l| {
@@ -341,8 +344,8 @@ impl World {
                 log.lines.last_mut().unwrap().entry.order = Some(id);
             }
             log.freeze(T0 + 9 * DAY, EntryKind::Freeze);
-            log.freeze(T0 + 9 * DAY + 1, EntryKind::Thaw);
-            log.put(EntryKind::Shred, T0 + 10 * DAY, |l| {
+            log.freeze(T0 + 9 * DAY + 1, EntryKind::OfficerProposal);
+            log.put(EntryKind::OfficerProposal, T0 + 10 * DAY, |l| {
                 l.keys(CHAT, &[0], KeyOutcome::Destroyed);
             });
         }

@@ -1,108 +1,165 @@
-//! Officers and disclosure orders on one node: what was handed in is proposed,
-//! what stands is read. Everything is decided in `apply`.
+//! Submits officers' statements and reads their state. The state machine makes every decision.
 
 use crate::Custodian;
 use crate::admin::operator::{OperatorProblem, Recorded};
 use crate::consensus::view;
+use crate::statements::exchange::{ExchangeAsk, ExchangeTold};
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
+    Act, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
 };
 use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{OrderId, WallMs};
-use quorate_custody::{ChatEpochs, Command, Effect, Officers, Operator, Place};
+use quorate_core::types::{CustodianId, OrderId, WallMs};
+use quorate_custody::{
+    ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
+};
 use quorate_log::Log;
 use quorate_protocol::peer::OrderTold;
+use std::collections::BTreeMap;
 
-/// What is read of officers and orders, and when that is true.
+/// A value that was read, with the log size and time at which it was read.
 #[derive(Clone, Debug)]
 pub struct Seen<T> {
-    /// Entries in the log.
     pub position: u64,
-    /// The time that statements are judged by: the log's newest, or this node's clock if it is later.
+    /// The time of the newest log entry, or this node's clock if that is later.
     pub now_ms: WallMs,
-    /// What was read.
     pub value: T,
 }
 
-/// An order, the roster it is judged by, and what it would open here.
+/// An order with the current roster and the epochs that it would open.
 #[derive(Clone, Debug)]
 pub struct OrderHere {
-    /// The order.
     pub state: OrderState,
-    /// Who the officers are.
     pub roster: Roster,
-    /// Every chat and epoch that would open.
     pub scope: Vec<ChatEpochs>,
 }
 
 impl Custodian {
-    /// Which custodian of which deployment this is.
     pub fn place(&self) -> &Place {
         &self.0.place
     }
 
-    /// The floor this build's custodians have before officers raise it.
+    /// Returns the built-in floor, which officers can raise.
     pub fn floor() -> Floor {
         Floor::default()
     }
 
-    /// How long an approved order waits at this build's custodians, in milliseconds.
+    /// Returns the built-in cool-off of approved orders, which officers can extend.
     pub fn cool_off_ms() -> u64 {
         COOL_OFF_MS_MIN
     }
 
-    /// Takes what officers signed in; what became of it, in words. When this returns, no share
-    /// that it forbids leaves any more, and what it permits is in effect or says whom it waits for.
+    /// Submits a statement of officers, and describes the result.
     ///
-    /// # Errors
-    /// [`OperatorProblem`]; what officers' rules refuse is recorded as refused.
+    /// Once this returns, no share that the statement forbids can leave any more. A permission is
+    /// either in effect, or [`Recorded::waits`] names the missing cosignatures.
     pub async fn hand_in(
         &self,
         operator: Operator,
         statement: Envelope,
     ) -> Result<Recorded<String>, OperatorProblem> {
-        let (proposal, on_order) = match Statement::read(&statement) {
-            Ok(Statement::Proposal(_)) => (Some(ProposalId(statement.hash())), false),
+        let (mut proposal, mut on_order, mut endorsed_by) = (None, false, None);
+        match Statement::read(&statement) {
+            Ok(Statement::Proposal(p)) => proposal = Some((ProposalId(statement.hash()), p.act)),
             Ok(Statement::Decision(d)) => match d.subject {
-                Subject::Proposal(id) => (Some(id), false),
-                Subject::Order(_) => (None, true),
+                Subject::Proposal(id) => {
+                    let state = self.proposal(&id).ok().flatten();
+                    proposal = state.and_then(|state| Some((id, state.proposal().ok()?.act)));
+                }
+                Subject::Order(_) => on_order = true,
             },
-            _ => (None, false),
+            Ok(Statement::Bootstrap(b)) if b.recovery.is_some() => {
+                endorsed_by = Some(self.endorsers(b.hash()).await)
+            }
+            _ => {}
+        }
+        let submitted = Officers { operator, statement };
+        let command = match endorsed_by {
+            Some(endorsed_by) => {
+                Command::RecoverOfficers(RecoverOfficers { submitted, endorsed_by })
+            }
+            None => Command::Officers(submitted),
         };
-        let command = Command::Officers(Officers { operator, statement });
-        let within = command.within_limits();
-        within.map_err(OperatorProblem::Invalid)?;
-        let r = self.record(command).await;
-        // It may have carried a thaw.
+        command.within_limits().map_err(OperatorProblem::Invalid)?;
+        if matches!(proposal, Some((_, Act::Shred { .. }))) {
+            quorate_net::failpoint!("custodian-shred-before-propose");
+        }
+        let recorded = self.record(command).await;
+        // The statement may have ended a freeze.
         self.0.restrictions.send_modify(|n| *n += 1);
-        let r = r?;
-        self.0.gate.confirmed(r.position.term).await;
-        let Effect::Decided { mut detail, carried } = r.value else {
-            let why = format!("the statement was answered by {:?}", r.value);
-            return Err(OperatorProblem::Unknown(why));
-        };
-        let waiting = self.waiting().unwrap_or_default();
-        let decides = carried || on_order || waiting.iter().any(|w| w.entry == r.entry);
-        let waits = match decides {
-            true => self.cosigned_entry(r.entry).await,
+        let recorded = recorded?;
+        self.0.gate.confirmed(recorded.position.term).await;
+        let waits = match on_order || !matches!(recorded.value, Effect::Decided { .. }) {
+            true => self.cosigned_entry(recorded.entry).await,
             false => None,
         };
-        if let Some(id) = proposal
-            && let Ok(Some(state)) = self.proposal(&id)
-            && let (ProposalOutcome::Carried, Ok(p)) = (state.outcome, state.proposal())
-        {
-            detail = format!("proposal {id} was carried out: {}", p.act.name());
+        if matches!(recorded.value, Effect::Shredded(_)) {
+            quorate_net::failpoint!("custodian-shred-after-commit");
         }
-        Ok(Recorded {
-            entry: r.entry,
-            position: r.position,
-            changed: r.changed,
-            value: detail,
-            waits,
-        })
+        let detail = match (&recorded.value, proposal) {
+            (Effect::Decided { detail }, _) => detail.clone(),
+            (effect, Some((id, act))) => self.describe_outcome(&id, act.name(), effect),
+            (_, None) => "the proposal reached its quorum".into(),
+        };
+        Ok(recorded.with(detail, waits))
+    }
+
+    fn describe_outcome(&self, id: &ProposalId, name: &str, effect: &Effect) -> String {
+        let carried = format!("proposal {id} was carried out: {name}");
+        match (effect, self.proposal(id).ok().flatten().map(|state| state.outcome)) {
+            (Effect::Shredded(outcomes), _) => {
+                let words = outcomes.iter().map(|outcome| match outcome {
+                    ShredOutcome::Destroyed => "destroyed",
+                    ShredOutcome::NotHeld => "not held",
+                    ShredOutcome::AlreadyTombstoned => "already destroyed",
+                    ShredOutcome::WrongChat => "wrong chat",
+                });
+                format!("{carried}; shares: {}", words.collect::<Vec<_>>().join(", "))
+            }
+            (_, Some(ProposalOutcome::Failed | ProposalOutcome::Withdrawn)) => {
+                format!("proposal {id} was cancelled while it waited for cosignatures: {name}")
+            }
+            (Effect::Waits { needed, of }, None | Some(ProposalOutcome::Decided)) => format!(
+                "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this"
+            ),
+            _ => carried,
+        }
+    }
+
+    /// Asks the other custodians, and returns those whose officers endorsed this appointment.
+    async fn endorsers(&self, appointment: [u8; 32]) -> BTreeMap<CustodianId, [u8; 32]> {
+        let asked = self.believed().into_iter().map(|other| async move {
+            let answer = self.ask_leader(&other, &mut None, &ExchangeAsk::Endorsed).await?;
+            (answer == ExchangeTold::Endorsed(Some(appointment)))
+                .then_some((other.id, other.identity))
+        });
+        futures::future::join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Submits the statements of `officers.json` in order, until the last one is recorded.
+    ///
+    /// The file grants nothing: its statements are checked like any others.
+    pub(crate) async fn submit_first_statements(&self) -> Result<(), String> {
+        let statements = &self.0.options.first_statements;
+        let Some(last) = statements.last() else { return Ok(()) };
+        if self.proposal(&ProposalId(last.hash()))?.is_some() {
+            return Ok(());
+        }
+        for statement in statements.iter().cloned() {
+            let id = ProposalId(statement.hash());
+            let known = match Statement::read(&statement) {
+                Ok(Statement::Bootstrap(_)) => self.officers()?.value.0.is_some(),
+                _ => self.proposal(&id)?.is_some(),
+            };
+            if !known {
+                let operator = Operator { name: "configuration".into(), certificate: [0; 32] };
+                let command = Command::Officers(Officers { operator, statement });
+                self.submit_once(format!("statement {id} of officers.json"), command).await?;
+            }
+        }
+        Ok(())
     }
 
     fn seen<T>(
@@ -118,45 +175,26 @@ impl Custodian {
         view(&*self.0.consensus, read).map_err(|e| e.to_string())
     }
 
-    /// The officers, if there are any, and the proposals that take decisions.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
+    /// Returns the roster and the open proposals.
     pub fn officers(&self) -> Result<Seen<(Option<Roster>, Vec<ProposalState>)>, String> {
         self.seen(|kv, now_ms| {
             Ok((quorate_custody::roster(kv)?, quorate_custody::proposals_open(kv, now_ms)?))
         })
     }
 
-    /// The auditors that the officers admitted.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn auditors(&self) -> Result<Vec<Auditor>, String> {
         Ok(self.seen(|kv, _| quorate_custody::auditors(kv))?.value)
     }
 
-    /// One proposal, whatever became of it.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn proposal(&self, id: &ProposalId) -> Result<Option<ProposalState>, String> {
         let seen = self.seen(|kv, _| quorate_custody::proposal(kv, id))?;
         Ok(seen.value)
     }
 
-    /// Every order submitted here, and the roster they are judged by.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn orders(&self) -> Result<Seen<(Option<Roster>, Vec<OrderState>)>, String> {
         self.seen(|kv, _| Ok((quorate_custody::roster(kv)?, quorate_custody::orders(kv)?)))
     }
 
-    /// Where an order stands here.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn order_status(
         &self,
         state: &OrderState,
@@ -170,20 +208,16 @@ impl Custodian {
         status.map_err(|e| e.to_string())
     }
 
-    /// What an order's accounts are here, while shares may go out under it.
+    /// Returns the chats of an order's accounts, if the order allows releases now.
     pub(crate) fn order_told(&self, id: &OrderId) -> Result<Option<OrderTold>, String> {
         let seen = self
             .seen(|kv, now_ms| quorate_custody::order_told(kv, id, Self::cool_off_ms(), now_ms))?;
         Ok(seen.value)
     }
 
-    /// One order, and what it would open here.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn order(&self, id: &OrderId) -> Result<Option<Seen<OrderHere>>, String> {
         let seen = self.seen(|kv, _| {
-            // Orders are taken in from a roster on, and rosters never go.
+            // There is no order without a roster.
             let (Some(state), Some(roster)) =
                 (quorate_custody::order(kv, id)?, quorate_custody::roster(kv)?)
             else {

@@ -1,6 +1,4 @@
-//! What operators of this custodian do and see: plain methods, for the
-//! operator plane to expose. Who the operator is was proven by a certificate of
-//! the cluster's own CA before.
+//! What operators can do and see at a custodian. The caller has checked their certificate.
 
 use crate::Custodian;
 use crate::consensus::{SubmitError, view};
@@ -8,47 +6,34 @@ use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::kv::Position;
-use quorate_core::types::{ChatId, LogHead, NodeId, Outcome};
+use quorate_core::types::{NodeId, Outcome};
 use quorate_custody::{
-    AcceptHead, ApprovePolicy, Command, Effect, EraseOpenings, Freeze, FreezeRow, KeyKind,
-    Operator, Overview, Shred, ShredOutcome, StartedRow, Thaw,
+    Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, StartedRow,
 };
 use quorate_http::operator::OperatorError;
-use quorate_protocol::peer::{FreezeScope, KeyRef};
+use quorate_protocol::peer::FreezeScope;
 
-/// A change that was made and recorded.
+/// A committed change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recorded<T = ()> {
     /// Index of the log entry.
     pub entry: u64,
-    /// Where it was committed.
     pub position: Position,
-    /// Whether anything changed; `false`: it was so already.
+    /// `false` if the state was already as requested.
     pub changed: bool,
-    /// What it led to.
     pub value: T,
-    /// Whose cosignatures it waits for still: a permission to act, a restriction to be confirmed.
+    /// Describes the cosignatures that are still missing, if any.
     pub waits: Option<String>,
 }
 
 /// Why an operator's change was not made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorProblem {
-    /// Another node leads.
-    #[error("this node does not lead")]
-    NotLeader {
-        /// The one that does, when known.
-        leader: Option<NodeId>,
-    },
-    /// Nothing was done; later it may work.
+    #[error("this node is not the leader")]
+    NotLeader { leader: Option<NodeId> },
+    /// Nothing was done; a retry may succeed.
     #[error("{reason}")]
-    Busy {
-        /// Why.
-        reason: String,
-        /// Suggested wait, in milliseconds.
-        retry_ms: u64,
-    },
-    /// The request is wrong.
+    Busy { reason: String, retry_ms: u64 },
     #[error("{0}")]
     Invalid(String),
     /// It may have been done; repeating is safe.
@@ -60,15 +45,8 @@ pub enum OperatorProblem {
 }
 
 impl<T> Recorded<T> {
-    /// Without what it led to.
-    fn plain(self) -> Recorded {
-        Recorded {
-            entry: self.entry,
-            position: self.position,
-            changed: self.changed,
-            value: (),
-            waits: self.waits,
-        }
+    pub(crate) fn with<V>(self, value: V, waits: Option<String>) -> Recorded<V> {
+        Recorded { entry: self.entry, position: self.position, changed: self.changed, value, waits }
     }
 }
 
@@ -102,29 +80,21 @@ impl From<OperatorProblem> for OperatorError {
 /// A custodian as this node sees it.
 #[derive(Clone, Debug)]
 pub struct CustodianStatus {
-    /// Log, key versions in use, shares held, policies, voters.
     pub overview: Overview,
-    /// Freezes in force.
     pub freezes: Vec<(FreezeScope, FreezeRow)>,
     /// Whether this node answers homes.
     pub serves: bool,
-    /// Wrapping versions loaded here.
     pub wrapping_loaded: Vec<u32>,
-    /// Sealing versions loaded here.
     pub sealing_loaded: Vec<u32>,
-    /// What a release is authorised by.
     pub release_authority: &'static str,
-    /// Whose cosignatures are waited for, and with what.
+    /// Describes whose cosignatures permissions wait for.
     pub cosignatures: String,
-    /// Permissions that wait for them.
     pub waiting: Vec<Waiting>,
-    /// How far each witness is with this log.
     pub witnesses: Vec<WitnessLag>,
-    /// What each node runs, by its own word.
+    /// The program that each node reported at its start.
     pub programs: Vec<(NodeId, StartedRow)>,
-    /// Since which log entry it is closed, because it lost a part of its log.
+    /// The log entry that closed this custodian after a rollback.
     pub closed: Option<u64>,
-    /// Things to act on.
     pub warnings: Vec<String>,
 }
 
@@ -139,7 +109,7 @@ impl Custodian {
         match applied.effect {
             Effect::Refused { reason } => Err(OperatorProblem::Refused(reason)),
             Effect::OverBudget { retry_ms } => {
-                Err(OperatorProblem::Busy { reason: "the budget is spent".into(), retry_ms })
+                Err(OperatorProblem::Busy { reason: "the budget is exhausted".into(), retry_ms })
             }
             effect => Ok(Recorded {
                 entry: applied.entry.index,
@@ -151,141 +121,22 @@ impl Custodian {
         }
     }
 
-    /// Records a restriction, and confirms it once no share that it forbids can leave any more
-    /// and enough other custodians have cosigned it.
-    pub(crate) async fn restrict(
-        &self,
-        command: Command,
-    ) -> Result<Recorded<Effect>, OperatorProblem> {
-        let mut recorded = self.record(command).await?;
-        self.0.gate.confirmed(recorded.position.term).await;
-        recorded.waits = self.cosigned_entry(recorded.entry).await;
-        Ok(recorded)
-    }
-
-    /// Records a permission, and waits for a while until it acts.
-    async fn permit(&self, command: Command) -> Result<Recorded, OperatorProblem> {
-        let mut r = self.record(command).await?;
-        if matches!(r.value, Effect::Waits { .. }) {
-            r.waits = self.cosigned_entry(r.entry).await;
-        }
-        Ok(r.plain())
-    }
-
-    /// Stops releases in `scope`: when this returns, none that was committed before leaves any more. Works even while the leader's clock is off.
+    /// Stops releases in `scope`. Once this returns, no share released earlier can leave any more.
     ///
-    /// # Errors
-    /// [`OperatorProblem`].
+    /// Works even while the leader's clock is wrong.
     pub async fn freeze(
         &self,
         operator: Operator,
         scope: FreezeScope,
         reason: String,
     ) -> Result<Recorded, OperatorProblem> {
-        let r = self.restrict(Command::Freeze(Freeze { operator, reason, scope })).await?;
-        Ok(r.plain())
+        let recorded = self.record(Command::Freeze(Freeze { operator, reason, scope })).await?;
+        self.0.gate.confirmed(recorded.position.term).await;
+        let waits = self.cosigned_entry(recorded.entry).await;
+        Ok(recorded.with((), waits))
     }
 
-    /// Resumes releases in `scope`, once enough other custodians have cosigned that.
-    ///
-    /// # Errors
-    /// [`OperatorProblem`].
-    pub async fn thaw(
-        &self,
-        operator: Operator,
-        scope: FreezeScope,
-        reason: String,
-    ) -> Result<Recorded, OperatorProblem> {
-        self.permit(Command::Thaw(Thaw { operator, reason, scope })).await
-    }
-
-    /// Destroys shares for ever; one outcome per key, in order. When this returns, no
-    /// release of them that was committed before leaves any more.
-    ///
-    /// # Errors
-    /// [`OperatorProblem`].
-    pub async fn shred(
-        &self,
-        operator: Operator,
-        keys: Vec<KeyRef>,
-        reason: String,
-    ) -> Result<Recorded<Vec<ShredOutcome>>, OperatorProblem> {
-        let command = Command::Shred(Shred { operator, reason, keys });
-        quorate_net::failpoint!("custodian-shred-before-propose");
-        let r = self.restrict(command).await?;
-        quorate_net::failpoint!("custodian-shred-after-commit");
-        let Effect::Shredded(value) = r.value else {
-            let why = format!("the shred was answered by {:?}", r.value);
-            return Err(OperatorProblem::Unknown(why));
-        };
-        let destroyed = |o: &ShredOutcome| *o == ShredOutcome::Destroyed;
-        Ok(Recorded {
-            entry: r.entry,
-            position: r.position,
-            changed: value.iter().any(destroyed),
-            value,
-            waits: r.waits,
-        })
-    }
-
-    /// Allows dealings under a policy, given in canonical form.
-    ///
-    /// # Errors
-    /// [`OperatorProblem`].
-    pub async fn approve_policy(
-        &self,
-        operator: Operator,
-        canonical: Vec<u8>,
-        reason: String,
-    ) -> Result<Recorded, OperatorProblem> {
-        self.permit(Command::ApprovePolicy(ApprovePolicy { operator, reason, canonical })).await
-    }
-
-    /// Lets a log go on from `head`, which does not follow from what was cosigned: this custodian's own,
-    /// which opens it again, or another's, which is witnessed anew.
-    ///
-    /// # Errors
-    /// [`OperatorProblem`].
-    pub async fn accept_head(
-        &self,
-        operator: Operator,
-        head: LogHead,
-        reason: String,
-    ) -> Result<Recorded, OperatorProblem> {
-        let command = Command::AcceptHead(AcceptHead { operator, reason, head });
-        Ok(self.record(command).await?.plain())
-    }
-
-    /// Erases the salts and values behind former log entries; how many.
-    ///
-    /// # Errors
-    /// [`OperatorProblem`].
-    pub async fn erase_openings(
-        &self,
-        operator: Operator,
-        entries: Vec<u64>,
-        chat: Option<ChatId>,
-        reason: String,
-    ) -> Result<Recorded<u32>, OperatorProblem> {
-        let command = Command::EraseOpenings(EraseOpenings { operator, reason, entries, chat });
-        let r = self.record(command).await?;
-        let value = match r.value {
-            Effect::Erased(n) => n,
-            _ => 0,
-        };
-        Ok(Recorded {
-            entry: r.entry,
-            position: r.position,
-            changed: value > 0,
-            value,
-            waits: None,
-        })
-    }
-
-    /// Brings the next version of a key into use now; its number.
-    ///
-    /// # Errors
-    /// [`OperatorProblem::Refused`] with what is missing.
+    /// Starts using the next version of a key, and returns its number.
     pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
         let lead = self.0.consensus.lead();
         if !lead.is_leader {
@@ -294,7 +145,7 @@ impl Custodian {
         self.next_version(kind).await.map_err(OperatorProblem::Refused)
     }
 
-    /// The version of `kind` in use, and for how many milliseconds it has been.
+    /// Returns the version of `kind` in use, and its age in milliseconds.
     pub(crate) fn version_age(&self, kind: KeyKind) -> Result<Option<(u32, u64)>, String> {
         let row = view(&*self.0.consensus, |kv| {
             let version = quorate_custody::version_in_use(kv, kind)?;
@@ -305,10 +156,6 @@ impl Custodian {
         Ok(row.map(|(v, row)| (v, self.now().saturating_sub(row.since_ms))))
     }
 
-    /// This custodian as this node sees it.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
     pub fn status(&self) -> Result<CustodianStatus, String> {
         let (overview, freezes, forks, programs) = view(&*self.0.consensus, |kv| {
             Ok((
@@ -341,9 +188,9 @@ impl Custodian {
         warnings.extend(self.rewrap_warnings(&overview));
         warnings.extend(self.possession_warnings());
         match overview.sealing_expires_ms {
-            None => warnings.push("no sealing key in use: homes cannot deal to it".into()),
+            None => warnings.push("no sealing key in use: homes cannot store shares".into()),
             Some(at) if at <= self.now() => {
-                warnings.push("the sealing key has expired: homes cannot deal to it".into());
+                warnings.push("the sealing key has expired: homes cannot store shares".into());
             }
             Some(_) => {}
         }
@@ -354,7 +201,7 @@ impl Custodian {
             ));
         }
         if overview.policies.is_empty() {
-            warnings.push("no policy is approved: stores are refused".into());
+            warnings.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
         }
         Ok(CustodianStatus {
             serves: self.serves(),

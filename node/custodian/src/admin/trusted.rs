@@ -1,326 +1,197 @@
-//! What of this node's trust directory counts here.
+//! Compares this node's trust directory with what the officers approved.
 //!
-//! ```text
-//!  descriptors ──▶ Neighbours ──▶ leader: register ──▶ apply ──▶ rows: homes, authorities, custodians
-//!                                                        ▲
-//!                                       officers' quorum ┘ alone, once there are officers
-//! ```
-//!
-//! A descriptor supplies addresses and CAs. Whether anything follows from it is read from the
-//! rows; what a home stores and obtains is decided in `apply`, again, by the same rows.
+//! A descriptor supplies only addresses and CAs. It has no other effect until it is approved.
 
+use crate::Custodian;
 use crate::consensus::view;
 use crate::requests::service::{Answered, busy, invalid};
 use crate::statements::exchange::Neighbour;
-use crate::{Custodian, statements::exchange};
 use quorate_authz::Authorised;
 use quorate_authz::identity::{AuthorityKeys, AuthorityRecord};
-use quorate_authz::officers::{Act, ApprovedCustodian, KeyHash};
+use quorate_core::types::AuthorityId;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AuthorityId, CustodianId, HomeId};
-use quorate_custody::{
-    Command, CustodiansRow, Effect, HomeRow, Operator, RegisterAuthority, RegisterCustodians,
-    RegisterHome,
-};
+use quorate_custody::{Command, Effect, Operator, Party, Unapproved};
 use quorate_http::registry::{FromAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
 use std::collections::BTreeMap;
 
-/// A home as its descriptor has it.
+/// A home in the trust directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedHome {
-    /// The legal entity that runs it.
     pub entity: String,
     /// Hash of its CA.
     pub ca: [u8; 32],
 }
 
-/// Whom the rows name.
-struct Counts {
-    officers: bool,
-    homes: BTreeMap<HomeId, (String, Option<HomeRow>)>,
-    authorities: BTreeMap<AuthorityId, AuthorityRecord>,
-    custodians: Option<CustodiansRow>,
-}
+/// Legal entity and key (or hash of the key or CA) of each party.
+type Parties = BTreeMap<Party, (String, [u8; 32])>;
 
-impl Counts {
-    fn home(&self, id: &HomeId, home: &TrustedHome) -> bool {
-        let row = self.homes.get(id).and_then(|(_, row)| *row);
-        row.is_some_and(|row| row.ca == home.ca)
-    }
-    fn authority(&self, record: &AuthorityRecord) -> bool {
-        let row = self.authorities.get(&record.id);
-        row.is_some_and(|row| row.identity_key == record.identity_key)
-    }
-    fn custodian(&self, id: &CustodianId, identity: &[u8; 32]) -> bool {
-        let row = self.custodians.as_ref().and_then(|row| row.others.get(id));
-        row.is_some_and(|row| row.identity.0 == *identity)
-    }
-}
-
-fn operator() -> Operator {
-    Operator { name: "trust".into(), certificate: [0; 32] }
-}
-
-fn reason() -> String {
-    "operators put it into the trust directory of the leading node".into()
+fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
+    (Party::Authority(record.id), (record.entity, record.identity_key.0))
 }
 
 impl Custodian {
-    fn counts(&self) -> Result<Counts, KvError> {
+    fn approved_parties(&self) -> Result<Parties, KvError> {
         view(&*self.0.consensus, |kv| {
-            let mut homes = BTreeMap::new();
+            let mut all: Parties =
+                quorate_custody::authorities(kv)?.into_values().map(authority).collect();
             for (id, entity) in quorate_custody::homes(kv)? {
                 let row = quorate_custody::home_row(kv, &id)?;
-                homes.insert(id, (entity, row));
+                all.extend(row.map(|row| (Party::Home(id), (entity, row.ca))));
             }
-            Ok(Counts {
-                officers: quorate_custody::roster(kv)?.is_some(),
-                homes,
-                authorities: quorate_custody::authorities(kv)?,
-                custodians: quorate_custody::custodians(kv)?,
-            })
+            let others = quorate_custody::custodians(kv)?.into_iter().flat_map(|row| row.others);
+            all.extend(others.map(|(id, c)| (Party::Custodian(id), (c.entity, c.identity.0))));
+            Ok(all)
         })
     }
 
-    /// The other custodians whose word counts here.
+    /// Lists the parties that are in the trust directory or approved.
+    fn parties(&self) -> Result<BTreeMap<Party, TrustedView>, String> {
+        let directory = &self.0.neighbours;
+        let mut described: Parties =
+            directory.authorities().into_iter().map(|(record, _)| authority(record)).collect();
+        described.extend(
+            directory.homes().into_iter().map(|(id, h)| (Party::Home(id), (h.entity, h.ca))),
+        );
+        let others = directory.custodians().into_iter();
+        described.extend(others.map(|c| (Party::Custodian(c.id), (c.entity, c.identity))));
+        let approved = self.approved_parties().map_err(|e| e.0)?;
+        // For a party in both maps, the later item replaces the earlier one.
+        let views = approved.iter().chain(&described).map(|(party, (entity, key))| {
+            let state = match approved.get(party) {
+                _ if !described.contains_key(party) => TrustedState::NoDescriptor,
+                Some((_, approved)) if approved == key => TrustedState::InEffect,
+                _ => TrustedState::Waits,
+            };
+            let role = match party {
+                Party::Home(_) => TrustedRole::Home,
+                Party::Authority(_) => TrustedRole::Authority,
+                Party::Custodian(_) => TrustedRole::Custodian,
+            };
+            let (id, entity) = (party.describe().1.to_owned(), entity.clone());
+            (party.clone(), TrustedView { role, id, entity, key: hex::encode(key), state })
+        });
+        Ok(views.collect())
+    }
+
+    /// Returns the other custodians whose descriptors match the officers' approval.
     pub(crate) fn believed(&self) -> Vec<Neighbour> {
+        let row = view(&*self.0.consensus, |kv| quorate_custody::custodians(kv));
+        let row = row.inspect_err(|e| tracing::warn!("cannot read the approved custodians: {e}"));
+        let approved = row.ok().flatten().map(|row| row.others).unwrap_or_default();
         let mut all = self.0.neighbours.custodians();
-        match self.counts() {
-            Ok(counts) if counts.officers => {
-                all.retain(|n| counts.custodian(&n.id, &n.identity));
-            }
-            Ok(_) => {}
-            Err(e) => {
-                tracing::warn!("other custodians are not asked: {}", e.0);
-                all.clear();
-            }
-        }
+        all.retain(|n| approved.get(&n.id).is_some_and(|c| c.identity.0 == n.identity));
         all
     }
 
-    /// Whether the officers let this custodian be told anything; always without officers.
+    /// Returns whether `cluster` is an approved custodian.
     pub(crate) fn may_ask(&self, cluster: &str) -> bool {
         self.believed().iter().any(|n| n.id.as_str() == cluster)
     }
 
-    /// Refuses what only reads to a home that the officers did not approve.
+    /// Refuses a read by an unapproved home. The state machine checks all other requests.
     pub(crate) fn approved(&self, who: &Authorised) -> Answered<()> {
-        let counts = view(&*self.0.consensus, |kv| {
-            let row = quorate_custody::home_row(kv, who.home())?;
-            let counts = row.is_some_and(|row| row.ca == *who.ca());
-            Ok(counts || quorate_custody::roster(kv)?.is_none())
-        });
-        match counts.map_err(|e| busy(e.0))? {
-            true => Ok(()),
-            false => Err(invalid(format!(
-                "home_not_approved: this custodian's officers did not approve home {} with its present CA",
-                who.home()
+        let home = who.home();
+        let row = view(&*self.0.consensus, |kv| quorate_custody::home_row(kv, home));
+        match row.map_err(|e| busy(e.0))? {
+            Some(row) if row.ca == *who.ca() => Ok(()),
+            _ => Err(invalid(format!(
+                "home_not_approved: this custodian's officers did not approve home {home} with its present CA"
             ))),
         }
     }
 
-    /// Refuses an identity authority whose descriptor is not what the officers approved.
+    /// Refuses an identity authority whose descriptor does not match the officers' approval.
     pub(crate) fn approved_authority(&self, by: &FromAuthority) -> Result<(), RegistryError> {
-        let no = |code: &str, reason: String| RegistryError::Refused { code: code.into(), reason };
-        let counts = self.counts().map_err(|e| no("unreadable", e.0))?;
-        let trusted = self.0.neighbours.authorities().into_iter();
-        let mut trusted = trusted.filter(|(record, _)| record.id == by.authority);
-        if !counts.officers || trusted.any(|(record, _)| counts.authority(&record)) {
-            return Ok(());
+        let refused = |code: &str, reason| RegistryError::Refused { code: code.into(), reason };
+        let id: &AuthorityId = &by.authority;
+        match self
+            .parties()
+            .map_err(|e| refused("unreadable", e))?
+            .get(&Party::Authority(id.clone()))
+        {
+            Some(party) if party.state == TrustedState::InEffect => Ok(()),
+            _ => Err(refused(
+                "authority_not_approved",
+                format!(
+                    "this custodian's officers did not approve authority {id}; ask them to run `quorate officer propose … approve-authority`"
+                ),
+            )),
         }
-        Err(no(
-            "authority_not_approved",
-            format!(
-                "this custodian's officers did not approve authority {}; they `quorate officer propose … approve-authority` it",
-                by.authority
-            ),
-        ))
     }
 
-    /// Whom this node's descriptors and its rows name, and whether anything follows from it.
-    ///
-    /// # Errors
-    /// In words, when the store cannot be read.
+    /// Lists homes, authorities and other custodians, and whether each is approved.
     pub fn trusted(&self) -> Result<Vec<TrustedView>, String> {
-        let counts = self.counts().map_err(|e| e.0)?;
-        let state = |here: bool| match here || !counts.officers {
-            true => TrustedState::InEffect,
-            false => TrustedState::Waits,
-        };
-        let view = |role, id: String, entity: &str, key: &[u8; 32], state| TrustedView {
-            role,
-            id,
-            entity: entity.to_owned(),
-            key: hex::encode(key),
-            state,
-        };
-        let mut out = Vec::new();
-        let homes = self.0.neighbours.homes();
-        for (id, h) in &homes {
-            let state = state(counts.home(id, h));
-            out.push(view(TrustedRole::Home, id.to_string(), &h.entity, &h.ca, state));
-        }
-        let gone = counts.homes.iter().filter(|(id, _)| !homes.contains_key(id));
-        for (id, (entity, row)) in gone {
-            let (role, ca) = (TrustedRole::Home, row.map_or([0; 32], |r| r.ca));
-            let state = TrustedState::NoDescriptor;
-            out.push(view(role, id.to_string(), entity, &ca, state));
-        }
-        let authorities = self.0.neighbours.authorities();
-        for (r, _) in &authorities {
-            let (role, state) = (TrustedRole::Authority, state(counts.authority(r)));
-            let (id, key) = (r.id.to_string(), &r.identity_key.0);
-            out.push(view(role, id, &r.entity, key, state));
-        }
-        let known = |id: &AuthorityId| authorities.iter().any(|(r, _)| r.id == *id);
-        for r in counts.authorities.values().filter(|r| !known(&r.id)) {
-            let (role, state) = (TrustedRole::Authority, TrustedState::NoDescriptor);
-            let (id, key) = (r.id.to_string(), &r.identity_key.0);
-            out.push(view(role, id, &r.entity, key, state));
-        }
-        let others = self.0.neighbours.custodians();
-        for n in &others {
-            let (role, state) =
-                (TrustedRole::Custodian, state(counts.custodian(&n.id, &n.identity)));
-            out.push(view(role, n.id.to_string(), &n.entity, &n.identity, state));
-        }
-        let approved = counts.custodians.iter().flat_map(|row| &row.others);
-        for (id, c) in approved.filter(|(id, _)| !others.iter().any(|n| n.id == **id)) {
-            let (role, state) = (TrustedRole::Custodian, TrustedState::NoDescriptor);
-            out.push(view(role, id.to_string(), &c.entity, &c.identity.0, state));
-        }
-        Ok(out)
+        Ok(self.parties()?.into_values().collect())
     }
 
-    /// What `status` says of descriptors that wait for officers.
+    fn unapproved(&self) -> Result<Vec<(Party, TrustedView)>, String> {
+        Ok(self.parties()?.into_iter().filter(|(_, t)| t.state == TrustedState::Waits).collect())
+    }
+
     pub(crate) fn trust_warnings(&self) -> Vec<String> {
-        let all = self.trusted().unwrap_or_default();
-        let waits = all.iter().filter(|t| t.state == TrustedState::Waits);
-        let one = |t: &TrustedView| {
-            let verb = match t.role {
-                TrustedRole::Home => "approve-home",
-                TrustedRole::Authority => "approve-authority",
-                TrustedRole::Custodian => "approve-custodians",
-            };
+        let warning = |(party, TrustedView { entity, .. }): (Party, _)| {
+            let (role, id, command) = party.describe();
             format!(
-                "{} {} of {} is in the trust directory and not approved: nothing of it takes effect; officers compare its fingerprint with its people, then `quorate officer propose … {verb}`",
-                t.role, t.id, t.entity
+                "{role} {id} of {entity} is in the trust directory and not approved, so it has no effect; officers compare its fingerprint with its owner, then run `quorate officer propose … {command}`"
             )
         };
-        waits.map(one).collect()
+        self.unapproved().unwrap_or_default().into_iter().map(warning).collect()
     }
 
-    /// Puts this node's trust directory before `apply`: with officers, it refuses what they did
-    /// not approve, once for each thing and process, so that the log says that it was tried.
+    /// Logs unapproved descriptors for auditors, and submits key rotations of approved authorities.
     pub(crate) async fn register_trusted(&self) -> Result<(), String> {
-        let counts = self.counts().map_err(|e| e.to_string())?;
-        for (home, h) in self.0.neighbours.homes() {
-            let known = counts.homes.get(&home).map(|(entity, _)| entity);
-            if known == Some(&h.entity) && counts.home(&home, &h) {
-                continue;
-            }
-            let act = Act::ApproveHome {
-                home: home.clone(),
-                entity: h.entity.clone(),
-                ca: KeyHash(h.ca),
-            };
-            if self.waits_already(&act).map_err(|e| e.0)? {
-                continue;
-            }
-            let what = format!("home {home} of {}, CA {}", h.entity, hex::encode(h.ca));
-            let command = Command::RegisterHome(RegisterHome {
-                operator: operator(),
-                reason: reason(),
-                home,
-                entity: h.entity,
-                ca: h.ca,
-            });
-            self.register_once(what, command).await?;
+        self.submit_first_statements().await?;
+        let (policies, authorities) = view(&*self.0.consensus, |kv| {
+            Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
+        })
+        .map_err(|e| e.0)?;
+        let unapproved = self.unapproved()?;
+        self.0.figures.unapproved(unapproved.len());
+        // During set-up, before the first policy, unapproved descriptors are normal.
+        for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
+            let what = format!("descriptor of {} with key {}", t.id, t.key);
+            let operator = Operator { name: "trust".into(), certificate: [0; 32] };
+            self.submit_once(
+                what,
+                Command::Unapproved(Unapproved { operator, party, entity: t.entity }),
+            )
+            .await?;
         }
-        self.register_custodians(&counts).await?;
         for (record, rotations) in self.0.neighbours.authorities() {
-            let known = counts.authorities.get(&record.id);
-            let Some(known) = known.filter(|_| counts.authority(&record)) else {
-                let act = Act::ApproveAuthority { record: record.clone() };
-                if self.waits_already(&act).map_err(|e| e.0)? {
-                    continue;
-                }
-                let key = record.identity_key;
-                let what = format!("identity authority {}, identity key {key}", record.id);
-                let command = Command::RegisterAuthority(RegisterAuthority {
-                    operator: operator(),
-                    reason: reason(),
-                    record,
-                });
-                self.register_once(what, command).await?;
+            let known = authorities.get(&record.id);
+            let Some(known) = known.filter(|k| k.identity_key == record.identity_key) else {
                 continue;
             };
-            // One key a round: the next round sees what this one led to.
+            // Submit one key in each round, so that the next round sees the result.
             let newest = known.keys.last().map_or(0, |k| k.version);
             let next = rotations.into_iter().find(|r| {
-                let says = r.read::<AuthorityKeys>("statement of an authority's keys");
-                says.is_ok_and(|s| s.authority == known.id && s.key.version > newest)
+                let keys = r.read::<AuthorityKeys>("statement of an authority's keys");
+                keys.is_ok_and(|s| s.authority == known.id && s.key.version > newest)
             });
             if let Some(statement) = next {
-                // Not the payload's hash: the same words rightly signed are another statement.
-                let signed = statement.signatures.iter().map(|s| s.signature.as_str());
-                let signed = signed.collect::<Vec<_>>().join(" ");
-                let what = format!("a statement key of {}, signed {signed}", known.id);
-                self.register_once(what, Command::RotateAuthority(statement)).await?;
+                // Identify it by its signatures: a forged copy must not block the real one.
+                let signed: Vec<_> =
+                    statement.signatures.iter().map(|s| s.signature.as_str()).collect();
+                let what = format!("statement key of {}, signed {}", known.id, signed.join(" "));
+                self.submit_once(what, Command::RotateAuthority(statement)).await?;
             }
         }
-        let all = self.trusted()?;
-        let waits = all.iter().filter(|t| t.state == TrustedState::Waits);
-        self.0.figures.unapproved(waits.count());
         Ok(())
     }
 
-    async fn register_custodians(&self, counts: &Counts) -> Result<(), String> {
-        let all = self.0.neighbours.custodians();
-        let new = match &counts.custodians {
-            // A descriptor that is missing takes nothing from what officers approved.
-            _ if counts.officers => all.iter().any(|n| !counts.custodian(&n.id, &n.identity)),
-            Some(row) => row.others != set(&all),
-            None => !all.is_empty(),
-        };
-        let custodians = set(&all);
-        let act = Act::ApproveCustodians { custodians };
-        if !new || self.waits_already(&act).map_err(|e| e.0)? {
+    /// Submits a command unless this process saw it refused: every refusal adds a log entry.
+    pub(crate) async fn submit_once(&self, what: String, command: Command) -> Result<(), String> {
+        if self.0.exchange.was_refused(&what) {
             return Ok(());
         }
-        let named = |n: &Neighbour| format!("{} with identity {}", n.id, hex::encode(n.identity));
-        let names: Vec<String> = all.iter().map(named).collect();
-        let command = Command::RegisterCustodians(RegisterCustodians {
-            operator: operator(),
-            reason: reason(),
-            custodians: set(&all),
-        });
-        self.register_once(format!("the custodians {}", names.join(", ")), command).await
-    }
-
-    /// Registers once: what `apply` refuses is said, and not proposed again by this process.
-    async fn register_once(&self, what: String, command: Command) -> Result<(), String> {
-        let exchange: &exchange::Exchange = &self.0.exchange;
-        if exchange.was_refused(&what) {
-            return Ok(());
-        }
-        let committed = self.submit(command).await.map_err(|e| e.to_string())?;
-        match committed.into_value().effect {
+        match self.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
             Effect::Refused { reason } => {
-                tracing::error!("{what} is in the trust directory and not registered: {reason}");
-                exchange.refuse(what);
+                tracing::error!("refused {what}: {reason}");
+                self.0.exchange.refuse(what);
             }
-            _ => tracing::info!("registered: {what}"),
+            _ => tracing::info!("accepted {what}"),
         }
         Ok(())
     }
-}
-
-fn set(all: &[Neighbour]) -> BTreeMap<CustodianId, ApprovedCustodian> {
-    let one = |n: &Neighbour| {
-        let (entity, identity) = (n.entity.clone(), KeyHash(n.identity));
-        (n.id.clone(), ApprovedCustodian { entity, identity })
-    };
-    all.iter().map(one).collect()
 }

@@ -63,7 +63,6 @@ fn keys(command: &Command) -> usize {
         Command::StoreShares(c) => c.items.len(),
         Command::Release(c) => c.keys.len(),
         Command::Abandon(c) => c.keys.len(),
-        Command::Shred(c) => c.keys.len(),
         _ => 1,
     }
 }

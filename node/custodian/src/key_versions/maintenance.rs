@@ -14,15 +14,13 @@ use crate::consensus::internal::{Ask, KeyBytes, Told, ask};
 use crate::consensus::{Lead, view};
 use crate::key_versions::ring::fingerprint_of;
 use crate::{Custodian, key_versions::vault, ms};
-use quorate_authz::officers::Act;
-use quorate_core::policy::Policy;
 use quorate_core::types::NodeId;
 use quorate_custody::{
-    ApprovePolicy, AttestKey, Command, DropVersion, Effect, ExpireShares, KeyKind, Operator,
-    Overview, SEALING_LIFE_MS_MAX, UseVersion, VersionRow, VersionState, Voters,
+    AttestKey, Command, DropVersion, Effect, ExpireShares, KeyKind, Overview, SEALING_LIFE_MS_MAX,
+    UseVersion, VersionRow, VersionState, Voters,
 };
 use quorate_protocol::peer::SealingKeyStatement;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -282,7 +280,6 @@ impl Custodian {
         let duties = [
             self.rotate_due(&seen).await,
             self.drop_expired(&seen).await,
-            self.approve_configured(&seen).await,
             self.register_trusted().await,
             if seen.due { self.sweep().await } else { Ok(()) },
             self.rewrap_some(&seen.overview).await,
@@ -451,32 +448,6 @@ impl Custodian {
             self.now().saturating_add(life),
             &self.0.signing.log,
         )))
-    }
-
-    async fn approve_configured(&self, seen: &Seen) -> Result<(), String> {
-        for canonical in &self.0.options.policies {
-            let policy = Policy::from_canonical(canonical).map_err(|e| e.to_string())?;
-            if seen.overview.policies.contains(&policy.id()) {
-                continue;
-            }
-            // From then on policies are theirs to approve; asking would only fill the log.
-            let officers = view(&*self.0.consensus, |kv| quorate_custody::roster(kv));
-            if officers.map_err(|e| e.to_string())?.is_some() {
-                return Ok(());
-            }
-            let act =
-                Act::ApprovePolicy { canonical: hex::encode(canonical), members: BTreeMap::new() };
-            if self.waits_already(&act).map_err(|e| e.0)? {
-                continue;
-            }
-            self.done(Command::ApprovePolicy(ApprovePolicy {
-                operator: Operator { name: "configuration".into(), certificate: [0; 32] },
-                reason: "in the configuration of the leading node".into(),
-                canonical: canonical.clone(),
-            }))
-            .await?;
-        }
-        Ok(())
     }
 
     async fn sweep(&self) -> Result<(), String> {

@@ -432,7 +432,7 @@ impl Custodian {
             out.push(format!(
                 "CLOSED since log entry {entry}: other custodians cosigned entries of this log that it no longer has. It was \
                  rolled back, and may have forgotten freezes and shreds: nothing is released until its people accept the loss \
-                 (`quorate custodian accept-head`, docs/operations.md)"
+                 (`quorate officer propose … accept-checkpoint`, docs/operations.md)"
             ));
         }
         let limit = u64::try_from(COSIGNING_LAG_WARN.as_millis()).unwrap_or(u64::MAX);

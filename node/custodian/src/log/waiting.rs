@@ -1,27 +1,24 @@
-//! Waiting for cosignatures: what a leader's answers to operators, officers
-//! and people wait for, and what `status` says of it.
+//! Waits a limited time for cosignatures before an answer, and reports missing ones.
 //!
-//! What acts when is the engine's (`quorate_custody`, module `waiting`). Here is only patience,
-//! and it has an end: an answer that comes before the cosignatures says who is missing.
+//! `quorate-custody` decides when a decision takes effect.
 
 use crate::Custodian;
 use crate::consensus::view;
 use crate::log::cosigning::{COSIGNING_LAG_WARN, WitnessLag};
 use quorate_authz::chain::ChainId;
-use quorate_authz::officers::Act;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_custody::{REPLACE_WITNESSES_MS, WaitsFor, Witnesses};
+use quorate_custody::{WaitsFor, Witnesses};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// Longest that an answer waits for cosignatures. Homes wait five seconds for a custodian's word.
+/// Longest wait for cosignatures. It is below the five seconds that homes wait for an answer.
 pub const COSIGNED_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Who waits for cosignatures on this node.
+/// Connects the requests that wait for cosignatures with the task that collects them.
 #[derive(Default)]
 pub(crate) struct Asked {
     waiting: AtomicUsize,
@@ -29,7 +26,7 @@ pub(crate) struct Asked {
     rounds: watch::Sender<u64>,
 }
 
-/// One who waits; dropped when it is over.
+/// Counts one waiting request until it is dropped.
 struct Asking<'a>(&'a Asked);
 
 impl Drop for Asking<'_> {
@@ -44,36 +41,31 @@ impl Asked {
         self.asked.notify_one();
         Asking(self)
     }
-    /// Whether anybody waits.
+    /// Returns whether any request is waiting.
     pub(crate) fn any(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
-    /// Until somebody begins to wait.
+    /// Waits until a request starts waiting.
     pub(crate) async fn next(&self) {
         self.asked.notified().await;
     }
-    /// Cosignatures were kept.
+    /// Wakes the waiting requests after cosignatures were stored.
     pub(crate) fn told(&self) {
         self.rounds.send_modify(|n| *n += 1);
     }
 }
 
-/// A permission that was decided and is not carried out yet.
+/// An approved permission that waits for cosignatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The log entry that says so.
     pub entry: u64,
-    /// What it permits, as officers' acts are called.
+    /// The name of the officers' action.
     pub what: &'static str,
-    /// Entry time of the decision.
     pub since_ms: WallMs,
-    /// How long ago that is.
     pub age_ms: u64,
-    /// How many have cosigned the entry.
+    /// How many custodians have cosigned the entry.
     pub have: usize,
-    /// How many must.
     pub needed: usize,
-    /// Who has not.
     pub missing: BTreeSet<CustodianId>,
 }
 
@@ -82,8 +74,7 @@ impl Custodian {
         view(&*self.0.consensus, |kv| quorate_custody::waits_for(kv))
     }
 
-    /// Waits until enough other custodians have cosigned `entry`, for [`COSIGNED_WAIT_MAX`] at most;
-    /// who is missing then, in words.
+    /// Waits up to [`COSIGNED_WAIT_MAX`] for cosignatures of `entry`, and describes missing ones.
     pub(crate) async fn cosigned_entry(&self, entry: u64) -> Option<String> {
         let asked = &self.0.cosigning.asked;
         let mut rounds = asked.rounds.subscribe();
@@ -116,8 +107,7 @@ impl Custodian {
         )
     }
 
-    /// Waits until the end of `chain` may be signed: whatever was taken away in it is cosigned. Who
-    /// is missing otherwise.
+    /// Like [`Self::cosigned_entry`], for the newest restriction in `chain`.
     pub(crate) async fn chain_cosigned(&self, chain: &ChainId) -> Option<String> {
         let at = view(&*self.0.consensus, |kv| quorate_custody::restricted_at(kv, chain));
         match at {
@@ -127,7 +117,7 @@ impl Custodian {
         }
     }
 
-    /// Permissions that wait here, the oldest first.
+    /// Returns the waiting permissions, oldest first.
     pub(crate) fn waiting(&self) -> Result<Vec<Waiting>, KvError> {
         let now = self.now();
         view(&*self.0.consensus, |kv| {
@@ -154,30 +144,13 @@ impl Custodian {
         })
     }
 
-    /// Whether `act` was decided and waits: to decide it again would only fill the log. A set of
-    /// custodians that waits for those who are gone may be.
-    pub(crate) fn waits_already(&self, act: &Act) -> Result<bool, KvError> {
-        let now = self.now();
-        let long = |at: WallMs| at.saturating_add(REPLACE_WITNESSES_MS) <= now;
-        for (_, row) in view(&*self.0.consensus, |kv| quorate_custody::waiting(kv))? {
-            let replaces = matches!(act, Act::ApproveCustodians { .. }) && long(row.time_ms);
-            if row.act()? == *act && !replaces {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// What `status` says of whom things wait for.
+    /// Describes for `status` whose cosignatures are needed.
     pub(crate) fn cosignatures(&self) -> Result<String, KvError> {
         Ok(match self.waits_for()? {
-            WaitsFor::Nobody => {
-                "nobody's: no other custodian counts here, so nothing waits for them".into()
-            }
+            WaitsFor::Nobody => "not needed: no other custodian is approved".into(),
             WaitsFor::NothingYet => "not waited for before the first share is stored here".into(),
             WaitsFor::Witnesses(w) => format!(
-                "of {} of {} other custodians, who have them up to entry {}; orders, thaws, policies, officers and whom to believe \
-                 take effect with them, freezes, shreds, removals and revocations are confirmed with them; releases wait for none",
+                "of {} of {} other custodians, complete up to entry {}; permissions take effect and restrictions are confirmed with them; releases do not wait",
                 w.needed,
                 w.seen.len(),
                 w.size()
@@ -185,7 +158,7 @@ impl Custodian {
         })
     }
 
-    /// Of permissions that wait too long.
+    /// Warns of permissions that have waited too long.
     pub(crate) fn waiting_warnings(&self, waiting: &[Waiting], lags: &[WitnessLag]) -> Vec<String> {
         let limit = u64::try_from(COSIGNING_LAG_WARN.as_millis()).unwrap_or(u64::MAX);
         let one = |w: &Waiting| {
@@ -204,7 +177,7 @@ impl Custodian {
     }
 }
 
-/// Names, each with the reason where this node knows it.
+/// Lists the custodians, each with the reason for its delay if that is known.
 fn named(missing: &BTreeSet<CustodianId>, lags: &[WitnessLag]) -> String {
     let one = |id: &CustodianId| {
         let why = lags.iter().find(|l| l.witness == *id);

@@ -333,7 +333,7 @@ impl Custodian {
             }
             _ => 0,
         };
-        let told = matches!(command, Command::Freeze(_) | Command::Thaw(_));
+        let told = matches!(command, Command::Freeze(_));
         let committed = self.0.batcher.submit(command, clock_ms).await;
         if told {
             self.0.restrictions.send_modify(|n| *n += 1);

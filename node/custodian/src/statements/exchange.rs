@@ -111,6 +111,8 @@ pub enum ExchangeAsk {
     AddCheckpoint(String),
     /// The newest checkpoint of my log that you recorded.
     Witnessed,
+    /// Asks which new officers of the caller this custodian's officers endorsed.
+    Endorsed,
 }
 
 /// What it answers.
@@ -131,6 +133,8 @@ pub enum ExchangeTold {
     Cosigned(Cosignature),
     /// To `Witnessed`: as my log's key signed it.
     Witnessed(Option<String>),
+    /// The hash of the endorsed appointment.
+    Endorsed(Option<[u8; 32]>),
 }
 
 /// What a leader keeps between rounds.
@@ -274,6 +278,10 @@ impl Custodian {
             }),
             ExchangeAsk::Statements { chain, from: first } => view(&*self.0.consensus, |kv| {
                 quorate_custody::statements(kv, chain, *first).map(ExchangeTold::Statements)
+            }),
+            ExchangeAsk::Endorsed => view(&*self.0.consensus, |kv| {
+                let caller = CustodianId::new(&from.cluster).map_err(|e| KvError(e.to_string()))?;
+                quorate_custody::endorsed(kv, &caller).map(ExchangeTold::Endorsed)
             }),
             ExchangeAsk::Witnessed => self.seen_of(&from.cluster).map(ExchangeTold::Witnessed),
             ExchangeAsk::AddCheckpoint(_) => Ok(ExchangeTold::Busy("asked elsewhere".into())),

@@ -16,8 +16,8 @@ async fn held(c: &Custodian, home: &Home, request: u8) -> Answer {
 }
 
 async fn shred(c: Custodian, keys: Vec<KeyRef>) -> Instant {
-    let done = c.shred(operator(), keys, "asked".into()).await.unwrap();
-    assert_eq!(done.value, [ShredOutcome::Destroyed]);
+    let done = decide(&c, super::shred(&keys)).await.unwrap();
+    assert!(done.value.ends_with("shares: destroyed"), "{done:?}");
     Instant::now()
 }
 
@@ -29,7 +29,7 @@ async fn a_shred_and_a_freeze_wait_for_the_releases_before_them() {
     stored(&c, home.store(&[1, 2], None)).await;
     // The first restriction of a term waits for former leaders; later ones do not.
     c.freeze(operator(), FreezeScope::All, "drill".into()).await.unwrap();
-    c.thaw(operator(), FreezeScope::All, "over".into()).await.unwrap();
+    decide(&c, THAW).await.unwrap();
 
     let (one, two) = (held(&c, &home, 1).await, held(&c, &home, 2).await);
     let keys = home.release(0, &[1]).keys;

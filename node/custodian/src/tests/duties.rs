@@ -57,11 +57,11 @@ async fn shares_come_back_and_restrictions_hold() {
     };
     assert_eq!(feed.freezes, [(FreezeScope::All, began)]);
     assert!(feed.position > began);
-    let thawed = c.thaw(operator(), FreezeScope::All, "over".into()).await.unwrap();
+    let thawed = decide(&c, THAW).await.unwrap();
     assert!(thawed.changed);
     let key_ref = home.release(0, &[1]).keys;
-    let shredded = c.shred(operator(), key_ref.clone(), "asked".into()).await.unwrap();
-    assert_eq!(shredded.value, [ShredOutcome::Destroyed]);
+    let shredded = decide(&c, shred(&key_ref)).await.unwrap();
+    assert!(shredded.value.ends_with("shares: destroyed"), "{shredded:?}");
     assert_eq!(released(&c, &home, 2, &[1, 3]).await, [Err(Refusal::Tombstoned), Ok(true)]);
     let abandon = CustodianRequest::Abandon(AbandonRequest {
         home: HomeId::new("ae").unwrap(),
@@ -263,7 +263,7 @@ async fn a_new_leader_compares_clocks_before_it_stamps_anything() {
     let c = bench.node(2);
     bench.clocks[&2].store(T0 + 10 * 365 * DAY, Ordering::SeqCst);
     bench.lead(2);
-    let thawed = c.thaw(operator(), FreezeScope::All, "now".into()).await;
+    let thawed = decide(&c, THAW).await;
     assert!(thawed.is_err(), "{thawed:?}");
     let frozen = c.freeze(operator(), FreezeScope::All, "now".into()).await;
     assert!(frozen.unwrap().changed);

@@ -364,7 +364,7 @@ async fn a_repeated_request_meets_the_freeze() {
     let reply = s.ask(request.clone()).await;
     assert_eq!(reply.shares, [ShareResult::Refused(Refusal::Frozen)]);
     assert_eq!(s.count("frozen"), 1);
-    s.c.thaw(operator(), FreezeScope::All, why()).await.unwrap();
+    decide(&s.c, THAW).await.unwrap();
     let reply = s.ask(request).await;
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
 }

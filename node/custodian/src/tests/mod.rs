@@ -20,6 +20,9 @@ use people::{account_of, chat_at, introduce, public, signer};
 use quorate_authz::grant::{Action, ChatRange, Claims, Grant, GrantHash};
 use quorate_authz::identity::{account_id, device_id};
 use quorate_authz::membership::chat_id;
+use quorate_authz::officers::{
+    Act, ApprovedCustodian, KeyHash, ShredKey, ThawScope, testkit as kit,
+};
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
@@ -27,7 +30,7 @@ use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
 use quorate_core::types::*;
-use quorate_custody::{Custody, KeyKind, Operator, ShredOutcome};
+use quorate_custody::{Custody, KeyKind, Operator};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
@@ -292,6 +295,34 @@ impl Bench {
         self.start_with(node, vault);
     }
 
+    /// Officers 1 to 3 approve home `ae`, the trust directory as it is now, and the policy.
+    fn first_statements(&self, node: NodeId) -> Vec<quorate_authz::envelope::Envelope> {
+        if !quorate_custody::approved_policies(&self.shared.state.lock().unwrap().0)
+            .unwrap()
+            .is_empty()
+        {
+            return Vec::new();
+        }
+        let mut approvals = vec![kit::approve_home("ae", "Home LLC", HOME_CA)];
+        approvals.extend(
+            self.around
+                .authorities()
+                .into_iter()
+                .map(|(record, _)| Act::ApproveAuthority { record }),
+        );
+        let mut all = self.around.custodians();
+        if !all.is_empty() {
+            all.push(neighbour(self.place.custodian.clone()));
+            let all = all.into_iter().map(|c| {
+                (c.id, ApprovedCustodian { entity: c.entity, identity: KeyHash(c.identity) })
+            });
+            approvals.push(Act::ApproveCustodians { custodians: all.collect() });
+        }
+        approvals.push(kit::approve_policy(&policy()));
+        kit::keyring(self.place.deployment, &self.place.custodian)
+            .set_up(approvals, self.clocks[&node].load(Ordering::SeqCst))
+    }
+
     fn start_with(&self, node: NodeId, vault: Vault) {
         let clock = self.clocks[&node].clone();
         let believed = self.around.clone();
@@ -311,7 +342,7 @@ impl Bench {
             provider: None,
             options: CustodianOptions {
                 tick: Duration::from_millis(20),
-                policies: vec![policy().canonical()],
+                first_statements: self.first_statements(node),
                 rewraps_per_tick: REWRAPS_PER_TICK,
                 drop_after: Duration::from_millis(200),
                 handover_max: self.handover_max,
@@ -575,4 +606,23 @@ async fn released(
 
 fn operator() -> Operator {
     Operator { name: "olga".into(), certificate: [7; 32] }
+}
+
+fn signed_by_quorum(c: &Custodian, act: Act) -> quorate_authz::envelope::Envelope {
+    kit::keyring(c.place().deployment, &c.place().custodian).decide(
+        act,
+        "agreed",
+        rand::random(),
+        c.now(),
+    )
+}
+
+async fn decide(c: &Custodian, act: Act) -> Result<Recorded<String>, OperatorProblem> {
+    c.hand_in(operator(), signed_by_quorum(c, act)).await
+}
+
+const THAW: Act = Act::Thaw { scope: ThawScope::All };
+
+fn shred(keys: &[KeyRef]) -> Act {
+    Act::Shred { keys: keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect() }
 }

@@ -24,17 +24,18 @@ pub(super) fn public_of(n: u8) -> OfficerKey {
     OfficerKey(officer_key(n).public())
 }
 
-/// Officers 1 to 3, two of whom must agree.
-pub(super) fn first() -> Envelope {
+/// Other officers than those who signed the first statements.
+fn other_officers() -> Envelope {
     let officer = |n| Officer { name: format!("officer {n}"), public: public_of(n) };
     let statement = Statement::Bootstrap(Bootstrap {
         custodian: place().custodian,
-        officers: (1..=3).map(officer).collect(),
+        officers: (4..=6).map(officer).collect(),
         quorum: 2,
         floor: None,
         waits: None,
+        recovery: None,
     });
-    signed(&statement, &[1, 2, 3])
+    signed(&statement, &[4, 5, 6])
 }
 
 fn thaw_proposed_by(by: &[u8]) -> Envelope {
@@ -66,11 +67,8 @@ async fn once_there_are_officers_an_operator_alone_stops_everything_and_starts_n
     let c = bench.node(1);
     let home = Home::meet(&c).await;
     stored(&c, home.store(&[1], None)).await;
-    assert!(c.officers().unwrap().value.0.is_none());
-    let done = c.hand_in(operator(), first()).await.unwrap();
-    assert_eq!(done.value, "3 officers, 2 of them must agree");
     c.freeze(operator(), FreezeScope::All, "seizure".into()).await.unwrap();
-    let alone = c.thaw(operator(), FreezeScope::All, "over".into()).await;
+    let alone = c.hand_in(operator(), thaw_proposed_by(&[7, 8])).await;
     assert!(matches!(alone, Err(OperatorProblem::Refused(_))), "{alone:?}");
 
     let paper = thaw_proposed_by(&[1]);
@@ -97,13 +95,16 @@ async fn once_there_are_officers_an_operator_alone_stops_everything_and_starts_n
 async fn a_configured_policy_is_left_to_the_officers() {
     let bench = Bench::without_nodes(1, Duration::ZERO);
     bench.lead(1);
-    let command =
-        Command::Officers(quorate_custody::Officers { operator: operator(), statement: first() });
+    let command = Command::Officers(quorate_custody::Officers {
+        operator: operator(),
+        statement: other_officers(),
+    });
     let bytes = quorate_custody::Proposal::new(T0, vec![command], &mut rand::rng()).encode();
     OneLog(1, bench.shared.clone()).propose(bytes).await.unwrap();
     bench.start(1);
     let sealing = || bench.node(1).status().unwrap().overview.sealing.is_some();
     bench.until(sealing).await;
+    bench.until(|| rotation::entries(&bench).iter().filter(|e| !e.done).count() == 2).await;
     let size = bench.log_size();
     tokio::time::sleep(Duration::from_millis(300)).await;
     let overview = bench.node(1).status().unwrap().overview;
@@ -117,7 +118,6 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
     let c = bench.node(1);
     let home = Home::meet(&c).await;
     stored(&c, home.store(&[1], None)).await;
-    c.hand_in(operator(), first()).await.unwrap();
     let order = Statement::Order(Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
@@ -160,7 +160,7 @@ async fn a_statement_over_its_limits_is_not_even_proposed() {
     let refused = c.hand_in(operator(), huge).await;
     assert!(matches!(refused, Err(OperatorProblem::Invalid(_))), "{refused:?}");
     assert_eq!(bench.log_size(), before);
-    let unread = Envelope { payload: "{}".into(), signatures: first().signatures };
+    let unread = Envelope { payload: "{}".into(), signatures: other_officers().signatures };
     let refused = c.hand_in(operator(), unread).await;
     assert!(matches!(refused, Err(OperatorProblem::Refused(_))), "{refused:?}");
     assert_eq!(bench.log_size(), before + 1, "what was refused stands in the log");

@@ -10,7 +10,7 @@ use quorate_authz::identity::{
 use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
-use quorate_custody::{Chained, Command, Effect, RegisterAuthority, RegisterHome};
+use quorate_custody::{Chained, Command, Effect, Officers};
 
 pub(super) fn signer(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut [n; 32]))
@@ -153,20 +153,14 @@ pub(super) async fn applied(c: &Custodian, command: Command) {
     assert!(fine, "{:?}", told.effect);
 }
 
-/// Makes the authority, the home, the account of device 1 and its chat known, all of `at_ms`.
+/// Makes the authority, the account of device 1 and its chat known, all of `at_ms`.
 pub(super) async fn introduce(c: &Custodian, at_ms: u64) {
-    let reason = || "known to its officers".to_owned();
-    let authority =
-        RegisterAuthority { operator: operator(), reason: reason(), record: bank_since(at_ms) };
-    applied(c, Command::RegisterAuthority(authority)).await;
-    let home = RegisterHome {
-        operator: operator(),
-        reason: reason(),
-        home: HomeId::new("ae").unwrap(),
-        entity: "Home LLC".into(),
-        ca: HOME_CA,
-    };
-    applied(c, Command::RegisterHome(home)).await;
+    let act = Act::ApproveAuthority { record: bank_since(at_ms) };
+    applied(
+        c,
+        Command::Officers(Officers { operator: operator(), statement: signed_by_quorum(c, act) }),
+    )
+    .await;
     applied(c, of_account_chain(founded_at(at_ms, 1, 20 * DAY))).await;
     applied(c, of_chat_chain(Source::Client, chat_at(at_ms, 1, 9))).await;
 }

@@ -34,6 +34,6 @@ async fn a_share_that_rots_or_goes_on_a_nodes_disk_is_in_its_status() {
     .await;
     // What was destroyed in all form is not missed.
     let keys = [2, 3].map(|n| KeyRef { chat: chat(), key_id: key(n) });
-    c.shred(operator(), keys.into(), "gone".into()).await.unwrap();
+    decide(&c, shred(&keys)).await.unwrap();
     b.until(|| said(&c).is_none()).await;
 }

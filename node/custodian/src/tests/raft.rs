@@ -9,6 +9,7 @@ use quorate_net::peer::{
     PeerClient, PeerClientOptions, PeerServer, PeerTarget, ServerOptions, services,
 };
 use quorate_net::pki::Entity;
+use quorate_net::pki::approvals;
 use quorate_net::pki::testkit::{certs, entity, trust};
 use quorate_raft::cluster::{Cluster, ClusterOptions};
 use quorate_raft::storage::{Storage, StorageOptions};
@@ -49,7 +50,6 @@ async fn node(
     let server = PeerServer::new(trust.clone(), certs.clone(), ServerOptions::default());
     let client = PeerClient::new(trust, certs, PeerClientOptions::default());
     server.serve(listener, stop.clone());
-    std::fs::write(ch.node_dir(n).join("policy.toml"), POLICY).unwrap();
     let config = Config::load(&ch.config_path(n)).unwrap();
     let storage = StorageOptions { store: StoreKind::Redb, ..StorageOptions::default() };
     let storage = Storage::open(&config.data_dir, storage).unwrap();
@@ -83,6 +83,22 @@ impl World {
         let ae = make(ClusterRole::Home, "ae", 4);
         let (is, br) =
             (make(ClusterRole::Custodian, "is", 1), make(ClusterRole::Custodian, "br", 1));
+        let facts = quorate_net::pki::facts(&trust(&ch, &[&ae, &is, &br]), &ae.descriptor);
+        let file = quorate_core::policy::load(POLICY, &facts).unwrap();
+        let policy = &file.policies["default"].policy;
+        let actions = vec![
+            approvals::approve_home(&ae.descriptor).unwrap(),
+            approvals::approve_policy(policy, &file, &facts),
+        ];
+        let signed =
+            kit::keyring(place().deployment, &place().custodian).set_up(actions, system_clock()());
+        for n in 1..=3 {
+            std::fs::write(
+                ch.node_dir(n).join(approvals::FIRST_STATEMENTS_FILE),
+                serde_json::to_vec(&signed).unwrap(),
+            )
+            .unwrap();
+        }
         let mut listeners = Vec::new();
         let mut all = BTreeMap::new();
         for n in 1..=3 {
@@ -96,16 +112,7 @@ impl World {
             home.set_address(target(n), all[&n].clone());
             nodes.insert(n, node(n, listener, &all, &ch, &[&ae, &is, &br]).await);
         }
-        let facts = trust(&ch, &[&ae, &is, &br]);
-        let config = Config::load(&ch.config_path(1)).unwrap();
-        let canonical = policies(&config, &facts).unwrap();
-        Self {
-            _dir: dir,
-            nodes,
-            home,
-            policy: Policy::from_canonical(&canonical[0]).unwrap().id(),
-            log: ch.descriptor.log_key.unwrap().0,
-        }
+        Self { _dir: dir, nodes, home, policy: policy.id(), log: ch.descriptor.log_key.unwrap().0 }
     }
 
     /// Asks as a home does: follows the leader, waits while the cluster is busy.
@@ -138,7 +145,9 @@ impl World {
         let Place { deployment, custodian } = place();
         s.verify(&deployment, &custodian, &self.log, system_clock()()).unwrap();
         let leader = loop {
-            match self.nodes.values().find(|n| n.custodian.serves()) {
+            match self.nodes.values().find(|n| {
+                n.custodian.serves() && !n.custodian.status().unwrap().overview.policies.is_empty()
+            }) {
                 Some(n) => break &n.custodian,
                 None => tokio::time::sleep(Duration::from_millis(100)).await,
             }

@@ -1,7 +1,7 @@
 //! The trust directory of a custodian with officers: an operator puts descriptors there, and
 //! nothing follows until a quorum approved them.
 
-use super::officers::{first, public_of, signed};
+use super::officers::{public_of, signed};
 use super::people::bank;
 use super::rotation::entries;
 use super::*;
@@ -96,7 +96,6 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
         known.is_some() && all.iter().all(|t| t.state == TrustedState::InEffect)
     };
     bench.until(registered).await;
-    c.hand_in(operator(), first()).await.unwrap();
     assert!(matches!(looks_up(&c, "ae").await, CustodianReply::Lookup(_)));
 
     dir.home("zz", [0xcb; 32]);

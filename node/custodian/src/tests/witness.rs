@@ -194,13 +194,12 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
         let log = Log::load(&state.0).unwrap();
         LogHead { log: custodian_id("ch"), size: log.size(), root: LogRoot(log.root()) }
     };
-    let why = || "restored from an image".to_owned();
-    let accepted = ch.c.accept_head(operator(), head(&ch), why()).await;
+    let accepted = decide(&ch.c, Act::AcceptHead { head: head(&ch) }).await;
     assert!(accepted.unwrap().changed);
     assert_eq!(ch.c.status().unwrap().closed, None);
     // The others cosign its new history when their people accepted it, too.
     let now = head(&ch);
-    let accepted = is.c.accept_head(operator(), now.clone(), why()).await;
+    let accepted = decide(&is.c, Act::AcceptHead { head: now.clone() }).await;
     assert!(accepted.unwrap().changed);
     ch.tell("account", &founded(2)).await.unwrap();
     let by = |site: &Site, name: &str| {

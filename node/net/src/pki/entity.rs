@@ -5,7 +5,7 @@
 //!  DIR/ca.crt ca.key identity.key statement.key descriptor.json authority.crt authority.key trust/   (an authority)
 //!  DIR/node-N/ node.crt node.key ca.crt root.key descriptor.json trust/ config.toml
 //!              (home: client-plane.crt client-plane.key policy.toml)
-//!              (custodian: log.key witness.key, policy.toml once approved)
+//!              (custodian: log.key witness.key)
 //! ```
 //!
 //! Only a node's directory is copied to its machine, so `ca.key` and `identity.key` stay offline.
@@ -451,7 +451,7 @@ impl Entity {
             trust: Trust {
                 own: "descriptor.json".into(),
                 dir: "trust".into(),
-                policy: Some("policy.toml".into()),
+                policy: (self.descriptor.role == ClusterRole::Home).then(|| "policy.toml".into()),
             },
             nodes: all.to_vec(),
             store: Store { kind: store },

@@ -9,6 +9,7 @@
 //! cluster that its SAN URI names, so a custodian cannot impersonate a home. The peer plane
 //! requires mutual TLS 1.3 with X25519MLKEM768 (draft-ietf-tls-ecdhe-mlkem), without fallback.
 
+pub mod approvals;
 pub mod attest;
 pub mod ca;
 pub mod descriptor;

@@ -44,7 +44,8 @@ pub enum LayoutError {
     /// Bad host or store in the topology's options.
     #[error("topology options: {0}")]
     Option(String),
-    /// No free ports.
+    #[error("the officers cannot approve the topology: {0}")]
+    Approvals(String),
     #[error(
         "no free TCP ports between {PORT_FIRST} and {PORT_LAST} on {0}; stop what listens there, or set options.base_port"
     )]
@@ -122,6 +123,9 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         }
     }
     let layout = Layout { deployment, dir: dir.clone(), clusters, authorities };
+    let descriptors: Vec<_> = entities.into_iter().map(|entity| entity.descriptor).collect();
+    super::officers::appoint(&layout, &descriptors, &topology.policy_toml)
+        .map_err(|e| LayoutError::Approvals(e.to_string()))?;
     let text = toml::to_string(&layout).expect("a layout is plain strings and numbers");
     files::create(&dir.join("layout.toml"), text.as_bytes(), Access::Public)?;
     Ok(layout)
@@ -244,7 +248,7 @@ fn entity_of(
             home: (role == ClusterRole::Home).then_some(home),
         },
     )?;
-    for node in &layouts {
+    for node in layouts.iter().filter(|_| role == ClusterRole::Home) {
         let policy = entity.node_dir(node.id).join("policy.toml");
         files::replace(&policy, topology.policy_toml.as_bytes(), Access::Public)?;
     }

@@ -5,6 +5,7 @@
 
 pub mod layout;
 pub mod liar;
+mod officers;
 
 pub use quorate_net::topology;
 

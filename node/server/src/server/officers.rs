@@ -27,7 +27,11 @@ fn roster_view(roster: &Roster) -> RosterView {
         name: o.name.clone(),
         public: o.public.to_string(),
     };
-    RosterView { quorum: roster.quorum(), officers: roster.officers().iter().map(one).collect() }
+    RosterView {
+        version: roster.version(),
+        quorum: roster.quorum(),
+        officers: roster.officers().iter().map(one).collect(),
+    }
 }
 
 fn auditor_view(a: &Auditor) -> AuditorView {

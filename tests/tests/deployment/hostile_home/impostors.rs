@@ -102,7 +102,7 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let real = Hostile::new(&world);
     let alice = real.enrolled();
     let chat = chat_id(&real.chat(&alice));
-    let officers = Officers::installed(&world, "ch");
+    let officers = Officers::new(&world);
 
     let made = world.scratch().join("zz");
     let (dir, deployment) = (made.to_str().unwrap(), real.deployment.to_string());
@@ -120,7 +120,7 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     }
     let waits = eventually(WAIT, || {
         let list = world.quorate_ok(&["officer", "list", "ch"]);
-        anyhow::ensure!(list.contains("WAITS FOR OFFICERS: home zz of Olga Ltd"), "{list}");
+        anyhow::ensure!(list.contains("WAITING FOR OFFICERS: home zz of Olga Ltd"), "{list}");
         Ok(list)
     });
     assert!(waits.unwrap().contains("in effect: home ae of Home"));

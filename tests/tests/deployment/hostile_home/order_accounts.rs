@@ -1,7 +1,7 @@
 //! An order that names an account, in the hands of a home that says the account was in more chats.
 
 use super::super::officers::{Officers, refused};
-use super::super::orders::{appoint, approve};
+use super::super::orders::approve;
 use super::super::world::{World, topology};
 use super::taken::{Dealt, Hostile, Person, draw, home, share};
 use quorate_authz::membership::chat_id;
@@ -103,9 +103,7 @@ fn submitted(world: &World, of: &Person) -> (OrderId, [(&'static str, PathBuf); 
     let (ruling, court) = (ruling.to_str().unwrap(), court.to_str().unwrap());
     world.quorate_ok(&["order", "recipient-key", "--out", court]);
     let mut o = Officers::new(world);
-    let public = ["anna", "bo", "cy"].map(|n| format!("{n}={}", o.key(n)));
     o.key("clerk");
-    appoint(world, &o, "ch", &public);
     let (account, recipient) = (of.account.to_string(), format!("{court}.pub"));
     let mut open = vec!["order", "open", "ch", "--key", o.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);

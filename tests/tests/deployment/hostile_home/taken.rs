@@ -11,14 +11,12 @@ use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::types::{
     AccountId, AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyId, Nonce,
     PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash, codec,
 };
-use quorate_custodian_node::policies;
-use quorate_net::config::{ClusterRole, Config};
+use quorate_net::config::ClusterRole;
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
 use quorate_net::pki::{CertSource, Entity, TrustStore};
@@ -96,10 +94,14 @@ impl<'a> Hostile<'a> {
         let trust = trust_of(dir);
         let authority = Entity::open(&world.dir().join("id-ee")).unwrap();
         let mut seed = authority.statement_key().unwrap().to_bytes();
-        let of_ch = world.d.node(&node("ch", 1)).config.clone();
-        let canonical =
-            policies(&Config::load(&of_ch).unwrap(), &trust_of(of_ch.parent().unwrap()));
-        let policy = Policy::from_canonical(&canonical.unwrap()[0]).unwrap();
+        let of_home = world.d.layout.home().nodes[0].config.parent().unwrap();
+        let (known, text) =
+            (trust_of(of_home), std::fs::read_to_string(of_home.join("policy.toml")));
+        let file = quorate_core::policy::load(
+            &text.unwrap(),
+            &quorate_net::pki::facts(&known, known.own()),
+        );
+        let policy = file.unwrap().policies["default"].policy.clone();
         let options = PeerClientOptions::default();
         let client = world.wait(async { PeerClient::new(trust, certs.unwrap(), options) });
         Self {

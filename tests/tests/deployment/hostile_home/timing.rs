@@ -69,18 +69,15 @@ fn a_freeze_between_check_and_commit_wins() {
     let h = Hostile::new(&world);
     let (person, ch, chat, key_id) = dealt(&h);
     let good = h.grant(&person, h.claims(&person, chat));
-    let officers = |what: &str| {
-        world.quorate_ok(&["custodian", what, "ch", "--reason", "a court asks"]);
-    };
     let told = std::thread::scope(|s| {
         s.spawn(|| {
             std::thread::sleep(Duration::from_secs(1));
-            officers("freeze");
+            world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
         });
         ch.release(&h, &good, chat, key_id).map(|_| ())
     });
     assert_eq!(told, Err(Refusal::Frozen));
-    officers("thaw");
+    world.decide("ch", &["thaw"]);
     let opened = ch.release(&h, &good, chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
 }

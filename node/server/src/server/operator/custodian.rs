@@ -6,22 +6,18 @@ use crate::server::state::NodeState;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use quorate_core::types::LogHead;
 use quorate_custodian_node::{Custodian, Recorded};
 use quorate_http::input::JsonBody;
 use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_protocol::api::keys::{KeysDone, KeysStep, KeysView};
 use quorate_protocol::api::officers::*;
 use quorate_protocol::api::operator::*;
-use quorate_protocol::peer::{FreezeScope, KeyRef};
+use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;
 
 pub fn routes() -> Router<Arc<NodeState>> {
     Router::new()
         .route("/v1/freeze", post(freeze))
-        .route("/v1/thaw", post(thaw))
-        .route("/v1/shred", post(shred))
-        .route("/v1/accept-head", post(accept_checkpoint))
         .route("/v1/keys", get(show_keys))
         .route("/v1/keys/open", post(|n, by, body| keys(n, by, body, KeysStep::Open)))
         .route("/v1/keys/rotate", post(|n, by, body| keys(n, by, body, KeysStep::Rotate)))
@@ -47,45 +43,6 @@ async fn freeze(node: ThisNode, by: Caller, JsonBody(request): Body<FreezeReques
     let recorded = custodian(&node)?.freeze(by.0, scope, reason).await.map_err(to_failure)?;
     let detail = format!("{} is frozen: no share of it is released here", format_scope(scope));
     confirm_restriction(detail, recorded)
-}
-
-async fn thaw(node: ThisNode, by: Caller, JsonBody(request): Body<FreezeRequest>) -> Reply {
-    let (scope, reason) = (parse_scope(&request.scope)?, check_reason(request.reason)?);
-    let recorded = custodian(&node)?.thaw(by.0, scope, reason).await.map_err(to_failure)?;
-    let scope = format_scope(scope);
-    let detail = match &recorded.waits {
-        None => format!("{scope} is not frozen"),
-        Some(missing) => format!("the thaw of {scope} is decided and not in effect yet: {missing}"),
-    };
-    confirm_entry(detail, recorded)
-}
-
-async fn shred(node: ThisNode, by: Caller, JsonBody(request): Body<ShredRequest>) -> Reply {
-    let count = request.keys.len();
-    if !(1..=SHRED_KEYS_MAX).contains(&count) {
-        let detail = format!("keys has {count} items, it must have 1 to {SHRED_KEYS_MAX}");
-        return Err(problem::BODY_INVALID.because(detail));
-    }
-    let mut keys = Vec::new();
-    for key in &request.keys {
-        keys.push(KeyRef { chat: parse("chat", &key.chat)?, key_id: parse("key", &key.key_id)? });
-    }
-    let recorded = custodian(&node)?
-        .shred(by.0, keys, check_reason(request.reason)?)
-        .await
-        .map_err(to_failure)?;
-    let outcomes: Vec<_> = recorded.value.iter().map(|o| format!("{o:?}").to_lowercase()).collect();
-    confirm_restriction(format!("shares: {}", outcomes.join(", ")), recorded)
-}
-
-async fn accept_checkpoint(node: ThisNode, by: Caller, body: Body<AcceptHeadRequest>) -> Reply {
-    let AcceptHeadRequest { log, size, root, reason } = body.0;
-    let head = LogHead { log: parse("log", &log)?, size, root: parse("root", &root)? };
-    let recorded = custodian(&node)?
-        .accept_head(by.0, head, check_reason(reason)?)
-        .await
-        .map_err(to_failure)?;
-    confirm_entry(format!("the log of {log} goes on from entry {size}"), recorded)
 }
 
 async fn show_keys(node: ThisNode) -> Reply<KeysView> {
@@ -138,17 +95,13 @@ fn not_submitted(kind: &str, id: &str) -> Failure {
     problem::NOT_SUBMITTED.because(format!("{kind} {id} was never submitted here"))
 }
 
-fn confirm_entry<T>(detail: String, recorded: Recorded<T>) -> Reply {
-    let (entry, index) = (Some(recorded.entry), Some(recorded.position.index));
-    Ok(Json(OperatorDone { detail, entry, index, waits: recorded.waits }))
-}
-
 /// A restriction takes effect at once. Only its confirmation waits for cosignatures.
 fn confirm_restriction<T>(mut detail: String, recorded: Recorded<T>) -> Reply {
     if let Some(missing) = &recorded.waits {
         detail += &format!("; not confirmed yet: {missing}");
     }
-    confirm_entry(detail, recorded)
+    let (entry, index) = (Some(recorded.entry), Some(recorded.position.index));
+    Ok(Json(OperatorDone { detail, entry, index, waits: recorded.waits }))
 }
 
 fn check_reason(text: String) -> HttpResult<String> {

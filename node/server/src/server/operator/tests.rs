@@ -117,8 +117,6 @@ async fn bad_input_and_refusals_are_problems() {
         ("/v1/freeze", r#"{"scope":"everything","reason":"x"}"#, "body_invalid"),
         ("/v1/freeze", r#"{"scope":"all","reason":""}"#, "body_invalid"),
         ("/v1/freeze", r#"{"scope":"all"}"#, "body_invalid"),
-        ("/v1/shred", r#"{"keys":[],"reason":"x"}"#, "body_invalid"),
-        ("/v1/shred", r#"{"keys":[{"chat":"1","key_id":"2"}],"reason":"x"}"#, "body_invalid"),
         ("/v1/cluster/add-node", r#"{"node":-1,"address":"h:1"}"#, "body_invalid"),
         ("/v1/cluster/add-node", "{", "json_invalid"),
         ("/v1/cluster/remove-node", r#"{"node":2}"#, "invalid"),
