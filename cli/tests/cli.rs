@@ -461,6 +461,6 @@ fn a_grant_that_is_over_is_signed_anew_once() {
     let before = s.home.shared.requests.load(Ordering::SeqCst);
     let (code, _, err) = s.run(&["message", "send", &chat, "three"]);
     assert_eq!(code, 7, "{err}");
-    assert!(err.starts_with("error: the grant's time is over"), "{err}");
+    assert!(err.starts_with("error: the grant has expired"), "{err}");
     assert_eq!(s.home.shared.requests.load(Ordering::SeqCst), before + 2);
 }

@@ -294,7 +294,7 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
     }
     let expire = shared.faults.expire_every.load(Ordering::SeqCst);
     if expire > 0 && shared.requests.load(Ordering::SeqCst).is_multiple_of(expire) {
-        let over = problem(401, "grant_expired", "the grant's time is over", None);
+        let over = problem(401, "grant_expired", "the grant has expired", None);
         return Ok(Err(over));
     }
     if let ["chats", chat, rest @ ..] = path.as_slice()

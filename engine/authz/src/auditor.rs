@@ -1,62 +1,48 @@
-//! Auditors: whoever a custodian's officers let read its log's entries and openings.
+//! Auditors, whom a custodian's officers admit to read log entries and disclosed fields.
 //!
-//! The officers admit an Ed25519 key until some day. Its holder signs
-//! short-lived tokens with it, for one custodian each: a JWS like a grant's
-//! ([`grant`](super::grant)) with a `typ` of its own. A token read off at one
-//! custodian opens nothing at another, and no token opens a key anywhere.
-//!
-//! ```text
-//!  AuditorToken::parse ──▶ decide_auditor(the admitted key, time) ──▶ entries and openings, read
-//! ```
+//! The officers admit an Ed25519 key until a given date. The auditor signs short-lived tokens with
+//! it: a JWS like a [`grant`](super::grant), with its own `typ`. Each token names one custodian,
+//! which therefore cannot replay it at another. No token releases a share.
 
-use super::grant::GrantRefusal;
-use super::jws;
+pub use quorate_core::refusal::AuditorRefusal;
+
+use crate::jws::{self, Token};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::sign::{SIGNATURE_LEN, SigningKey};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::refusal::{GrantRefusal, require};
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, PublicKey, WallMs};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
-/// The only `typ`.
-pub const AUDITOR_TYP: &str = "quorate-auditor+jwt";
-/// Longest token, in bytes of its compact form.
+const AUDITOR_TYP: &str = "quorate-auditor+jwt";
+/// Maximum length of a token's compact form.
 pub const AUDITOR_BYTES_MAX: usize = 4 << 10;
-/// Longest life of a token, in seconds.
+/// Maximum lifetime of a token.
 pub const AUDITOR_LIFE_S_MAX: u64 = 900;
-/// Longest that a key stays admitted, in milliseconds: 400 days, a yearly audit and its delays.
+/// Maximum admission period: enough for a yearly audit that runs late.
 pub const ADMISSION_MS_MAX: u64 = 400 * 24 * 3600 * 1000;
-/// Most auditors that a custodian admits at once.
+/// Maximum number of auditors admitted to one custodian at a time.
 pub const AUDITORS_MAX: usize = 64;
-/// Longest name, in bytes.
 pub const AUDITOR_NAME_BYTES_MAX: usize = 64;
 
-/// The id of an auditor's key: the hash of its public part.
 pub fn auditor_id(public: &PublicKey) -> AuditorId {
     AuditorId(blake3::derive_key(labels::AUDITOR_ID, &public.0))
 }
 
-/// A key as officers admit it.
+/// An auditor's key, as admitted by the officers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Auditor {
-    /// What it is called in lists.
     pub name: String,
-    /// Its public part.
     pub public: PublicKey,
-    /// It counts until then.
     pub expires_ms: WallMs,
 }
 
 impl Auditor {
-    /// Its id.
     pub fn id(&self) -> AuditorId {
         auditor_id(&self.public)
     }
 
-    /// Whether it can be admitted at `now_ms`.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Checks that the auditor can be admitted at `now_ms`.
     pub fn check(&self, now_ms: WallMs) -> Result<(), String> {
         let named = (1..=AUDITOR_NAME_BYTES_MAX).contains(&self.name.len());
         if !named || self.name.chars().any(char::is_control) {
@@ -67,166 +53,85 @@ impl Auditor {
         if !(1..=ADMISSION_MS_MAX).contains(&life_ms) {
             let days = ADMISSION_MS_MAX / 86_400_000;
             return Err(format!(
-                "an auditor is admitted for {days} days at most, and not until a day gone by"
+                "an auditor's admission must expire in the future, in {days} days at most"
             ));
         }
         Ok(())
     }
 }
 
-macro_rules! refusals {
-    ($($(#[$doc:meta])* $name:ident, $code:literal, $text:literal;)+) => {
-        /// Why a token shows nobody anything.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(rename_all = "snake_case")]
-        pub enum AuditorRefusal {
-            $($(#[$doc])* #[doc = $text] $name),+
-        }
-
-        impl AuditorRefusal {
-            /// All of them, in the order they are checked.
-            pub const ALL: &[Self] = &[$(Self::$name),+];
-
-            /// The stable code of the reason.
-            pub fn code(self) -> &'static str {
-                match self { $(Self::$name => $code),+ }
-            }
-            /// What is wrong and what to do.
-            pub fn text(self) -> &'static str {
-                match self { $(Self::$name => $text),+ }
-            }
-        }
-    };
-}
-
-refusals! {
-    Malformed, "auditor_malformed", "the token is not of the documented form";
-    OtherDeployment, "auditor_other_deployment", "the token is for another deployment";
-    OtherCustodian, "auditor_other_custodian", "the token is for another custodian";
-    Unknown, "auditor_unknown", "this custodian's officers have not admitted this key, or have dismissed it";
-    Ended, "auditor_ended", "the key's time is over; the officers may admit it again";
-    Signature, "auditor_signature", "the token's signature does not hold for its key";
-    NotYetValid, "auditor_not_yet", "the token's nbf lies ahead of the custodian's clock; check the clocks";
-    Expired, "auditor_expired", "the token's time is over; sign a new one";
-}
-
-impl fmt::Display for AuditorRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl std::error::Error for AuditorRefusal {}
-
-/// What a token says, field by field as its payload has them.
+/// The payload of an auditor's token. Times are Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditorClaims {
-    /// The deployment it is good for.
     #[serde(rename = "dep", deserialize_with = "jws::canonical")]
     pub deployment: DeploymentId,
-    /// The only custodian that takes it.
+    /// The only custodian that accepts the token.
     #[serde(rename = "aud")]
     pub custodian: CustodianId,
-    /// Not before, Unix seconds.
     #[serde(rename = "nbf")]
     pub not_before_s: u64,
-    /// Not from this time on, Unix seconds; at most [`AUDITOR_LIFE_S_MAX`] later.
+    /// Exclusive; at most [`AUDITOR_LIFE_S_MAX`] after `not_before_s`.
     #[serde(rename = "exp")]
     pub expires_s: u64,
 }
 
 impl AuditorClaims {
-    fn check(&self) -> Result<(), AuditorRefusal> {
-        let life_s = self.expires_s.checked_sub(self.not_before_s);
-        match life_s.is_some_and(|s| (1..=AUDITOR_LIFE_S_MAX).contains(&s)) {
-            true => Ok(()),
-            false => Err(AuditorRefusal::Malformed),
-        }
+    fn check(&self) -> Result<(), GrantRefusal> {
+        jws::check_lifetime(self.not_before_s, self.expires_s, AUDITOR_LIFE_S_MAX)
     }
 }
 
-/// A token of valid form. Whether it shows anything, [`decide_auditor`] says.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuditorToken {
-    auditor: AuditorId,
-    claims: AuditorClaims,
-    compact: String,
-    signature: [u8; SIGNATURE_LEN],
-}
+/// A well-formed token. [`decide_auditor`] verifies it.
+pub type AuditorToken = Token<AuditorId, AuditorClaims>;
 
 impl AuditorToken {
-    /// Signs `claims` with an auditor's key.
-    ///
-    /// # Errors
-    /// [`AuditorRefusal::Malformed`] when nobody would accept the claims.
+    /// Signs `claims` with an auditor's key, unless they are malformed.
     pub fn sign(key: &SigningKey, claims: AuditorClaims) -> Result<Self, AuditorRefusal> {
-        claims.check()?;
-        let auditor = auditor_id(&PublicKey(key.public()));
-        let (compact, signature) = jws::sign(key, AUDITOR_TYP, &auditor, &claims);
-        Ok(Self { auditor, claims, compact, signature })
+        claims.check().map_err(|_| AuditorRefusal::Malformed)?;
+        Ok(Self::issue(key, AUDITOR_TYP, auditor_id(&PublicKey(key.public())), claims))
     }
 
     /// Reads a compact serialization of at most [`AUDITOR_BYTES_MAX`].
-    ///
-    /// # Errors
-    /// [`AuditorRefusal::Malformed`].
     pub fn parse(compact: &str) -> Result<Self, AuditorRefusal> {
-        Self::read(compact).map_err(|_| AuditorRefusal::Malformed)
+        Self::read(compact, AUDITOR_BYTES_MAX, AUDITOR_TYP, AuditorClaims::check)
+            .map_err(|_| AuditorRefusal::Malformed)
     }
 
-    fn read(compact: &str) -> Result<Self, GrantRefusal> {
-        let (auditor, claims, signature) =
-            jws::read::<AuditorId, AuditorClaims>(compact, AUDITOR_BYTES_MAX, AUDITOR_TYP)?;
-        claims.check().map_err(|_| GrantRefusal::Payload)?;
-        let signature = jws::signature(&signature)?;
-        Ok(Self { auditor, claims, compact: compact.to_owned(), signature })
-    }
-
-    /// The key that says it signed.
+    /// Returns the claimed signer.
     pub fn auditor(&self) -> &AuditorId {
-        &self.auditor
-    }
-    /// The text to send.
-    pub fn compact(&self) -> &str {
-        &self.compact
+        &self.signer
     }
 }
 
-/// Where a token is shown.
+/// The state of the custodian that a token is presented to.
 #[derive(Clone, Copy, Debug)]
 pub struct AuditorShown<'a> {
-    /// The deployment this custodian is in.
     pub deployment: &'a DeploymentId,
-    /// This custodian.
     pub custodian: &'a CustodianId,
-    /// The key with the token's id, if it is admitted here.
+    /// The auditor that the token names, if admitted here.
     pub admitted: Option<&'a Auditor>,
-    /// The custodian's time.
     pub now_ms: WallMs,
 }
 
-/// Decides whether whoever shows a token may read entries and openings.
+/// Decides whether a token's bearer may read entries and disclosed fields.
 ///
 /// # Errors
-/// [`AuditorRefusal`], the first that holds in the order of [`AuditorRefusal::ALL`].
+/// The first refusal that applies, in the order of [`AuditorRefusal::ALL`].
 pub fn decide_auditor(
     token: &AuditorToken,
     shown: &AuditorShown<'_>,
 ) -> Result<(), AuditorRefusal> {
     use AuditorRefusal as R;
     let claims = &token.claims;
-    let refuse = |hit: bool, why| if hit { Err(why) } else { Ok(()) };
-    refuse(claims.deployment != *shown.deployment, R::OtherDeployment)?;
-    refuse(claims.custodian != *shown.custodian, R::OtherCustodian)?;
+    require(claims.deployment == *shown.deployment, R::OtherDeployment)?;
+    require(claims.custodian == *shown.custodian, R::OtherCustodian)?;
     let key = shown.admitted.ok_or(R::Unknown)?;
-    refuse(key.id() != token.auditor, R::Unknown)?;
-    refuse(shown.now_ms >= key.expires_ms, R::Ended)?;
-    let held = jws::holds(&token.compact, &token.signature, &key.public.0);
-    refuse(!held, R::Signature)?;
-    let (begins_s, ends_s) = (claims.not_before_s, claims.expires_s);
-    refuse(shown.now_ms < begins_s.saturating_mul(1000), R::NotYetValid)?;
-    refuse(shown.now_ms >= ends_s.saturating_mul(1000), R::Expired)
+    require(key.id() == token.signer, R::Unknown)?;
+    require(shown.now_ms < key.expires_ms, R::Ended)?;
+    require(token.is_signed_by(&key.public.0), R::Signature)?;
+    require(shown.now_ms >= claims.not_before_s.saturating_mul(1000), R::NotYetValid)?;
+    require(shown.now_ms < claims.expires_s.saturating_mul(1000), R::Expired)
 }
 
 #[cfg(test)]
@@ -309,7 +214,7 @@ mod tests {
     #[test]
     fn a_token_of_another_kind_is_not_read() {
         let service = crate::service::SERVICE_TYP;
-        let (compact, _) = jws::sign(&key(1), service, &admitted().id(), &claims());
+        let compact = Token::issue(&key(1), service, admitted().id(), claims()).compact;
         assert_eq!(AuditorToken::parse(&compact), Err(AuditorRefusal::Malformed));
         assert!(
             crate::grant::Grant::parse(AuditorToken::sign(&key(1), claims()).unwrap().compact())

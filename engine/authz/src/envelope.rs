@@ -1,23 +1,20 @@
-//! Statements that people, authorities and officers sign: JSON, kept as the
-//! very bytes that were signed.
+//! Signed JSON statements, stored as the exact bytes that were signed.
 //!
-//! A signature covers `label || 0x00 || deployment || payload`, so none fits
-//! another purpose or another deployment, and nothing has to be encoded again
-//! to check one. Layouts and vectors are in `docs/format.md`.
+//! A signature covers `label || 0x00 || deployment || payload`, so it is invalid for any other
+//! purpose or deployment, and verification needs no re-encoding. See `docs/format.md`.
 
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, PUBLIC_LEN, SIGNATURE_LEN, SigningKey};
+use quorate_core::refusal::require;
 use quorate_core::types::DeploymentId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Longest payload, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
-/// Most signatures under one statement.
 pub const SIGNATURES_MAX: usize = 16;
 
-/// A statement and who signed it. Nothing is believed before [`Envelope::signers`] said so.
+/// A statement with its signatures. Untrusted until [`Envelope::signers`] succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Envelope {
@@ -27,7 +24,6 @@ pub struct Envelope {
     pub signatures: Vec<Signature>,
 }
 
-/// One signature of an [`Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Signature {
@@ -37,45 +33,22 @@ pub struct Signature {
     pub signature: String,
 }
 
-/// Why an envelope is not to be believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// Too long, or signed by nobody or too many.
-    #[error("a signed statement with {what} {got}; {limit} are allowed")]
-    Limit {
-        /// What there is too much or too little of.
-        what: &'static str,
-        /// How much.
-        got: usize,
-        /// What is allowed.
-        limit: &'static str,
-    },
-    /// The payload is not of the form it should have.
-    #[error("the signed statement is no {what}: {reason}")]
-    Payload {
-        /// What was expected.
-        what: &'static str,
-        /// What the parser said.
-        reason: String,
-    },
-    /// A key or signature is not hex of the right length.
+    #[error("the signed statement has {got} {what}; {limit} are allowed")]
+    Limit { what: &'static str, got: usize, limit: &'static str },
+    #[error("the signed statement is not a valid {what}: {reason}")]
+    Payload { what: &'static str, reason: String },
     #[error("signature {0} of the statement is malformed")]
     Malformed(usize),
-    /// A key signs twice.
     #[error("a key signs the statement twice")]
     Twice,
-    /// A signature does not hold.
-    #[error("signature {0} of the statement does not hold for its key")]
+    #[error("signature {0} of the statement is invalid")]
     Signature(usize),
 }
 
 fn signed_bytes(label: &str, deployment: &DeploymentId, payload: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(label.len() + 1 + DeploymentId::LEN + payload.len());
-    out.extend_from_slice(label.as_bytes());
-    out.push(0);
-    out.extend_from_slice(&deployment.0);
-    out.extend_from_slice(payload);
-    out
+    [label.as_bytes(), &[0], &deployment.0, payload].concat()
 }
 
 impl Envelope {
@@ -99,7 +72,7 @@ impl Envelope {
         out
     }
 
-    /// Adds a signature; for statements that several people sign one after the other.
+    /// Adds a signature, for statements that several parties sign in turn.
     pub fn add(&mut self, label: &str, deployment: &DeploymentId, key: &SigningKey) {
         let bytes = signed_bytes(label, deployment, self.payload.as_bytes());
         self.signatures.push(Signature {
@@ -108,21 +81,17 @@ impl Envelope {
         });
     }
 
-    /// The payload as a `T`. Says nothing about who signed.
-    ///
-    /// # Errors
-    /// [`EnvelopeError::Limit`] and [`EnvelopeError::Payload`]; unknown fields are refused by `T`.
+    /// Parses the payload without verifying signatures. `what` names `T` in errors.
     pub fn read<T: DeserializeOwned>(&self, what: &'static str) -> Result<T, EnvelopeError> {
         self.within_limits()?;
         serde_json::from_str(&self.payload)
             .map_err(|e| EnvelopeError::Payload { what, reason: e.to_string() })
     }
 
-    /// Verifies every signature; the set of keys that signed.
+    /// Verifies every signature and returns the signers' keys.
     ///
     /// # Errors
-    /// [`EnvelopeError`] when any signature does not hold: a statement with a
-    /// bad signature beside good ones is refused whole.
+    /// One invalid signature rejects the whole statement, even if the others are valid.
     pub fn signers(
         &self,
         label: &str,
@@ -138,29 +107,21 @@ impl Envelope {
             hex::decode_to_slice(&s.signature, &mut signature)
                 .map_err(|_| EnvelopeError::Malformed(n))?;
             sign::verify(&key, &bytes, &signature).map_err(|_| EnvelopeError::Signature(n))?;
-            if !out.insert(key) {
-                return Err(EnvelopeError::Twice);
-            }
+            require(out.insert(key), EnvelopeError::Twice)?;
         }
         Ok(out)
     }
 
-    /// What the successor in a chain carries: the hash of the payload, not of
-    /// the signatures, which may come in any order.
+    /// Hashes the payload. Signatures are left out because their order may vary.
     pub fn hash(&self) -> [u8; 32] {
         blake3::derive_key(labels::STATEMENT_HASH, self.payload.as_bytes())
     }
 
     fn within_limits(&self) -> Result<(), EnvelopeError> {
-        let limit = |what, got, limit| Err(EnvelopeError::Limit { what, got, limit });
-        if self.payload.len() > PAYLOAD_BYTES_MAX {
-            return limit("bytes", self.payload.len(), "16384");
-        }
-        let n = self.signatures.len();
-        if n == 0 || n > SIGNATURES_MAX {
-            return limit("signatures", n, "1 to 16");
-        }
-        Ok(())
+        let limit = |what, got, limit| EnvelopeError::Limit { what, got, limit };
+        let (bytes, count) = (self.payload.len(), self.signatures.len());
+        require(bytes <= PAYLOAD_BYTES_MAX, limit("bytes", bytes, "16384"))?;
+        require((1..=SIGNATURES_MAX).contains(&count), limit("signatures", count, "1 to 16"))
     }
 }
 

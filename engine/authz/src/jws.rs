@@ -1,11 +1,11 @@
-//! JWS compact serialization (RFC 7515, section 7.1), as narrow as grants and services' tokens
-//! need it: one algorithm, no extension, one way to write each part.
+//! The subset of compact JWS (RFC 7515, section 7.1) that grants and tokens use.
+//!
+//! It has one algorithm, no extensions, and one valid encoding of each part.
 
-use super::grant::{GRANT_ALG, GrantRefusal};
-use super::service::SERVICE_TYP;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_core::crypto::sign::{self, PUBLIC_LEN, SIGNATURE_LEN, SigningKey};
+use quorate_core::refusal::{GrantRefusal, require};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// A value that must be written as an object. `serde`'s derived structs also
-/// read arrays; this does not.
+pub const ALG: &str = "EdDSA";
+pub const SERVICE_TYP: &str = "quorate-service+jwt";
+
+/// Accepts only a JSON object, whereas derived `Deserialize` also accepts an array.
 pub(super) struct Object<T>(pub(super) T);
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Object<T> {
@@ -33,23 +35,22 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Object<T> {
     }
 }
 
-/// An id as text in the one way it prints: hex that is not lowercase is refused.
+/// Deserializes an id, refusing any spelling but lowercase hex.
 pub(super) fn canonical<'de, D, T>(d: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: FromStr + fmt::Display,
 {
-    let text = String::deserialize(d)?;
-    let id = T::from_str(&text).map_err(|_| D::Error::custom("not an id"))?;
-    if id.to_string() == text {
-        Ok(id)
-    } else {
-        Err(D::Error::custom("an id in other than lowercase hex"))
-    }
+    parse_canonical(&String::deserialize(d)?)
+        .ok_or_else(|| D::Error::custom("not an id in lowercase hex"))
 }
 
-/// An optional value that is absent or there, never `null`.
-pub(super) fn there<'de, D, T>(d: D) -> Result<Option<T>, D::Error>
+fn parse_canonical<T: FromStr + fmt::Display>(text: &str) -> Option<T> {
+    T::from_str(text).ok().filter(|id| id.to_string() == text)
+}
+
+/// Deserializes an optional field that must not be `null`.
+pub(super) fn not_null<'de, D, T>(d: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
@@ -61,78 +62,67 @@ pub(super) fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The engine refuses padding, foreign characters and trailing bits that are not zero.
+/// Refuses padding, characters outside the alphabet and non-zero trailing bits.
 fn decode(part: &str) -> Result<Vec<u8>, GrantRefusal> {
     URL_SAFE_NO_PAD.decode(part).map_err(|_| GrantRefusal::NotBase64url)
 }
 
-/// The parts of a compact serialization, decoded.
-struct Parts {
-    header: Vec<u8>,
-    payload: Vec<u8>,
-    signature: Vec<u8>,
+pub(super) fn check_lifetime(from_s: u64, to_s: u64, max_s: u64) -> Result<(), GrantRefusal> {
+    require((1..=max_s).contains(&to_s.saturating_sub(from_s)), GrantRefusal::Lifetime)
 }
 
-/// Writes and signs a token of type `typ`; `kid` names the key.
-///
-/// # Panics
-/// Never: claims serialise.
-pub(super) fn sign<C: Serialize>(
-    key: &SigningKey,
-    typ: &str,
-    kid: &impl fmt::Display,
-    claims: &C,
-) -> (String, [u8; SIGNATURE_LEN]) {
-    let header = header(GRANT_ALG, typ, &kid.to_string());
-    let payload = serde_json::to_string(claims).expect("claims serialise");
-    let signed = format!("{}.{}", encode(header.as_bytes()), encode(payload.as_bytes()));
-    let signature = key.sign(signed.as_bytes());
-    (format!("{signed}.{}", encode(&signature)), signature)
+/// A well-formed, unverified JWS whose `kid` is a `K` and whose claims are a `C`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Token<K, C> {
+    pub(super) signer: K,
+    pub(super) claims: C,
+    pub(super) compact: String,
+    pub(super) signature: [u8; SIGNATURE_LEN],
 }
 
-/// Reads a token of type `typ`: its key's id, in the one way it prints, its claims, and the
-/// bytes in the signature's place, for [`signature`].
-pub(super) fn read<K: FromStr + fmt::Display, C: DeserializeOwned>(
-    compact: &str,
-    bytes_max: usize,
-    typ: &str,
-) -> Result<(K, C, Vec<u8>), GrantRefusal> {
-    let parts = split(compact, bytes_max)?;
-    let text = kid(&parts.header, GRANT_ALG, typ)?;
-    let key: K = text.parse().map_err(|_| GrantRefusal::Header)?;
-    if key.to_string() != text {
-        return Err(GrantRefusal::Header);
+impl<K: FromStr + fmt::Display, C: Serialize + DeserializeOwned> Token<K, C> {
+    pub(super) fn issue(key: &SigningKey, typ: &str, signer: K, claims: C) -> Self {
+        let header = Header { alg: ALG.into(), typ: typ.into(), kid: signer.to_string() };
+        let header = serde_json::to_vec(&header).expect("three strings serialise");
+        let payload = serde_json::to_vec(&claims).expect("claims serialise");
+        let signed = format!("{}.{}", encode(&header), encode(&payload));
+        let signature = key.sign(signed.as_bytes());
+        Self { signer, claims, compact: format!("{signed}.{}", encode(&signature)), signature }
     }
-    let Object(claims) =
-        serde_json::from_slice::<Object<C>>(&parts.payload).map_err(|_| GrantRefusal::Payload)?;
-    Ok((key, claims, parts.signature))
-}
 
-/// The signature, if the bytes in its place have its length.
-pub(super) fn signature(bytes: &[u8]) -> Result<[u8; SIGNATURE_LEN], GrantRefusal> {
-    bytes.try_into().map_err(|_| GrantRefusal::SignatureForm)
-}
-
-/// Whether `public` signed a token that was read; strictly, see [`sign::verify`].
-pub(super) fn holds(
-    compact: &str,
-    signature: &[u8; SIGNATURE_LEN],
-    public: &[u8; PUBLIC_LEN],
-) -> bool {
-    let signed = compact.rsplit_once('.').map_or("", |(s, _)| s);
-    sign::verify(public, signed.as_bytes(), signature).is_ok()
-}
-
-fn split(compact: &str, bytes_max: usize) -> Result<Parts, GrantRefusal> {
-    if compact.len() > bytes_max {
-        return Err(GrantRefusal::TooLong);
+    /// Parses a token of type `typ` and validates its claims with `check`.
+    pub(super) fn read(
+        compact: &str,
+        bytes_max: usize,
+        typ: &str,
+        check: fn(&C) -> Result<(), GrantRefusal>,
+    ) -> Result<Self, GrantRefusal> {
+        require(compact.len() <= bytes_max, GrantRefusal::TooLong)?;
+        let (signed, signature) = compact.rsplit_once('.').ok_or(GrantRefusal::NotCompact)?;
+        let (header, payload) = signed.split_once('.').ok_or(GrantRefusal::NotCompact)?;
+        if payload.contains('.') || header.is_empty() || payload.is_empty() {
+            return Err(GrantRefusal::NotCompact);
+        }
+        let (header, payload, signature) = (decode(header)?, decode(payload)?, decode(signature)?);
+        let signer = parse_canonical(&read_kid(&header, typ)?).ok_or(GrantRefusal::Header)?;
+        let Object(claims) = serde_json::from_slice(&payload).map_err(|_| GrantRefusal::Payload)?;
+        check(&claims)?;
+        let signature = signature.try_into().map_err(|_| GrantRefusal::SignatureForm)?;
+        Ok(Self { signer, claims, compact: compact.to_owned(), signature })
     }
-    let (signed, signature) = compact.rsplit_once('.').ok_or(GrantRefusal::NotCompact)?;
-    let (header, payload) = signed.split_once('.').ok_or(GrantRefusal::NotCompact)?;
-    if payload.contains('.') || header.is_empty() || payload.is_empty() {
-        return Err(GrantRefusal::NotCompact);
+
+    pub(super) fn is_signed_by(&self, public: &[u8; PUBLIC_LEN]) -> bool {
+        let signed = self.compact.rsplit_once('.').map_or("", |(signed, _)| signed);
+        sign::verify(public, signed.as_bytes(), &self.signature).is_ok()
     }
-    Ok(Parts { header: decode(header)?, payload: decode(payload)?, signature: decode(signature)? })
+
+    pub fn claims(&self) -> &C {
+        &self.claims
+    }
+
+    pub fn compact(&self) -> &str {
+        &self.compact
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -143,39 +133,25 @@ struct Header {
     kid: String,
 }
 
-/// Writes the header; `kid` names the key.
-fn header(alg: &str, typ: &str, kid: &str) -> String {
-    let header = Header { alg: alg.to_owned(), typ: typ.to_owned(), kid: kid.to_owned() };
-    serde_json::to_string(&header).expect("three strings serialise")
-}
-
-/// Reads a header: `alg`, `typ` and `kid`, each once, nothing else. What kind
-/// of header it is instead is said where that helps whoever wrote it.
-fn kid(header: &[u8], alg: &str, typ: &str) -> Result<String, GrantRefusal> {
-    /// Looks past strangers for the two slips with names of their own.
+/// Checks that a header has exactly `alg`, `typ` and `kid`, and returns `kid`.
+fn read_kid(header: &[u8], typ: &str) -> Result<String, GrantRefusal> {
+    /// A lenient view of a bad header, to report two common mistakes precisely.
     #[derive(Deserialize)]
     struct Peek {
         alg: Option<serde_json::Value>,
         crit: Option<serde_json::Value>,
     }
-    let read = serde_json::from_slice::<Object<Header>>(header);
-    let Ok(Object(read)) = read else {
-        let peek = serde_json::from_slice::<Object<Peek>>(header);
-        return Err(match peek {
+    let Ok(Object(read)) = serde_json::from_slice::<Object<Header>>(header) else {
+        return Err(match serde_json::from_slice::<Object<Peek>>(header) {
             Ok(Object(p)) if p.crit.is_some() => GrantRefusal::Critical,
-            Ok(Object(p)) if p.alg.as_ref().is_some_and(|a| a != alg) => GrantRefusal::Algorithm,
+            Ok(Object(p)) if p.alg.as_ref().is_some_and(|a| a != ALG) => GrantRefusal::Algorithm,
             _ => GrantRefusal::Header,
         });
     };
-    if read.alg != alg {
-        return Err(GrantRefusal::Algorithm);
+    require(read.alg == ALG, GrantRefusal::Algorithm)?;
+    match read.typ.as_str() {
+        found if found == typ => Ok(read.kid),
+        SERVICE_TYP => Err(GrantRefusal::ServiceCredential),
+        _ => Err(GrantRefusal::Type),
     }
-    if read.typ != typ {
-        let service = read.typ == SERVICE_TYP;
-        return Err(match service {
-            true => GrantRefusal::ServiceCredential,
-            false => GrantRefusal::Type,
-        });
-    }
-    Ok(read.kid)
 }

@@ -1,8 +1,7 @@
-//! Who may obtain keys: decisions over signed statements and what a custodian
-//! knows of devices and members.
+//! Authorisation: signed statements, and the rules that decide who may obtain keys.
 //!
-//! A peer's certificate says which home speaks, and opens nothing: what is
-//! released, the grant by a user's device decides (see [`grant`]).
+//! A peer's certificate only identifies the calling home. A release also needs a [`grant`], a
+//! [`deletion`] statement or an approved order (see [`orders`]).
 #![forbid(unsafe_code)]
 
 pub mod auditor;
@@ -11,11 +10,10 @@ pub mod deletion;
 pub mod envelope;
 pub mod grant;
 pub mod identity;
-mod jws;
+pub mod jws;
 pub mod membership;
 pub mod officers;
 pub mod orders;
-mod refusals;
 pub mod service;
 pub mod standing;
 #[cfg(test)]
@@ -24,34 +22,29 @@ mod vectors;
 use quorate_core::types::{DeploymentId, HomeId, NodeId};
 use std::collections::BTreeMap;
 
-/// What `status` says of what a release needs.
+/// How `status` describes the permission that a release needs.
 pub const RELEASE_AUTHORITY: &str = "grants signed by users' devices";
 
-/// The peer as its certificate names it, after the certificate was verified
-/// under the CA of the very cluster it names.
+/// The identity in a peer's certificate, verified against the CA of the cluster it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomePeer {
-    /// Deployment in the certificate.
     pub deployment: DeploymentId,
-    /// Home in the certificate.
     pub home: HomeId,
-    /// Node in the certificate.
     pub node: NodeId,
 }
 
-/// What a request says about itself.
+/// The sender that a request claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
-    /// Deployment.
     pub deployment: DeploymentId,
-    /// Home.
     pub home: HomeId,
-    /// Node; `None` for requests that do not name one.
+    /// `None` for requests that name no node.
     pub node: Option<NodeId>,
 }
 
-/// A home's node whose request is its own; made by [`authorise_peer`] alone.
-/// Enough to store and to abandon; what is released is decided by grants.
+/// Proof that [`authorise_peer`] accepted a home node.
+///
+/// It suffices to store and abandon shares, but not to release them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authorised {
     home: HomeId,
@@ -60,52 +53,32 @@ pub struct Authorised {
 }
 
 impl Authorised {
-    /// The home.
     pub fn home(&self) -> &HomeId {
         &self.home
     }
-    /// Its node.
     pub fn node(&self) -> NodeId {
         self.node
     }
-    /// Hash of the CA that its certificates are believed under.
+    /// Returns the hash of the home's trusted CA.
     pub fn ca(&self) -> &[u8; 32] {
         &self.ca
     }
 }
 
-/// Why a peer may not ask.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
-    /// Another deployment than this custodian serves.
     #[error("the {what} names deployment {got}, this custodian serves {expected}")]
-    Deployment {
-        /// Certificate or request.
-        what: &'static str,
-        /// Named.
-        got: DeploymentId,
-        /// Served.
-        expected: DeploymentId,
-    },
-    /// The request speaks for a home or node that the peer is not.
-    #[error("the request says {claimed}, the peer certificate says {peer}")]
-    NotThePeer {
-        /// `home/node` in the request.
-        claimed: String,
-        /// `home/node` in the certificate.
-        peer: String,
-    },
-    /// This custodian does not know the home.
-    #[error("home {0} is not known here; its descriptor has to be imported first (`trust add`)")]
+    Deployment { what: &'static str, got: DeploymentId, expected: DeploymentId },
+    #[error("the request names {claimed}, but the peer certificate names {peer}")]
+    NotThePeer { claimed: String, peer: String },
+    #[error("home {0} is not known here; import its descriptor with `quorate trust add`")]
     UnknownHome(HomeId),
 }
 
-/// Decides whether `peer` speaks for itself: the certificate's deployment, home
-/// and node equal those in the request, and the home is one that this custodian knows,
-/// each by the hash of its CA.
+/// Checks that a request names the same deployment, home and node as the certificate.
 ///
-/// # Errors
-/// [`AuthError`]; nothing may be proposed then.
+/// The home must be in `known_homes`, which maps homes to the hashes of their CAs. After an error,
+/// the caller must not propose the request.
 pub fn authorise_peer(
     serves: &DeploymentId,
     known_homes: &BTreeMap<HomeId, [u8; 32]>,

@@ -1,109 +1,46 @@
 //! Service credentials: a program writes for accounts, and never reads.
 //!
-//! An operator of a home enrols an Ed25519 key there, for some accounts and
-//! until some day. The program signs short-lived tokens with it: a JWS like a
-//! grant's ([`grant`](super::grant)) with a `typ` of its own, by which no
-//! custodian ever takes it for one. Only the home looks at them, and only for
-//! appending messages; what it seals them under it deals afresh.
-//!
-//! ```text
-//!  ServiceToken::parse ──▶ decide_service(the enrolled key, member, time) ──▶ append, nothing else
-//! ```
+//! A home's operator enrols an Ed25519 key for some accounts, until a given date. The program signs
+//! short-lived tokens with it: a JWS like a [`grant`](super::grant), but with its own `typ`, so
+//! custodians never accept it. The home accepts it only for appending messages, which it encrypts
+//! under a newly split key.
 
-use super::grant::GrantRefusal;
-use super::jws;
+pub use crate::jws::SERVICE_TYP;
+pub use quorate_core::refusal::ServiceRefusal;
+
+use crate::jws::{self, Token};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::sign::{SIGNATURE_LEN, SigningKey};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::refusal::{GrantRefusal, require};
 use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, PublicKey, ServiceId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fmt;
 
-/// The only `typ`.
-pub const SERVICE_TYP: &str = "quorate-service+jwt";
-/// Longest token, in bytes of its compact form.
+/// Maximum length of a token's compact form.
 pub const SERVICE_BYTES_MAX: usize = 8 << 10;
-/// Most chats in one token.
 pub const SERVICE_CHATS_MAX: usize = 64;
-/// Longest life of a token, in seconds.
+/// Maximum lifetime of a token.
 pub const SERVICE_LIFE_S_MAX: u64 = 900;
-/// Longest that a key stays enrolled, in milliseconds: 366 days.
 pub const ENROLMENT_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
-/// Longest name of a key, in bytes.
 pub const SERVICE_NAME_BYTES_MAX: usize = 64;
-/// Most accounts that one key names.
 pub const SERVICE_ACCOUNTS_MAX: usize = 256;
 
-/// The id of a service's key: the hash of its public part.
 pub fn service_id(public: &PublicKey) -> ServiceId {
     ServiceId(blake3::derive_key(labels::SERVICE_ID, &public.0))
 }
 
-macro_rules! refusals {
-    ($($(#[$doc:meta])* $name:ident, $code:literal, $text:literal;)+) => {
-        /// Why a token lets nobody write.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(rename_all = "snake_case")]
-        pub enum ServiceRefusal {
-            $($(#[$doc])* #[doc = $text] $name),+
-        }
-
-        impl ServiceRefusal {
-            /// All of them, in the order they are checked.
-            pub const ALL: &[Self] = &[$(Self::$name),+];
-
-            /// The stable code of the reason.
-            pub fn code(self) -> &'static str {
-                match self { $(Self::$name => $code),+ }
-            }
-            /// What is wrong and what to do.
-            pub fn text(self) -> &'static str {
-                match self { $(Self::$name => $text),+ }
-            }
-        }
-    };
-}
-
-refusals! {
-    Malformed, "service_malformed", "the token is not of the documented form";
-    OtherDeployment, "service_other_deployment", "the token is for another deployment";
-    OtherHome, "service_other_home", "the token is for another home";
-    Unknown, "service_unknown", "no such key is enrolled at this home; its operator enrols one";
-    Ended, "service_ended", "the key's time is over or an operator ended it; enrol a fresh one";
-    Signature, "service_signature", "the token's signature does not hold for its key";
-    NotYetValid, "service_not_yet", "the token's nbf lies ahead of the home's clock; check the program's clock";
-    Expired, "service_expired", "the token's time is over; sign a new one";
-    Account, "service_account", "the key was not enrolled for this account";
-    Chat, "service_chat", "the token does not name the chat";
-    NotMember, "service_not_member", "the account is no member of the chat";
-}
-
-impl fmt::Display for ServiceRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl std::error::Error for ServiceRefusal {}
-
-/// A key as an operator enrols it.
+/// A service's key, as enrolled by an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceKey {
-    /// What it is called in lists.
     pub name: String,
-    /// Its public part.
     pub public: PublicKey,
-    /// For whom it may write; `None`: for everybody.
+    /// The accounts that the service may write for; `None` allows all.
     pub accounts: Option<BTreeSet<AccountId>>,
-    /// It counts until then.
     pub expires_ms: WallMs,
 }
 
 impl ServiceKey {
-    /// Whether it can be enrolled at `now_ms`.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Checks that the key can be enrolled at `now_ms`.
     pub fn check(&self, now_ms: WallMs) -> Result<(), String> {
         let named = (1..=SERVICE_NAME_BYTES_MAX).contains(&self.name.len());
         if !named || self.name.chars().any(char::is_control) {
@@ -114,36 +51,33 @@ impl ServiceKey {
             && !(1..=SERVICE_ACCOUNTS_MAX).contains(&accounts.len())
         {
             let (n, max) = (accounts.len(), SERVICE_ACCOUNTS_MAX);
-            return Err(format!("{n} accounts; 1 to {max} are allowed, or everybody"));
+            return Err(format!("{n} accounts were given; name 1 to {max}, or allow all accounts"));
         }
         let life_ms = self.expires_ms.saturating_sub(now_ms);
         if !(1..=ENROLMENT_MS_MAX).contains(&life_ms) {
             let days = ENROLMENT_MS_MAX / 86_400_000;
-            return Err(format!("it must end within {days} days, and not before now"));
+            return Err(format!("the credential must expire in the future, within {days} days"));
         }
         Ok(())
     }
 }
 
-/// What a token says, field by field as its payload has them.
+/// The payload of a service's token. Times are Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceClaims {
-    /// For whom.
     #[serde(rename = "sub", deserialize_with = "jws::canonical")]
     pub account: AccountId,
-    /// The deployment it is good for.
     #[serde(rename = "dep", deserialize_with = "jws::canonical")]
     pub deployment: DeploymentId,
-    /// The only home that takes it.
+    /// The only home that accepts the token.
     pub home: HomeId,
-    /// The chats that are written to: 1 to [`SERVICE_CHATS_MAX`], each once.
+    /// 1 to [`SERVICE_CHATS_MAX`] distinct chats.
     #[serde(deserialize_with = "chats")]
     pub chats: Vec<ChatId>,
-    /// Not before, Unix seconds.
     #[serde(rename = "nbf")]
     pub not_before_s: u64,
-    /// Not from this time on, Unix seconds; at most [`SERVICE_LIFE_S_MAX`] later.
+    /// Exclusive; at most [`SERVICE_LIFE_S_MAX`] after `not_before_s`.
     #[serde(rename = "exp")]
     pub expires_s: u64,
 }
@@ -151,124 +85,76 @@ pub struct ServiceClaims {
 fn chats<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<ChatId>, D::Error> {
     #[derive(Deserialize)]
     #[serde(transparent)]
-    struct Written(#[serde(deserialize_with = "jws::canonical")] ChatId);
-    let all = Vec::<Written>::deserialize(d)?;
+    struct CanonicalChat(#[serde(deserialize_with = "jws::canonical")] ChatId);
+    let all = Vec::<CanonicalChat>::deserialize(d)?;
     Ok(all.into_iter().map(|w| w.0).collect())
 }
 
 impl ServiceClaims {
-    fn check(&self) -> Result<(), ServiceRefusal> {
+    fn check(&self) -> Result<(), GrantRefusal> {
         let distinct: BTreeSet<_> = self.chats.iter().collect();
         let counted = (1..=SERVICE_CHATS_MAX).contains(&self.chats.len());
-        let life_s = self.expires_s.checked_sub(self.not_before_s);
-        let lives = life_s.is_some_and(|s| (1..=SERVICE_LIFE_S_MAX).contains(&s));
-        match counted && distinct.len() == self.chats.len() && lives {
-            true => Ok(()),
-            false => Err(ServiceRefusal::Malformed),
-        }
+        require(counted && distinct.len() == self.chats.len(), GrantRefusal::Chats)?;
+        jws::check_lifetime(self.not_before_s, self.expires_s, SERVICE_LIFE_S_MAX)
     }
 }
 
-/// A token of valid form. Whether it lets anybody write, [`decide_service`] says.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServiceToken {
-    service: ServiceId,
-    claims: ServiceClaims,
-    compact: String,
-    signature: [u8; SIGNATURE_LEN],
-}
+/// A well-formed token. [`decide_service`] verifies it.
+pub type ServiceToken = Token<ServiceId, ServiceClaims>;
 
 impl ServiceToken {
-    /// Signs `claims` with a service's key.
-    ///
-    /// # Errors
-    /// [`ServiceRefusal::Malformed`] when nobody would accept the claims.
-    ///
-    /// # Panics
-    /// Never: claims serialise.
+    /// Signs `claims` with a service's key, unless they are malformed.
     pub fn sign(key: &SigningKey, claims: ServiceClaims) -> Result<Self, ServiceRefusal> {
-        claims.check()?;
-        let service = service_id(&PublicKey(key.public()));
-        let (compact, signature) = jws::sign(key, SERVICE_TYP, &service, &claims);
-        Ok(Self { service, claims, compact, signature })
+        claims.check().map_err(|_| ServiceRefusal::Malformed)?;
+        Ok(Self::issue(key, SERVICE_TYP, service_id(&PublicKey(key.public())), claims))
     }
 
     /// Reads a compact serialization of at most [`SERVICE_BYTES_MAX`].
-    ///
-    /// # Errors
-    /// [`ServiceRefusal::Malformed`].
     pub fn parse(compact: &str) -> Result<Self, ServiceRefusal> {
-        Self::read(compact).map_err(|_| ServiceRefusal::Malformed)
+        Self::read(compact, SERVICE_BYTES_MAX, SERVICE_TYP, ServiceClaims::check)
+            .map_err(|_| ServiceRefusal::Malformed)
     }
 
-    fn read(compact: &str) -> Result<Self, GrantRefusal> {
-        let (service, claims, signature) =
-            jws::read::<ServiceId, ServiceClaims>(compact, SERVICE_BYTES_MAX, SERVICE_TYP)?;
-        claims.check().map_err(|_| GrantRefusal::Payload)?;
-        let signature = jws::signature(&signature)?;
-        Ok(Self { service, claims, compact: compact.to_owned(), signature })
-    }
-
-    /// The key that says it signed.
+    /// Returns the claimed signer.
     pub fn service(&self) -> &ServiceId {
-        &self.service
-    }
-    /// What it says.
-    pub fn claims(&self) -> &ServiceClaims {
-        &self.claims
-    }
-    /// The text to send.
-    pub fn compact(&self) -> &str {
-        &self.compact
-    }
-
-    fn verify(&self, public: &PublicKey) -> bool {
-        jws::holds(&self.compact, &self.signature, &public.0)
+        &self.signer
     }
 }
 
-/// Where a token is shown.
+/// The state of the home that a token is presented to.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceShown<'a> {
-    /// The deployment this home is in.
     pub deployment: &'a DeploymentId,
-    /// This home.
     pub home: &'a HomeId,
-    /// The key with the token's id, and when an operator ended it, if it is enrolled here.
+    /// The enrolled key that the token names, and when an operator revoked it.
     pub key: Option<(&'a ServiceKey, Option<WallMs>)>,
-    /// The chat to be written to.
     pub chat: &'a ChatId,
-    /// Whether the token's account is a member of it.
+    /// Whether the token's account is a member of `chat`.
     pub member: bool,
-    /// The home's time.
     pub now_ms: WallMs,
 }
 
-/// Decides whether messages may be appended to a chat under a token.
+/// Decides whether a token allows appending messages to a chat.
 ///
 /// # Errors
-/// [`ServiceRefusal`], the first that holds in the order of [`ServiceRefusal::ALL`].
+/// The first refusal that applies, in the order of [`ServiceRefusal::ALL`].
 pub fn decide_service(
     token: &ServiceToken,
     shown: &ServiceShown<'_>,
 ) -> Result<(), ServiceRefusal> {
     use ServiceRefusal as R;
     let claims = token.claims();
-    let refuse = |hit: bool, why| if hit { Err(why) } else { Ok(()) };
-    refuse(claims.deployment != *shown.deployment, R::OtherDeployment)?;
-    refuse(claims.home != *shown.home, R::OtherHome)?;
-    let (key, ended_ms) = shown.key.ok_or(R::Unknown)?;
-    refuse(service_id(&key.public) != token.service, R::Unknown)?;
-    refuse(ended_ms.is_some() || shown.now_ms >= key.expires_ms, R::Ended)?;
-    refuse(!token.verify(&key.public), R::Signature)?;
-    let (begins_s, ends_s) = (claims.not_before_s, claims.expires_s);
-    refuse(shown.now_ms < begins_s.saturating_mul(1000), R::NotYetValid)?;
-    refuse(shown.now_ms >= ends_s.saturating_mul(1000), R::Expired)?;
-    let accounts = key.accounts.as_ref();
-    let named = accounts.is_none_or(|of| of.contains(&claims.account));
-    refuse(!named, R::Account)?;
-    refuse(!claims.chats.contains(shown.chat), R::Chat)?;
-    refuse(!shown.member, R::NotMember)
+    require(claims.deployment == *shown.deployment, R::OtherDeployment)?;
+    require(claims.home == *shown.home, R::OtherHome)?;
+    let (key, revoked_ms) = shown.key.ok_or(R::Unknown)?;
+    require(service_id(&key.public) == token.signer, R::Unknown)?;
+    require(revoked_ms.is_none() && shown.now_ms < key.expires_ms, R::Ended)?;
+    require(token.is_signed_by(&key.public.0), R::Signature)?;
+    require(shown.now_ms >= claims.not_before_s.saturating_mul(1000), R::NotYetValid)?;
+    require(shown.now_ms < claims.expires_s.saturating_mul(1000), R::Expired)?;
+    require(key.accounts.as_ref().is_none_or(|all| all.contains(&claims.account)), R::Account)?;
+    require(claims.chats.contains(shown.chat), R::Chat)?;
+    require(shown.member, R::NotMember)
 }
 
 #[cfg(test)]

@@ -1,27 +1,24 @@
-//! What a custodian says about a device or a member at one moment. Grants,
-//! membership statements and deletions are decided on these, never on rows.
+//! The status of a device or member at one moment.
+//!
+//! Decisions about grants, membership and deletions use these types instead of stored rows.
 
 use quorate_core::types::EpochNo;
 use serde::{Deserialize, Serialize};
 
-/// Where a device of an account stands at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeviceStanding {
-    /// Its record holds: it may act for the account.
-    Live {
-        /// Ed25519 public key that its signatures are checked with.
-        public: [u8; 32],
-    },
-    /// Its record ran out; the account may renew it.
+    /// May act for the account, with this Ed25519 key.
+    Live { public: [u8; 32] },
+    /// Can be renewed.
     Expired,
-    /// Taken out for ever.
+    /// Can never be used again.
     Revoked,
-    /// Not a device of this account, as far as this custodian was told.
+    /// Not a device of the account according to the statements received here.
     Unknown,
 }
 
 impl DeviceStanding {
-    /// The key of a live device.
+    /// Returns the key of a live device.
     pub fn live(&self) -> Option<&[u8; 32]> {
         match self {
             DeviceStanding::Live { public } => Some(public),
@@ -30,33 +27,26 @@ impl DeviceStanding {
     }
 }
 
-/// What a member may do, from least to most.
+/// A member's role, ordered by increasing rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Reads and writes, leaves.
+    /// Can read, write and leave.
     Member,
-    /// Also adds and removes members, invites, opens the chat to the public.
+    /// Can also add, remove and invite members, and make the chat public.
     Admin,
-    /// Also names and unmakes admins.
+    /// Can also demote and remove admins.
     Creator,
 }
 
-/// Where an account stands in a chat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStanding {
-    /// A member.
-    Member {
-        /// What the account may do.
-        role: Role,
-        /// The first key epoch it may read.
-        from_epoch: EpochNo,
-    },
+    /// May read `from_epoch` and later epochs.
+    Member { role: Role, from_epoch: EpochNo },
     /// The chat is known, the account is not in it.
     NotMember,
-    /// This custodian holds no genesis of the chat.
+    /// The chat's genesis statement has not arrived here.
     UnknownChat,
-    /// Two statements of one number were signed for this chat: nothing in it
-    /// changes, and whoever decides treats its members as unknown.
+    /// Two statements have the same number. The chain is halted and its members count as unknown.
     Forked,
 }

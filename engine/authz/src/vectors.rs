@@ -1,5 +1,4 @@
-//! Every kind of signed statement about accounts and chats, held still by
-//! `docs/identity.md`: payload, hash or id, first signature.
+//! Checks the vectors in `docs/identity.md` for every kind of account and chat statement.
 
 use super::envelope::Envelope;
 use super::identity::{

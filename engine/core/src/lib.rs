@@ -1,4 +1,4 @@
-//! What every other crate of the engine builds on: types, cryptography, secret sharing, policies.
+//! The base of the engine: types, cryptography, secret sharing and policies.
 //!
 //! The crates below `engine/` decide. They are deterministic: no I/O, no clock, no ambient
 //! randomness. Time and random bytes come in as arguments, effects go out as values, so a seed
@@ -8,5 +8,6 @@
 pub mod crypto;
 pub mod planted;
 pub mod policy;
+pub mod refusal;
 pub mod sharing;
 pub mod types;

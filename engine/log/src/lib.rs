@@ -1,4 +1,4 @@
-//! The custodian's log: what was done with keys, in an order nobody can rewrite.
+//! A custodian's tamper-evident, append-only log of everything it did with keys.
 //!
 //! ```text
 //!  command ──apply──▶ Entry (JSON) ──leaf hash──▶ CompactRange ──▶ root, size
@@ -7,16 +7,12 @@
 //!                     OPENING row (salts and values, erasable, never hashed)
 //! ```
 //!
-//! Hashes are those of RFC 6962 section 2.1 (leaf 0x00, node 0x01, SHA-256), so
-//! that any Certificate Transparency verifier can check them; the form in which
-//! a log is published and checked by others (C2SP tlog-tiles, checkpoints,
-//! cosignatures) is [`publish`]. The compact range ("right edge") is the idea of
-//! Trillian's and Tessera's append path: the perfect subtrees' roots suffice to
-//! append and to state the root, so appending costs O(1) reads whatever the size.
+//! Hashes follow RFC 6962, section 2.1, so any Certificate Transparency verifier can check them.
+//! [`publish`] has the public formats. As in Trillian and Tessera, the log keeps a compact range
+//! (the roots of its perfect subtrees), so an append needs O(1) reads.
 //!
-//! An entry is the very bytes that were hashed. Sixteen random bytes in it,
-//! drawn by the leader before proposing, keep anyone from guessing a withheld
-//! entry through its leaf hash.
+//! Each entry contains 16 random bytes, so that nobody can guess a withheld entry from its leaf
+//! hash.
 #![forbid(unsafe_code)]
 
 mod entry;
@@ -39,7 +35,7 @@ pub use proof::{
     verify_inclusion,
 };
 
-/// Largest entry, in bytes of its JSON.
+/// Maximum size of an entry's JSON.
 pub const ENTRY_BYTES_MAX: usize = 60 << 10;
 
 #[cfg(debug_assertions)]

@@ -1,14 +1,14 @@
-//! The log inside replicated state.
+//! Storage of the log in replicated state.
 //!
 //! | first byte | rest of the key | value |
 //! |---|---|---|
-//! | `0x01` head | – | compact range and last entry time, codec |
+//! | `0x01` tip | – | compact range and last entry time, codec |
 //! | `0x02` entry | index, 8 bytes big-endian | the JSON that was hashed |
 //! | `0x03` node | level, 1 byte; index, 8 bytes big-endian | 32-byte hash of a perfect subtree; level 0 of pruned entries only |
-//! | `0x04` opening | entry index, 8 bytes big-endian | openings, codec |
+//! | `0x04` disclosed fields | entry index, 8 bytes big-endian | salts and values, codec |
 //!
-//! Leaf hashes are not kept as long as the entry gives them. So an append costs one
-//! entry, one inner node on average, its openings, and the head.
+//! A leaf hash is recomputed from its entry. An append therefore writes the entry, its disclosed
+//! fields, the tip, and one inner node on average.
 
 use super::entry::{Entry, Opening};
 use super::merkle::{CompactRange, Hash, leaf_hash};
@@ -18,68 +18,45 @@ use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, WallMs};
 use serde::{Deserialize, Serialize};
 
-/// Table of the head row.
 pub const TABLE_HEAD: u8 = 0x01;
-/// Table of entries.
 pub const TABLE_ENTRY: u8 = 0x02;
-/// Table of inner hashes.
 pub const TABLE_NODE: u8 = 0x03;
-/// Table of openings.
 pub const TABLE_OPENING: u8 = 0x04;
 
-/// No entry is later, in Unix milliseconds: the year 2200. Entry time never goes back, so one
-/// absurd clock would pin it for ever. There is no bound on a leap below: a custodian may have been idle
-/// for years, and a wrong clock would pass any bound in several proposals; leaders compare clocks instead.
+/// The latest possible entry time: the year 2200.
+///
+/// Entry time never decreases, so one absurd clock would pin it for ever. Smaller jumps are not
+/// limited: a custodian may be idle for years, and a wrong clock would pass any limit in several
+/// steps. Leaders compare their clocks instead.
 pub const TIME_MS_MAX: WallMs = 7_258_118_400_000;
 
 const HEAD_VERSION: u8 = 1;
 const OPENING_VERSION: u8 = 1;
 
-/// Where a command stands in the log.
+/// Identifies the log entry of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryRef {
-    /// Index of the entry.
     pub index: u64,
-    /// Its leaf hash.
     pub leaf: Hash,
-    /// Entry time.
     pub time_ms: WallMs,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct HeadRow {
-    range: CompactRange,
-    time_ms: WallMs,
-}
-
-/// The head of the log, loaded once for a batch of appends and saved after it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The tip of the log, loaded before a batch of appends and saved after it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Log {
     range: CompactRange,
     time_ms: WallMs,
 }
 
 impl Log {
-    /// Reads the head; an absent row is the empty log.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails or the row is damaged.
+    /// Reads the tip. A missing row means an empty log; a damaged row is an error.
     pub fn load<K: KvRead + ?Sized>(kv: &K) -> Result<Self, KvError> {
-        let row: HeadRow = match kv.get(&[TABLE_HEAD])? {
-            None => HeadRow::default(),
-            Some(bytes) => codec::decode("log head", HEAD_VERSION, &bytes)
-                .map_err(|e| KvError(e.to_string()))?,
-        };
-        Ok(Self { range: row.range, time_ms: row.time_ms })
+        let Some(bytes) = kv.get(&[TABLE_HEAD])? else { return Ok(Self::default()) };
+        codec::decode("log tip", HEAD_VERSION, &bytes).map_err(|e| KvError(e.to_string()))
     }
 
-    /// Writes the head back.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
     pub fn save<K: Kv + ?Sized>(&self, kv: &mut K) -> Result<(), KvError> {
-        let row = HeadRow { range: self.range.clone(), time_ms: self.time_ms };
-        kv.put(&[TABLE_HEAD], &codec::encode(HEAD_VERSION, &row))
+        kv.put(&[TABLE_HEAD], &codec::encode(HEAD_VERSION, self))
     }
 
     /// Entries so far; the index of the next one.
@@ -97,8 +74,7 @@ impl Log {
         self.time_ms
     }
 
-    /// Entry time for a leader's clock: never before the previous entry's. A clock
-    /// beyond [`TIME_MS_MAX`] is broken and moves nothing.
+    /// Returns the next entry's time, which never decreases. Ignores a clock past [`TIME_MS_MAX`].
     pub fn time_for(&self, clock_ms: WallMs) -> WallMs {
         if clock_ms > TIME_MS_MAX {
             return self.time_ms;
@@ -106,11 +82,10 @@ impl Log {
         self.time_ms.max(clock_ms)
     }
 
-    /// Appends `entry`, whose index and time must be this log's next ones.
+    /// Appends `entry`, which must have the log's next index and time.
     ///
     /// # Errors
-    /// [`KvError`] when the store fails, or when a limit was missed and the
-    /// entry does not fit: nothing may be decided without its record.
+    /// If the store fails or the entry is too large: no decision may go unrecorded.
     pub fn append<K: Kv + ?Sized>(
         &mut self,
         kv: &mut K,
@@ -153,17 +128,11 @@ fn node_key(level: u8, index: u64) -> [u8; 10] {
 }
 
 /// The bytes of entry `index`, as they were hashed.
-///
-/// # Errors
-/// [`KvError`] when the store fails.
 pub fn entry_bytes<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Option<Vec<u8>>, KvError> {
     kv.get(&indexed(TABLE_ENTRY, index))
 }
 
-/// What remains of the openings of entry `index`.
-///
-/// # Errors
-/// [`KvError`] when the store fails or the row is damaged.
+/// Returns the disclosed fields of entry `index` that have not been erased.
 pub fn openings<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Vec<Opening>, KvError> {
     match kv.get(&indexed(TABLE_OPENING, index))? {
         None => Ok(Vec::new()),
@@ -173,10 +142,7 @@ pub fn openings<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Vec<Opening>, 
     }
 }
 
-/// Erases the openings of entry `index`: all, or those of one chat. The entry and its hash stay.
-///
-/// # Errors
-/// [`KvError`] when the store fails or the row is damaged.
+/// Erases all disclosed fields of an entry, or those of `chat`, and returns their number.
 pub fn erase_openings<K: Kv + ?Sized>(
     kv: &mut K,
     index: u64,
@@ -193,10 +159,7 @@ pub fn erase_openings<K: Kv + ?Sized>(
     Ok(before - left.len())
 }
 
-/// Takes entry `index` and its openings away. Its leaf hash stays, so that roots and proofs are as before.
-///
-/// # Errors
-/// [`KvError`] when the store fails.
+/// Deletes an entry and its disclosed fields, but keeps its leaf hash for proofs.
 pub fn prune<K: Kv + ?Sized>(kv: &mut K, index: u64) -> Result<(), KvError> {
     let Some(json) = entry_bytes(kv, index)? else {
         return Ok(());
@@ -212,7 +175,7 @@ pub struct NodeRows<'a, K: KvRead + ?Sized>(pub &'a K);
 impl<K: KvRead + ?Sized> NodeSource for NodeRows<'_, K> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {
         let fail = |reason: String| ProofError::Source { level, index, reason };
-        let missing = || fail("not there".into());
+        let missing = || fail("not stored".into());
         if level == 0 {
             let entry = entry_bytes(self.0, index).map_err(|e| fail(e.0))?;
             if let Some(entry) = entry {

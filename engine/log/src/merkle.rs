@@ -21,29 +21,17 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Sha256::new().chain_update([1]).chain_update(left).chain_update(right).finalize().into()
 }
 
-/// The roots of the perfect subtrees that a tree of `size` leaves falls into,
-/// largest (leftmost) first: one for each bit set in `size`.
-///
-/// Exists only if the number of roots fits the size.
+/// The roots of a tree's perfect subtrees, largest first: one per set bit of `size`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Parts", into = "Parts")]
+#[serde(try_from = "(u64, Vec<Hash>)")]
 pub struct CompactRange {
     size: u64,
     edge: Vec<Hash>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Parts(u64, Vec<Hash>);
-
-impl From<CompactRange> for Parts {
-    fn from(r: CompactRange) -> Self {
-        Parts(r.size, r.edge)
-    }
-}
-
-impl TryFrom<Parts> for CompactRange {
+impl TryFrom<(u64, Vec<Hash>)> for CompactRange {
     type Error = String;
-    fn try_from(Parts(size, edge): Parts) -> Result<Self, String> {
+    fn try_from((size, edge): (u64, Vec<Hash>)) -> Result<Self, String> {
         if edge.len() != size.count_ones() as usize {
             return Err(format!(
                 "a tree of {size} leaves has {} subtree roots, got {}",
@@ -56,7 +44,6 @@ impl TryFrom<Parts> for CompactRange {
 }
 
 impl CompactRange {
-    /// How many leaves.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -78,7 +65,6 @@ impl CompactRange {
         self.size += 1;
     }
 
-    /// The root of the tree.
     pub fn root(&self) -> Hash {
         let mut right_to_left = self.edge.iter().rev();
         match right_to_left.next() {

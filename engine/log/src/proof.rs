@@ -1,46 +1,25 @@
-//! Inclusion and consistency proofs: generation after RFC 6962 section 2.1,
-//! verification after the iterative algorithms of RFC 9162 sections 2.1.3.2
-//! and 2.1.4.2 (same proofs, no recursion over hostile input).
+//! Inclusion and consistency proofs.
+//!
+//! Generation follows RFC 6962, section 2.1. Verification uses the iterative algorithms of RFC
+//! 9162, sections 2.1.3.2 and 2.1.4.2, which do not recurse on untrusted input.
 
 use super::merkle::{Hash, empty_root, node_hash};
 
-/// Why a proof cannot be made, or does not hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// The leaf or the smaller tree is not within the tree.
     #[error("{what} {got} is outside a tree of {size} leaves")]
-    OutOfRange {
-        /// Leaf index or smaller size.
-        what: &'static str,
-        /// What was asked for.
-        got: u64,
-        /// The tree.
-        size: u64,
-    },
-    /// The proof does not lead to the root that was claimed.
+    OutOfRange { what: &'static str, got: u64, size: u64 },
     #[error("the proof does not lead to the root: the log was changed, or this is another log")]
     Mismatch,
-    /// The proof is longer or shorter than the sizes allow.
     #[error("the proof has the wrong length for these sizes")]
     Length,
-    /// A stored hash could not be read.
     #[error("hash {index} of level {level} cannot be read: {reason}")]
-    Source {
-        /// Level, 0 for leaves.
-        level: u8,
-        /// Index within the level.
-        index: u64,
-        /// Why.
-        reason: String,
-    },
+    Source { level: u8, index: u64, reason: String },
 }
 
-/// Where the hashes of perfect subtrees are kept.
+/// A source of the roots of perfect subtrees.
 pub trait NodeSource {
-    /// The root of the perfect subtree over leaves `index << level ..`, `1 << level` of them.
-    ///
-    /// # Errors
-    /// [`ProofError::Source`] when it is not there.
+    /// Returns the root over the `1 << level` leaves starting at `index << level`.
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError>;
 }
 
@@ -61,17 +40,11 @@ fn subtree(src: &dyn NodeSource, lo: u64, hi: u64) -> Result<Hash, ProofError> {
 }
 
 /// The root of the first `size` leaves.
-///
-/// # Errors
-/// [`ProofError::Source`] when a stored hash is missing.
 pub fn root_at(src: &dyn NodeSource, size: u64) -> Result<Hash, ProofError> {
     if size == 0 { Ok(empty_root()) } else { subtree(src, 0, size) }
 }
 
 /// The audit path of leaf `index` in the tree of `size` leaves, lowest first.
-///
-/// # Errors
-/// [`ProofError::OutOfRange`], [`ProofError::Source`].
 pub fn inclusion_proof(
     src: &dyn NodeSource,
     index: u64,
@@ -98,9 +71,6 @@ pub fn inclusion_proof(
 
 /// The proof that the tree of `old` leaves is a prefix of the tree of `new`.
 /// Empty when `old` is 0 or equals `new`.
-///
-/// # Errors
-/// [`ProofError::OutOfRange`], [`ProofError::Source`].
 pub fn consistency_proof(
     src: &dyn NodeSource,
     old: u64,
@@ -134,9 +104,6 @@ pub fn consistency_proof(
 }
 
 /// Checks an audit path.
-///
-/// # Errors
-/// [`ProofError`] saying what does not fit.
 pub fn verify_inclusion(
     leaf: &Hash,
     index: u64,
@@ -172,9 +139,6 @@ pub fn verify_inclusion(
 }
 
 /// Checks that a tree of `old` leaves with `old_root` is a prefix of one of `new` with `new_root`.
-///
-/// # Errors
-/// [`ProofError`] saying what does not fit.
 pub fn verify_consistency(
     old: u64,
     old_root: &Hash,

@@ -1,4 +1,4 @@
-//! The definitions of RFC 6962, word for word: slow, and what the rest is compared with.
+//! A slow, literal implementation of RFC 6962 as a reference for tests.
 
 use super::{Hash, NodeSource, ProofError, empty_root, node_hash};
 

@@ -1,4 +1,4 @@
-//! The published Certificate Transparency vectors, and a naive tree as judge.
+//! Compares the tree with Certificate Transparency vectors and a naive implementation.
 
 use super::testkit::{Naive, naive};
 use super::*;
@@ -233,4 +233,23 @@ fn a_range_with_the_wrong_number_of_roots_does_not_exist() {
     assert!(codec::decode::<CompactRange>("range", 1, &bytes).is_err());
     let bytes = codec::encode(1, &(3u64, vec![[0u8; 32]; 2]));
     assert_eq!(codec::decode::<CompactRange>("range", 1, &bytes).unwrap().size(), 3);
+}
+
+#[test]
+fn key_outcomes_are_plain_strings_in_json() {
+    use quorate_core::refusal::{GrantRefusal, MandateRefusal};
+    let grants = GrantRefusal::ALL.iter().map(|r| (KeyOutcome::Grant(*r), "grant_", r.code()));
+    let mandates =
+        MandateRefusal::ALL.iter().map(|r| (KeyOutcome::Mandate(*r), "mandate_", r.code()));
+    for (outcome, prefix, code) in
+        grants.chain(mandates).chain([(KeyOutcome::NotHeld, "", "not_held")])
+    {
+        let json = format!("\"{prefix}{code}\"");
+        assert_eq!(serde_json::to_string(&outcome).unwrap(), json);
+        assert_eq!(serde_json::from_str::<KeyOutcome>(&json).unwrap(), outcome);
+        assert_eq!(format!("\"{outcome}\""), json);
+    }
+    for unknown in ["grant", "grant_", "grant_form", "mandate_expired", "expired"] {
+        assert!(serde_json::from_value::<KeyOutcome>(unknown.into()).is_err(), "{unknown}");
+    }
 }

@@ -1,43 +1,35 @@
-//! Deletion statements: a device says which messages are to go, and gives its
-//! home a mandate to fetch the keys of their epochs, so that what stays can be
-//! written anew.
+//! Deletion statements and their mandates.
 //!
-//! ```text
-//!  Mandate::read ─▶ Mandate ─▶ decide(standing, time) ─▶ decide_key(member, chat, epoch) ─▶ one key
-//!   refuses form               all of it inside `apply`
-//! ```
+//! A device names the messages to delete. This gives its home a mandate to fetch the keys of their
+//! epochs, so that the home can re-encrypt the remaining messages.
 //!
-//! A custodian knows no messages. It decides about what it knows: the device,
-//! the account's place in the chat, the epochs, the time. That the messages are
-//! the account's own, and lie in the epochs named, the home checks before it
-//! takes the statement in. So a mandate opens nothing that a grant of the same
-//! device would not; it opens less, later, and without the device.
+//! Custodians know nothing about messages. They check the device, the membership, the epochs and
+//! the time. The home checks that the messages belong to the account and to the named epochs. A
+//! mandate therefore opens no more than a grant from the same device, but works while the device is
+//! offline.
 //!
-//! Not here: how often an epoch was released and to which lease keys, and
-//! budgets, which are counted in the custodian's state; and the rewriting itself.
+//! Release counts, lease keys and budgets are tracked in the custodian's state.
 
-mod refusal;
-
-pub use refusal::MandateRefusal;
+pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
 use super::envelope::Envelope;
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::refusal::require;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, HomeId, MessageId, Nonce, StatementHash,
     WallMs,
 };
 use serde::{Deserialize, Serialize};
 
-/// Most key epochs of one statement.
 pub const DELETION_EPOCHS_MAX: usize = 16;
-/// Most messages of one statement: its payload stays within an envelope's.
+/// Keeps the payload within the size limit of an envelope.
 pub const DELETION_MESSAGES_MAX: usize = 512;
-/// How often each custodian releases one epoch under one mandate at most, the first time included.
+/// Maximum releases of one epoch under one mandate, per custodian.
 pub const MANDATE_RELEASES_MAX: usize = 8;
-/// A mandate ends so long after its statement was made: the shred horizon, in milliseconds.
+/// A mandate expires this long after its statement was signed (the shred horizon).
 pub const MANDATE_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Whose messages a statement names.
@@ -50,29 +42,23 @@ pub enum Whose {
     Anyone,
 }
 
-/// What a deletion statement says, field by field as its payload has them.
+/// The payload of a deletion statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deletion {
-    /// The deployment it is good for.
     pub deployment: DeploymentId,
-    /// The only home that may show it.
+    /// The only home that may present the statement.
     pub home: HomeId,
-    /// The chat.
     pub chat: ChatId,
-    /// Whose device signs.
     pub account: AccountId,
-    /// The device.
     pub device: DeviceId,
-    /// Whose messages.
     pub whose: Whose,
     /// 1 to [`DELETION_MESSAGES_MAX`], ascending; never 0, the chat's profile.
     pub messages: Vec<MessageId>,
     /// The key epochs they are sealed under: 1 to [`DELETION_EPOCHS_MAX`], ascending.
     pub epochs: Vec<EpochNo>,
-    /// When it was made, Unix milliseconds.
     pub at_ms: WallMs,
-    /// So that no two statements are one.
+    /// Makes every statement unique.
     pub nonce: Nonce,
 }
 
@@ -81,56 +67,43 @@ fn ascending<T: PartialOrd>(items: &[T], max: usize) -> bool {
 }
 
 impl Deletion {
-    /// Signs it with the key of its device.
-    ///
-    /// # Errors
-    /// [`MandateRefusal::Form`] when nobody would accept it.
+    /// Signs the statement with its device's key, unless it is malformed.
     pub fn sign(&self, key: &SigningKey) -> Result<Envelope, MandateRefusal> {
         self.check()?;
         Ok(Envelope::sign(SIGN_DELETION, &self.deployment, self, &[key]))
     }
 
-    /// When its mandate ends.
+    /// Returns when the mandate expires.
     pub fn ends_ms(&self) -> WallMs {
         self.at_ms.saturating_add(MANDATE_LIFE_MS)
     }
 
     fn check(&self) -> Result<(), MandateRefusal> {
         let messages = ascending(&self.messages, DELETION_MESSAGES_MAX) && self.messages[0] > 0;
-        if messages && ascending(&self.epochs, DELETION_EPOCHS_MAX) {
-            Ok(())
-        } else {
-            Err(MandateRefusal::Form)
-        }
+        require(messages && ascending(&self.epochs, DELETION_EPOCHS_MAX), MandateRefusal::Form)
     }
 }
 
-/// A deletion statement of valid form. Whether its device signed it,
-/// [`Mandate::decide`] says.
+/// A well-formed deletion statement. [`Mandate::decide`] verifies its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mandate {
     deletion: Deletion,
     envelope: Envelope,
 }
 
-/// Where a mandate is shown: what does not depend on the key asked for.
+/// The facts about a request under a mandate that are the same for all its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown<'a> {
-    /// The deployment this custodian serves.
     pub deployment: &'a DeploymentId,
-    /// The home whose certificate the request came under.
+    /// The home named in the caller's certificate.
     pub home: &'a HomeId,
-    /// The statement's device, as a device of the statement's account.
+    /// The signing device's status in the statement's account.
     pub device: DeviceStanding,
-    /// Entry time.
+    /// The time of the log entry.
     pub now_ms: WallMs,
 }
 
 impl Mandate {
-    /// Reads a statement.
-    ///
-    /// # Errors
-    /// [`MandateRefusal::Form`].
     pub fn read(envelope: &Envelope) -> Result<Self, MandateRefusal> {
         let form = |_| MandateRefusal::Form;
         let deletion: Deletion = envelope.read("deletion statement").map_err(form)?;
@@ -138,30 +111,27 @@ impl Mandate {
         Ok(Self { deletion, envelope: envelope.clone() })
     }
 
-    /// What it says.
     pub fn deletion(&self) -> &Deletion {
         &self.deletion
     }
 
-    /// The statement, as it was signed.
     pub fn envelope(&self) -> &Envelope {
         &self.envelope
     }
 
-    /// Names it in log entries, receipts and sealed shares.
+    /// Returns the hash that names the mandate in log entries, receipts and sealed shares.
     pub fn id(&self) -> StatementHash {
         StatementHash(self.envelope.hash())
     }
 
-    /// Decides about the mandate as a whole.
+    /// Runs the checks that do not depend on the requested key.
     ///
     /// # Errors
-    /// [`MandateRefusal`], the first that holds in the order of [`MandateRefusal::ALL`].
+    /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
     pub fn decide(&self, shown: &Shown<'_>) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
-        let refuse = |hit: bool, why| if hit { Err(why) } else { Ok(()) };
-        refuse(d.deployment != *shown.deployment, MandateRefusal::OtherDeployment)?;
-        refuse(d.home != *shown.home, MandateRefusal::OtherHome)?;
+        require(d.deployment == *shown.deployment, MandateRefusal::OtherDeployment)?;
+        require(d.home == *shown.home, MandateRefusal::OtherHome)?;
         let public = match shown.device {
             DeviceStanding::Live { public } => public,
             DeviceStanding::Unknown => return Err(MandateRefusal::DeviceUnknown),
@@ -170,17 +140,15 @@ impl Mandate {
         };
         let signers = self.envelope.signers(SIGN_DELETION, shown.deployment);
         let signed = signers.is_ok_and(|keys| keys.len() == 1 && keys.contains(&public));
-        refuse(!signed, MandateRefusal::Signature)?;
+        require(signed, MandateRefusal::Signature)?;
         let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
-        refuse(d.at_ms > latest_ms, MandateRefusal::NotYetValid)?;
-        refuse(shown.now_ms >= d.ends_ms(), MandateRefusal::HorizonOver)
+        require(d.at_ms <= latest_ms, MandateRefusal::NotYetValid)?;
+        require(shown.now_ms < d.ends_ms(), MandateRefusal::HorizonOver)
     }
 
-    /// Decides about one key epoch of one chat, after [`Mandate::decide`]. `member`: the
-    /// statement's account in its chat.
+    /// Checks one requested epoch. Call [`Mandate::decide`] first.
     ///
-    /// # Errors
-    /// [`MandateRefusal`], the first that holds in the order of [`MandateRefusal::ALL`].
+    /// `member` is the status of the statement's account in the chat.
     pub fn decide_key(
         &self,
         member: MemberStanding,
@@ -188,25 +156,16 @@ impl Mandate {
         epoch: EpochNo,
     ) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
-        if d.chat != *chat {
-            return Err(MandateRefusal::ChatNotNamed);
-        }
-        if d.epochs.binary_search(&epoch).is_err() {
-            return Err(MandateRefusal::EpochNotNamed);
-        }
+        require(d.chat == *chat, MandateRefusal::ChatNotNamed)?;
+        require(d.epochs.binary_search(&epoch).is_ok(), MandateRefusal::EpochNotNamed)?;
         match member {
             MemberStanding::UnknownChat => Err(MandateRefusal::ChatUnknown),
             MemberStanding::Forked => Err(MandateRefusal::ChatForked),
             MemberStanding::NotMember => Err(MandateRefusal::NotMember),
-            MemberStanding::Member { role, .. }
-                if d.whose == Whose::Anyone && role < Role::Admin =>
-            {
-                Err(MandateRefusal::RoleMissing)
+            MemberStanding::Member { role, from_epoch } => {
+                require(d.whose == Whose::Own || role >= Role::Admin, MandateRefusal::RoleMissing)?;
+                require(epoch >= from_epoch, MandateRefusal::EpochBeforeMembership)
             }
-            MemberStanding::Member { from_epoch, .. } if epoch < from_epoch => {
-                Err(MandateRefusal::EpochBeforeMembership)
-            }
-            MemberStanding::Member { .. } => Ok(()),
         }
     }
 }

@@ -1,95 +1,82 @@
 //! Grants: a user's device lets one home fetch named keys for a few minutes.
 //!
-//! A grant is a JWS in compact serialization (RFC 7515) with JWT claims
-//! (RFC 7519) and an Ed25519 signature (RFC 8037). The parser accepts less than
-//! those allow; `docs/grants.md` says what, with vectors for other clients.
+//! A grant is a compact JWS (RFC 7515) with JWT claims (RFC 7519) and an Ed25519 signature (RFC
+//! 8037). The parser accepts only the subset in `docs/grants.md`, which also has test vectors.
 //!
 //! ```text
 //!  Grant::parse ──▶ Grant ──▶ verify(device key) ──▶ decide(standing, time, key) ──▶ one key
-//!   refuses form              before proposing          inside `apply`
+//!   checks syntax             before proposing          inside `apply`
 //! ```
 //!
-//! Not here: what was spent of a grant's ceiling and of budgets, which is
-//! counted in the custodian's state.
+//! The use of ceilings and budgets is tracked in the custodian's state.
 
-mod known;
-mod refusal;
+mod cache;
 
-pub use known::{Afresh, KnownGrants};
-pub use refusal::GrantRefusal;
+pub use crate::jws::ALG as GRANT_ALG;
+pub use cache::{Afresh, KnownGrants};
+pub use quorate_core::refusal::GrantRefusal;
 
-use super::jws::{self, Object};
+use super::jws::{self, Object, Token};
 use super::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::sign::{self, SIGNATURE_LEN, SigningKey};
+use quorate_core::crypto::sign::{self, SigningKey};
+use quorate_core::refusal::require;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Longest grant, in bytes of its compact form.
+/// Maximum length of a grant's compact form.
 pub const GRANT_BYTES_MAX: usize = 8 << 10;
-/// Most chats in one grant.
 pub const GRANT_CHATS_MAX: usize = 64;
-/// Longest life of a grant, in seconds.
 pub const GRANT_LIFE_S_MAX: u64 = 900;
-/// The only `alg`.
-pub const GRANT_ALG: &str = "EdDSA";
-/// The only `typ`.
 pub const GRANT_TYP: &str = "quorate-grant+jwt";
 
 /// What a home may do with the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Read.
     Read,
-    /// Write, and with it read: whoever holds a data key can do both.
+    /// Implies `Read`, because a data key allows both.
     Write,
 }
 
-/// One chat of a grant, and which of its key epochs.
+/// A chat and an inclusive range of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChatRange {
-    /// The chat.
     #[serde(deserialize_with = "jws::canonical")]
     pub chat: ChatId,
-    /// The first epoch.
     pub from: EpochNo,
-    /// The last one; absent: later ones too, also those not opened yet.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "jws::there")]
+    /// `None` includes all later epochs, even future ones.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "jws::not_null")]
     pub to: Option<EpochNo>,
 }
 
-/// What a grant says, field by field as its payload has them.
+/// The payload of a grant. Times are Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Claims {
-    /// Whose device signs.
     #[serde(rename = "iss", deserialize_with = "jws::canonical")]
     pub account: AccountId,
-    /// The deployment it is good for.
     #[serde(rename = "dep", deserialize_with = "jws::canonical")]
     pub deployment: DeploymentId,
-    /// The only home that may show it.
+    /// The only home that may present the grant.
     pub home: HomeId,
-    /// What for; each once.
+    /// Not empty, without duplicates.
     #[serde(rename = "act")]
     pub actions: Vec<Action>,
-    /// At most [`GRANT_CHATS_MAX`], each chat once. None: it opens nothing.
+    /// At most [`GRANT_CHATS_MAX`] distinct chats. May be empty.
     #[serde(deserialize_with = "ranges")]
     pub chats: Vec<ChatRange>,
-    /// Keys that each custodian releases under it at most; 1 or more.
+    /// Maximum number of keys that each custodian releases under the grant; at least 1.
     pub ceiling: u32,
-    /// Not before, Unix seconds.
     #[serde(rename = "nbf")]
     pub not_before_s: u64,
-    /// Not from this time on, Unix seconds; at most [`GRANT_LIFE_S_MAX`] later.
+    /// Exclusive; at most [`GRANT_LIFE_S_MAX`] after `not_before_s`.
     #[serde(rename = "exp")]
     pub expires_s: u64,
-    /// Fresh random bytes.
     #[serde(rename = "jti", deserialize_with = "jws::canonical")]
     pub id: GrantId,
 }
@@ -111,26 +98,16 @@ impl Claims {
         if !counted || chats.len() != self.chats.len() || !self.chats.iter().all(in_order) {
             return Err(GrantRefusal::Chats);
         }
-        if self.ceiling == 0 {
-            return Err(GrantRefusal::Ceiling);
-        }
-        let life_s = self.expires_s.checked_sub(self.not_before_s);
-        if !life_s.is_some_and(|s| (1..=GRANT_LIFE_S_MAX).contains(&s)) {
-            return Err(GrantRefusal::Lifetime);
-        }
-        Ok(())
+        require(self.ceiling > 0, GrantRefusal::Ceiling)?;
+        jws::check_lifetime(self.not_before_s, self.expires_s, GRANT_LIFE_S_MAX)
     }
 }
 
-/// A grant of valid form, with the very text that was signed. Whether its
-/// device signed it, [`Grant::verify`] says.
+/// A well-formed grant. [`Grant::verify`] checks its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    device: DeviceId,
-    claims: Claims,
-    compact: String,
+    token: Token<DeviceId, Claims>,
     hash: GrantHash,
-    signature: [u8; SIGNATURE_LEN],
 }
 
 /// Names a grant in log entries, receipts and sealed shares.
@@ -138,129 +115,91 @@ pub struct Grant {
 pub struct GrantHash(pub [u8; 32]);
 
 impl GrantHash {
-    /// Of any text shown as a grant, readable or not.
+    /// Hashes any text presented as a grant, even a malformed one.
     pub fn of(compact: &str) -> Self {
         Self(blake3::derive_key(labels::AUTHORITY_GRANT, compact.as_bytes()))
     }
 }
 
 impl Grant {
-    /// Signs `claims` with the key of `device`.
-    ///
-    /// # Errors
-    /// [`GrantRefusal`] when nobody would accept the claims.
-    ///
-    /// # Panics
-    /// Never: claims serialise.
+    /// Signs `claims` with the key of `device`, unless they are malformed or too long.
     pub fn sign(device: DeviceId, key: &SigningKey, claims: Claims) -> Result<Self, GrantRefusal> {
         claims.check()?;
-        let (compact, signature) = jws::sign(key, GRANT_TYP, &device, &claims);
-        if compact.len() > GRANT_BYTES_MAX {
-            return Err(GrantRefusal::TooLong);
-        }
-        Ok(Self { device, claims, hash: GrantHash::of(&compact), compact, signature })
+        let token = Token::issue(key, GRANT_TYP, device, claims);
+        require(token.compact.len() <= GRANT_BYTES_MAX, GrantRefusal::TooLong)?;
+        Ok(Self { hash: GrantHash::of(&token.compact), token })
     }
 
     /// Reads a compact serialization of at most [`GRANT_BYTES_MAX`].
-    ///
-    /// # Errors
-    /// [`GrantRefusal`], of the kinds that concern form.
     pub fn parse(compact: &str) -> Result<Self, GrantRefusal> {
-        let (device, claims, signature) =
-            jws::read::<DeviceId, Claims>(compact, GRANT_BYTES_MAX, GRANT_TYP)?;
-        claims.check()?;
-        let signature = jws::signature(&signature)?;
-        Ok(Self {
-            device,
-            claims,
-            hash: GrantHash::of(compact),
-            compact: compact.to_owned(),
-            signature,
-        })
+        let token = Token::read(compact, GRANT_BYTES_MAX, GRANT_TYP, Claims::check)?;
+        Ok(Self { hash: GrantHash::of(compact), token })
     }
 
-    /// Whether `public` signed it; strictly, see [`sign::verify`].
-    ///
-    /// # Errors
-    /// [`GrantRefusal::Signature`].
+    /// Checks that `public` signed the grant, by the strict rules of [`sign::verify`].
     pub fn verify(&self, public: &[u8; sign::PUBLIC_LEN]) -> Result<(), GrantRefusal> {
-        match jws::holds(&self.compact, &self.signature, public) {
-            true => Ok(()),
-            false => Err(GrantRefusal::Signature),
-        }
+        require(self.token.is_signed_by(public), GrantRefusal::Signature)
     }
 
-    /// The device that says it signed.
+    /// Returns the claimed signer.
     pub fn device(&self) -> &DeviceId {
-        &self.device
+        &self.token.signer
     }
-    /// What it says.
     pub fn claims(&self) -> &Claims {
-        &self.claims
+        &self.token.claims
     }
-    /// The text to send.
     pub fn compact(&self) -> &str {
-        &self.compact
+        &self.token.compact
     }
-    /// Its hash.
     pub fn hash(&self) -> &GrantHash {
         &self.hash
     }
-    /// When it ends, in milliseconds.
     pub fn expires_ms(&self) -> WallMs {
-        self.claims.expires_s.saturating_mul(1000)
+        self.claims().expires_s.saturating_mul(1000)
     }
 
-    /// Whether it lets a home do `action`.
     pub fn allows(&self, action: Action) -> bool {
         // `Write` implies `Read` and is the greater of the two.
-        self.claims.actions.iter().any(|granted| *granted >= action)
+        self.claims().actions.iter().any(|granted| *granted >= action)
     }
 }
 
-/// Where a grant is shown: what does not depend on the key asked for.
+/// The facts about a request under a grant that are the same for all its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown<'a> {
-    /// The deployment this custodian serves.
     pub deployment: &'a DeploymentId,
-    /// The home whose certificate the request came under.
+    /// The home named in the caller's certificate.
     pub home: &'a HomeId,
-    /// The grant's device, as a device of the grant's account.
+    /// The signing device's status in the grant's account.
     pub device: DeviceStanding,
-    /// Whether [`Grant::verify`] held for the device's key.
+    /// Whether [`Grant::verify`] succeeded with the device's key.
     pub signature_holds: bool,
-    /// What the keys are asked for.
     pub action: Action,
-    /// Entry time.
+    /// The time of the log entry.
     pub now_ms: WallMs,
 }
 
-/// Decides about the grant as a whole.
+/// Runs the checks that do not depend on the requested key.
 ///
 /// # Errors
-/// [`GrantRefusal`], the first that holds in the order of [`GrantRefusal::ALL`].
+/// The first refusal that applies, in the order of [`GrantRefusal::ALL`].
 pub fn decide_grant(grant: &Grant, shown: &Shown<'_>) -> Result<(), GrantRefusal> {
     let claims = grant.claims();
-    let refuse = |hit: bool, why| if hit { Err(why) } else { Ok(()) };
-    refuse(claims.deployment != *shown.deployment, GrantRefusal::OtherDeployment)?;
-    refuse(claims.home != *shown.home, GrantRefusal::OtherHome)?;
+    require(claims.deployment == *shown.deployment, GrantRefusal::OtherDeployment)?;
+    require(claims.home == *shown.home, GrantRefusal::OtherHome)?;
     match shown.device {
         DeviceStanding::Live { .. } => {}
         DeviceStanding::Unknown => return Err(GrantRefusal::DeviceUnknown),
         DeviceStanding::Expired => return Err(GrantRefusal::DeviceExpired),
         DeviceStanding::Revoked => return Err(GrantRefusal::DeviceRevoked),
     }
-    refuse(!shown.signature_holds, GrantRefusal::Signature)?;
-    let begins_ms = claims.not_before_s.saturating_mul(1000);
-    refuse(shown.now_ms < begins_ms, GrantRefusal::NotYetValid)?;
-    refuse(shown.now_ms >= grant.expires_ms(), GrantRefusal::Expired)?;
-    refuse(!grant.allows(shown.action), GrantRefusal::ActionNotGranted)
+    require(shown.signature_holds, GrantRefusal::Signature)?;
+    require(shown.now_ms >= claims.not_before_s.saturating_mul(1000), GrantRefusal::NotYetValid)?;
+    require(shown.now_ms < grant.expires_ms(), GrantRefusal::Expired)?;
+    require(grant.allows(shown.action), GrantRefusal::ActionNotGranted)
 }
 
-/// Decides about one key epoch of one chat, after [`decide_grant`].
-///
-/// # Errors
-/// [`GrantRefusal`], the first that holds in the order of [`GrantRefusal::ALL`].
+/// Checks one requested epoch. Call [`decide_grant`] first.
 pub fn decide_key(
     grant: &Grant,
     member: MemberStanding,
@@ -269,27 +208,19 @@ pub fn decide_key(
 ) -> Result<(), GrantRefusal> {
     let named = grant.claims().chats.iter().find(|c| c.chat == *chat);
     let range = named.ok_or(GrantRefusal::ChatNotGranted)?;
-    if epoch < range.from {
-        return Err(GrantRefusal::EpochBeforeRange);
-    }
-    if range.to.is_some_and(|to| epoch > to) {
-        return Err(GrantRefusal::EpochAfterRange);
-    }
+    require(epoch >= range.from, GrantRefusal::EpochBeforeRange)?;
+    require(range.to.is_none_or(|to| epoch <= to), GrantRefusal::EpochAfterRange)?;
     match member {
         MemberStanding::UnknownChat => Err(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Err(GrantRefusal::ChatForked),
         MemberStanding::NotMember => Err(GrantRefusal::NotMember),
-        MemberStanding::Member { from_epoch, .. } if epoch < from_epoch => {
-            Err(GrantRefusal::EpochBeforeMembership)
+        MemberStanding::Member { from_epoch, .. } => {
+            require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
         }
-        MemberStanding::Member { .. } => Ok(()),
     }
 }
 
-/// Decides about one key under a grant: [`decide_grant`], then [`decide_key`].
-///
-/// # Errors
-/// [`GrantRefusal`].
+/// Runs [`decide_grant`], then [`decide_key`].
 pub fn decide(
     grant: &Grant,
     shown: &Shown<'_>,

@@ -1,4 +1,4 @@
-//! Grants: form, signature, decisions; every reason is met by something that has it.
+//! Syntax, signatures and decisions of grants, with a case for every refusal.
 
 mod vectors;
 

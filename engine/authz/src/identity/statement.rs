@@ -1,6 +1,6 @@
-//! What is signed about an account.
+//! Payloads of account statements.
 
-use super::super::envelope::Envelope;
+use crate::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, Nonce, PublicKey, StatementHash, WallMs,
@@ -8,44 +8,39 @@ use quorate_core::types::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A device's id: the hash of its public key.
 pub fn device_id(public: &PublicKey) -> DeviceId {
     DeviceId(blake3::derive_key(labels::DEVICE_ID, &public.0))
 }
 
-/// The account that `envelope` founds, if it is a genesis: the hash of its payload.
+/// Derives an account's id from its genesis statement.
 pub fn account_id(envelope: &Envelope) -> AccountId {
     AccountId(blake3::derive_key(labels::ACCOUNT_GENESIS, envelope.payload.as_bytes()))
 }
 
-/// What an envelope signed under [`labels::SIGN_ACCOUNT`] says.
+/// The payload of an envelope signed under [`labels::SIGN_ACCOUNT`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum AccountPayload {
-    /// Founds an account.
     Genesis(AccountGenesis),
-    /// Changes one.
     Statement(AccountStatement),
 }
 
-/// Number 0 of an account's chain. Signed by its device, by one of its
-/// authorities, and by the account secret where it names one.
+/// Statement 0 of an account's chain.
+///
+/// Signed by its device, one of its authorities, and the account secret if it names one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountGenesis {
-    /// Where it counts.
     pub deployment: DeploymentId,
-    /// Who attests this person from now on, 1 to 8.
+    /// The 1 to 8 authorities that confirm the owner's identity.
     pub authorities: BTreeSet<AuthorityId>,
-    /// The first device.
     pub device: PublicKey,
-    /// When its record ends, at most 30 days after `created_ms`.
+    /// When the device expires, at most 30 days after `created_ms`.
     pub expires_ms: WallMs,
     /// Ed25519 key that the client derives from the account secret by Argon2id.
     pub secret: Option<PublicKey>,
-    /// When it was made.
     pub created_ms: WallMs,
-    /// So that no two accounts have one id.
+    /// Makes the account id unique.
     pub nonce: Nonce,
 }
 
@@ -53,85 +48,44 @@ pub struct AccountGenesis {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountStatement {
-    /// The account.
     pub account: AccountId,
-    /// One more than its predecessor's.
     pub number: u64,
-    /// The predecessor's hash.
     pub previous: StatementHash,
-    /// When it was made.
     pub at_ms: WallMs,
-    /// What it changes.
     pub change: AccountChange,
 }
 
 /// What a statement changes, and who has to sign it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum AccountChange {
-    /// A further device. An authority, another live device, and the new one.
-    AddDevice {
-        /// The new device.
-        public: PublicKey,
-        /// When its record ends.
-        expires_ms: WallMs,
-    },
-    /// A record begins anew. An authority and the device itself, also after it ran out.
-    Renew {
-        /// Whose record.
-        device: DeviceId,
-        /// When it ends.
-        expires_ms: WallMs,
-    },
-    /// A device goes for ever. Any live device or any authority.
-    Revoke {
-        /// Which.
-        device: DeviceId,
-    },
-    /// The way back without a device begins. Two authorities of different
-    /// entities, neither the home's; the new device; the account secret where set.
-    RecoverBegin {
-        /// The new device.
-        public: PublicKey,
-    },
-    /// Recovery ends without a device. Any live device.
+    /// Signed by an authority, a live device and the new device.
+    AddDevice { public: PublicKey, expires_ms: WallMs },
+    /// Signed by an authority and the device itself, which may have expired.
+    Renew { device: DeviceId, expires_ms: WallMs },
+    /// Permanent. Signed by any live device or any authority.
+    Revoke { device: DeviceId },
+    /// Signed by the new device, the account secret if set, and two authorities of different
+    /// entities, neither of which runs a home.
+    RecoverBegin { public: PublicKey },
+    /// Cancels a pending recovery. Signed by any live device.
     Veto,
-    /// The new device counts. It and one authority, after the wait.
-    RecoverFinish {
-        /// The new device, as recovery began with it.
-        public: PublicKey,
-        /// When its record ends.
-        expires_ms: WallMs,
-    },
-    /// Another account secret, or none. A live device, an authority, the old
-    /// secret where set, and the new one.
-    SetSecret {
-        /// Its public key.
-        public: Option<PublicKey>,
-    },
-    /// Other authorities. A live device, one of the old ones, and each that is new.
-    SetAuthorities {
-        /// All of them from now on.
-        authorities: BTreeSet<AuthorityId>,
-    },
+    /// Signed by the new device and an authority, after the waiting period.
+    RecoverFinish { public: PublicKey, expires_ms: WallMs },
+    /// Signed by a live device, an authority, and the old and new secrets if they exist.
+    SetSecret { public: Option<PublicKey> },
+    /// Replaces the set. Signed by a live device, one old authority and every new one.
+    SetAuthorities { authorities: BTreeSet<AuthorityId> },
 }
 
 impl AccountChange {
-    /// Its name in log entries.
+    /// Returns the name used in log entries.
     pub fn name(&self) -> &'static str {
-        match self {
-            AccountChange::AddDevice { .. } => "add_device",
-            AccountChange::Renew { .. } => "renew",
-            AccountChange::Revoke { .. } => "revoke",
-            AccountChange::RecoverBegin { .. } => "recover_begin",
-            AccountChange::Veto => "veto",
-            AccountChange::RecoverFinish { .. } => "recover_finish",
-            AccountChange::SetSecret { .. } => "set_secret",
-            AccountChange::SetAuthorities { .. } => "set_authorities",
-        }
+        self.into()
     }
 
-    /// The device it concerns.
+    /// Returns the affected device.
     pub fn device(&self) -> Option<DeviceId> {
         match self {
             AccountChange::AddDevice { public, .. }
@@ -142,7 +96,7 @@ impl AccountChange {
         }
     }
 
-    /// Whether it only takes rights away.
+    /// Whether the change only removes rights.
     pub fn restricts(&self) -> bool {
         matches!(self, AccountChange::Revoke { .. } | AccountChange::Veto)
     }

@@ -1,4 +1,4 @@
-//! Who may change an account, row by row; then at random.
+//! Who may change an account: one case per rule, then random statements.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,20 +1,18 @@
-//! Members of chats: who is in, in which role, and who may change that.
+//! Chat membership: members, roles, invitations, and who may change them.
 //!
 //! ```text
 //!  device ──┐                    ┌─ genesis ─▶ ChatId ─┐
-//!  invite ──┴─ sign ─▶ Envelope ─┤                     ├─▶ MembershipDelta: the head,
+//!  invite ──┴─ sign ─▶ Envelope ─┤                     ├─▶ MembershipDelta: the tip,
 //!           reads of one member ─┴─ advance ───────────┘   at most one member, one invite
 //! ```
 //!
-//! A chat has as many members as it likes; a statement reads and changes a few
-//! rows, so that a join among ten thousand costs what a join among two does.
+//! A statement reads and writes only a few rows, so its cost is independent of the chat's size.
 //!
-//! Roles. The creator and admins add, remove, invite, and name admins. Only
-//! the creator demotes or removes an admin; once the creator left, admins do
-//! that among themselves. Nobody but the creator ends the creator's membership.
-//! The last one with an admin's rights leaves only an empty chat: among members
-//! whom nobody can remove, a stolen device would read on for ever. In a public
-//! chat anyone may join, also who was removed: what everyone may read needs no ban.
+//! The creator and admins can add, remove and invite members, and appoint admins. Only the creator
+//! can demote or remove an admin; after the creator has left, any admin can. Nobody can remove the
+//! creator. The last account with admin rights cannot leave while other members remain, because
+//! nobody could then remove an account whose device was stolen. Anyone can join a public chat, even
+//! after being removed: a ban would protect nothing.
 
 mod statement;
 #[cfg(test)]
@@ -24,10 +22,12 @@ pub use statement::{
     ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
 };
 
-use super::chain::{Head, Misplaced, Source, Untimely, place, timely};
+use self::MembershipRefusal as Refusal;
+use super::chain::{BadDate, Head, Misplaced, Source, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
 use super::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::refusal::require;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, PublicKey, StatementHash, WallMs,
@@ -35,66 +35,49 @@ use quorate_core::types::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Most invites of a chat at one time.
+/// Maximum number of active invitations per chat.
 pub const INVITES_MAX: u32 = 256;
-/// Longest life of an invite, in milliseconds: 90 days.
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
-/// A member of a chat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// What the account may do.
     pub role: Role,
-    /// The first key epoch it may read.
+    /// The first epoch that the member may read.
     pub from_epoch: EpochNo,
 }
 
-/// What a custodian keeps of a chat itself, whatever its size.
+/// The fixed-size summary of a chat's chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatHead {
-    /// The chat.
     pub chat: ChatId,
-    /// The newest statement.
     pub head: Head,
     /// Whether anyone may join.
     pub public: bool,
     /// Whether its creator is still a member.
     pub creator: bool,
-    /// Members, the creator and admins among them.
+    /// Includes the creator and admins.
     pub members: u32,
-    /// Of these, admins; the creator is none.
+    /// Excludes the creator.
     pub admins: u32,
     /// Invites that were not revoked or used up.
     pub invites: u32,
 }
 
-/// What one statement changes: these rows and no others.
+/// The rows that one statement changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipDelta {
-    /// The chat from now on.
     pub head: ChatHead,
-    /// This account's membership from now on; `None` inside: it has none.
+    /// An inner `None` removes the member.
     pub member: Option<(AccountId, Option<Member>)>,
-    /// This invite from now on; `None` inside: it counts no longer.
+    /// An inner `None` removes the invitation.
     pub invite: Option<(PublicKey, Option<Invite>)>,
 }
 
-/// What decisions about members read. Each asks for a few rows only.
+/// Read access to the stored rows of one chat.
 pub trait MembershipReads {
-    /// The membership of `account` in the chat.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError>;
-    /// The invite with this key.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
     fn invite(&self, key: &PublicKey) -> Result<Option<Invite>, KvError>;
-    /// Where a device stood at `at_ms`; `then`: as if no later revocation were known.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
+    /// Returns a device's status at `at_ms`. With `then`, a later revocation is ignored.
     fn device(
         &self,
         account: &AccountId,
@@ -102,188 +85,145 @@ pub trait MembershipReads {
         at_ms: WallMs,
         then: bool,
     ) -> Result<DeviceStanding, KvError>;
-    /// The hash of statement `number` of the chat, if it stands here.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store fails.
+    /// Returns the hash of the stored statement `number`.
     fn standing(&self, number: u64) -> Result<Option<StatementHash>, KvError>;
 }
 
-/// What decisions about members depend on besides rows.
 #[derive(Clone, Copy)]
 pub struct MembershipContext<'a> {
-    /// Signatures cover it.
     pub deployment: &'a DeploymentId,
-    /// Entry time.
+    /// The time of the log entry.
     pub now_ms: WallMs,
-    /// How the statement came here.
     pub source: Source,
-    /// Rows.
     pub reads: &'a dyn MembershipReads,
 }
 
-/// Why a statement about a chat's members is refused. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// Why a chat statement is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum MembershipRefusal {
-    /// Malformed, or a signature does not hold.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// Not the next of its chain.
     #[error(transparent)]
     Misplaced(#[from] Misplaced),
-    /// Made at a time that does not count.
+    #[strum(serialize = "untimely")]
     #[error(transparent)]
-    Untimely(#[from] Untimely),
-    /// A genesis where a statement belongs, or the other way round.
+    BadDate(#[from] BadDate),
+    #[strum(serialize = "wrong_kind")]
     #[error("expected {0}")]
     Expected(&'static str),
-    /// For another deployment.
+    #[strum(serialize = "other_deployment")]
     #[error("the chat belongs to deployment {0}")]
     Deployment(DeploymentId),
-    /// About another chat.
     #[error("the statement is about chat {0}")]
     OtherChat(ChatId),
-    /// The device may not act for the account.
-    #[error("device {device} does not act for account {account}: {why}")]
-    Device {
-        /// The account that acts.
-        account: AccountId,
-        /// Its device.
-        device: DeviceId,
-        /// What is wrong with it.
-        why: &'static str,
-    },
-    /// Someone who has to sign did not.
+    #[error("device {device} cannot act for account {account}: {why}")]
+    Device { account: AccountId, device: DeviceId, why: &'static str },
     #[error("the statement also needs the signature of {0}")]
     Unsigned(&'static str),
-    /// The account that acts is no member.
     #[error("account {0} is not in the chat")]
     NotAMember(AccountId),
-    /// The account's role is too small for this.
-    #[error("this takes {0}; ask one")]
+    #[error("only {0} can make this change")]
     Role(&'static str),
-    /// The account is a member already.
     #[error("account {0} is in the chat already; change its role instead")]
     AlreadyMember(AccountId),
-    /// It has that role.
     #[error("account {0} has that role already")]
     SameRole(AccountId),
-    /// Nobody is made creator.
-    #[error("the creator is who founded the chat; name an admin instead")]
+    #[error("the creator's role cannot be given or changed; appoint an admin instead")]
     OneCreator,
-    /// Removing oneself is leaving.
-    #[error("to go oneself is to leave; sign that")]
+    #[error("an account cannot remove itself; leave the chat instead")]
     LeaveInstead,
-    /// Nobody with an admin's rights would be left.
-    #[error(
-        "the last with an admin's rights cannot go while others are in the chat; name another admin first"
-    )]
+    #[error("a chat with members needs an admin; appoint another admin first")]
     LastAdmin,
-    /// Too many members or invites.
     #[error("a chat has at most {limit} {what}")]
-    Full {
-        /// Of what.
-        what: &'static str,
-        /// How many.
-        limit: u32,
-    },
-    /// The invite does not count.
+    Full { what: &'static str, limit: u32 },
     #[error("the invite {0}; ask for another")]
     Invite(&'static str),
-    /// Everyone left.
-    #[error("everyone left the chat, and nobody could manage who joins; found another")]
+    #[error("all members have left the chat; create a new one")]
     Empty,
-    /// The chat is not public.
-    #[error("the chat is not public; joining takes an invite")]
+    #[error("the chat is not public; ask an admin for an invite")]
     NotPublic,
-    /// It is so already.
-    #[error("the chat is so already")]
+    #[error("the chat already has this visibility")]
     SamePublic,
 }
 
 impl MembershipRefusal {
-    /// A name that does not change, for metrics, log entries and clients.
+    /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Envelope(_) => "envelope",
-            Self::Misplaced(Misplaced::Fork { .. }) => "fork",
-            Self::Misplaced(Misplaced::Behind { .. }) => "behind",
-            Self::Misplaced(Misplaced::AlreadyApplied { .. }) => "already_applied",
-            Self::Untimely(_) => "untimely",
-            Self::Expected(_) => "wrong_kind",
-            Self::Deployment(_) => "other_deployment",
-            Self::OtherChat(_) => "other_chat",
-            Self::Device { .. } => "device",
-            Self::Unsigned(_) => "unsigned",
-            Self::NotAMember(_) => "not_a_member",
-            Self::Role(_) => "role",
-            Self::AlreadyMember(_) => "already_member",
-            Self::SameRole(_) => "same_role",
-            Self::OneCreator => "one_creator",
-            Self::LeaveInstead => "leave_instead",
-            Self::LastAdmin => "last_admin",
-            Self::Full { .. } => "full",
-            Self::Invite(_) => "invite",
-            Self::Empty => "empty",
-            Self::NotPublic => "not_public",
-            Self::SamePublic => "same_public",
+            Self::Misplaced(reason) => reason.into(),
+            other => other.into(),
         }
     }
 }
 
-/// A decision, or the store failed under it.
+/// A decision about a statement. The outer error is a failure of the store.
 pub type Decided = Result<Result<MembershipDelta, MembershipRefusal>, KvError>;
 
-/// Leaves with a refusal that is not the store's fault.
-macro_rules! refuse {
-    ($e:expr) => {
-        return Ok(Err($e.into()))
-    };
-}
-/// Like `?` for the inner of two results.
-macro_rules! or_refuse {
-    ($e:expr) => {
-        match $e {
-            Ok(value) => value,
-            Err(e) => refuse!(e),
-        }
-    };
+/// Lets `?` propagate both refusals and failures of the store.
+enum Abort {
+    Refused(MembershipRefusal),
+    Store(KvError),
 }
 
-/// Whether a device of `account` that may act signed.
-fn acting(
-    account: &AccountId,
-    device: &DeviceId,
+impl<E: Into<MembershipRefusal>> From<E> for Abort {
+    fn from(refusal: E) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<KvError> for Abort {
+    fn from(error: KvError) -> Self {
+        Self::Store(error)
+    }
+}
+
+type Checked<T = ()> = Result<T, Abort>;
+
+fn into_decision(result: Checked<MembershipDelta>) -> Decided {
+    match result {
+        Ok(delta) => Ok(Ok(delta)),
+        Err(Abort::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Abort::Store(error)) => Err(error),
+    }
+}
+
+/// Creates a chat from its genesis statement. The creator is the first member.
+pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
+    into_decision(check_genesis(envelope, ctx))
+}
+
+/// Returns the changes made by the next statement of a chat's chain.
+pub fn advance(chat: &ChatHead, envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
+    into_decision(check_statement(chat, envelope, ctx))
+}
+
+/// Checks that `device` is a live device of `account` and signed the statement.
+fn check_signer(
+    account: AccountId,
+    device: DeviceId,
     at_ms: WallMs,
     signers: &BTreeSet<[u8; 32]>,
     ctx: &MembershipContext<'_>,
-) -> Result<Result<(), MembershipRefusal>, KvError> {
-    let vouched = ctx.source == Source::Vouched;
-    let standing = ctx.reads.device(account, device, at_ms, vouched)?;
-    let why = match standing {
-        DeviceStanding::Live { public } if signers.contains(&public) => return Ok(Ok(())),
-        DeviceStanding::Live { .. } => refuse!(MembershipRefusal::Unsigned("the device it names")),
-        DeviceStanding::Expired => "its record ran out; renew it",
+) -> Checked {
+    let why = match ctx.reads.device(&account, &device, at_ms, ctx.source == Source::Vouched)? {
+        DeviceStanding::Live { public } if signers.contains(&public) => return Ok(()),
+        DeviceStanding::Live { .. } => return Err(Refusal::Unsigned("the device it names").into()),
+        DeviceStanding::Expired => "it has expired; renew it",
         DeviceStanding::Revoked => "it was revoked",
-        DeviceStanding::Unknown => "it is not known here; bring the account's statements first",
+        DeviceStanding::Unknown => "it is not known here; submit the account's statements first",
     };
-    Ok(Err(MembershipRefusal::Device { account: *account, device: *device, why }))
+    Err(Refusal::Device { account, device, why }.into())
 }
 
-/// Founds a chat. Its creator is the first member.
-///
-/// # Errors
-/// [`KvError`] when the store fails; refusals are inside.
-pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
-    let ChatPayload::Genesis(g) = or_refuse!(envelope.read("chat statement")) else {
-        refuse!(MembershipRefusal::Expected("the genesis of a chat"))
+fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<MembershipDelta> {
+    let ChatPayload::Genesis(g) = envelope.read("chat statement")? else {
+        return Err(Refusal::Expected("the genesis of a chat").into());
     };
-    let signers = or_refuse!(envelope.signers(SIGN_MEMBERSHIP, ctx.deployment));
-    if g.deployment != *ctx.deployment {
-        refuse!(MembershipRefusal::Deployment(g.deployment));
-    }
-    or_refuse!(timely(g.created_ms, 0, ctx.now_ms, ctx.source, false));
-    or_refuse!(acting(&g.creator, &g.device, g.created_ms, &signers, ctx)?);
+    let signers = envelope.signers(SIGN_MEMBERSHIP, ctx.deployment)?;
+    require(g.deployment == *ctx.deployment, Refusal::Deployment(g.deployment))?;
+    check_date(g.created_ms, 0, ctx.now_ms, ctx.source, false)?;
+    check_signer(g.creator, g.device, g.created_ms, &signers, ctx)?;
     let head = ChatHead {
         chat: chat_id(envelope),
         head: Head { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
@@ -294,242 +234,178 @@ pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
         invites: 0,
     };
     let creator = Member { role: Role::Creator, from_epoch: 0 };
-    Ok(Ok(MembershipDelta { head, member: Some((g.creator, Some(creator))), invite: None }))
+    Ok(MembershipDelta { head, member: Some((g.creator, Some(creator))), invite: None })
 }
 
-/// What the next statement of a chat's chain changes.
-///
-/// # Errors
-/// [`KvError`] when the store fails; refusals are inside.
-pub fn advance(chat: &ChatHead, envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
-    let ChatPayload::Statement(s) = or_refuse!(envelope.read("chat statement")) else {
-        refuse!(MembershipRefusal::Expected("a later statement of a chat"))
+fn check_statement(
+    chat: &ChatHead,
+    envelope: &Envelope,
+    ctx: &MembershipContext<'_>,
+) -> Checked<MembershipDelta> {
+    let ChatPayload::Statement(s) = envelope.read("chat statement")? else {
+        return Err(Refusal::Expected("a later statement of a chat").into());
     };
-    let signers = or_refuse!(envelope.signers(SIGN_MEMBERSHIP, ctx.deployment));
-    if s.chat != chat.chat {
-        refuse!(MembershipRefusal::OtherChat(s.chat));
-    }
-    let standing = ctx.reads.standing(s.number)?;
+    let signers = envelope.signers(SIGN_MEMBERSHIP, ctx.deployment)?;
+    require(s.chat == chat.chat, Refusal::OtherChat(s.chat))?;
     let hash = StatementHash(envelope.hash());
-    let placed = place(&chat.head, s.number, s.previous, hash, standing);
-    if matches!(placed, Err(Misplaced::AlreadyApplied { .. } | Misplaced::Behind { .. })) {
-        or_refuse!(placed);
+    let position =
+        check_position(&chat.head, s.number, s.previous, hash, ctx.reads.standing(s.number)?);
+    if let Err(e @ (Misplaced::AlreadyApplied { .. } | Misplaced::Behind { .. })) = position {
+        return Err(e.into());
     }
-    // Before a fork is believed: a contradiction signed by a stranger proves nothing.
-    or_refuse!(acting(&s.account, &s.device, s.at_ms, &signers, ctx)?);
+    // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
+    check_signer(s.account, s.device, s.at_ms, &signers, ctx)?;
     let actor = ctx.reads.member(&s.account)?;
-    if actor.is_none() && !matches!(s.change, ChatChange::Join { .. }) {
-        refuse!(MembershipRefusal::NotAMember(s.account));
-    }
-    or_refuse!(placed);
-    let before_ms = chat.head.at_ms;
-    or_refuse!(timely(s.at_ms, before_ms, ctx.now_ms, ctx.source, false));
-    let mut next = *chat;
-    next.head = Head { number: s.number, hash, at_ms: s.at_ms };
-    let mut delta = MembershipDelta { head: next, member: None, invite: None };
-    let step = Step { s: &s, actor, signers: &signers, reads: ctx.reads };
-    Ok(step.change(&mut delta)?.map(|()| delta))
+    let joins = matches!(s.change, ChatChange::Join { .. });
+    require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
+    position?;
+    check_date(s.at_ms, chat.head.at_ms, ctx.now_ms, ctx.source, false)?;
+    let head = ChatHead { head: Head { number: s.number, hash, at_ms: s.at_ms }, ..*chat };
+    let delta = MembershipDelta { head, member: None, invite: None };
+    ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta }.apply()
 }
 
-/// One statement against the rows before it.
-struct Step<'a> {
-    s: &'a ChatStatement,
+/// Checks one statement against the stored rows and collects its changes.
+struct ChatStep<'a> {
+    statement: &'a ChatStatement,
     actor: Option<Member>,
     signers: &'a BTreeSet<[u8; 32]>,
     reads: &'a dyn MembershipReads,
+    delta: MembershipDelta,
 }
 
-type Stepped = Result<Result<(), MembershipRefusal>, KvError>;
-
-impl Step<'_> {
-    fn manages(&self) -> Result<(), MembershipRefusal> {
-        match self.actor {
-            Some(m) if m.role >= Role::Admin => Ok(()),
-            _ => Err(MembershipRefusal::Role("an admin")),
+impl ChatStep<'_> {
+    fn apply(mut self) -> Checked<MembershipDelta> {
+        let signer = self.statement.account;
+        match self.statement.change {
+            ChatChange::Add { account, role, from_epoch } => {
+                self.require_admin()?;
+                require(role != Role::Creator, Refusal::OneCreator)?;
+                self.add(account, role, from_epoch)?;
+            }
+            ChatChange::Remove { account } => {
+                let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
+                require(account != signer, Refusal::LeaveInstead)?;
+                self.require_rank_over(member)?;
+                self.remove(account, member)?;
+            }
+            ChatChange::SetRole { account, role } => self.set_role(account, role)?,
+            ChatChange::Leave => {
+                self.remove(signer, self.actor.ok_or(Refusal::NotAMember(signer))?)?
+            }
+            ChatChange::Invite { key, invite } => self.invite(key, invite)?,
+            ChatChange::RevokeInvite { key } => {
+                self.require_admin()?;
+                require(self.reads.invite(&key)?.is_some(), Refusal::Invite("does not exist"))?;
+                self.remove_invite(key);
+            }
+            ChatChange::Join { invite, from_epoch } => {
+                require(self.delta.head.members > 0, Refusal::Empty)?;
+                match invite {
+                    Some(key) => self.use_invite(key, from_epoch)?,
+                    None => require(self.delta.head.public, Refusal::NotPublic)?,
+                }
+                self.add(signer, Role::Member, from_epoch)?;
+            }
+            ChatChange::SetPublic { public } => {
+                self.require_admin()?;
+                require(self.delta.head.public != public, Refusal::SamePublic)?;
+                self.delta.head.public = public;
+            }
         }
+        Ok(self.delta)
     }
 
-    /// Whether the actor may take rights from `other`.
-    fn outranks(&self, other: Member, chat: &ChatHead) -> Result<(), MembershipRefusal> {
-        self.manages()?;
+    fn require_admin(&self) -> Result<(), Refusal> {
+        require(self.actor.is_some_and(|a| a.role >= Role::Admin), Refusal::Role("an admin"))
+    }
+
+    /// Checks that the actor may take rights from `other`.
+    fn require_rank_over(&self, other: Member) -> Result<(), Refusal> {
+        self.require_admin()?;
         let by_creator = self.actor.is_some_and(|a| a.role == Role::Creator);
         match other.role {
             Role::Member => Ok(()),
-            Role::Admin if by_creator || !chat.creator => Ok(()),
-            Role::Admin => Err(MembershipRefusal::Role("the creator")),
-            Role::Creator => Err(MembershipRefusal::Role("the creator's own word")),
+            Role::Admin if by_creator || !self.delta.head.creator => Ok(()),
+            Role::Admin | Role::Creator => Err(Refusal::Role("the creator")),
         }
     }
 
-    fn change(&self, delta: &mut MembershipDelta) -> Stepped {
-        match &self.s.change {
-            ChatChange::Add { account, role, from_epoch } => {
-                or_refuse!(self.manages());
-                if *role == Role::Creator {
-                    refuse!(MembershipRefusal::OneCreator);
-                }
-                self.enter(delta, account, *role, *from_epoch)
-            }
-            ChatChange::Remove { account } => {
-                let Some(member) = self.reads.member(account)? else {
-                    refuse!(MembershipRefusal::NotAMember(*account))
-                };
-                if *account == self.s.account {
-                    refuse!(MembershipRefusal::LeaveInstead);
-                }
-                or_refuse!(self.outranks(member, &delta.head));
-                Ok(go(delta, account, member))
-            }
-            ChatChange::SetRole { account, role } => self.set_role(delta, account, *role),
-            ChatChange::Leave => match self.actor {
-                Some(member) => Ok(go(delta, &self.s.account, member)),
-                None => Ok(Err(MembershipRefusal::NotAMember(self.s.account))),
-            },
-            ChatChange::Invite { key, invite } => self.invite(delta, key, invite),
-            ChatChange::RevokeInvite { key } => {
-                or_refuse!(self.manages());
-                if self.reads.invite(key)?.is_none() {
-                    refuse!(MembershipRefusal::Invite("is not there"));
-                }
-                delta.head.invites = delta.head.invites.saturating_sub(1);
-                delta.invite = Some((*key, None));
-                Ok(Ok(()))
-            }
-            ChatChange::Join { invite, from_epoch } => {
-                self.join(delta, invite.as_ref(), *from_epoch)
-            }
-            ChatChange::SetPublic { public } => {
-                or_refuse!(self.manages());
-                if delta.head.public == *public {
-                    refuse!(MembershipRefusal::SamePublic);
-                }
-                delta.head.public = *public;
-                Ok(Ok(()))
-            }
-        }
+    fn require_remaining_admin(&self) -> Result<(), Refusal> {
+        let chat = &self.delta.head;
+        require(chat.members == 0 || chat.admins > 0 || chat.creator, Refusal::LastAdmin)
     }
 
-    fn enter(
-        &self,
-        delta: &mut MembershipDelta,
-        account: &AccountId,
-        role: Role,
-        from_epoch: EpochNo,
-    ) -> Stepped {
-        if self.reads.member(account)?.is_some() {
-            refuse!(MembershipRefusal::AlreadyMember(*account));
-        }
-        if delta.head.members >= MEMBERS_MAX {
-            let (what, limit) = ("members", MEMBERS_MAX);
-            refuse!(MembershipRefusal::Full { what, limit });
-        }
-        delta.head.members += 1;
-        delta.head.admins += u32::from(role == Role::Admin);
-        delta.member = Some((*account, Some(Member { role, from_epoch })));
-        Ok(Ok(()))
+    fn add(&mut self, account: AccountId, role: Role, from_epoch: EpochNo) -> Checked {
+        let chat = &mut self.delta.head;
+        require(self.reads.member(&account)?.is_none(), Refusal::AlreadyMember(account))?;
+        require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;
+        chat.members += 1;
+        chat.admins += u32::from(role == Role::Admin);
+        self.delta.member = Some((account, Some(Member { role, from_epoch })));
+        Ok(())
     }
 
-    fn set_role(&self, delta: &mut MembershipDelta, account: &AccountId, role: Role) -> Stepped {
-        let Some(member) = self.reads.member(account)? else {
-            refuse!(MembershipRefusal::NotAMember(*account))
-        };
-        or_refuse!(self.manages());
-        match (member.role, role) {
-            (Role::Creator, _) | (_, Role::Creator) => refuse!(MembershipRefusal::OneCreator),
-            (had, wanted) if had == wanted => refuse!(MembershipRefusal::SameRole(*account)),
-            (Role::Member, _) => delta.head.admins += 1,
-            (Role::Admin, _) => {
-                // An admin may lay its own rights down.
-                if *account != self.s.account {
-                    or_refuse!(self.outranks(member, &delta.head));
-                }
-                delta.head.admins = delta.head.admins.saturating_sub(1);
-                if leaderless(&delta.head) {
-                    refuse!(MembershipRefusal::LastAdmin);
-                }
+    fn remove(&mut self, account: AccountId, member: Member) -> Result<(), Refusal> {
+        let chat = &mut self.delta.head;
+        chat.members = chat.members.saturating_sub(1);
+        match member.role {
+            Role::Creator => chat.creator = false,
+            Role::Admin => chat.admins = chat.admins.saturating_sub(1),
+            Role::Member => {}
+        }
+        self.delta.member = Some((account, None));
+        self.require_remaining_admin()
+    }
+
+    fn set_role(&mut self, account: AccountId, role: Role) -> Checked {
+        let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
+        self.require_admin()?;
+        require(member.role != Role::Creator && role != Role::Creator, Refusal::OneCreator)?;
+        require(member.role != role, Refusal::SameRole(account))?;
+        if role == Role::Admin {
+            self.delta.head.admins += 1;
+        } else {
+            // Admins may demote themselves.
+            if account != self.statement.account {
+                self.require_rank_over(member)?;
             }
+            self.delta.head.admins = self.delta.head.admins.saturating_sub(1);
+            self.require_remaining_admin()?;
         }
-        delta.member = Some((*account, Some(Member { role, ..member })));
-        Ok(Ok(()))
+        self.delta.member = Some((account, Some(Member { role, ..member })));
+        Ok(())
     }
 
-    fn invite(&self, delta: &mut MembershipDelta, key: &PublicKey, invite: &Invite) -> Stepped {
-        or_refuse!(self.manages());
-        if self.reads.invite(key)?.is_some() {
-            refuse!(MembershipRefusal::Invite("is there already"));
-        }
-        let life = invite.expires_ms.checked_sub(self.s.at_ms);
-        if !matches!(life, Some(1..=INVITE_LIFE_MS_MAX)) {
-            refuse!(MembershipRefusal::Invite("lives too long or not at all; 90 days are allowed"));
-        }
-        if invite.uses == 0 {
-            refuse!(MembershipRefusal::Invite("could never be used"));
-        }
-        if delta.head.invites >= INVITES_MAX {
-            let (what, limit) = ("invites", INVITES_MAX);
-            refuse!(MembershipRefusal::Full { what, limit });
-        }
-        delta.head.invites += 1;
-        delta.invite = Some((*key, Some(*invite)));
-        Ok(Ok(()))
+    fn invite(&mut self, key: PublicKey, invite: Invite) -> Checked {
+        self.require_admin()?;
+        require(self.reads.invite(&key)?.is_none(), Refusal::Invite("already exists"))?;
+        let life_ms = invite.expires_ms.saturating_sub(self.statement.at_ms);
+        let expires_in_time = (1..=INVITE_LIFE_MS_MAX).contains(&life_ms);
+        require(expires_in_time, Refusal::Invite("must expire within the next 90 days"))?;
+        require(invite.uses > 0, Refusal::Invite("must allow at least one use"))?;
+        let chat = &mut self.delta.head;
+        require(chat.invites < INVITES_MAX, Refusal::Full { what: "invites", limit: INVITES_MAX })?;
+        chat.invites += 1;
+        self.delta.invite = Some((key, Some(invite)));
+        Ok(())
     }
 
-    fn join(
-        &self,
-        delta: &mut MembershipDelta,
-        key: Option<&PublicKey>,
-        from_epoch: EpochNo,
-    ) -> Stepped {
-        if delta.head.members == 0 {
-            refuse!(MembershipRefusal::Empty);
+    fn use_invite(&mut self, key: PublicKey, from_epoch: EpochNo) -> Checked {
+        let missing = Refusal::Invite("was revoked, used up, or never created");
+        let invite = self.reads.invite(&key)?.ok_or(missing)?;
+        require(self.signers.contains(&key.0), Refusal::Unsigned("the invite"))?;
+        require(self.statement.at_ms < invite.expires_ms, Refusal::Invite("has expired"))?;
+        require(from_epoch >= invite.from_epoch, Refusal::Invite("begins with a later epoch"))?;
+        match invite.uses - 1 {
+            0 => self.remove_invite(key),
+            uses => self.delta.invite = Some((key, Some(Invite { uses, ..invite }))),
         }
-        let Some(key) = key else {
-            if !delta.head.public {
-                refuse!(MembershipRefusal::NotPublic);
-            }
-            return self.enter(delta, &self.s.account, Role::Member, from_epoch);
-        };
-        let Some(invite) = self.reads.invite(key)? else {
-            refuse!(MembershipRefusal::Invite("was revoked, used up, or never there"))
-        };
-        if !self.signers.contains(&key.0) {
-            refuse!(MembershipRefusal::Unsigned("the invite"));
-        }
-        if self.s.at_ms >= invite.expires_ms {
-            refuse!(MembershipRefusal::Invite("ran out"));
-        }
-        if from_epoch < invite.from_epoch {
-            refuse!(MembershipRefusal::Invite("begins with a later epoch"));
-        }
-        or_refuse!(self.enter(delta, &self.s.account, Role::Member, from_epoch)?);
-        let left = Invite { uses: invite.uses - 1, ..invite };
-        if left.uses == 0 {
-            delta.head.invites = delta.head.invites.saturating_sub(1);
-        }
-        delta.invite = Some((*key, (left.uses > 0).then_some(left)));
-        Ok(Ok(()))
+        Ok(())
     }
-}
 
-/// Others would be left, and nobody with an admin's rights.
-fn leaderless(chat: &ChatHead) -> bool {
-    chat.members > 0 && chat.admins == 0 && !chat.creator
-}
-
-fn go(
-    delta: &mut MembershipDelta,
-    account: &AccountId,
-    member: Member,
-) -> Result<(), MembershipRefusal> {
-    delta.head.members = delta.head.members.saturating_sub(1);
-    match member.role {
-        Role::Creator => delta.head.creator = false,
-        Role::Admin => delta.head.admins = delta.head.admins.saturating_sub(1),
-        Role::Member => {}
+    fn remove_invite(&mut self, key: PublicKey) {
+        self.delta.head.invites = self.delta.head.invites.saturating_sub(1);
+        self.delta.invite = Some((key, None));
     }
-    if leaderless(&delta.head) {
-        return Err(MembershipRefusal::LastAdmin);
-    }
-    delta.member = Some((*account, None));
-    Ok(())
 }

@@ -1,5 +1,4 @@
-//! Who may change a chat, row by row; then random statements by random people
-//! against a model that a person can check by eye.
+//! Who may change a chat: one case per rule, then random statements against a simple model.
 
 use super::*;
 use crate::identity::device_id;

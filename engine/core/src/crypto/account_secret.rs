@@ -1,11 +1,8 @@
-//! The account secret: a passphrase that must sign, beside two authorities,
-//! when somebody wants back into an account without a device.
+//! The account secret: a passphrase that must also sign an account's recovery.
 //!
-//! Argon2id stretches it on the client; an Ed25519 key comes out, whose public
-//! half stands in the account's statements. Nothing but the passphrase and the
-//! account's id is needed to derive it again: whoever lost every device has no
-//! other salt. Authorities and custodians see the public half and can try
-//! passphrases against it, so it has to be a good one.
+//! The client stretches it with Argon2id into an Ed25519 key. The salt comes from the account id,
+//! because a user who lost every device has nothing else. Authorities and custodians see the public
+//! key and can guess passphrases offline, so the passphrase must be strong.
 
 use super::keyslot::{self, KeyslotError};
 use super::labels;
@@ -13,17 +10,12 @@ use super::sign::SigningKey;
 use crate::types::{AccountId, Secret};
 use zeroize::Zeroize;
 
-/// Memory, KiB: RFC 9106's second recommendation. Frozen: another number is another key.
+/// RFC 9106's second recommendation. Changing any of these parameters changes every key.
 const MEMORY_KIB: u32 = 64 << 10;
-/// Passes over it.
 const PASSES: u32 = 3;
-/// Lanes.
 const LANES: u32 = 4;
 
-/// The key of `account`'s secret. Takes a good part of a second and 64 MiB.
-///
-/// # Errors
-/// [`KeyslotError::Argon`] when the machine has no room for it.
+/// Derives the signing key of an account secret. Takes up to a second and 64 MiB.
 pub fn derive(account: &AccountId, passphrase: &[u8]) -> Result<SigningKey, KeyslotError> {
     let hash = blake3::derive_key(labels::ACCOUNT_SECRET_SALT, &account.0);
     let mut salt = [0; 16];

@@ -1,26 +1,21 @@
-//! The one boundary to the cipher: XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha
-//! over RFC 8439), with nonce, ciphertext and tag side by side.
+//! XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha, RFC 8439), the engine's only cipher.
 //!
-//! Everything that seals calls this module, so that a faster backend is a
-//! change to one file. The extended nonce is chosen because nonces here are
-//! random: at 192 bits a collision under one key is out of reach. The cipher
-//! does not commit to its key; [`key_check`](super::subkeys::key_check) does.
+//! Nonces are random, and at 192 bits the risk of a collision is negligible. The cipher does not
+//! commit to its key; [`key_check`](super::subkeys::key_check) does.
 //!
-//! The backend is AWS-LC's ChaCha20-Poly1305, which the nodes carry for TLS
-//! already. It knows no extended nonce, so that part is the draft's section
-//! 2.2 by hand: HChaCha20 of the key and the first 16 nonce bytes gives a key
-//! of its own, and the last 8 are the nonce under it. Tests hold every
-//! published vector against this and against an implementation in Rust.
+//! Only this file knows the backend: AWS-LC, which nodes already link for TLS. It has no extended
+//! nonce, so section 2.2 of the draft is implemented here: HChaCha20 derives a subkey from the
+//! first 16 nonce bytes, and the last 8 are the nonce under it. Tests compare the result with the
+//! published vectors and with a second implementation.
 
+use crate::types::Secret;
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use chacha20::{R20, hchacha};
 use zeroize::{Zeroize, Zeroizing};
 
-/// Bytes of a nonce.
 pub const NONCE_LEN: usize = 24;
-/// Bytes of an authentication tag.
 pub const TAG_LEN: usize = 16;
-/// What sealing adds to a plaintext.
+/// Bytes that sealing adds to a plaintext.
 pub const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 /// Bytes of the nonce that go into the derived key.
 const DERIVING_LEN: usize = 16;
@@ -29,8 +24,7 @@ const DERIVING_LEN: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mismatch;
 
-/// The key and nonce below the extended nonce. AWS-LC wipes its copy of the
-/// key when it is dropped.
+/// Derives the subkey and short nonce. AWS-LC wipes its copy of the key on drop.
 fn derived(key: &[u8; 32], nonce: &[u8; NONCE_LEN]) -> (LessSafeKey, Nonce) {
     let (deriving, rest) = nonce.split_at(DERIVING_LEN);
     let deriving: [u8; DERIVING_LEN] = deriving.try_into().expect("split at this length");
@@ -72,9 +66,20 @@ pub(crate) fn open(
     Ok(out)
 }
 
-/// Opens into `out`, whose length must be the plaintext's. Unless the tag
-/// holds, `out` is left wiped: what was deciphered before the tag was known to
-/// be wrong is nobody's to see.
+/// Opens a sealed 32-byte secret.
+pub(crate) fn open_secret(
+    key: &[u8; 32],
+    aad: &[u8],
+    sealed: &[u8],
+) -> Result<Secret<32>, Mismatch> {
+    let mut out = Secret::take(&mut [0; 32]);
+    open_into(key, aad, sealed, out.expose_mut())?;
+    Ok(out)
+}
+
+/// Opens into `out`, which must have the plaintext's length.
+///
+/// If the tag is wrong, `out` is wiped so that no unauthenticated plaintext escapes.
 pub(crate) fn open_into(
     key: &[u8; 32],
     aad: &[u8],

@@ -1,13 +1,10 @@
-//! Large objects, chunk by chunk.
+//! Encryption of large objects (blobs) in chunks.
 //!
-//! Each chunk is XChaCha20-Poly1305 with a fresh random nonce stored beside it
-//! and the associated data (blob id, index, last). A counter construction such
-//! as STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015) is avoided on purpose:
-//! an upload that resumes may seal different bytes for the same index, which
-//! under a counter nonce would reveal both. The price is that two valid chunks
-//! can exist for one index; so the sealed [`Manifest`] lists the length and
-//! every chunk's tag, and only the chunk it lists opens. The flag for the last
-//! chunk makes a cut visible even before the manifest is there.
+//! Each chunk has its own random nonce and the associated data (blob id, index, last). A counter
+//! construction such as STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015) would be unsafe: a
+//! resumed upload may seal different bytes at the same index and so reuse a nonce. Because two
+//! valid chunks can exist for one index, the sealed [`Manifest`] lists the length and every chunk's
+//! tag. The `last` flag reveals truncation even before the manifest exists.
 //!
 //! The blob key is random, one per blob, and wrapped under the `blob-wrap`
 //! subkey of an epoch's data key.
@@ -16,12 +13,11 @@ use super::{aead, fields::Fields, labels, subkeys::Subkeys};
 use crate::types::{BlobId, ChatId, DeploymentId, KeyId, Secret};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use subtle::ConstantTimeEq;
 
-/// Largest plaintext of one chunk, in bytes.
+/// Maximum plaintext size of a chunk.
 pub const CHUNK_BYTES_MAX: usize = 4 << 20;
-/// Most chunks of one blob: bounds a manifest at 1 MiB of tags.
+/// Limits a manifest to 1 MiB of tags.
 pub const CHUNKS_MAX: usize = 1 << 16;
 /// Bytes of a wrapped blob key: 24 nonce, 32 key, 16 tag.
 pub const WRAPPED_KEY_LEN: usize = 72;
@@ -29,70 +25,39 @@ pub const WRAPPED_KEY_LEN: usize = 72;
 const MANIFEST_HEAD_LEN: usize = 1 + 8 + 4;
 const MANIFEST_VERSION: u8 = 1;
 
-/// The key of one blob.
+#[derive(Debug)]
 pub struct BlobKey(pub Secret<32>);
 
 impl BlobKey {
-    /// Fresh random bytes.
     pub fn generate<R: CryptoRng + ?Sized>(rng: &mut R) -> Self {
         Self(Secret::generate(rng))
     }
 }
-impl fmt::Debug for BlobKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BlobKey(..)")
-    }
-}
 
-/// Where a blob key belongs.
+/// The associated data of a wrapped blob key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlobBinding {
-    /// The deployment.
     pub deployment: DeploymentId,
-    /// The chat.
     pub chat: ChatId,
-    /// The dealing whose data key wraps it.
+    /// The data key that wraps the blob key.
     pub key_id: KeyId,
-    /// The blob.
     pub blob: BlobId,
 }
 
-/// Why a part of a blob does not open.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
-    /// The wrapped key does not open under this data key and place.
-    #[error("the blob's key does not open under this data key and place")]
+    #[error("cannot unwrap the blob's key: wrong data key or context")]
     Key,
-    /// The manifest is not this blob's, or was altered.
-    #[error("the blob's manifest does not open or contradicts itself")]
+    #[error("the blob's manifest cannot be decrypted or is inconsistent")]
     Manifest,
-    /// A chunk beyond the last one.
     #[error("chunk {index} does not exist: the blob has {chunks}")]
-    NoSuchChunk {
-        /// The index asked for.
-        index: u32,
-        /// How many chunks there are.
-        chunks: usize,
-    },
-    /// A chunk other than the one the manifest lists, or altered.
-    #[error("chunk {index} is not the one that the manifest lists: fetch it from another holder")]
-    Chunk {
-        /// Its index.
-        index: u32,
-    },
-    /// The description is not this blob's, or was altered.
-    #[error("the blob's description does not open")]
+    NoSuchChunk { index: u32, chunks: usize },
+    #[error("chunk {index} does not match the manifest; fetch it from another node")]
+    Chunk { index: u32 },
+    #[error("the blob's description cannot be decrypted")]
     About,
-    /// Not a layout of chunks: each but the last must be full, within the limits.
-    #[error("{length} bytes in {chunks} chunks of {chunk_bytes} is not a layout within the limits")]
-    Layout {
-        /// Bytes in all.
-        length: u64,
-        /// Bytes of a full chunk.
-        chunk_bytes: u32,
-        /// Chunks listed.
-        chunks: usize,
-    },
+    #[error("invalid layout: {length} bytes in {chunks} chunks of {chunk_bytes} bytes")]
+    Layout { length: u64, chunk_bytes: u32, chunks: usize },
 }
 
 fn key_associated_data(b: &BlobBinding) -> Vec<u8> {
@@ -116,15 +81,9 @@ pub fn wrap_key(
         .expect("a key is 32 bytes and sealing adds 40")
 }
 
-/// Reverses [`wrap_key`].
-///
-/// # Errors
-/// [`BlobError::Key`].
 pub fn unwrap_key(keys: &Subkeys, b: &BlobBinding, wrapped: &[u8]) -> Result<BlobKey, BlobError> {
-    let mut out = Secret::take(&mut [0; 32]);
-    aead::open_into(keys.blob_wrap.expose(), &key_associated_data(b), wrapped, out.expose_mut())
-        .map_err(|_| BlobError::Key)?;
-    Ok(BlobKey(out))
+    let key = aead::open_secret(keys.blob_wrap.expose(), &key_associated_data(b), wrapped);
+    key.map(BlobKey).map_err(|_| BlobError::Key)
 }
 
 fn chunk_associated_data(blob: &BlobId, index: u32, last: bool) -> Vec<u8> {
@@ -135,11 +94,12 @@ fn chunk_associated_data(blob: &BlobId, index: u32, last: bool) -> Vec<u8> {
         .finish()
 }
 
-/// Seals one chunk to `nonce ‖ ciphertext ‖ tag`. `nonce` must be fresh and
-/// random, also when the same chunk is sealed again after a resume.
+/// Seals one chunk to `nonce ‖ ciphertext ‖ tag`.
+///
+/// `nonce` must be fresh and random, even when a resumed upload repeats a chunk.
 ///
 /// # Panics
-/// For a chunk over [`CHUNK_BYTES_MAX`]: the caller cuts.
+/// If the chunk exceeds [`CHUNK_BYTES_MAX`].
 pub fn seal_chunk(
     key: &BlobKey,
     blob: &BlobId,
@@ -160,20 +120,15 @@ pub fn chunk_tag(sealed: &[u8]) -> Option<[u8; 16]> {
     sealed.last_chunk().copied()
 }
 
-/// Bytes of a chunk when it is sealed.
 pub fn sealed_chunk_len(plaintext: usize) -> usize {
     plaintext + aead::OVERHEAD
 }
 
-/// Seals what a blob is called and holds. `nonce` must be fresh and random.
+/// Seals a blob's description, such as its name. `nonce` must be fresh and random.
 pub fn seal_about(key: &BlobKey, blob: &BlobId, nonce: [u8; 24], about: &[u8]) -> Vec<u8> {
     aead::seal(key.0.expose(), nonce, &about_associated_data(blob), about)
 }
 
-/// Reverses [`seal_about`].
-///
-/// # Errors
-/// [`BlobError::About`].
 pub fn open_about(
     key: &BlobKey,
     blob: &BlobId,
@@ -186,7 +141,7 @@ fn about_associated_data(blob: &BlobId) -> Vec<u8> {
     Fields::new(labels::BLOB_ABOUT).add(&blob.0).finish()
 }
 
-/// How so many bytes lie in chunks: each is full but the last. Exists only if it is within the limits.
+/// A division of a blob into chunks, within the limits. All but the last are full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(u64, u32)", into = "(u64, u32)")]
 pub struct Layout {
@@ -208,10 +163,7 @@ impl From<Layout> for (u64, u32) {
 }
 
 impl Layout {
-    /// `length` bytes in chunks of `chunk_bytes`. An empty blob has one empty chunk.
-    ///
-    /// # Errors
-    /// [`BlobError::Layout`].
+    /// Divides `length` bytes into chunks. An empty blob has one empty chunk.
     pub fn new(length: u64, chunk_bytes: u32) -> Result<Self, BlobError> {
         let chunks = match chunk_bytes {
             0 => 0,
@@ -227,17 +179,15 @@ impl Layout {
         Ok(Self { length, chunk_bytes })
     }
 
-    /// Bytes of the whole object.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Bytes of a full chunk.
     pub fn chunk_bytes(&self) -> u32 {
         self.chunk_bytes
     }
 
-    /// How many chunks there are; at least one.
+    /// Returns the number of chunks, at least one.
     pub fn chunks(&self) -> u32 {
         let chunks = self.length.div_ceil(u64::from(self.chunk_bytes)).max(1);
         u32::try_from(chunks).expect("a layout has at most 65,536 chunks")
@@ -254,18 +204,17 @@ impl Layout {
         }
     }
 
-    /// Whether chunk `index` is the last.
     pub fn is_last(&self, index: u32) -> bool {
         index + 1 == self.chunks()
     }
 
-    /// Bytes of a sealed manifest of so many chunks.
+    /// Returns the size of the sealed manifest in bytes.
     pub fn manifest_len(&self) -> usize {
         aead::OVERHEAD + MANIFEST_HEAD_LEN + self.chunks() as usize * 16
     }
 }
 
-/// What a blob consists of. Exists only if its layout adds up.
+/// A blob's layout and the authentication tag of each chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     layout: Layout,
@@ -273,11 +222,7 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// `length` bytes in chunks of `chunk_bytes` (the last may be shorter), with
-    /// the tag of each. An empty blob has one empty chunk.
-    ///
-    /// # Errors
-    /// [`BlobError::Layout`].
+    /// Fails unless the [`Layout`] is valid and there is one tag per chunk.
     pub fn new(length: u64, chunk_bytes: u32, tags: Vec<[u8; 16]>) -> Result<Self, BlobError> {
         let chunks = tags.len();
         let layout = Layout::new(length, chunk_bytes)?;
@@ -287,24 +232,20 @@ impl Manifest {
         Ok(Self { layout, tags })
     }
 
-    /// Bytes of the whole object.
     pub fn length(&self) -> u64 {
         self.layout.length
     }
 
-    /// Bytes of a full chunk.
     pub fn chunk_bytes(&self) -> u32 {
         self.layout.chunk_bytes
     }
 
-    /// How many chunks there are; at least one.
-    pub fn chunks(&self) -> usize {
-        self.tags.len()
-    }
-
-    /// Bytes of chunk `index`; `None` beyond the last.
     pub fn chunk_len(&self, index: u32) -> Option<usize> {
         self.layout.chunk_len(index)
+    }
+
+    pub fn chunks(&self) -> usize {
+        self.tags.len()
     }
 
     /// The tag of chunk `index`; `None` beyond the last.
@@ -322,10 +263,6 @@ impl Manifest {
         aead::seal(key.0.expose(), nonce, &manifest_associated_data(blob), &plain)
     }
 
-    /// Opens what [`Manifest::seal`] made.
-    ///
-    /// # Errors
-    /// [`BlobError::Manifest`], or [`BlobError::Layout`] for one that was sealed with numbers that do not add up.
     pub fn open(key: &BlobKey, blob: &BlobId, sealed: &[u8]) -> Result<Self, BlobError> {
         if sealed.len() > aead::OVERHEAD + MANIFEST_HEAD_LEN + CHUNKS_MAX * 16 {
             return Err(BlobError::Manifest);
@@ -342,10 +279,7 @@ impl Manifest {
         Self::new(u64::from_le_bytes(*length), u32::from_le_bytes(*chunk_bytes), tags.to_vec())
     }
 
-    /// Opens chunk `index`, which must be the very one listed here.
-    ///
-    /// # Errors
-    /// [`BlobError::NoSuchChunk`], [`BlobError::Chunk`].
+    /// Opens chunk `index`, whose tag must match the manifest.
     pub fn open_chunk(
         &self,
         key: &BlobKey,
@@ -354,7 +288,7 @@ impl Manifest {
         sealed: &[u8],
     ) -> Result<zeroize::Zeroizing<Vec<u8>>, BlobError> {
         let chunks = self.tags.len();
-        let len = self.chunk_len(index).ok_or(BlobError::NoSuchChunk { index, chunks })?;
+        let len = self.layout.chunk_len(index).ok_or(BlobError::NoSuchChunk { index, chunks })?;
         let wrong = BlobError::Chunk { index };
         let tag = chunk_tag(sealed).ok_or(wrong.clone())?;
         if sealed.len() != len + aead::OVERHEAD

@@ -1,19 +1,15 @@
-//! Length-prefixed concatenation: how several values become one string of
-//! bytes that is bound into a seal.
+//! Unambiguous concatenation of values, for use as associated data.
 //!
 //! Each field is preceded by its length as four little-endian bytes, so no two
 //! different lists of fields give the same bytes. The first field is always a
 //! label of [`labels`](super::labels).
 
-/// A list of fields under a label.
 pub(crate) struct Fields(Vec<u8>);
 
 impl Fields {
-    /// Starts with `label`.
     pub(crate) fn new(label: &str) -> Self {
         Self(Vec::with_capacity(256)).add(label.as_bytes())
     }
-    /// One more field.
     pub(crate) fn add(mut self, field: &[u8]) -> Self {
         let len =
             u32::try_from(field.len()).expect("fields are ids, names and hashes, never 4 GiB");
@@ -21,7 +17,6 @@ impl Fields {
         self.0.extend_from_slice(field);
         self
     }
-    /// The bytes.
     pub(crate) fn finish(self) -> Vec<u8> {
         self.0
     }

@@ -1,23 +1,19 @@
 //! A custodian's root key, sealed to key slots.
 //!
-//! Every provider (passphrase, operator shares, key file, token) yields 32
-//! bytes, the slot's *unlock key*: the seed of an X-Wing key pair. The slot
-//! keeps the public half and the root sealed to it. So a node that is open can
-//! draw a new root and seal it to all its slots without anybody's passphrase or
-//! share, and one ceremony's public half serves every node of the custodian.
+//! Every provider (passphrase, operator shares, key file, token) yields a 32-byte *unlock key*, the
+//! seed of an X-Wing key pair. The slot stores the public key and the root key sealed to it. An
+//! unlocked node can therefore replace its root key without any passphrase or share, and the public
+//! key from one ceremony serves all nodes of a custodian.
 //!
-//! Whoever may write to the disk could put a public half of his own into a
-//! slot and wait for the next root. Therefore the table of slots carries a tag
-//! under a key derived from the root, checked whenever the root is opened.
+//! An attacker with write access to the disk could plant a public key in a slot and wait for the
+//! next root key. The slot table therefore has a tag, derived from the root key and checked at
+//! every unlock.
 
-use super::seal::{ENCAPSULATED_LEN, RecipientKey, RecipientPublic, SealError, private};
+use super::seal::{Receiver, RecipientKey, RecipientPublic, SealError, Sender};
+use super::subkeys::keyed;
 use super::{aead, fields::Fields, labels, subkeys};
 use crate::types::{CustodianId, DeploymentId, NodeId, RootKey, Secret, Share};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
-use hpke::aead::ExportOnlyAead;
-use hpke::kdf::HkdfSha256;
-use hpke::kem::XWing;
-use hpke::{Deserializable, Kem, OpModeR, OpModeS, Serializable};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
@@ -25,31 +21,24 @@ use zeroize::Zeroize;
 
 /// Bytes of a sealed root beside its encapsulation: 24 nonce, 32 root, 16 tag.
 pub const SEALED_ROOT_LEN: usize = 72;
-/// Least memory for Argon2id, KiB (OWASP's smallest recommendation).
+/// OWASP's lowest recommendation for Argon2id.
 pub const ARGON_MEMORY_KIB_MIN: u32 = 19 << 10;
-/// Most memory for Argon2id, KiB: a stored parameter must not exhaust a machine.
+/// A stored parameter must not be able to exhaust a machine's memory.
 pub const ARGON_MEMORY_KIB_MAX: u32 = 1 << 20;
-/// Least passes.
 pub const ARGON_PASSES_MIN: u32 = 2;
-/// Most passes.
 pub const ARGON_PASSES_MAX: u32 = 16;
-/// Most lanes.
 pub const ARGON_LANES_MAX: u32 = 8;
 
 /// What a sealed root is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotBinding<'a> {
-    /// The deployment.
     pub deployment: &'a DeploymentId,
-    /// The custodian.
     pub custodian: &'a CustodianId,
-    /// The node.
     pub node: NodeId,
-    /// The slot's name.
     pub slot: &'a str,
-    /// Which root of this node: it counts up with every new one.
+    /// Increases with every new root key of the node.
     pub generation: u32,
-    /// The provider's parameters, encoded: changed ones do not open.
+    /// The provider's encoded parameters, bound so that they cannot be altered.
     pub provider: &'a [u8],
 }
 
@@ -77,33 +66,19 @@ pub struct SealedRoot {
     pub sealed: Vec<u8>,
 }
 
-/// Why a slot does not give its root.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyslotError {
-    /// Not a public half, or not an encapsulation.
     #[error(transparent)]
     Seal(#[from] SealError),
-    /// Another unlock key, node, slot, root or parameter, or altered bytes.
-    #[error("the slot does not open: the passphrase, shares, file or token are not this slot's")]
+    #[error("the slot does not open: wrong passphrase, shares, key file or token")]
     DoesNotOpen,
-    /// Parameters out of bounds.
     #[error(
         "Argon2id with {memory_kib} KiB, {passes} passes, {lanes} lanes is out of bounds: {ARGON_MEMORY_KIB_MIN} to {ARGON_MEMORY_KIB_MAX} KiB, {ARGON_PASSES_MIN} to {ARGON_PASSES_MAX} passes, 1 to {ARGON_LANES_MAX} lanes"
     )]
-    Argon {
-        /// Memory.
-        memory_kib: u32,
-        /// Passes.
-        passes: u32,
-        /// Lanes.
-        lanes: u32,
-    },
+    Argon { memory_kib: u32, passes: u32, lanes: u32 },
 }
 
 /// Seals `root` to a slot. `nonce` must be fresh and random.
-///
-/// # Errors
-/// [`KeyslotError::Seal`] when `to` is no public key.
 pub fn seal_root<R: CryptoRng + ?Sized>(
     to: &RecipientPublic,
     at: &SlotBinding<'_>,
@@ -111,59 +86,21 @@ pub fn seal_root<R: CryptoRng + ?Sized>(
     nonce: [u8; 24],
     rng: &mut R,
 ) -> Result<SealedRoot, KeyslotError> {
-    let public = to.parse()?;
-    let mut rng = rng;
-    let info = at.fields(labels::KEYSLOT_SEAL);
-    let (encapsulated, context) = hpke::setup_sender_with_rng::<ExportOnlyAead, HkdfSha256, XWing>(
-        &OpModeS::Base,
-        &public,
-        &info,
-        &mut rng,
-    )
-    .map_err(|_| SealError::BadPublicKey { len: to.0.len() })?;
-    let mut key = Secret::<32>::take(&mut [0; 32]);
-    context
-        .export(labels::KEYSLOT_EXPORT.as_bytes(), key.expose_mut())
-        .expect("32 bytes are far below HKDF's limit of 8160");
-    let bound = at.fields(labels::KEYSLOT_ROOT);
-    Ok(SealedRoot {
-        encapsulated: encapsulated.to_bytes().to_vec(),
-        sealed: aead::seal(key.expose(), nonce, &bound, root.expose()),
-    })
+    let (sender, encapsulated) = Sender::new(to, &at.fields(labels::KEYSLOT_SEAL), rng)?;
+    let key = sender.export(labels::KEYSLOT_EXPORT.as_bytes());
+    let sealed = aead::seal(key.expose(), nonce, &at.fields(labels::KEYSLOT_ROOT), root.expose());
+    Ok(SealedRoot { encapsulated, sealed })
 }
 
-/// Reverses [`seal_root`].
-///
-/// # Errors
-/// [`KeyslotError`].
 pub fn open_root(
     key: &RecipientKey,
     at: &SlotBinding<'_>,
     sealed: &SealedRoot,
 ) -> Result<RootKey, KeyslotError> {
-    let bad = || SealError::BadEncapsulation { len: sealed.encapsulated.len() };
-    if sealed.encapsulated.len() != ENCAPSULATED_LEN {
-        return Err(bad().into());
-    }
-    let parsed =
-        <XWing as Kem>::EncappedKey::from_bytes(&sealed.encapsulated).map_err(|_| bad())?;
-    let info = at.fields(labels::KEYSLOT_SEAL);
-    let context = hpke::setup_receiver::<ExportOnlyAead, HkdfSha256, XWing>(
-        &OpModeR::Base,
-        &private(&key.seed()),
-        &parsed,
-        &info,
-    )
-    .map_err(|_| bad())?;
-    let mut export = Secret::<32>::take(&mut [0; 32]);
-    context
-        .export(labels::KEYSLOT_EXPORT.as_bytes(), export.expose_mut())
-        .expect("32 bytes are far below HKDF's limit of 8160");
-    let bound = at.fields(labels::KEYSLOT_ROOT);
-    let mut out = Secret::take(&mut [0; 32]);
-    aead::open_into(export.expose(), &bound, &sealed.sealed, out.expose_mut())
-        .map_err(|_| KeyslotError::DoesNotOpen)?;
-    Ok(RootKey(out))
+    let receiver = Receiver::new(key, &sealed.encapsulated, &at.fields(labels::KEYSLOT_SEAL))?;
+    let key = receiver.export(labels::KEYSLOT_EXPORT.as_bytes());
+    let root = aead::open_secret(key.expose(), &at.fields(labels::KEYSLOT_ROOT), &sealed.sealed);
+    root.map(RootKey).map_err(|_| KeyslotError::DoesNotOpen)
 }
 
 /// Tag of a table of slots, under a key derived from the root.
@@ -175,14 +112,6 @@ pub fn table_tag(root: &RootKey, table: &[u8]) -> [u8; 32] {
 /// Constant-time check of [`table_tag`].
 pub fn table_holds(root: &RootKey, table: &[u8], tag: &[u8; 32]) -> bool {
     table_tag(root, table).ct_eq(tag).into()
-}
-
-fn keyed(key: &Secret<32>, bytes: &[u8]) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new_keyed(key.expose());
-    hasher.update(bytes);
-    let out = *hasher.finalize().as_bytes();
-    hasher.zeroize();
-    out
 }
 
 /// The unlock key of a passphrase: Argon2id (RFC 9106), 32 bytes.
@@ -213,8 +142,7 @@ pub fn passphrase_key(
     Ok(out)
 }
 
-/// Commitment to one holder's share of a slot's unlock key: it says whose
-/// share is wrong before anything is combined.
+/// Commits to a share of an unlock key, so that a wrong share is found before combining.
 pub fn share_commitment(ceremony: &[u8; 16], holder: &CustodianId, share: &Share) -> [u8; 32] {
     let mut bytes = Fields::new(labels::KEYSLOT_SHARE)
         .add(ceremony)
@@ -236,7 +164,7 @@ pub fn share_holds(
     share_commitment(ceremony, holder, share).ct_eq(expected).into()
 }
 
-/// What only the holder of a share can say to a ceremony's challenge.
+/// Answers a ceremony's challenge to prove possession of a share.
 pub fn possession(
     ceremony: &[u8; 16],
     holder: &CustodianId,
@@ -252,7 +180,7 @@ pub fn possession(
     keyed(&key, &bytes)
 }
 
-/// What only a node that has the key version can say to another node's challenge.
+/// Answers another node's challenge to prove possession of a key version.
 pub fn key_held(
     key: &Secret<32>,
     from: NodeId,

@@ -1,15 +1,13 @@
-//! Every domain-separation label of the engine, in one place and frozen.
+//! All domain-separation labels of the engine.
 //!
-//! A label says what a key, a digest or a signature is for. Two uses under one
-//! label would let a value made for the one be shown for the other, so labels
-//! are distinct, none is the beginning of another (a test holds both), and a
-//! change of meaning takes a new number at the end, never the old text.
-//! Layouts are in `docs/format.md`.
+//! A label states the purpose of a key, digest or signature, so that it cannot be reused for
+//! another. A test checks that no label equals or is a prefix of another. Labels are frozen: a new
+//! meaning needs a new version number. See `docs/format.md` for the layouts.
 
 macro_rules! labels {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)+) => {
         $($(#[$doc])* pub const $name: &str = $text;)+
-        /// All of them, for the tests and for the format page.
+        /// Every label, as (constant name, text).
         pub const ALL: &[(&str, &str)] = &[$((stringify!($name), $text)),+];
     };
 }
@@ -27,19 +25,19 @@ labels! {
     KEY_CHECK = "quorate/subkey/check/1";
     /// Associated data of a sealed record.
     RECORD = "quorate/record/1";
-    /// HPKE `info` of shares dealt to a custodian's sealing key.
+    /// HPKE `info` of new shares sent to a custodian's sealing key.
     SEAL_DEAL = "quorate/seal/deal/1";
     /// HPKE `info` of shares released to a lease key.
     SEAL_RELEASE = "quorate/seal/release/1";
     /// HPKE exporter context of one share's key.
     SHARE_EXPORT = "quorate/share/export/1";
-    /// Associated data of a share dealt to a custodian.
+    /// Associated data of a new share sent to a custodian.
     SHARE_DEALT = "quorate/share/dealt/1";
     /// Associated data of a share released to a lease key.
     SHARE_RELEASED = "quorate/share/released/1";
     /// Associated data of a share at rest.
     SHARE_WRAPPED = "quorate/share/wrapped/1";
-    /// Commitment to one leaf's share of one dealing.
+    /// Commitment to one custodian's share of a data key.
     SHARE_COMMITMENT = "quorate/share/commitment/1";
     /// Hash of a sealing or lease public key.
     RECIPIENT_HASH = "quorate/recipient-hash/1";
@@ -53,7 +51,7 @@ labels! {
     BLOB_CHUNK = "quorate/blob/chunk/1";
     /// Associated data of a blob's manifest.
     BLOB_MANIFEST = "quorate/blob/manifest/1";
-    /// Associated data of what a blob is called and holds.
+    /// Associated data of a blob's description.
     BLOB_ABOUT = "quorate/blob/about/1";
     /// A custodian's signed sealing-key statement.
     SIGN_SEALING_KEY = "quorate/sealing-key/1";
@@ -65,17 +63,17 @@ labels! {
     DESCRIPTOR_FINGERPRINT = "quorate/fingerprint/1";
     /// Hash of an identity key, as policies name custodians.
     IDENTITY_HASH = "quorate/identity-hash/1";
-    /// A policy's id (its module keeps a copy: it may use `types` alone).
+    /// A policy's id; `policy::canonical` has a copy.
     POLICY_ID = "quorate/policy/1";
     /// A chat's id: the hash of its genesis.
     CHAT_GENESIS = "quorate/chat-genesis/1";
-    /// What a repeated intent is recognised by.
+    /// Hash that identifies a repeated intent to create an epoch.
     EPOCH_INTENT = "quorate/epoch-intent/1";
-    /// Retired: hash of the authority, when a home's certificate was one. Stands in old logs.
+    /// Unused and reserved: hash of a home's certificate as the authority of a release.
     AUTHORITY_HOME = "quorate/authority/home/1";
-    /// What a release's request id is bound to.
+    /// Hash of the parameters that a release's request id is bound to.
     REQUEST_BINDING = "quorate/release/binding/1";
-    /// Names a wrapping key in the log without telling it.
+    /// Identifies a wrapping key in the log without revealing it.
     WRAPPING_FINGERPRINT = "quorate/wrapping/fingerprint/1";
     /// An account's id: the hash of its genesis.
     ACCOUNT_GENESIS = "quorate/account-genesis/1";
@@ -99,7 +97,7 @@ labels! {
     AUDITOR_ID = "quorate/auditor-id/1";
     /// A disclosure order's id: the hash of its bytes.
     ORDER_ID = "quorate/order-id/1";
-    /// A custodian's signed acknowledgement of the head of a chain.
+    /// A custodian's signed acknowledgement of the tip of a chain.
     SIGN_HEAD = "quorate/head/1";
     /// An identity authority's signed statement of its own keys.
     SIGN_AUTHORITY = "quorate/authority-keys/1";
@@ -127,7 +125,7 @@ labels! {
     KEYSLOT_PROOF = "quorate/keyslot/proof/1";
     /// Key of a node's proof that it holds a key version, derived from that version.
     KEY_HELD = "quorate/key-held/1";
-    /// Check on the text of a share file.
+    /// Checksum of a share file.
     KEYSLOT_TEXT = "quorate/keyslot/text/1";
     /// HPKE `info` of records sealed to the recipient of a disclosure order.
     SEAL_DISCLOSURE = "quorate/seal/disclosure/1";
@@ -145,11 +143,11 @@ labels! {
     ACCOUNT_SECRET_SALT = "quorate/account-secret/salt/1";
     /// Seed of an account secret's signing key, from the stretched passphrase.
     ACCOUNT_SECRET_KEY = "quorate/account-secret/key/1";
-    /// Proof that a custodian has a share, to whoever has it, too.
+    /// Proof that a custodian holds a share.
     SHARE_POSSESSION = "quorate/share/possession/1";
     /// A custodian's signed answer about the shares that an auditor named.
     SIGN_POSSESSION = "quorate/possession/1";
-    /// Hash of what an auditor asked, as the log has it.
+    /// Hash of an auditor's possession request, as logged.
     POSSESSION_ASKED = "quorate/possession-asked/1";
     /// An entry of a home's register of metadata disclosures.
     SIGN_METADATA = "quorate/metadata-disclosure/1";

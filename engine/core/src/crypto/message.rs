@@ -9,22 +9,20 @@ use super::{aead, fields::Fields, labels};
 use crate::crypto::subkeys::Subkeys;
 use crate::types::{ChatId, DeploymentId, KeyId, MessageId, Revision};
 
-/// Format version of a sealed record; part of what it is bound to.
+/// Format version of a sealed record; part of the associated data.
 pub const RECORD_VERSION: u8 = 1;
-/// What sealing adds to a plaintext, in bytes: nonce and tag.
+/// Bytes of nonce and tag.
 pub const RECORD_OVERHEAD: usize = aead::OVERHEAD;
 
-/// What kind of record a ciphertext is; bound into it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RecordKind {
     /// A chat's profile (message 0).
     Profile,
-    /// A message.
     Message,
 }
 
 impl RecordKind {
-    /// The byte that stands for it in the associated data. Never renumbered.
+    /// Returns the frozen encoding in the associated data.
     fn byte(self) -> u8 {
         match self {
             RecordKind::Profile => 0,
@@ -36,22 +34,15 @@ impl RecordKind {
 /// Everything a sealed record is bound to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordBinding {
-    /// The deployment it belongs to.
     pub deployment: DeploymentId,
-    /// The chat it stands in.
     pub chat: ChatId,
-    /// Its number there.
     pub message: MessageId,
-    /// Its revision.
     pub revision: Revision,
-    /// The dealing whose data key seals it.
     pub key_id: KeyId,
-    /// What it is.
     pub kind: RecordKind,
 }
 
 impl RecordBinding {
-    /// The associated data (`docs/format.md`).
     fn associated_data(&self) -> Vec<u8> {
         Fields::new(labels::RECORD)
             .add(&[RECORD_VERSION])
@@ -65,9 +56,8 @@ impl RecordBinding {
     }
 }
 
-/// A record does not open: wrong key, moved, renumbered or altered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the record does not open under its key and place")]
+#[error("cannot decrypt the record: wrong key, or the record was moved or altered")]
 pub struct OpenError;
 
 /// Seals: 24-byte nonce, ciphertext, 16-byte tag. `nonce` must be fresh and random.
@@ -75,10 +65,7 @@ pub fn seal(keys: &Subkeys, binding: &RecordBinding, nonce: [u8; 24], plaintext:
     aead::seal(keys.message.expose(), nonce, &binding.associated_data(), plaintext)
 }
 
-/// Opens what [`seal`] made.
-///
-/// # Errors
-/// [`OpenError`] for anything that was not sealed under this key and binding.
+/// Reverses [`seal`]. Fails for any other key or binding.
 pub fn open(
     keys: &Subkeys,
     binding: &RecordBinding,
@@ -117,7 +104,7 @@ mod tests {
     }
 
     /// Every binding that differs from `b` in exactly one field, by one bit.
-    fn neighbours(b: RecordBinding, bit: u32) -> Vec<RecordBinding> {
+    fn variations(b: RecordBinding, bit: u32) -> Vec<RecordBinding> {
         let flip = |bytes: &mut [u8]| {
             let n = bit as usize % (bytes.len() * 8);
             bytes[n / 8] ^= 1 << (n % 8);
@@ -147,7 +134,7 @@ mod tests {
             prop_assert_eq!(sealed.len(), text.len() + RECORD_OVERHEAD);
             prop_assert_eq!(&**open(&keys(1), &b, &sealed).unwrap(), &text[..]);
             prop_assert!(open(&keys(2), &b, &sealed).is_err());
-            for other in neighbours(b, bit) {
+            for other in variations(b, bit) {
                 prop_assert_eq!(open(&keys(1), &other, &sealed).unwrap_err(), OpenError);
             }
         }

@@ -1,22 +1,18 @@
-//! Everything that turns secrets into ciphertext and back.
+//! Encryption, key derivation and signatures.
 //!
 //! ```text
 //!   data key ─┬─ subkeys ──▶ message   records of a chat
 //!             │         └──▶ blob      large objects, chunk by chunk
-//!             └─ sharing ──▶ share ──▶ seal   on its way (HPKE, hybrid)
+//!             └─ sharing ──▶ share ──▶ seal   in transit (hybrid HPKE)
 //!                                  └─▶ wrap   at rest at its custodian
 //!   unlock key ─▶ keyslot ─▶ root key ─▶ vault   a custodian's own keys at rest
-//!   record ──▶ disclosure               to whom a disclosure order names
+//!   record ──▶ disclosure               for the recipient of a disclosure order
 //!   identity and log keys ─▶ sign      statements and receipts
 //! ```
 //!
-//! Rules: one label per purpose ([`labels`]); one cipher behind one module
-//! ([`aead`]); nonces are random and come in as arguments, since the engine
-//! draws no randomness itself; what a seal is bound to is length-prefixed; a
-//! secret lives in a type that wipes itself, prints nothing and cannot be
-//! serialised. Byte tables and vectors: `docs/format.md`. Deliberately not here:
-//! key storage, files, locked memory (`node`), and the arithmetic of shares
-//! ([`sharing`](crate::sharing)).
+//! Each purpose has its own label ([`labels`]), and all encryption goes through [`aead`]. Callers
+//! pass in random nonces, because the engine has no source of randomness. `docs/format.md` has
+//! layouts and test vectors. Key storage and locked memory belong to the node crates.
 
 pub mod account_secret;
 pub mod aead;

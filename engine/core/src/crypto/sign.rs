@@ -1,42 +1,34 @@
 //! Signatures: Ed25519 (RFC 8032), verified strictly.
 //!
-//! What is signed begins with a label of [`labels`](super::labels), put there
-//! by whoever lays out the statement, so that no signature fits two purposes.
-//! Strict verification refuses keys and points of small order: with the laxer
-//! rule of the RFC one signature could hold for several messages.
+//! Callers prefix each statement with one of the [`labels`](super::labels), so that a signature has
+//! only one purpose. Strict verification refuses keys and points of small order; under the RFC's
+//! rule, one signature could be valid for several messages.
 
 use crate::types::Secret;
 use ed25519_dalek::Signer;
 use rand_core::CryptoRng;
 use std::fmt;
 
-/// Bytes of a public key.
 pub const PUBLIC_LEN: usize = 32;
-/// Bytes of a signature.
 pub const SIGNATURE_LEN: usize = 64;
 
 /// A private signing key. Prints its public half only; wiped on drop.
 pub struct SigningKey(ed25519_dalek::SigningKey);
 
-/// A signature does not hold: another key, other bytes, or malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the signature does not hold for this key and statement")]
+#[error("the signature is not valid for this key and statement")]
 pub struct SignatureError;
 
 impl SigningKey {
-    /// Fresh.
     pub fn generate<R: CryptoRng + ?Sized>(rng: &mut R) -> Self {
         Self::from_seed(&Secret::generate(rng))
     }
-    /// From its 32-byte seed, as a vault stores it.
     pub fn from_seed(seed: &Secret<32>) -> Self {
         Self(ed25519_dalek::SigningKey::from_bytes(seed.expose()))
     }
-    /// The seed, for the vault.
     pub fn seed(&self) -> Secret<32> {
         Secret::from_slice(self.0.as_bytes()).expect("a seed is 32 bytes")
     }
-    /// The public half.
     pub fn public(&self) -> [u8; PUBLIC_LEN] {
         self.0.verifying_key().to_bytes()
     }
@@ -52,10 +44,7 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// Verifies `signature` by `public` over `statement`, strictly.
-///
-/// # Errors
-/// [`SignatureError`], also for a key or signature that is malformed or of another length.
+/// Verifies a signature strictly. Also fails for a malformed key or signature.
 pub fn verify(
     public: &[u8; PUBLIC_LEN],
     statement: &[u8],

@@ -1,12 +1,11 @@
 //! Subkeys of a data key: one for each purpose, so that no key is used twice.
 //!
-//! Derived with BLAKE3 in `derive_key` mode (BLAKE3 paper, section 2.3), the
-//! label as context. It was chosen over HKDF-SHA-256 because the mode exists
-//! for exactly this, the hasher's state can be wiped, and the same primitive
-//! gives the keyed digest; the outputs are frozen by vectors that were checked
-//! against a second implementation. `check` is such an output too, and is
-//! published: BLAKE3 is collision resistant, so it commits to the data key,
-//! which the cipher alone does not (two keys can open one ciphertext).
+//! They are derived with BLAKE3's `derive_key` (BLAKE3 paper, section 2.3), with the label as
+//! context. Unlike HKDF-SHA-256, its state can be wiped and it also provides the keyed digest. The
+//! test vectors were checked against a second implementation.
+//!
+//! [`key_check`] is derived in the same way but is public. It commits to the data key, which the
+//! cipher does not: two keys can open one ciphertext.
 
 use super::labels;
 use crate::types::{DataKey, Secret};
@@ -38,8 +37,16 @@ pub(crate) fn derive(label: &str, key: &[u8; 32]) -> Secret<32> {
     out
 }
 
+/// Computes a keyed BLAKE3 hash and wipes the hasher.
+pub(super) fn keyed(key: &Secret<32>, bytes: &[u8]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_keyed(key.expose());
+    hasher.update(bytes);
+    let out = *hasher.finalize().as_bytes();
+    hasher.zeroize();
+    out
+}
+
 impl Subkeys {
-    /// Derives all.
     pub fn derive(key: &DataKey) -> Self {
         let of = |label| derive(label, key.expose());
         Self {
@@ -53,15 +60,11 @@ impl Subkeys {
     /// Keyed digest of content: ETag, idempotency, deduplication. An unkeyed
     /// one would let anyone confirm a guess of the content.
     pub fn digest(&self, content: &[u8]) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(self.digest.expose());
-        hasher.update(content);
-        let out = *hasher.finalize().as_bytes();
-        hasher.zeroize();
-        out
+        keyed(&self.digest, content)
     }
 }
 
-/// Commits to the data key of one dealing (`check`): stored in the clear beside the commitments.
+/// Commits to a data key. The result is stored unencrypted, with the share commitments.
 pub fn key_check(key: &DataKey) -> [u8; 32] {
     *derive(labels::KEY_CHECK, key.expose()).expose()
 }

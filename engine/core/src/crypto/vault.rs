@@ -1,17 +1,14 @@
 //! Key versions at rest: 32 secret bytes encrypted under a provider's root key.
 //!
-//! The root key itself encrypts nothing; a vault key is derived from it, so a
-//! provider may use the root for other purposes too. The label (kind, version,
-//! owner) is bound in: an entry copied over another one does not open. Exactly
-//! 72 bytes, whatever the kind: 24 nonce, 32 secret, 16 tag.
+//! Entries are encrypted under a key derived from the root key, which can therefore serve other
+//! purposes too. Each is bound to its label (kind, version, owner), so entries cannot be swapped.
 
 use super::{aead, fields::Fields, labels, subkeys};
 use crate::types::{RootKey, Secret};
 
-/// Bytes of an entry.
+/// Bytes of an entry: 24 nonce, 32 secret, 16 tag.
 pub const LOCKED_LEN: usize = 72;
 
-/// Does not open under this root and label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the stored key does not open under this root key: check that the key file or passphrase belongs to this data directory"
@@ -22,23 +19,16 @@ fn associated_data(label: &str) -> Vec<u8> {
     Fields::new(labels::VAULT_ENTRY).add(label.as_bytes()).finish()
 }
 
-/// Encrypts 32 secret bytes under the root; `label` (kind, version, owner) is
-/// bound in. `nonce` must be fresh and random.
+/// Encrypts a secret and binds it to `label`. `nonce` must be fresh and random.
 pub fn lock(root: &RootKey, label: &str, nonce: [u8; 24], secret: &Secret<32>) -> Vec<u8> {
     let key = subkeys::derive(labels::VAULT_KEY, root.expose());
     aead::seal(key.expose(), nonce, &associated_data(label), secret.expose())
 }
 
-/// Reverses [`lock`].
-///
-/// # Errors
-/// [`VaultError`] for another root, another label, another length or altered bytes.
+/// Reverses [`lock`]. Fails for another root key or label, or altered bytes.
 pub fn unlock(root: &RootKey, label: &str, locked: &[u8]) -> Result<Secret<32>, VaultError> {
     let key = subkeys::derive(labels::VAULT_KEY, root.expose());
-    let mut out = Secret::take(&mut [0; 32]);
-    aead::open_into(key.expose(), &associated_data(label), locked, out.expose_mut())
-        .map_err(|_| VaultError)?;
-    Ok(out)
+    aead::open_secret(key.expose(), &associated_data(label), locked).map_err(|_| VaultError)
 }
 
 #[cfg(test)]

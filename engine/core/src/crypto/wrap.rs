@@ -1,19 +1,17 @@
 //! Shares at rest: XChaCha20-Poly1305 under a custodian's wrapping key.
 //!
-//! Exactly 72 bytes: 24 nonce, 32 share, 16 tag. The associated data binds the
-//! version of the wrapping key and everything of [`ShareBinding`], so a wrapped
-//! share that was moved to another key id or chat in the store does not open.
+//! The associated data contains the wrapping key's version and the [`ShareBinding`], so a stored
+//! share cannot be moved to another key id or chat.
 
 use super::{aead, fields::Fields, labels};
 use crate::crypto::seal::ShareBinding;
-use crate::types::{Secret, Share, WrappingKey};
+use crate::types::{Share, WrappingKey};
 
 /// 24-byte nonce, 32 bytes, 16-byte tag.
 pub const WRAPPED_LEN: usize = 72;
 
-/// A wrapped share does not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the wrapped share does not open under its key and place")]
+#[error("cannot unwrap the share: wrong key, or the share was moved or altered")]
 pub struct UnwrapError;
 
 fn associated_data(version: u32, b: &ShareBinding) -> Vec<u8> {
@@ -21,7 +19,7 @@ fn associated_data(version: u32, b: &ShareBinding) -> Vec<u8> {
     b.append_to(fields).finish()
 }
 
-/// Wraps under version `version` (bound in). `nonce` must be fresh and random.
+/// Encrypts a share for storage. `nonce` must be fresh and random.
 pub fn wrap(
     key: &WrappingKey,
     version: u32,
@@ -34,26 +32,22 @@ pub fn wrap(
         .expect("a share is 32 bytes and sealing adds 40")
 }
 
-/// Unwraps.
-///
-/// # Errors
-/// [`UnwrapError`] for another key, version, place or length, or a flipped bit.
+/// Reverses [`wrap`]. Fails for another key, version or binding, or altered bytes.
 pub fn unwrap(
     key: &WrappingKey,
     version: u32,
     b: &ShareBinding,
     wrapped: &[u8],
 ) -> Result<Share, UnwrapError> {
-    let mut out = Secret::take(&mut [0; 32]);
-    aead::open_into(key.expose(), &associated_data(version, b), wrapped, out.expose_mut())
-        .map_err(|_| UnwrapError)?;
-    Ok(Share(out))
+    let share = aead::open_secret(key.expose(), &associated_data(version, b), wrapped);
+    share.map(Share).map_err(|_| UnwrapError)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crypto::seal::testing::{binding, neighbours};
+    use crate::crypto::seal::testing::{binding, variations};
+    use crate::types::Secret;
     use proptest::prelude::*;
 
     fn secret(bytes: [u8; 32]) -> Secret<32> {
@@ -70,7 +64,7 @@ mod tests {
             prop_assert_eq!(*unwrap(&key, version, &b, &wrapped).unwrap().expose(), share);
             prop_assert!(unwrap(&other, version, &b, &wrapped).is_err());
             prop_assert!(unwrap(&key, version ^ (1 << (bit % 32)), &b, &wrapped).is_err());
-            for n in neighbours(&b, bit) {
+            for n in variations(&b, bit) {
                 prop_assert!(unwrap(&key, version, &n, &wrapped).is_err());
             }
             let mut bad = wrapped;

@@ -1,4 +1,4 @@
-//! What a policy means in practice: `quorate policy explain` and `lint`.
+//! Policy analysis for `quorate policy explain` and `lint`.
 
 use super::file::{Facts, NamedPolicy, normal};
 use super::render::set_in_words;
@@ -8,104 +8,83 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Most custodians for which the chance of a full write margin is computed: it
-/// walks every subset.
+/// Limits the computation of availability with a write margin, which visits every subset.
 const SUBSET_WALK_CUSTODIANS_MAX: usize = 16;
-/// Most sets of each kind that [`Report`]'s text shows; its fields have all.
+/// Limits the sets of each kind in a [`Report`]'s text. Its fields contain all of them.
 const SETS_SHOWN_MAX: usize = 40;
 
 /// Everything the analyser finds about one policy.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// Its name in the file.
     pub name: String,
-    /// Its id.
     pub id: PolicyId,
-    /// In words.
+    /// The policy as a formula, such as `any 2 of ch, is, sg`.
     pub text: String,
-    /// How many custodians it has.
     pub custodians: usize,
-    /// How many custodians, whichever they are, may be lost with all of them at hand.
+    /// Fault tolerance while all custodians are available.
     pub tolerates_any: usize,
-    /// Margin asked for at a write.
     pub write_margin: u8,
-    /// Whether opening is refused without it.
     pub require_margin: bool,
     /// Smallest first.
     pub minimal_authorised: Vec<BTreeSet<CustodianId>>,
     /// Smallest first.
     pub minimal_blocking: Vec<BTreeSet<CustodianId>>,
-    /// What each custodian, bloc, owner, jurisdiction, provider and network can do and what its loss leaves.
     pub groups: Vec<Group>,
-    /// When a per-custodian availability was given.
+    /// Present if an availability per custodian was given.
     pub availability: Option<Availability>,
-    /// What a careful reader would object to.
     pub warnings: Vec<String>,
 }
 
 /// Why custodians may act or fail together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum GroupKind {
-    /// One custodian on its own.
     Custodian,
-    /// A bloc, nested or declared.
     Bloc,
-    /// One legal entity.
     Entity,
-    /// One jurisdiction.
     Jurisdiction,
-    /// One provider of machines.
     Provider,
-    /// One network.
     Network,
 }
 
-/// Custodians that may act or fail together, and what follows.
+/// Custodians of a policy that may collude or fail together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Group {
-    /// Why they belong together.
     pub kind: GroupKind,
-    /// Its name.
     pub name: String,
-    /// Those of this policy.
     pub members: BTreeSet<CustodianId>,
-    /// Fewest further custodians that would have to join them to open; 0: they open alone.
+    /// How many more custodians the group needs to open a key.
     pub further_needed: usize,
-    /// Margin that their loss leaves; `None`: without them nothing opens.
+    /// Fault tolerance after losing the group; `None` if keys are then unavailable.
     pub margin_without: Option<usize>,
 }
 
-/// A chance between 0 and 1.
+/// A probability between 0 and 1.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Chance(f64);
 
 impl Chance {
-    /// `None` outside 0 to 1.
+    /// Returns `None` outside 0 to 1.
     pub fn new(p: f64) -> Option<Self> {
         (0.0..=1.0).contains(&p).then_some(Self(p))
     }
-    /// The number.
     pub fn get(self) -> f64 {
         self.0
     }
 }
 
-/// How likely the policy can be used at a given moment, if custodians fail
-/// independently (they do not quite: see the groups).
+/// The availability of keys, assuming that custodians fail independently.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Availability {
-    /// Assumed for each custodian.
     pub per_custodian: Chance,
-    /// An authorised set answers: keys can be read.
+    /// The probability that an authorised set answers.
     pub opens: Chance,
-    /// A set answers that satisfies with the write margin to spare; `None` for
-    /// policies too large to walk.
+    /// The same with the write margin to spare; `None` if the policy is too large to compute it.
     pub opens_with_margin: Option<Chance>,
 }
 
-/// Analyses one policy in its world.
 pub fn analyse(
     named: &NamedPolicy,
     declared_blocs: &BTreeMap<String, BTreeSet<CustodianId>>,
@@ -163,7 +142,7 @@ fn groups(
     found
         .into_iter()
         .filter(|((kind, _), members)| {
-            // An owner of one custodian is that custodian; it stands there already.
+            // A group of one would repeat that custodian's own row.
             members.len() > 1 || matches!(kind, GroupKind::Custodian | GroupKind::Bloc)
         })
         .map(|((kind, name), members)| Group {
@@ -181,10 +160,12 @@ fn groups(
 fn warnings(groups: &[Group], tolerates_any: usize, named: &NamedPolicy) -> Vec<String> {
     let mut out = Vec::new();
     if tolerates_any == 0 {
-        out.push("the loss of a single custodian can block every opening".to_owned());
+        out.push("losing a single custodian can make all keys unavailable".to_owned());
     }
     if !named.margins.require_margin && named.margins.write_margin == 0 {
-        out.push("epochs open without any margin: a custodian lost right after a write may take the keys with it".to_owned());
+        out.push(
+            "write_margin is 0: losing a custodian right after a write can lose the key".to_owned(),
+        );
     }
     for group in groups.iter().filter(|g| g.kind != GroupKind::Custodian) {
         let who = format!("{} {} ({})", group.kind, group.name, set_in_words(&group.members));
@@ -227,19 +208,6 @@ fn to_i32(n: usize) -> i32 {
     i32::try_from(n).expect("a policy has at most POLICY_CUSTODIANS_MAX custodians")
 }
 
-impl fmt::Display for GroupKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            GroupKind::Custodian => "custodian",
-            GroupKind::Bloc => "bloc",
-            GroupKind::Entity => "entity",
-            GroupKind::Jurisdiction => "jurisdiction",
-            GroupKind::Provider => "provider",
-            GroupKind::Network => "network",
-        })
-    }
-}
-
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self.kind {
@@ -263,7 +231,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "policy {}: {}", self.name, self.text)?;
         writeln!(f, "id {}", self.id)?;
-        let required = if self.require_margin { "required" } else { "wished" };
+        let required = if self.require_margin { "required" } else { "preferred" };
         writeln!(
             f,
             "{} custodians; any {} may be lost; write margin {} ({required})",
@@ -280,12 +248,12 @@ impl fmt::Display for Report {
                 writeln!(f, "  and {} more", sets.len() - SETS_SHOWN_MAX)?;
             }
         }
-        writeln!(f, "alone and together:")?;
+        writeln!(f, "custodians and failure domains:")?;
         for group in &self.groups {
             writeln!(f, "  {group}")?;
         }
         if let Some(a) = &self.availability {
-            write!(f, "if each answers with {}: opens with {:.6}", a.per_custodian.0, a.opens.0)?;
+            write!(f, "availability with {} per custodian: {:.6}", a.per_custodian.0, a.opens.0)?;
             match a.opens_with_margin {
                 Some(p) => writeln!(f, ", with the write margin {:.6}", p.0)?,
                 None => writeln!(f)?,

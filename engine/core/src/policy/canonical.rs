@@ -7,11 +7,9 @@
 //! id       = SHA-256("quorate/policy/1" 0x00 policy)
 //! ```
 //!
-//! Children stand by the smallest custodian below them, margins are left out,
-//! and there is one encoding for each policy: what does not encode back to the
-//! same bytes is refused. SHA-256, so that auditors recompute ids with what they
-//! have. Its own few lines rather than `types::codec`, because a hostile tree
-//! must not choose how deep a generic decoder recurses.
+//! Children are sorted by their smallest custodian id, and margins are left out. Each policy has
+//! exactly one encoding. The id uses SHA-256 so that auditors can recompute it with standard tools.
+//! `types::codec` is not used, because hostile input could make it recurse without limit.
 
 use super::sets;
 use crate::sharing::{GATES_DEPTH_MAX, ThresholdError, ValidThreshold};
@@ -20,14 +18,12 @@ use crate::types::{CustodianId, PolicyId, Structure};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// Most custodians in one policy.
 pub const POLICY_CUSTODIANS_MAX: usize = 64;
-/// Most gates on the way from the root to a custodian, the root included.
+/// Maximum number of gates from the root to a custodian, including the root.
 pub const POLICY_GATES_DEPTH_MAX: usize = 4;
-/// Most minimal authorised sets, and most minimal blocking sets, that a policy
-/// may have: planning and analysis walk them.
+/// Limits minimal authorised and minimal blocking sets, because planning enumerates both.
 pub const POLICY_SETS_MAX: u64 = 20_000;
-/// Longest canonical form: every custodian with a full name below gates of its own, in bytes.
+/// The largest encoding: every custodian has a 32-byte name and its own gates.
 pub const POLICY_BYTES_MAX: usize =
     1 + POLICY_CUSTODIANS_MAX * (1 + 1 + 32 + 32 + POLICY_GATES_DEPTH_MAX * 3);
 
@@ -38,64 +34,39 @@ const GATE: u8 = 1;
 
 const _: () = assert!(POLICY_GATES_DEPTH_MAX <= GATES_DEPTH_MAX);
 
-/// Why a policy is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// A gate's threshold and members do not go together.
-    #[error("a gate is impossible: {0}")]
+    #[error("invalid gate: {0}")]
     Threshold(#[from] ThresholdError),
-    /// One custodian alone could open.
     #[error(
         "one custodian alone could open: the root needs a threshold of 2 or more members; raise it"
     )]
     OneOpensAlone,
-    /// A custodian stands twice.
-    #[error("custodian {0} stands twice; name each custodian once")]
+    #[error("custodian {0} appears twice; name each custodian once")]
     CustodianTwice(CustodianId),
-    /// Over [`POLICY_CUSTODIANS_MAX`].
     #[error("{0} custodians; a policy has at most {POLICY_CUSTODIANS_MAX}")]
     TooManyCustodians(usize),
-    /// Over [`POLICY_GATES_DEPTH_MAX`].
     #[error("nested more than {POLICY_GATES_DEPTH_MAX} gates deep; flatten it")]
     TooDeep,
-    /// Over [`POLICY_SETS_MAX`].
     #[error(
         "{authorised} minimal authorised and {blocking} minimal blocking sets; at most \
          {POLICY_SETS_MAX} of each can be planned with: use fewer custodians, or blocs"
     )]
-    TooManySets {
-        /// Minimal authorised sets.
-        authorised: u64,
-        /// Minimal blocking sets.
-        blocking: u64,
-    },
-    /// A custodian of the tree without an identity key.
+    TooManySets { authorised: u64, blocking: u64 },
     #[error("no identity key is known for custodian {0}; import its descriptor first")]
     NoIdentity(CustodianId),
-    /// An identity key of somebody not in the tree.
     #[error("an identity key is given for {0}, which is not in the policy")]
     StrayIdentity(CustodianId),
-    /// Two custodians with one identity key are one custodian.
     #[error("custodians {0} and {1} have the same identity key: they are one custodian")]
     SameIdentity(CustodianId, CustodianId),
-    /// Over [`POLICY_BYTES_MAX`].
     #[error("{0} bytes; a canonical policy has at most {POLICY_BYTES_MAX}")]
     TooLong(usize),
-    /// Bytes of another format version.
     #[error("policy format version {0}, this build reads {FORMAT_VERSION}")]
     Version(u8),
-    /// Bytes that end early, go on too long or say something impossible.
     #[error("not a canonical policy: {what} at byte {at}")]
-    Malformed {
-        /// What is wrong.
-        what: &'static str,
-        /// Where.
-        at: usize,
-    },
-    /// A custodian's name that is none.
+    Malformed { what: &'static str, at: usize },
     #[error("not a canonical policy: {0}")]
     Name(#[from] IdError),
-    /// A valid policy in another order or encoding than the canonical one.
     #[error("not a canonical policy: members out of order")]
     NotCanonical,
 }
@@ -105,8 +76,7 @@ pub(super) fn sorted(structure: Structure) -> Result<Structure, PolicyError> {
     sort(structure, POLICY_GATES_DEPTH_MAX).map(|(_, node)| node)
 }
 
-/// The smallest custodian below a node, and the node in order. A gate without
-/// children is refused here because it has no place in the order.
+/// Sorts a subtree, checks its thresholds and depth, and returns its smallest custodian.
 fn sort(node: Structure, gates_left: usize) -> Result<(CustodianId, Structure), PolicyError> {
     match node {
         Structure::Leaf(id) => Ok((id.clone(), Structure::Leaf(id))),
@@ -126,8 +96,7 @@ fn sort(node: Structure, gates_left: usize) -> Result<(CustodianId, Structure), 
     }
 }
 
-/// Everything that needs no facts about the world. Thresholds and depth were
-/// checked while sorting.
+/// Checks the rules that need no descriptors, except those that [`sorted`] checks.
 pub(super) fn check(
     structure: &Structure,
     identities: &BTreeMap<CustodianId, [u8; 32]>,
@@ -196,9 +165,9 @@ pub(super) fn id_of(canonical: &[u8]) -> PolicyId {
     PolicyId(hasher.finalize().into())
 }
 
-type Decoded = (Structure, BTreeMap<CustodianId, [u8; 32]>);
+type DecodedPolicy = (Structure, BTreeMap<CustodianId, [u8; 32]>);
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Decoded, PolicyError> {
+pub(super) fn decode(bytes: &[u8]) -> Result<DecodedPolicy, PolicyError> {
     if bytes.len() > POLICY_BYTES_MAX {
         return Err(PolicyError::TooLong(bytes.len()));
     }
@@ -236,7 +205,7 @@ fn decode_node(
             let gates_left = gates_left.checked_sub(1).ok_or(PolicyError::TooDeep)?;
             let threshold = reader.byte()?;
             let count = reader.byte()?;
-            // No allocation by a length that was only claimed: each child costs bytes.
+            // `count` is untrusted, so it is not used to preallocate.
             let mut children = Vec::new();
             for _ in 0..count {
                 children.push(decode_node(reader, gates_left, identities)?);

@@ -1,9 +1,7 @@
-//! Policy files: TOML to validated policies, or every reason why not.
+//! Loads and validates TOML policy files.
 //!
-//! Reading is strict: unknown and duplicate keys are refused, a threshold has no
-//! default (approvals that counted as given when omitted opened secrets
-//! elsewhere, openbao#3666), and all problems are reported at once, each with
-//! the way out.
+//! Unknown and duplicate keys are refused. A threshold has no default, because a permissive default
+//! has exposed secrets elsewhere (openbao#3666). All problems are reported at once.
 
 use super::raw::{RawBloc, RawFile, RawMember, RawPolicy};
 use super::render::{GateNames, in_words, set_in_words};
@@ -14,55 +12,46 @@ use crate::types::ids::IdError;
 use crate::types::{CustodianId, Structure};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest policy file, in bytes.
 pub const POLICY_FILE_BYTES_MAX: usize = 256 << 10;
-/// Most policies in one file.
 pub const POLICIES_MAX: usize = 64;
-/// Acknowledged custodians that may be lost right after a write, where a policy
-/// does not say: one, or none when the policy tolerates none.
+/// Used if the policy sets no write margin and can tolerate the loss of a custodian.
 const WRITE_MARGIN_DEFAULT: usize = 1;
 
-/// What a custodian's descriptor says about it.
+/// The facts in a custodian's descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CustodianFacts {
-    /// Whose law it is under (`ch`).
+    /// A country code, such as `ch`.
     pub jurisdiction: String,
     /// The legal entity that runs it.
     pub entity: String,
     /// Hash of its identity key; part of the canonical form.
     pub identity: [u8; 32],
-    /// Whose machines it runs on.
+    /// The hosting provider.
     pub provider: Option<String>,
-    /// Whose network it is reached by.
     pub network: Option<String>,
 }
 
-/// What the descriptors imported here say: the world a policy is judged in.
+/// The facts from all imported descriptors, against which policies are validated.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Facts {
-    /// The home's jurisdiction.
     pub home_jurisdiction: String,
-    /// The home's legal entity.
     pub home_entity: String,
-    /// Every custodian whose descriptor was imported.
     pub custodians: BTreeMap<CustodianId, CustodianFacts>,
 }
 
-/// A policy as its file has it: named, with margins and names of inner blocs.
+/// A policy with the names and margins from its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPolicy {
     /// NAME in `[policy.NAME]`.
     pub name: String,
-    /// The policy.
     pub policy: Policy,
-    /// Its margins.
     pub margins: Margins,
     /// The custodians of each inner bloc, by its name.
     pub inner_blocs: BTreeMap<String, BTreeSet<CustodianId>>,
 }
 
 impl NamedPolicy {
-    /// In words: `any 3 of br, ch, eu(any 1 of de, nl), is, sg`.
+    /// Formats the policy, as in `any 3 of br, ch, eu(any 1 of de, nl), is, sg`.
     pub fn in_words(&self) -> String {
         let names: GateNames = self
             .inner_blocs
@@ -73,25 +62,19 @@ impl NamedPolicy {
     }
 }
 
-/// A whole policy file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PolicyFile {
-    /// The policies by name.
     pub policies: BTreeMap<String, NamedPolicy>,
-    /// Declared dependence; may overlap.
+    /// Declared failure domains, which may overlap.
     pub blocs: BTreeMap<String, BTreeSet<CustodianId>>,
 }
 
-/// Why a policy file is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// Over [`POLICY_FILE_BYTES_MAX`].
     #[error("the policy file has {0} bytes; at most {POLICY_FILE_BYTES_MAX} are read")]
     TooLong(usize),
-    /// Not TOML, or not of this shape: an unknown or duplicate key, a wrong type.
     #[error("the policy file cannot be read: {0}")]
     Toml(String),
-    /// Well-formed, but not to be used.
     #[error("the policy file is refused:\n{}", .0.iter().map(|p| format!("- {p}")).collect::<Vec<_>>().join("\n"))]
     Refused(Vec<Problem>),
 }
@@ -109,7 +92,7 @@ pub enum Problem {
     NoMembers { at: String },
     #[error("{at}: {error}")]
     Name { at: String, error: IdError },
-    #[error("{at}: the name {name:?} is used twice; one name, one thing")]
+    #[error("{at}: the name {name:?} is used twice; names must be unique")]
     NameTwice { at: String, name: String },
     #[error(
         "{at}: bloc {name} has other members here than under [bloc]; make them equal or rename one"
@@ -149,16 +132,13 @@ pub enum Problem {
         "{at}: write_margin = {margin} can never be met; with all custodians the margin is {possible}"
     )]
     Margin { at: String, margin: i64, possible: usize },
-    #[error("the home's own {what} is not known; without it nothing can be told apart from it")]
+    #[error("the home's {what} is unknown, so the custodians' independence cannot be checked")]
     HomeUnknown { what: &'static str },
     #[error("{count} policies; a file has at most {POLICIES_MAX}")]
     TooManyPolicies { count: usize },
 }
 
-/// Reads, validates and names the policies of a file.
-///
-/// # Errors
-/// [`LoadError`]; when refused, with every reason found.
+/// Parses and validates a policy file. [`LoadError::Refused`] lists every problem found.
 pub fn load(text: &str, facts: &Facts) -> Result<PolicyFile, LoadError> {
     let raw = read_raw(text)?;
     let mut loader = Loader { facts, blocs: BTreeMap::new(), problems: Vec::new() };
@@ -189,10 +169,7 @@ pub fn load(text: &str, facts: &Facts) -> Result<PolicyFile, LoadError> {
     }
 }
 
-/// The blocs that a policy file declares, whatever else is wrong with it.
-///
-/// # Errors
-/// [`LoadError::TooLong`] and [`LoadError::Toml`].
+/// Returns a file's declared failure domains without validating its policies.
 pub fn declared_blocs(text: &str) -> Result<BTreeMap<String, BTreeSet<CustodianId>>, LoadError> {
     let named = |(bloc, members): (String, Vec<String>)| {
         let members = members.iter().filter_map(|m| CustodianId::new(m).ok());
@@ -208,8 +185,7 @@ fn read_raw(text: &str) -> Result<RawFile, LoadError> {
     toml::from_str(text).map_err(|e| LoadError::Toml(e.to_string().trim_end().to_owned()))
 }
 
-/// What entities and jurisdictions are compared by: case and spacing do not
-/// make two of one.
+/// Normalises case and spacing, for comparing names of entities and jurisdictions.
 pub fn normal(name: &str) -> String {
     let words: Vec<String> = name.split_whitespace().map(str::to_lowercase).collect();
     words.join(" ")
@@ -238,8 +214,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Names of policies and blocs follow the rule of custodians' names, and a
-    /// bloc may not be called like a custodian.
+    /// Checks a name by the rules for custodian ids. A bloc must not share a custodian's name.
     fn checked_name(&mut self, at: &str, name: &str, bloc: bool) {
         match CustodianId::new(name) {
             Err(error) => self.problems.push(Problem::Name { at: at.into(), error }),
@@ -358,7 +333,7 @@ impl Loader<'_> {
 
     fn check_owners(&mut self, at: &str, policy: &Policy) {
         let at = || at.to_owned();
-        // A custodian's place: which child of the root it stands below, and whether alone there.
+        // Custodians of one entity must all be below the same child of the root.
         let children: &[Structure] = match policy.structure() {
             Structure::Gate { children, .. } => children,
             Structure::Leaf(_) => &[],
@@ -395,19 +370,14 @@ impl Loader<'_> {
                         entity: facts.entity.clone(),
                     });
                 }
-                match owners.get(&entity) {
-                    Some((other_place, first)) if *other_place != place => {
-                        self.problems.push(Problem::SameEntity {
-                            at: at(),
-                            first: first.clone(),
-                            second: id.clone(),
-                            entity: facts.entity.clone(),
-                        });
-                    }
-                    Some(_) => {}
-                    None => {
-                        owners.insert(entity, (place, id.clone()));
-                    }
+                let (first_place, first) = owners.entry(entity).or_insert((place, id.clone()));
+                if *first_place != place {
+                    self.problems.push(Problem::SameEntity {
+                        at: at(),
+                        first: first.clone(),
+                        second: id.clone(),
+                        entity: facts.entity.clone(),
+                    });
                 }
             }
         }

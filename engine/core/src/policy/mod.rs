@@ -1,4 +1,4 @@
-//! Policies: which sets of custodians may open, and what that implies.
+//! Policies: which sets of custodians can open a key.
 //!
 //! ```text
 //! TOML + descriptors' facts ──load──▶ PolicyFile { NamedPolicy { Policy, Margins, names } }
@@ -7,16 +7,13 @@
 //!                                                     └ analyse ─▶ Report (explain, lint)
 //! ```
 //!
-//! A [`Policy`] exists only if it is valid: thresholds that can be met, at least
-//! two custodians needed, each custodian once, and few enough minimal sets to be
-//! enumerated. What needs the world's facts (owners, jurisdictions, declared
-//! blocs) is checked once, when a policy file is loaded; the rule itself is in
-//! the algebra of `sharing`, never in an `if` here. The worst bugs of comparable
-//! systems were an AND gate whose child got the whole secret, and approvals that
-//! counted as given when omitted: hence the subset walk in
-//! `engine/tests/secrecy.rs` and thresholds that have no default.
+//! A [`Policy`] is always valid: its thresholds can be met, it needs at least two custodians, names
+//! each once, and has few enough minimal sets to enumerate. Rules about owners, jurisdictions and
+//! failure domains are checked when a policy file is loaded.
 //!
-//! Deliberately not here: who approved a policy (officers), placement of shares.
+//! The algebra in `sharing` enforces a policy, not a check in this module. Comparable systems have
+//! shipped an AND gate that gave one child the whole secret, so `tests/sharing/secrecy.rs` tests
+//! every subset of custodians.
 
 mod analyse;
 mod canonical;
@@ -37,7 +34,7 @@ pub use file::{
 use crate::types::{CustodianId, PolicyId, Structure};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A validated access structure with its id. Exists only if valid.
+/// A validated access structure with its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     structure: Structure,
@@ -45,22 +42,19 @@ pub struct Policy {
     id: PolicyId,
 }
 
-/// Margins travel beside a policy; they are not part of its id.
+/// The fault tolerance wanted for new epochs. It is not part of a policy's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Margins {
-    /// Acknowledged custodians that may be lost right after a write.
+    /// How many of the custodians that acknowledged a share may be lost right after a write.
     pub write_margin: u8,
-    /// Refuse to open an epoch without it.
+    /// Whether creating an epoch fails if `write_margin` is not reached.
     pub require_margin: bool,
 }
 
 impl Policy {
-    /// Puts a tree into canonical order (each gate's children by the smallest
-    /// custodian below them), checks it and names it. `identities` gives the hash
-    /// of every custodian's identity key, of exactly those in the tree.
+    /// Sorts and validates a tree, and computes its id.
     ///
-    /// # Errors
-    /// [`PolicyError`] with the reason and the way out.
+    /// `identities` must hold the identity key hashes of exactly the custodians in the tree.
     pub fn new(
         structure: Structure,
         identities: BTreeMap<CustodianId, [u8; 32]>,
@@ -70,15 +64,11 @@ impl Policy {
         let id = canonical::id_of(&canonical::encode(&structure, &identities));
         Ok(Self { structure, identities, id })
     }
-    /// Canonical bytes: what is hashed to the id, stored and sent.
+    /// Returns the encoding that is hashed, stored and sent.
     pub fn canonical(&self) -> Vec<u8> {
         canonical::encode(&self.structure, &self.identities)
     }
-    /// Parses and validates canonical bytes (structural rules only; declared blocs and entities are checked when a policy file is loaded).
-    ///
-    /// # Errors
-    /// [`PolicyError`]; bytes that are not exactly what [`Policy::canonical`]
-    /// gives for some valid policy are refused.
+    /// Reverses [`Policy::canonical`], refusing any other encoding. Checks the structure only.
     pub fn from_canonical(bytes: &[u8]) -> Result<Self, PolicyError> {
         let (structure, identities) = canonical::decode(bytes)?;
         let policy = Self::new(structure, identities)?;
@@ -87,11 +77,9 @@ impl Policy {
         }
         Ok(policy)
     }
-    /// Its id.
     pub fn id(&self) -> PolicyId {
         self.id
     }
-    /// Its tree.
     pub fn structure(&self) -> &Structure {
         &self.structure
     }
@@ -99,7 +87,6 @@ impl Policy {
     pub fn identities(&self) -> &BTreeMap<CustodianId, [u8; 32]> {
         &self.identities
     }
-    /// All its custodians.
     pub fn custodians(&self) -> BTreeSet<CustodianId> {
         self.identities.keys().cloned().collect()
     }
@@ -107,8 +94,7 @@ impl Policy {
     pub fn satisfied_by(&self, set: &BTreeSet<CustodianId>) -> bool {
         sets::satisfied(&self.structure, set)
     }
-    /// How many more branches of the root must be satisfied before `have` may open. A branch is
-    /// one legal system or bloc, whoever is below it.
+    /// Returns how many more children of the root (failure domains) `have` must satisfy.
     pub fn missing_branches(&self, have: &BTreeSet<CustodianId>) -> usize {
         match &self.structure {
             Structure::Leaf(id) => usize::from(!have.contains(id)),
@@ -118,7 +104,7 @@ impl Policy {
             }
         }
     }
-    /// How many members of `set`, whichever they are, may be lost before the rest no longer satisfies; `None` when `set` itself does not.
+    /// Returns the fault tolerance of `set`, or `None` if it does not satisfy the policy.
     pub fn margin_of(&self, set: &BTreeSet<CustodianId>) -> Option<usize> {
         sets::cost_to_break(&self.structure, set).checked_sub(1)
     }
@@ -130,16 +116,22 @@ impl Policy {
     pub fn minimal_blocking_sets(&self) -> Vec<BTreeSet<CustodianId>> {
         sets::smallest_first(sets::minimal_blocking(&self.structure))
     }
-    /// Minimal additions to `have` (out of custodians not in `excluded`) that would satisfy; empty when none can.
+    /// Returns the minimal sets outside `excluded` that would complete `have`.
     ///
-    /// When `have` satisfies already, the one addition is the empty set. A
-    /// custodian both in `have` and `excluded` counts as had.
+    /// The list is empty if there are none, and holds only the empty set if `have` suffices.
+    /// `excluded` does not apply to members of `have`.
     pub fn what_would_suffice(
         &self,
         have: &BTreeSet<CustodianId>,
         excluded: &BTreeSet<CustodianId>,
     ) -> Vec<BTreeSet<CustodianId>> {
         sets::smallest_first(sets::minimal_additions(&self.structure, have, excluded))
+    }
+}
+
+impl std::fmt::Display for Policy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&render::in_words(&self.structure, &BTreeMap::new()))
     }
 }
 

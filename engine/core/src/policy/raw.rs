@@ -1,4 +1,4 @@
-//! A policy file as TOML has it, before any of it is believed.
+//! The TOML structure of a policy file, before validation.
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use std::collections::BTreeMap;
@@ -13,8 +13,7 @@ pub(super) struct RawFile {
     pub(super) bloc: BTreeMap<String, Vec<String>>,
 }
 
-/// Thresholds and members are optional here so that their absence gets a reason
-/// of its own, not so that they may be absent.
+/// `threshold` and `members` are required. They are `Option`s to allow a specific error.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawPolicy {

@@ -1,10 +1,8 @@
-//! Sets of custodians against a tree: satisfied, blocking, missing.
+//! Computes the authorised and blocking sets of an access structure.
 //!
-//! Every custodian stands once in a valid tree, so the children of a gate have
-//! no custodian in common. Therefore the union of minimal sets of different
-//! children is minimal, distinct choices give distinct unions, and nothing has
-//! to be filtered afterwards. How many sets there are is bounded when a policy
-//! is made (`POLICY_SETS_MAX`), so enumeration is bounded too.
+//! Each custodian appears once, so the children of a gate are disjoint. Unions of their minimal
+//! sets are therefore minimal and distinct, and need no filtering. `POLICY_SETS_MAX` bounds the
+//! enumeration.
 
 use crate::types::{CustodianId, Structure};
 use std::collections::BTreeSet;
@@ -20,8 +18,7 @@ pub(super) fn satisfied(node: &Structure, set: &Set) -> bool {
     }
 }
 
-/// How many members of `set` must go, at least, until the rest does not satisfy
-/// `node`; 0 when it does not now.
+/// Returns the fewest members that `set` must lose to stop satisfying `node`.
 pub(super) fn cost_to_break(node: &Structure, set: &Set) -> usize {
     match node {
         Structure::Leaf(id) => usize::from(set.contains(id)),
@@ -34,7 +31,7 @@ pub(super) fn cost_to_break(node: &Structure, set: &Set) -> usize {
     }
 }
 
-/// How many custodians must join `set`, at least, until it satisfies `node`.
+/// Returns the fewest custodians that `set` must gain to satisfy `node`.
 pub(super) fn cost_to_satisfy(node: &Structure, set: &Set) -> usize {
     match node {
         Structure::Leaf(id) => usize::from(!set.contains(id)),

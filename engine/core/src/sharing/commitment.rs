@@ -1,10 +1,7 @@
-//! Commitments to shares: they say who lied before anything is combined. And
-//! proofs of possession: they say who still has a share.
+//! Commitments, which identify a wrong share before combining, and proofs of possession.
 //!
-//! Both are BLAKE3 in its key-derivation mode, each under a context string of its
-//! own, over fields behind their lengths, so that no two different lists hash the
-//! same bytes. A share is 32 bytes of full entropy given any unauthorised set, so
-//! the plain hash hides it (computationally; DESIGN, P1).
+//! Both use BLAKE3's key-derivation mode over length-prefixed fields, each with its own context. To
+//! any unauthorised set a share has 256 bits of entropy, so its hash hides it without a salt.
 
 use crate::types::{CustodianId, KeyId, Share};
 use subtle::ConstantTimeEq;
@@ -27,14 +24,15 @@ fn hash(context: &str, fields: &[&[u8]]) -> [u8; 32] {
     out
 }
 
-/// Commitment to one leaf's share of one dealing.
+/// Commits to one custodian's share of a data key.
 pub fn commitment(key_id: &KeyId, leaf: &CustodianId, share: &Share) -> [u8; 32] {
     let fields: [&[u8]; 3] = [key_id.as_bytes(), leaf.as_str().as_bytes(), share.expose()];
     hash(CONTEXT, &fields)
 }
 
-/// What only who has the share can say once `nonce` is known. Whoever has it, too, can compare; to
-/// others it tells nothing. The commitment does not give it.
+/// Proves possession of a share to a verifier that also has it.
+///
+/// The proof reveals nothing to others and cannot be computed from the commitment.
 pub fn possession(nonce: &[u8; 32], key_id: &KeyId, leaf: &CustodianId, share: &Share) -> [u8; 32] {
     let (key_id, leaf) = (key_id.as_bytes(), leaf.as_str().as_bytes());
     hash(POSSESSION, &[nonce, key_id, leaf, share.expose()])

@@ -1,59 +1,40 @@
 //! One gate: Shamir's scheme (CACM 22, 1979) over GF(2^8), byte by byte.
 //!
-//! The secret is the constant term of a random polynomial of degree
-//! threshold − 1, a share its value at a public x of 1 to 255. Any `threshold`
-//! shares give it back; fewer say nothing.
+//! The secret is the constant term of a random polynomial of degree threshold − 1. A share is its
+//! value at a public x from 1 to 255. Any `threshold` shares recover the secret; fewer reveal
+//! nothing.
 //!
-//! *Every coefficient is uniform, the leading one included.* It is tempting to
-//! draw again when the leading coefficient is zero, so that the degree is exact.
-//! That leaks: whoever holds threshold − 1 shares then knows that of the 256
-//! candidates for each secret byte exactly one is impossible, the one that
-//! would make the leading coefficient zero. One split says little (0.005 bit a
-//! byte), but every further split of the *same* secret rules out another
-//! candidate, and some two thousand name the secret (omicron#10284). A zero
-//! leading coefficient has to happen with probability 1/256, as every other
-//! value. `engine/tests/distribution.rs` holds this, and shows that the
-//! tempting variant fails it.
+//! *Every coefficient must be uniform, including the leading one.* Redrawing a zero to make the
+//! degree exact would leak: threshold − 1 shares would rule out one of the 256 values of each
+//! secret byte. That is only 0.005 bits per byte, but about two thousand splits of the same secret
+//! reveal it (omicron#10284). `tests/sharing/distribution.rs` checks uniformity and detects that
+//! variant.
 //!
-//! The byte API here takes hostile input: what a file or a peer says is a share.
+//! The byte API accepts untrusted input.
 
 use super::gf256::{BLOCK_BYTES, Block, invert, mul};
 use rand_core::CryptoRng;
 use std::num::NonZeroU8;
 use zeroize::{Zeroize, Zeroizing};
 
-/// Most shares one gate can have: x is a byte and never 0.
+/// Maximum shares per gate, because x is a non-zero byte.
 pub const SHARES_MAX: usize = 255;
-/// Longest secret [`split_bytes`] and [`combine_bytes`] take, in bytes.
+/// Maximum secret size for [`split_bytes`] and [`combine_bytes`].
 pub const SECRET_BYTES_MAX: usize = 1 << 20;
 
-/// Why a threshold and a number of shares do not go together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
-    /// Nothing would be needed to open.
-    #[error("a threshold of 0 (or omitted) would open to nobody's shares; give at least 1")]
+    #[error("a threshold of 0 would need no shares; give at least 1")]
     Zero,
-    /// No shares at all.
-    #[error("a threshold over no members; give at least one member")]
+    #[error("the gate has no members; give at least one")]
     NoShares,
-    /// Could never be met.
     #[error("the threshold {threshold} is above the {shares} members; it could never be met")]
-    AboveShares {
-        /// The threshold given.
-        threshold: usize,
-        /// How many shares there would be.
-        shares: usize,
-    },
-    /// More shares than x coordinates.
+    AboveShares { threshold: usize, shares: usize },
     #[error("{shares} members; one gate holds at most 255")]
-    TooManyShares {
-        /// How many shares there would be.
-        shares: usize,
-    },
+    TooManyShares { shares: usize },
 }
 
-/// A threshold and a number of shares that go together:
-/// 1 ≤ threshold ≤ shares ≤ 255. Exists only if valid.
+/// Guarantees 1 ≤ threshold ≤ shares ≤ 255.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValidThreshold {
     threshold: NonZeroU8,
@@ -61,10 +42,6 @@ pub struct ValidThreshold {
 }
 
 impl ValidThreshold {
-    /// Checks that any `threshold` of `shares` is meaningful.
-    ///
-    /// # Errors
-    /// [`ThresholdError`] naming what is wrong.
     pub fn new(threshold: usize, shares: usize) -> Result<Self, ThresholdError> {
         let narrow = |n: usize| u8::try_from(n).ok().and_then(NonZeroU8::new);
         if threshold == 0 {
@@ -79,72 +56,35 @@ impl ValidThreshold {
             _ => Err(ThresholdError::AboveShares { threshold, shares }),
         }
     }
-    /// How many shares are needed.
     pub fn threshold(self) -> u8 {
         self.threshold.get()
     }
-    /// How many shares there are; their x are 1 to this.
     pub fn shares(self) -> u8 {
         self.shares.get()
     }
 }
 
-/// Why given points are not shares that combine, or a secret cannot be split.
+/// Why splitting or combining failed. Positions are indices into the given points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlatError {
-    /// The threshold is meaningless.
     #[error(transparent)]
     Threshold(#[from] ThresholdError),
-    /// A secret or share of no bytes.
     #[error("share {position} is empty; a share has as many bytes as the secret")]
-    Empty {
-        /// Which of the points given, from 0; 0 for a secret.
-        position: usize,
-    },
-    /// x = 0 is where the secret stands: whoever claims it would choose the secret.
-    #[error("share {position} claims x = 0, which no share has; refuse whoever sent it")]
-    ZeroX {
-        /// Which of the points given, from 0.
-        position: usize,
-    },
-    /// Two points at one x.
+    Empty { position: usize },
+    /// The secret is the value at x = 0, so such a share would dictate it.
+    #[error("share {position} has the invalid coordinate x = 0; do not trust its sender")]
+    ZeroX { position: usize },
     #[error("shares {first} and {second} both claim x = {x}; drop the wrong one")]
-    DuplicateX {
-        /// The coordinate.
-        x: u8,
-        /// Position of the first.
-        first: usize,
-        /// Position of the second.
-        second: usize,
-    },
-    /// A point of another length than the first.
+    DuplicateX { x: u8, first: usize, second: usize },
     #[error("share {position} has {got} bytes, the secret {expected}")]
-    Length {
-        /// Which of the points given, from 0.
-        position: usize,
-        /// Bytes it has.
-        got: usize,
-        /// Bytes it should have.
-        expected: usize,
-    },
-    /// A secret over [`SECRET_BYTES_MAX`].
+    Length { position: usize, got: usize, expected: usize },
     #[error("{got} bytes; at most {SECRET_BYTES_MAX} can be split")]
-    TooLong {
-        /// Its length in bytes.
-        got: usize,
-    },
-    /// Fewer points than the threshold.
+    TooLong { got: usize },
     #[error("{got} shares of the {needed} needed")]
-    TooFew {
-        /// Points given.
-        got: usize,
-        /// Points needed.
-        needed: usize,
-    },
+    TooFew { got: usize, needed: usize },
 }
 
-/// Draws a polynomial for each of 32 bytes: the constant terms are `secret`,
-/// all other coefficients are uniform. Wiped on drop.
+/// One random polynomial per byte of a secret block. Wiped on drop.
 pub(super) struct Polynomial(Vec<Block>);
 
 impl Polynomial {
@@ -156,7 +96,7 @@ impl Polynomial {
             if power == 0 {
                 coefficient.copy(secret);
             } else {
-                // Uniform, zero included: see the head of this file.
+                // Zero must stay possible; see the module comment.
                 rng.fill_bytes(&mut bytes);
                 coefficient.load(&bytes);
             }
@@ -235,13 +175,12 @@ pub fn split_bytes<R: CryptoRng + ?Sized>(
     Ok(out)
 }
 
-/// Recombines points of any origin. Of more than `threshold` points those with
-/// the smallest x are used; all are checked. A wrong y cannot be seen here:
-/// [`commitment_holds`](super::commitment_holds) tells before.
+/// Recombines untrusted points, using the `threshold` smallest x.
+///
+/// A wrong y is not detected; check [`commitment_holds`](super::commitment_holds) first.
 ///
 /// # Errors
-/// [`FlatError`]; never a secret from points that are not shares of one length
-/// at distinct, non-zero coordinates.
+/// Unless there are enough points, all of one length and at distinct, non-zero coordinates.
 pub fn combine_bytes(
     threshold: u8,
     points: &[(u8, &[u8])],

@@ -88,7 +88,7 @@ impl Block {
         }
     }
 
-    /// Multiplies every element by x, the field's generator of doublings.
+    /// Multiplies every element by the polynomial x.
     #[inline]
     fn double(&mut self) {
         for word in &mut self.0 {

@@ -8,19 +8,15 @@
 //!                                                    └───────────x=2─▶ nl
 //! ```
 //!
-//! - [`split`] and [`combine`] work on [`Structure`](crate::types::Structure)s
-//!   and data keys; a stored share is the 32 y bytes alone, its x is its place.
-//! - [`commitment`] and [`commitment_holds`] blame a wrong share on its
-//!   custodian before combining: combining cannot tell.
-//! - [`split_bytes`] and [`combine_bytes`] are one gate over bytes of any length,
-//!   for input that is hostile: x = 0, duplicates, wrong lengths, too few.
+//! [`split`] and [`combine`] work on data keys and a [`Structure`](crate::types::Structure). A
+//! share stores only its 32 y bytes; x follows from its position. Combining cannot detect a wrong
+//! share, so check its [`commitment()`] first. [`split_bytes`] and [`combine_bytes`] are a single
+//! gate over untrusted bytes of any length.
 //!
-//! Why our own: `shamir` indexes tables by secret bytes and accepts x = 0, `vsss-rs`
-//! has no nesting. Tests compare this module with a naive implementation, share by share.
+//! Existing crates do not fit: `shamir` indexes tables by secret bytes and accepts x = 0, and
+//! `vsss-rs` has no nesting. Tests compare every share with a naive implementation.
 //!
-//! Deliberately not here: which structures are acceptable (`policy`), robust
-//! decoding of wrong shares (commitments do that), refresh and resharing (every
-//! dealing is of a fresh polynomial; a key is dealt anew, never edited).
+//! There is no error correction, refresh or resharing: every key split uses a new polynomial.
 
 mod commitment;
 mod flat;

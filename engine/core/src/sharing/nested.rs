@@ -1,10 +1,9 @@
 //! Splitting and combining along an access structure.
 //!
-//! The gate's secret is the constant term, child *i* gets the polynomial at
-//! x = *i* (1-based, in canonical order, never 0), and a child that is a gate
-//! splits what it got again. So a bloc with threshold 1 counts once however many
-//! of its members answer: the rule is in the algebra, not in an `if` (Benaloh and
-//! Leichter, CRYPTO '88, with thresholds for gates).
+//! A gate's secret is the constant term of its polynomial. Child *i* (from 1, in canonical order)
+//! gets the value at x = *i*, and splits it again if it is a gate. A failure domain therefore
+//! counts once, however many of its members answer (Benaloh and Leichter, CRYPTO '88, with
+//! threshold gates).
 
 use super::flat::{Polynomial, ThresholdError, ValidThreshold, lagrange_at_zero};
 use super::gf256::{BLOCK_BYTES, Block};
@@ -12,53 +11,39 @@ use crate::types::{CustodianId, DataKey, Secret, Share, Structure};
 use rand_core::CryptoRng;
 use std::collections::BTreeSet;
 
-/// Deepest tree that is split or combined, in gates from the root to a leaf.
-/// Policies are held to fewer; this bounds the recursion whoever built the tree.
+/// Bounds the recursion for any tree. Policies have a lower limit.
 pub const GATES_DEPTH_MAX: usize = 8;
 
-/// Why shares cannot be split or combined.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SharingError {
-    /// A gate of the structure is meaningless.
-    #[error("the access structure has a gate that cannot be: {0}")]
+    #[error("the access structure has an invalid gate: {0}")]
     Threshold(#[from] ThresholdError),
-    /// The root is a custodian: it would get the whole key.
     #[error("the access structure is one custodian alone, who would hold the whole key")]
     BareLeaf,
-    /// More than [`GATES_DEPTH_MAX`] gates on one path.
     #[error("the access structure is more than {GATES_DEPTH_MAX} gates deep")]
     TooDeep,
-    /// A custodian stands twice in the structure.
-    #[error("custodian {0} stands twice in the access structure")]
+    #[error("custodian {0} appears twice in the access structure")]
     CustodianTwice(CustodianId),
-    /// No share was given at all.
     #[error("no share was given")]
     Empty,
-    /// Two shares of one custodian.
     #[error("two shares were given for custodian {0}; give each once")]
     DuplicateShare(CustodianId),
-    /// A share of somebody who is not in this structure.
     #[error("a share was given for {0}, which is not in this access structure")]
     UnknownCustodian(CustodianId),
-    /// The shares do not satisfy the structure.
     #[error("the shares of {} do not satisfy the access structure; ask further custodians", names(.have))]
-    TooFew {
-        /// Whose shares were given.
-        have: BTreeSet<CustodianId>,
-    },
+    TooFew { have: BTreeSet<CustodianId> },
 }
 
 fn names(set: &BTreeSet<CustodianId>) -> String {
     set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Splits `key` along `structure`: one share per leaf, in canonical leaf order.
+/// Splits `key` into one share per leaf of `structure`, in canonical order.
 ///
-/// Randomness is drawn gate by gate from the root down, 32 bytes a coefficient.
+/// Randomness is consumed gate by gate from the root down, 32 bytes per coefficient.
 ///
 /// # Errors
-/// When the structure is not a tree of meaningful thresholds over distinct
-/// custodians. A [`Policy`](crate::policy::Policy)'s structure always is.
+/// If the structure is invalid, which that of a [`Policy`](crate::policy::Policy) never is.
 pub fn split<R: CryptoRng + ?Sized>(
     structure: &Structure,
     key: &DataKey,
@@ -96,14 +81,12 @@ fn deal<R: CryptoRng + ?Sized>(
     }
 }
 
-/// Recombines. Shares of custodians beyond what is needed are ignored
-/// deterministically: each gate uses the first children, in canonical order,
-/// whose value is known. Wrong shares are to be told by their commitments
-/// before; combining cannot see them.
+/// Recovers a data key from shares whose commitments the caller has checked.
+///
+/// Each gate uses its first available children in canonical order and ignores the rest.
 ///
 /// # Errors
-/// [`SharingError`]: a structure that cannot be, a custodian that is unknown or
-/// given twice, or shares that do not satisfy the structure.
+/// For an invalid structure, an unknown or repeated custodian, or too few shares.
 pub fn combine(
     structure: &Structure,
     shares: &[(CustodianId, &Share)],
@@ -132,7 +115,7 @@ pub fn combine(
     Ok(DataKey(Secret::take(&mut bytes)))
 }
 
-/// Writes the node's value when the shares determine it, and says whether they do.
+/// Writes the node's value and returns `true` if the shares determine it.
 fn recover(node: &Structure, shares: &[(CustodianId, &Share)], value: &mut Block) -> bool {
     match node {
         Structure::Leaf(id) => {

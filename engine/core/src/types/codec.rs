@@ -1,38 +1,20 @@
-//! The one place that knows how values become bytes: bincode 2 (little-endian,
-//! varint), always with a limit, always behind a format version byte.
+//! Binary encoding: a version byte, then bincode 2 (little-endian, varint) with a size limit.
 //!
-//! bincode is unmaintained (RUSTSEC-2025-0141); everything else speaks to this
-//! module, and frozen vectors hold the bytes still, so that a successor is a
-//! change to one file.
+//! bincode is unmaintained (RUSTSEC-2025-0141). Only this module uses it and test vectors freeze
+//! the format, so replacing it changes one file.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Largest value that may be decoded, in bytes: one raft command or one peer
-/// message. Frames on the wire are limited to the same size before this.
+/// Maximum size of a raft command or peer message. Network frames have the same limit.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
 
-/// Why bytes are not the value they should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes are of another format version than this build reads.
     #[error("{what}: format version {got}, this build reads {expected}")]
-    Version {
-        /// What was being decoded.
-        what: &'static str,
-        /// The version found.
-        got: u8,
-        /// The version this build reads.
-        expected: u8,
-    },
-    /// Truncated, over a limit, or not of this shape.
+    Version { what: &'static str, got: u8, expected: u8 },
     #[error("{what}: cannot be decoded: {reason}")]
-    Malformed {
-        /// What was being decoded.
-        what: &'static str,
-        /// What the decoder said.
-        reason: String,
-    },
+    Malformed { what: &'static str, reason: String },
 }
 
 fn config() -> impl bincode::config::Config {
@@ -51,10 +33,7 @@ pub fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     out
 }
 
-/// Decodes what [`encode`] made. Every byte must be used up.
-///
-/// # Errors
-/// [`CodecError`] naming `what`.
+/// Reverses [`encode`] and refuses trailing bytes. `what` names the value in errors.
 pub fn decode<T: DeserializeOwned>(
     what: &'static str,
     version: u8,

@@ -1,18 +1,14 @@
-//! A message's content, seen through types; the object itself stays verbatim.
+//! A typed, read-only view of a message's content.
 //!
-//! Content is a JSON object in the vocabulary of Telegram Desktop's export.
-//! [`ContentView`] borrows it and answers questions about what it knows.
-//! It never rewrites: unknown fields, newer actions and odd shapes stay in the
-//! object, and a question about them is answered with what is there or `None`.
+//! Content is a JSON object in the format of Telegram Desktop's export. [`ContentView`] only
+//! borrows it, so unknown fields are preserved. Accessors return `None` for unexpected shapes.
 
 use serde_json::{Map, Value};
 
-/// What kind of record a message is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
-    /// Somebody wrote it.
     Message,
-    /// Something happened in the chat.
+    /// An event in the chat, such as a member joining.
     Service,
     /// The exporter did not understand it.
     Unsupported,
@@ -20,12 +16,11 @@ pub enum Kind<'a> {
     Other(Option<&'a str>),
 }
 
-/// A run of text with a meaning.
+/// A span of text with one formatting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entity<'a> {
-    /// `plain`, `bold`, `text_link`, …; kept open.
+    /// `plain`, `bold`, `text_link`, or any other type.
     pub kind: &'a str,
-    /// Its text.
     pub text: &'a str,
     /// The raw object, for `href`, `language`, `user_id`, `document_id`, `collapsed` and newer ones.
     pub raw: Option<&'a Map<String, Value>>,
@@ -34,25 +29,16 @@ pub struct Entity<'a> {
 /// What a message carries besides text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaKind<'a> {
-    /// A photo.
     Photo,
-    /// A plain file.
     File,
     /// `sticker`, `video_message`, `voice_message`, `animation`, `video_file`, `audio_file`, or newer.
     Typed(&'a str),
-    /// A contact.
     Contact,
-    /// A place, with or without a name.
     Location,
-    /// A poll.
     Poll,
-    /// A game.
     Game,
-    /// An invoice.
     Invoice,
-    /// A to-do list.
     TodoList,
-    /// A giveaway, or its results.
     Giveaway,
 }
 
@@ -63,60 +49,41 @@ pub struct MediaFile<'a> {
     pub path: &'a str,
     /// False when `path` is a notice that the file was not exported.
     pub exported: bool,
-    /// Its name.
     pub name: Option<&'a str>,
-    /// Its size in bytes.
     pub size: Option<u64>,
-    /// Its media type.
     pub mime: Option<&'a str>,
-    /// Pixels.
     pub width: Option<u64>,
-    /// Pixels.
     pub height: Option<u64>,
-    /// Seconds.
     pub duration_seconds: Option<u64>,
-    /// Path of its thumbnail.
     pub thumbnail: Option<&'a str>,
 }
 
-/// One kind of reaction and how often it was given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reaction<'a> {
     /// `emoji`, `custom_emoji`, `paid`, or newer.
     pub kind: &'a str,
-    /// How often.
     pub count: u64,
     /// The emoji, or the custom emoji's document id.
     pub what: Option<&'a str>,
 }
 
-/// A poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Poll<'a> {
-    /// The question.
     pub question: &'a str,
-    /// No more votes are taken.
     pub closed: bool,
-    /// Who voted, in number.
     pub total_voters: u64,
     /// Text and votes of each answer.
     pub answers: Vec<(&'a str, u64)>,
 }
 
-/// A content, seen through types.
 #[derive(Clone, Copy, Debug)]
 pub struct ContentView<'a> {
     raw: &'a Map<String, Value>,
 }
 
 impl<'a> ContentView<'a> {
-    /// Of `raw`.
     pub fn new(raw: &'a Map<String, Value>) -> Self {
         Self { raw }
-    }
-    /// The object itself.
-    pub fn raw(&self) -> &'a Map<String, Value> {
-        self.raw
     }
     fn str(&self, key: &str) -> Option<&'a str> {
         self.raw.get(key).and_then(Value::as_str)
@@ -125,7 +92,6 @@ impl<'a> ContentView<'a> {
         self.raw.get(key).and_then(Value::as_u64)
     }
 
-    /// What kind of record it is.
     pub fn kind(&self) -> Kind<'a> {
         match self.str("type") {
             Some("message") => Kind::Message,
@@ -134,19 +100,14 @@ impl<'a> ContentView<'a> {
             other => Kind::Other(other),
         }
     }
-    /// When it was sent, Unix seconds, as the content says. Old exports lack it.
+    /// Returns the sending time in Unix seconds. Old exports lack it.
     pub fn sent_unix(&self) -> Option<i64> {
         self.str("date_unixtime")?.parse().ok()
     }
-    /// When it was edited, Unix seconds, as the content says.
-    pub fn edited_unix(&self) -> Option<i64> {
-        self.str("edited_unixtime")?.parse().ok()
-    }
-    /// Name of who wrote or did it.
     pub fn sender(&self) -> Option<&'a str> {
         self.str("from").or_else(|| self.str("actor"))
     }
-    /// Id of who wrote or did it; a bare number in old exports becomes `user…`.
+    /// Returns the sender's id. A bare number in old exports becomes `user…`.
     pub fn sender_id(&self) -> Option<String> {
         match self.raw.get("from_id").or_else(|| self.raw.get("actor_id"))? {
             Value::String(id) => Some(id.clone()),
@@ -154,24 +115,15 @@ impl<'a> ContentView<'a> {
             _ => None,
         }
     }
-    /// The message it answers.
     pub fn reply_to(&self) -> Option<i64> {
         self.raw.get("reply_to_message_id").and_then(Value::as_i64)
     }
-    /// The chat that the answered message is in, when it is another one.
-    pub fn reply_to_peer(&self) -> Option<&'a str> {
-        self.str("reply_to_peer_id")
-    }
-    /// Who wrote it first, when it was forwarded; `Some(None)` when that is not known.
+    /// Returns a forwarded message's author, or `Some(None)` if the author is unknown.
     pub fn forwarded_from(&self) -> Option<Option<&'a str>> {
         self.raw.get("forwarded_from").map(Value::as_str)
     }
-    /// The bot it was sent by way of.
-    pub fn via_bot(&self) -> Option<&'a str> {
-        self.str("via_bot")
-    }
 
-    /// The whole text without its formatting.
+    /// Returns the text without formatting.
     pub fn text(&self) -> String {
         match self.raw.get("text") {
             Some(Value::String(text)) => text.clone(),
@@ -194,7 +146,6 @@ impl<'a> ContentView<'a> {
     pub fn action(&self) -> Option<&'a str> {
         self.str("action")
     }
-    /// What it carries besides text.
     pub fn media_kind(&self) -> Option<MediaKind<'a>> {
         let has = |key: &str| self.raw.contains_key(key);
         Some(match () {
@@ -211,7 +162,6 @@ impl<'a> ContentView<'a> {
             () => return None,
         })
     }
-    /// Metadata of its media file.
     pub fn media_file(&self) -> Option<MediaFile<'a>> {
         let photo = self.str("photo");
         let path = photo.or_else(|| self.str("file"))?;
@@ -227,7 +177,6 @@ impl<'a> ContentView<'a> {
             thumbnail: self.str("thumbnail"),
         })
     }
-    /// Its reactions.
     pub fn reactions(&self) -> Vec<Reaction<'a>> {
         let list = self.raw.get("reactions").and_then(Value::as_array);
         let one = |r: &'a Value| {
@@ -239,7 +188,6 @@ impl<'a> ContentView<'a> {
         };
         list.into_iter().flatten().filter_map(one).collect()
     }
-    /// Its poll.
     pub fn poll(&self) -> Option<Poll<'a>> {
         let poll = self.raw.get("poll")?.as_object()?;
         let number = |v: Option<&Value>| v.and_then(Value::as_u64).unwrap_or(0);
@@ -258,7 +206,7 @@ impl<'a> ContentView<'a> {
         Some((place.get("latitude")?.as_f64()?, place.get("longitude")?.as_f64()?))
     }
 
-    /// One line for a list of messages.
+    /// Returns one line for a list of messages.
     pub fn summary(&self) -> String {
         let text = self.text().replace('\n', " ");
         let about = match (self.kind(), self.media_kind()) {

@@ -1,16 +1,13 @@
-//! A head of a log: what officers, operators and the log itself name one by.
+//! The reference to a log's checkpoint that statements and log entries contain.
 
 use super::ids::{CustodianId, LogRoot};
 use serde::{Deserialize, Serialize};
 
-/// A head of a custodian's log.
+/// The size and RFC 6962 root of a custodian's log, without signatures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogHead {
-    /// Whose log.
     pub log: CustodianId,
-    /// How many entries.
     pub size: u64,
-    /// RFC 6962 root over them.
     pub root: LogRoot,
 }

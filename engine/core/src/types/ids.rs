@@ -4,41 +4,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is not the identifier it should be.
+/// A malformed identifier. `got` holds the first 80 characters of the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// Not hex, or not of the right length.
     #[error("{what}: expected {chars} hex characters, got {got:?}")]
-    Hex {
-        /// Which identifier was being read.
-        what: &'static str,
-        /// Characters it should have.
-        chars: usize,
-        /// The text given, cut to 80 characters.
-        got: String,
-    },
-    /// A name outside `[a-z0-9-]`, or not 1 to 32 characters long.
+    Hex { what: &'static str, chars: usize, got: String },
     #[error(
         "{what}: {got:?} must be 1 to 32 characters of a-z, 0-9 and '-', starting with a letter"
     )]
-    Name {
-        /// Which name was being read.
-        what: &'static str,
-        /// The text given, cut to 80 characters.
-        got: String,
-    },
+    Name { what: &'static str, got: String },
 }
 
-macro_rules! byte_id {
-    ($(#[$doc:meta])* $name:ident, $len:literal) => {
+macro_rules! byte_ids {
+    ($($(#[$doc:meta])* $name:ident, $len:literal;)+) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name(pub [u8; $len]);
 
         impl $name {
-            /// Length in bytes.
             pub const LEN: usize = $len;
-            /// The raw bytes.
             pub fn as_bytes(&self) -> &[u8; $len] { &self.0 }
         }
         impl fmt::Display for $name {
@@ -74,90 +58,50 @@ macro_rules! byte_id {
                 }
             }
         }
-    };
+    )+};
 }
 
-byte_id!(
-    /// One deployment: a home and the custodians it deals to.
-    DeploymentId, 16
-);
-byte_id!(
-    /// A chat: the hash of its genesis statement.
-    ChatId, 32
-);
-byte_id!(
-    /// One dealing of one data key; fresh random bytes, never reused.
-    KeyId, 16
-);
-byte_id!(
+byte_ids! {
+    /// A home together with its custodians and authorities.
+    DeploymentId, 16;
+    /// The hash of a chat's genesis statement.
+    ChatId, 32;
+    /// Names one data key and its key split. Random and never reused.
+    KeyId, 16;
     /// The hash of a policy's canonical form.
-    PolicyId, 32
-);
-byte_id!(
-    /// A caller's id of one request; repeating it is a repetition, not a new request.
-    RequestId, 16
-);
-byte_id!(
-    /// One HPKE encapsulation that many shares are sealed under.
-    SessionId, 16
-);
-
-byte_id!(
-    /// A large object; fresh random bytes.
-    BlobId, 16
-);
-
-byte_id!(
-    /// An account: the hash of its genesis statement.
-    AccountId, 32
-);
-byte_id!(
-    /// A device: the hash of its public key.
-    DeviceId, 32
-);
-byte_id!(
-    /// One grant; fresh random bytes drawn by the device that signs it.
-    GrantId, 16
-);
-byte_id!(
-    /// A disclosure order: the hash of its bytes, the same at every custodian.
-    OrderId, 32
-);
-byte_id!(
-    /// An officer of a custodian: the hash of the officer's public key.
-    OfficerId, 32
-);
-
-byte_id!(
-    /// An auditor of a custodian: the hash of the auditor's public key.
-    AuditorId, 32
-);
-
-byte_id!(
+    PolicyId, 32;
+    /// Chosen by the caller. A request with a known id is a retry.
+    RequestId, 16;
+    /// Names an HPKE encapsulation that many shares are sealed under.
+    SessionId, 16;
+    /// The random id of a large object.
+    BlobId, 16;
+    /// The hash of an account's genesis statement.
+    AccountId, 32;
+    /// The hash of a device's public key.
+    DeviceId, 32;
+    /// Chosen at random by the device that signs the grant.
+    GrantId, 16;
+    /// The hash of a disclosure order, the same at every custodian.
+    OrderId, 32;
+    /// The hash of an officer's public key.
+    OfficerId, 32;
+    /// The hash of an auditor's public key.
+    AuditorId, 32;
     /// The RFC 6962 root of a custodian's log.
-    LogRoot, 32
-);
+    LogRoot, 32;
+    /// The hash of a service credential's public key.
+    ServiceId, 32;
+    /// An Ed25519 public key.
+    PublicKey, 32;
+    /// The hash of a signed statement's payload.
+    StatementHash, 32;
+    /// Random bytes that make a statement unique.
+    Nonce, 16;
+}
 
-byte_id!(
-    /// A service credential of a home: the hash of its public key.
-    ServiceId, 32
-);
-
-byte_id!(
-    /// An Ed25519 public key, as signed statements name one.
-    PublicKey, 32
-);
-byte_id!(
-    /// The hash of a signed statement, which its successor in the chain carries.
-    StatementHash, 32
-);
-byte_id!(
-    /// Fresh random bytes that make a statement unlike every other.
-    Nonce, 16
-);
-
-macro_rules! name_id {
-    ($(#[$doc:meta])* $name:ident) => {
+macro_rules! name_ids {
+    ($($(#[$doc:meta])* $name:ident;)+) => {$(
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         #[serde(transparent)]
@@ -165,9 +109,6 @@ macro_rules! name_id {
 
         impl $name {
             /// Parses a name: 1 to 32 characters of `a-z`, `0-9`, `-`, starting with a letter.
-            ///
-            /// # Errors
-            /// [`IdError::Name`] otherwise.
             pub fn new(s: &str) -> Result<Self, IdError> {
                 let ok = (1..=32).contains(&s.len())
                     && s.as_bytes()[0].is_ascii_lowercase()
@@ -176,7 +117,6 @@ macro_rules! name_id {
                     Err(IdError::Name { what: stringify!($name), got: s.chars().take(80).collect() })
                 }
             }
-            /// The name as text.
             pub fn as_str(&self) -> &str { &self.0 }
         }
         impl fmt::Display for $name {
@@ -194,22 +134,17 @@ macro_rules! name_id {
                 Self::new(&String::deserialize(d)?).map_err(serde::de::Error::custom)
             }
         }
-    };
+    )+};
 }
 
-name_id!(
+name_ids! {
     /// A custodian, unique within a deployment (`ch`, `is`, …).
-    CustodianId
-);
-name_id!(
+    CustodianId;
     /// A home, unique among the homes a custodian knows (`ae`, …).
-    HomeId
-);
-
-name_id!(
+    HomeId;
     /// An identity authority, unique within a deployment.
-    AuthorityId
-);
+    AuthorityId;
+}
 
 /// A raft node id, unique within its cluster and never reused.
 pub type NodeId = u64;

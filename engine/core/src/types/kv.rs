@@ -1,13 +1,12 @@
-//! The border between replicated state machines and whatever stores them.
+//! The interface between replicated state machines and their storage.
 //!
-//! A state machine reads and writes one ordered key space. The `node` crate
-//! gives it a transaction of its store; tests give it a `BTreeMap`.
+//! A state machine uses one ordered key space: a store transaction on a node, a map in tests.
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// The store failed. Nothing can be decided on top of that: a node that meets
-/// it stops, and says why.
+/// A failure of the store. The node reports it and stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the state store failed: {0}")]
 pub struct KvError(pub String);
@@ -17,16 +16,9 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// Reading replicated state.
 pub trait KvRead {
-    /// The value under `key`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
     /// Up to `limit` rows with `from <= key < to`, ascending, or descending when `reverse`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     fn scan(
         &self,
         from: &[u8],
@@ -38,49 +30,26 @@ pub trait KvRead {
 
 /// Reading and writing replicated state inside one transaction.
 pub trait Kv: KvRead {
-    /// Sets `key` to `value`.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be written.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError>;
 
     /// Removes `key`, if it is there.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be written.
     fn delete(&mut self, key: &[u8]) -> Result<(), KvError>;
 }
 
-/// Where in its log a command was committed.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    serde::Serialize,
-    serde::Deserialize,
-)]
+/// A command's position in the raft log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// Raft term of the leader that proposed it.
     pub term: u64,
-    /// Raft log index.
     pub index: u64,
 }
 
-/// A replicated state machine: the same commands in the same order give the
-/// same state and the same replies on every node, whatever the bytes are.
+/// A deterministic state machine: equal commands give equal state and replies on all nodes.
 pub trait Machine: Send + Sync + 'static {
     /// Applies one committed command and returns its encoded reply.
     ///
-    /// Undecodable bytes are answered by an encoded refusal, never by a panic
-    /// or an `Err`: they were committed, and every node must pass them alike.
-    ///
     /// # Errors
-    /// [`KvError`] only when the store itself failed.
+    /// Only if the store fails. A malformed command is already committed, so it must produce an
+    /// encoded refusal on every node, never an error or a panic.
     fn apply(&self, kv: &mut dyn Kv, at: Position, command: &[u8]) -> Result<Vec<u8>, KvError>;
 }
 

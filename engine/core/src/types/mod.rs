@@ -1,5 +1,4 @@
-//! Words shared by every other module: identifiers, secrets, the codec, the
-//! key-value border that replicated state is written through.
+//! Basic types: identifiers, secrets, the codec and the key-value interface.
 
 pub mod codec;
 pub mod content;
@@ -19,12 +18,10 @@ pub use kv::{Kv, KvError, KvRead};
 pub use secret::{DataKey, RootKey, Secret, Share, WrappingKey};
 pub use structure::Structure;
 
-/// Wall-clock time in milliseconds since the Unix epoch, as a leader stated it
-/// when it proposed. Only replicated state uses it; leases use [`Mono`].
+/// Unix milliseconds, as stated by the proposing leader. Leases use [`Mono`] instead.
 pub type WallMs = u64;
 
-/// Milliseconds of a monotonic clock with an arbitrary start. Leases and
-/// timers use this alone, so that a jump of the wall clock prolongs nothing.
+/// Milliseconds of a monotonic clock, so that clock jumps cannot extend leases or timers.
 pub type Mono = u64;
 
 /// What a caller may conclude about the effect of a request.

@@ -8,17 +8,15 @@ use std::fmt;
 use subtle::{Choice, ConstantTimeEq};
 use zeroize::Zeroize;
 
-/// `N` secret bytes.
 pub struct Secret<const N: usize>(Box<[u8; N]>);
 
 impl<const N: usize> Secret<N> {
-    /// Fresh random bytes.
     pub fn generate<R: CryptoRng + ?Sized>(rng: &mut R) -> Self {
         let mut out = Self(Box::new([0; N]));
         rng.fill_bytes(out.0.as_mut());
         out
     }
-    /// Takes over `bytes` and wipes the place they came from.
+    /// Copies `bytes` and wipes the source.
     pub fn take(bytes: &mut [u8; N]) -> Self {
         let out = Self(Box::new(*bytes));
         bytes.zeroize();
@@ -33,15 +31,14 @@ impl<const N: usize> Secret<N> {
         out.0.copy_from_slice(bytes);
         Some(out)
     }
-    /// The bytes themselves. Named so that every use can be found.
+    /// Returns the bytes. The name makes every use easy to find.
     pub fn expose(&self) -> &[u8; N] {
         &self.0
     }
-    /// The bytes themselves, to be filled in place.
     pub fn expose_mut(&mut self) -> &mut [u8; N] {
         &mut self.0
     }
-    /// A second copy, on purpose: there is no `Clone`.
+    /// Makes an explicit copy; secrets do not implement `Clone`.
     pub fn duplicate(&self) -> Self {
         Self(self.0.clone())
     }
@@ -64,16 +61,13 @@ impl<const N: usize> ConstantTimeEq for Secret<N> {
 }
 
 macro_rules! secret32 {
-    ($(#[$doc:meta])* $name:ident) => {
+    ($($(#[$doc:meta])* $name:ident;)+) => {$(
         $(#[$doc])*
         pub struct $name(pub Secret<32>);
 
         impl $name {
-            /// Fresh random bytes.
             pub fn generate<R: CryptoRng + ?Sized>(rng: &mut R) -> Self { Self(Secret::generate(rng)) }
-            /// The bytes themselves. Named so that every use can be found.
             pub fn expose(&self) -> &[u8; 32] { self.0.expose() }
-            /// A second copy, on purpose: there is no `Clone`.
             pub fn duplicate(&self) -> Self { Self(self.0.duplicate()) }
         }
         impl fmt::Debug for $name {
@@ -84,25 +78,19 @@ macro_rules! secret32 {
         impl ConstantTimeEq for $name {
             fn ct_eq(&self, other: &Self) -> Choice { self.0.ct_eq(&other.0) }
         }
-    };
+    )+};
 }
 
-secret32!(
-    /// The key of one chat's one epoch. In a lease, else nowhere.
-    DataKey
-);
-secret32!(
-    /// A leaf's part of a dealing: the 32 y values.
-    Share
-);
-secret32!(
-    /// A custodian's key for shares at rest, one version of it.
-    WrappingKey
-);
-secret32!(
-    /// What a key provider opens: encrypts a node's key file.
-    RootKey
-);
+secret32! {
+    /// The key of one epoch of one chat. It exists only during a lease.
+    DataKey;
+    /// One custodian's part of a data key: the 32 y values.
+    Share;
+    /// One version of a custodian's key for shares at rest.
+    WrappingKey;
+    /// Encrypts a node's stored keys. A key slot unlocks it.
+    RootKey;
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,25 +1,18 @@
-//! The shape of an access structure: a tree of thresholds whose leaves are
-//! custodians. `policy` validates and names it, `sharing` splits along it.
+//! Access structures: trees of thresholds whose leaves are custodians.
 
 use super::CustodianId;
 use serde::{Deserialize, Serialize};
 
-/// A gate opens when `threshold` of its children do; a leaf is one custodian.
+/// An access structure, which `policy` validates and `sharing` splits keys along.
 ///
-/// In the canonical form children are sorted by the smallest custodian id below
-/// them and every custodian stands once. Child *i* (1-based, in that order) gets
-/// the gate's polynomial at x = *i*.
+/// In canonical form, each custodian appears once and children are sorted by their smallest
+/// custodian id. Child *i* (from 1) gets the gate's polynomial at x = *i*.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Structure {
     /// One custodian's share.
     Leaf(CustodianId),
-    /// A threshold over children.
-    Gate {
-        /// How many children are needed.
-        threshold: u8,
-        /// The children; at most 255.
-        children: Vec<Structure>,
-    },
+    /// Satisfied when `threshold` of its at most 255 children are.
+    Gate { threshold: u8, children: Vec<Structure> },
 }
 
 impl Structure {

@@ -1,5 +1,5 @@
-//! The heart: over *every subset* of custodians of generated policies,
-//! unauthorised sets learn nothing and authorised ones succeed.
+//! For every subset of custodians of generated policies, checks that unauthorised sets learn
+//! nothing and authorised sets recover the key.
 //!
 //! A splitter is a linear map from (secret, coefficients) to shares. Its matrix
 //! is read off the splitter itself by feeding it unit vectors, and compared with

@@ -1,6 +1,4 @@
-//! A second, naive opinion: field arithmetic by schoolbook, splitting by the
-//! definition, with the quirks that real systems shipped; and random bytes that
-//! a test chooses.
+//! A naive reference implementation with optional real-world bugs, and a scripted random generator.
 
 use quorate_core::types::{CustodianId, DataKey, Secret, Structure};
 use rand_core::{TryCryptoRng, TryRng};

@@ -259,69 +259,7 @@ fn outcome(refusal: Refusal) -> KeyOutcome {
         Refusal::AccountBudget { .. } => KeyOutcome::AccountBudget,
         Refusal::HomeNodeBudget { .. } => KeyOutcome::HomeNodeBudget,
         Refusal::OverallBudget { .. } => KeyOutcome::OverallBudget,
-        Refusal::Grant(why) => grant_outcome(why),
-        Refusal::Mandate(why) => mandate_outcome(why),
-    }
-}
-
-fn mandate_outcome(why: MandateRefusal) -> KeyOutcome {
-    use MandateRefusal as M;
-    match why {
-        M::Form => KeyOutcome::MandateForm,
-        M::OtherDeployment => KeyOutcome::MandateOtherDeployment,
-        M::OtherHome => KeyOutcome::MandateOtherHome,
-        M::DeviceUnknown => KeyOutcome::MandateDeviceUnknown,
-        M::DeviceExpired => KeyOutcome::MandateDeviceExpired,
-        M::DeviceRevoked => KeyOutcome::MandateDeviceRevoked,
-        M::Signature => KeyOutcome::MandateSignature,
-        M::NotYetValid => KeyOutcome::MandateNotYetValid,
-        M::HorizonOver => KeyOutcome::MandateHorizonOver,
-        M::ChatNotNamed => KeyOutcome::MandateChatNotNamed,
-        M::EpochNotNamed => KeyOutcome::MandateEpochNotNamed,
-        M::ChatUnknown => KeyOutcome::MandateChatUnknown,
-        M::ChatForked => KeyOutcome::MandateChatForked,
-        M::NotMember => KeyOutcome::MandateNotMember,
-        M::RoleMissing => KeyOutcome::MandateRoleMissing,
-        M::EpochBeforeMembership => KeyOutcome::MandateEpochBeforeMembership,
-        M::LeaseKeyUsed => KeyOutcome::MandateLeaseKeyUsed,
-        M::ReleasesSpent => KeyOutcome::MandateReleasesSpent,
-    }
-}
-
-fn grant_outcome(why: GrantRefusal) -> KeyOutcome {
-    use GrantRefusal as G;
-    match why {
-        G::TooLong => KeyOutcome::GrantTooLong,
-        G::NotCompact => KeyOutcome::GrantNotCompact,
-        G::NotBase64url => KeyOutcome::GrantNotBase64url,
-        G::Header => KeyOutcome::GrantHeader,
-        G::Critical => KeyOutcome::GrantCritical,
-        G::Algorithm => KeyOutcome::GrantAlgorithm,
-        G::Type => KeyOutcome::GrantType,
-        G::Payload => KeyOutcome::GrantPayload,
-        G::Actions => KeyOutcome::GrantActions,
-        G::Chats => KeyOutcome::GrantChats,
-        G::Ceiling => KeyOutcome::GrantCeiling,
-        G::Lifetime => KeyOutcome::GrantLifetime,
-        G::SignatureForm => KeyOutcome::GrantSignatureForm,
-        G::OtherDeployment => KeyOutcome::GrantOtherDeployment,
-        G::OtherHome => KeyOutcome::GrantOtherHome,
-        G::DeviceUnknown => KeyOutcome::GrantDeviceUnknown,
-        G::DeviceExpired => KeyOutcome::GrantDeviceExpired,
-        G::DeviceRevoked => KeyOutcome::GrantDeviceRevoked,
-        G::Signature => KeyOutcome::GrantSignature,
-        G::NotYetValid => KeyOutcome::GrantNotYetValid,
-        G::Expired => KeyOutcome::GrantExpired,
-        G::IdReused => KeyOutcome::GrantIdReused,
-        G::ActionNotGranted => KeyOutcome::GrantActionNotGranted,
-        G::ChatNotGranted => KeyOutcome::GrantChatNotGranted,
-        G::EpochBeforeRange => KeyOutcome::GrantEpochBeforeRange,
-        G::EpochAfterRange => KeyOutcome::GrantEpochAfterRange,
-        G::ChatUnknown => KeyOutcome::GrantChatUnknown,
-        G::ChatForked => KeyOutcome::GrantChatForked,
-        G::NotMember => KeyOutcome::GrantNotMember,
-        G::EpochBeforeMembership => KeyOutcome::GrantEpochBeforeMembership,
-        G::CeilingSpent => KeyOutcome::GrantCeilingSpent,
-        G::ServiceCredential => KeyOutcome::GrantServiceCredential,
+        Refusal::Grant(why) => KeyOutcome::Grant(why),
+        Refusal::Mandate(why) => KeyOutcome::Mandate(why),
     }
 }

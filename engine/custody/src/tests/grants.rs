@@ -202,7 +202,7 @@ fn the_ceiling_counts_keys_once_a_request_and_never_forgets_before_the_end() {
     assert_eq!(results(&b.effect(ask(1, &[one]))), [frozen]);
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(ask(2, &[two, one]))), [Ok(2), spent]);
-    assert_eq!(b.last_entry().keys[1].outcome, KeyOutcome::GrantCeilingSpent);
+    assert_eq!(b.last_entry().keys[1].outcome, KeyOutcome::Grant(GrantRefusal::CeilingSpent));
     assert_eq!(results(&b.effect(ask(3, &[one]))), [spent]);
     assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)], "paid for");
     // Another grant under the same id does not begin anew.
@@ -222,7 +222,7 @@ fn refused_again(b: &mut Bench, other: &str) {
     let c = under(other, 4, true, vec![key_ref(1, 1)]);
     let why = Err(Refusal::Grant(GrantRefusal::IdReused));
     assert_eq!(results(&b.effect(Command::Release(c))), [why]);
-    assert_eq!(b.last_entry().keys[0].outcome, KeyOutcome::GrantIdReused);
+    assert_eq!(b.last_entry().keys[0].outcome, KeyOutcome::Grant(GrantRefusal::IdReused));
 }
 
 #[test]

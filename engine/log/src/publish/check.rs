@@ -1,10 +1,9 @@
-//! Checking a published log, and saying which entries are wrong.
+//! Verifies a published log and locates faulty entries.
 //!
-//! Hashes are compared from the leaves up: an entry with its leaf, a full tile
-//! with its hash one level above, and the edge of the tree with the root that a
-//! checkpoint states. So a single change is found where it was made; one that
-//! was carried up to the root is found by its root, and by
-//! [`first_difference`] from an earlier copy of the tiles.
+//! Hashes are compared bottom-up: each entry with its leaf hash, each full tile with its hash one
+//! level up, and the tree's right edge with the checkpoint's root. This locates an isolated change.
+//! A change that was propagated to the root shows as a different root; [`first_difference`] locates
+//! it with an earlier copy of the tiles.
 
 use super::checkpoint::Checkpoint;
 use super::tile::{
@@ -16,69 +15,41 @@ use crate::proof::{NodeSource, ProofError, consistency_proof, root_at, verify_co
 use quorate_core::types::{CustodianId, WallMs};
 use std::ops::Range;
 
-/// Most findings of one check: past these a log is simply another one.
+/// Limits the faults per check. With more than this, it is effectively a different log.
 const FOUND_MAX: usize = 1_000;
 
-/// Where a log's tiles are had from.
+/// Read access to a published log.
 pub trait Published {
-    /// The bytes of a tile.
-    ///
-    /// # Errors
-    /// In words, when they are not to be had.
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String>;
 }
 
-/// What is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Not to be had: nothing can be said of its entries.
+    /// The check of this tile's entries is inconclusive.
     #[error("{tile} cannot be read: {why}")]
-    Missing {
-        /// Which.
-        tile: Tile,
-        /// Why.
-        why: String,
-    },
-    /// Not a tile.
+    Missing { tile: Tile, why: String },
     #[error(transparent)]
     Malformed(#[from] TileError),
-    /// The tiles do not lead to the root.
-    #[error("the tiles do not give the root that the checkpoint states")]
+    #[error("the tiles do not match the checkpoint's root")]
     Root,
-    /// A tile is not the one that the level above was made of.
-    #[error("{tile} does not give the hash that stands one level above it")]
-    Tile {
-        /// Which.
-        tile: Tile,
-    },
-    /// The entry is not the one whose hash is published.
-    #[error("the entry does not give its published hash: it was changed, or stands elsewhere")]
+    #[error("{tile} does not match its hash one level up")]
+    Tile { tile: Tile },
+    #[error("the entry does not match its published hash: it was changed or moved")]
     Leaf,
-    /// Not an entry of the form known here.
     #[error("the entry cannot be read: {0}")]
     Unreadable(String),
-    /// It says it stands elsewhere.
-    #[error("the entry says that it is number {0}")]
+    #[error("the entry claims to be number {0}")]
     Index(u64),
-    /// It says it is another custodian's.
-    #[error("the entry says that it is of custodian {0}")]
+    #[error("the entry claims to belong to custodian {0}")]
     Custodian(CustodianId),
-    /// Its time lies before its predecessor's.
-    #[error("the entry's time is {time_ms}, its predecessor's {previous_ms}: back-dated")]
-    Backdated {
-        /// Its time.
-        time_ms: WallMs,
-        /// The time before.
-        previous_ms: WallMs,
-    },
+    #[error("the entry is back-dated: its time is {time_ms}, its predecessor's is {previous_ms}")]
+    Backdated { time_ms: WallMs, previous_ms: WallMs },
 }
 
-/// A fault, and the entries it is about.
+/// A fault and the entries that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// From the first up to, not including, the last.
     pub entries: Range<u64>,
-    /// What.
     pub fault: Fault,
 }
 
@@ -88,14 +59,13 @@ struct Findings(Vec<Found>);
 impl Findings {
     fn add(&mut self, entries: Range<u64>, fault: impl Into<Fault>) {
         if self.0.len() < FOUND_MAX {
-            let fault = fault.into();
-            self.0.push(Found { entries, fault });
+            self.0.push(Found { entries, fault: fault.into() });
         }
     }
 }
 
-/// The entries under `count` hashes from `first` on, of tiles of `level`.
-fn under(level: u8, first: u64, count: u64, size: u64) -> Range<u64> {
+/// Returns the entries covered by `count` hashes from `first`, at tile level `level`.
+fn covered_entries(level: u8, first: u64, count: u64, size: u64) -> Range<u64> {
     let shift = u32::from(level) * 8;
     let at = |n: u64| n.checked_mul(1 << shift.min(63)).map_or(size, |n| n.min(size));
     at(first)..at(first + count)
@@ -106,8 +76,7 @@ fn read(log: &dyn Published, tile: &Tile) -> Result<Vec<Hash>, Fault> {
     Ok(hashes(tile, &bytes)?)
 }
 
-/// Checks all tiles of hashes of the tree that `head` states. Empty: its root is that of the leaf hashes in
-/// the tiles of level 0.
+/// Checks all hash tiles. No faults means that the leaf hashes match the checkpoint's root.
 pub fn check_log(head: &Checkpoint, log: &dyn Published) -> Vec<Found> {
     let size = head.size;
     let mut found = Findings::default();
@@ -118,7 +87,7 @@ pub fn check_log(head: &Checkpoint, log: &dyn Published) -> Vec<Found> {
         let TileKind::Hashes(level) = tile.kind else {
             continue;
         };
-        let own = under(level, tile.start(), u64::from(tile.width), size);
+        let own = covered_entries(level, tile.start(), u64::from(tile.width), size);
         let row = match read(log, &tile) {
             Ok(row) => row,
             Err(fault) => {
@@ -132,9 +101,10 @@ pub fn check_log(head: &Checkpoint, log: &dyn Published) -> Vec<Found> {
             edge.add(tile, &bytes).expect("it is of this tree and of this length");
             continue;
         }
-        let above = tile_above(&tile, size);
+        let above = Tile::at(TileKind::Hashes(level + 1), tile.index / u64::from(WIDTH), size)
+            .expect("a full tile has a hash one level up");
         if parent.as_ref().is_none_or(|(t, _)| *t != above) {
-            // When it cannot be read, its own turn says so.
+            // An unreadable parent is reported when the loop reaches it.
             parent = read(log, &above).ok().map(|row| (above, row));
         }
         let position = usize::try_from(tile.index % u64::from(WIDTH)).unwrap_or(usize::MAX);
@@ -151,34 +121,16 @@ pub fn check_log(head: &Checkpoint, log: &dyn Published) -> Vec<Found> {
     found.0
 }
 
-/// The tile one level up that a full tile's hash stands in.
-fn tile_above(tile: &Tile, size: u64) -> Tile {
-    let level = match tile.kind {
-        TileKind::Hashes(level) => level + 1,
-        TileKind::Entries => 0,
-    };
-    let index = tile.index / u64::from(WIDTH);
-    let hashes = size >> (u32::from(level) * 8).min(63);
-    let left = hashes.saturating_sub(index * u64::from(WIDTH));
-    let width = u16::try_from(left).map_or(WIDTH, |n| n.min(WIDTH));
-    let kind = TileKind::Hashes(level);
-    Tile { kind, index, width }
-}
-
-/// What [`check_entries`] is told of the log.
+/// The entries `from..size` of a custodian's log.
 pub struct LogRange<'a> {
-    /// Whose.
     pub custodian: &'a CustodianId,
-    /// Up to here.
     pub size: u64,
-    /// From here on; the ones before were checked earlier.
     pub from: u64,
-    /// The time of the one before `from`.
+    /// The time of entry `from - 1`.
     pub previous_ms: WallMs,
 }
 
-/// Reads entries, compares them with their published hashes and with each other, and shows each one that
-/// could be read to `each`.
+/// Checks entries against their hashes and each other. Passes readable ones to `each`.
 pub fn check_entries(
     log: &LogRange<'_>,
     published: &dyn Published,
@@ -193,8 +145,7 @@ pub fn check_entries(
             continue;
         }
         let all = start.max(log.from)..start + width;
-        let kind = TileKind::Entries;
-        let bundle = Tile { kind, ..tile };
+        let bundle = Tile { kind: TileKind::Entries, ..tile };
         let got = read(published, &tile).and_then(|row| {
             let why = |why| Fault::Missing { tile: bundle, why };
             Ok((row, published.tile(&bundle).map_err(why)?))
@@ -247,10 +198,7 @@ pub fn check_entries(
     found.0
 }
 
-/// That the log of `was` is the beginning of the log of `is`, whose hashes `source` has.
-///
-/// # Errors
-/// In words, when it is not.
+/// Checks that the log at `was` is a prefix of the log at `is`, whose hashes are in `source`.
 pub fn check_growth(
     was: &Checkpoint,
     is: &Checkpoint,
@@ -258,23 +206,20 @@ pub fn check_growth(
 ) -> Result<(), String> {
     if was.size > is.size {
         return Err(format!(
-            "it had {} entries the last time and has {} now: entries were dropped, or the node answers with an old log",
+            "it had {} entries at the last check and has {} now: entries were dropped, or the node serves an old log",
             was.size, is.size
         ));
     }
     let proof = consistency_proof(source, was.size, is.size).map_err(|e| e.to_string())?;
     verify_consistency(was.size, &was.root, is.size, &is.root, &proof).map_err(|_| {
         format!(
-            "the {} entries of the last time are not the beginning of the {} of now: it was rewritten",
+            "the {} entries of the last check are not a prefix of the current {}: it was rewritten",
             was.size, is.size
         )
     })
 }
 
 /// The first of `size` leaves in which two trees differ; `None` when they are the same.
-///
-/// # Errors
-/// [`ProofError::Source`] when a hash is missing.
 pub fn first_difference(
     a: &dyn NodeSource,
     b: &dyn NodeSource,

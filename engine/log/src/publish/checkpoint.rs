@@ -7,18 +7,17 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId};
 use std::fmt;
 
-/// Longest checkpoint without its signatures, in bytes.
+/// Maximum size without signatures.
 pub const CHECKPOINT_BYTES_MAX: usize = 4 << 10;
 
-/// What a custodian's log calls itself: its origin line and the name of its key.
+/// Returns the origin line and key name of a custodian's log.
 ///
-/// Signed statements of the same key begin with a label `quorate/…`, so that no
-/// checkpoint is one of them.
+/// The key's other statements begin with `quorate/`, so none can be mistaken for a checkpoint.
 pub fn log_name(deployment: &DeploymentId, custodian: &CustodianId) -> KeyName {
     named("quorate.log", deployment, custodian)
 }
 
-/// What a custodian calls itself as a witness of other logs.
+/// Returns the key name under which a custodian cosigns other logs.
 pub fn witness_name(deployment: &DeploymentId, custodian: &CustodianId) -> KeyName {
     named("quorate.witness", deployment, custodian)
 }
@@ -34,8 +33,7 @@ pub fn log_vkey(
     custodian: &CustodianId,
     public: [u8; 32],
 ) -> VerifierKey {
-    let name = log_name(deployment, custodian);
-    VerifierKey::new(name, SignatureKind::Ed25519, public)
+    VerifierKey::new(log_name(deployment, custodian), SignatureKind::Ed25519, public)
 }
 
 /// The key that verifies a custodian's cosignatures of others' checkpoints.
@@ -44,17 +42,15 @@ pub fn witness_vkey(
     custodian: &CustodianId,
     public: [u8; 32],
 ) -> VerifierKey {
-    let name = witness_name(deployment, custodian);
-    VerifierKey::new(name, SignatureKind::CosignatureV1, public)
+    VerifierKey::new(witness_name(deployment, custodian), SignatureKind::CosignatureV1, public)
 }
 
-/// What an auditor's key is called under notes.
 pub fn auditor_name(auditor: &AuditorId) -> KeyName {
     KeyName::new(&format!("quorate.auditor/{auditor}"))
         .expect("hex has neither spaces nor plus signs")
 }
 
-/// The key that verifies an auditor's cosignature of a checkpoint: the log was audited up to there.
+/// The key that verifies an auditor's cosignature, which marks a log prefix as audited.
 pub fn auditor_vkey(auditor: &AuditorId, public: [u8; 32]) -> VerifierKey {
     VerifierKey::new(auditor_name(auditor), SignatureKind::CosignatureV1, public)
 }
@@ -62,32 +58,28 @@ pub fn auditor_vkey(auditor: &AuditorId, public: [u8; 32]) -> VerifierKey {
 /// A log's size and root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Which log.
+    /// The log's name.
     pub origin: String,
-    /// How many entries.
     pub size: u64,
     /// RFC 6962 root over them.
     pub root: Hash,
-    /// Further lines. Ours have none; others' are signed and otherwise passed over.
+    /// Extension lines. Quorate writes none; in other logs they are signed but ignored.
     pub extensions: Vec<String>,
 }
 
 impl Checkpoint {
-    /// One of ours.
     pub fn new(origin: &KeyName, size: u64, root: Hash) -> Self {
         Self { origin: origin.to_string(), size, root, extensions: Vec::new() }
     }
 
-    /// Reads the text of a note.
-    ///
-    /// # Errors
-    /// [`NoteError::Form`] saying what is wrong.
+    /// Parses the text of a note.
     pub fn parse(text: &str) -> Result<Self, NoteError> {
         let form = NoteError::Form;
         if text.len() > CHECKPOINT_BYTES_MAX {
             return Err(form("a checkpoint over 4 KiB"));
         }
-        let body = text.strip_suffix('\n').ok_or(form("a checkpoint's last line does not end"))?;
+        let body =
+            text.strip_suffix('\n').ok_or(form("the checkpoint does not end in a newline"))?;
         let mut lines = body.split('\n');
         let mut next = |what| match lines.next() {
             None | Some("") => Err(form(what)),
@@ -103,18 +95,14 @@ impl Checkpoint {
             return Err(form("an empty line in a checkpoint"));
         }
         if size == 0 && root != empty_root() {
-            return Err(form("a checkpoint of no entries has another root"));
+            return Err(form("the checkpoint of an empty log has the wrong root"));
         }
         Ok(Self { origin, size, root, extensions })
     }
 
-    /// As a note that nobody signed yet.
-    ///
-    /// # Errors
-    /// [`NoteError::Form`] when the origin or an extension cannot stand in a note.
+    /// Builds an unsigned note. Fails if the origin or an extension is not a valid line.
     pub fn to_note(&self) -> Result<Note, NoteError> {
-        let text = self.to_string();
-        let note = Note::unsigned(text)?;
+        let note = Note::unsigned(self.to_string())?;
         match Self::parse(note.text()) {
             Ok(again) if again == *self => Ok(note),
             Ok(_) => Err(NoteError::Form("a line break within a line")),
@@ -131,14 +119,14 @@ impl fmt::Display for Checkpoint {
     }
 }
 
-/// A number in decimal without leading zeros.
+/// Parses a decimal number without sign or leading zeros.
 pub(super) fn decimal(text: &str) -> Option<u64> {
     let plain = text == "0" || !text.starts_with('0');
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     (plain && digits).then(|| text.parse().ok()).flatten()
 }
 
-/// A hash in base64, as checkpoints and proofs have it.
+/// Parses a base64 hash.
 pub(super) fn hash_line(text: &str) -> Option<Hash> {
     let bytes = STANDARD.decode(text).ok()?;
     Hash::try_from(bytes.as_slice()).ok()

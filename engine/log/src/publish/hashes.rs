@@ -1,5 +1,7 @@
-//! Hashes that prove several entries of one tree at once. What their audit paths share stands in it once:
-//! for entries that lie together, little more than one hash each.
+//! Batched inclusion proofs.
+//!
+//! Hashes shared by several audit paths are stored once, so adjacent entries need about one hash
+//! each.
 
 use crate::merkle::Hash;
 use crate::proof::{NodeSource, ProofError, inclusion_proof, verify_inclusion};
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Roots of perfect subtrees, by level (0: leaves) and place in it.
+/// Roots of perfect subtrees, by level (0 for leaves) and index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathHashes(pub BTreeMap<(u8, u64), Hash>);
 
@@ -22,13 +24,13 @@ impl NodeSource for PathHashes {
     }
 }
 
-/// Remembers what was read.
-struct Noting<'a> {
+/// Records every hash read from `source`.
+struct RecordingSource<'a> {
     source: &'a dyn NodeSource,
     read: RefCell<BTreeMap<(u8, u64), Hash>>,
 }
 
-impl NodeSource for Noting<'_> {
+impl NodeSource for RecordingSource<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {
         let hash = self.source.node(level, index)?;
         self.read.borrow_mut().insert((level, index), hash);
@@ -37,26 +39,20 @@ impl NodeSource for Noting<'_> {
 }
 
 impl PathHashes {
-    /// What proves `entries` of the tree of `size` entries.
-    ///
-    /// # Errors
-    /// [`ProofError`] when the tree has no such entry, or a hash is missing.
+    /// Collects the hashes that prove `entries` in a tree of `size` leaves.
     pub fn of(
         source: &dyn NodeSource,
         entries: impl IntoIterator<Item = u64>,
         size: u64,
     ) -> Result<Self, ProofError> {
-        let noting = Noting { source, read: RefCell::default() };
+        let recording = RecordingSource { source, read: RefCell::default() };
         for entry in entries {
-            inclusion_proof(&noting, entry, size)?;
+            inclusion_proof(&recording, entry, size)?;
         }
-        Ok(Self(noting.read.into_inner()))
+        Ok(Self(recording.read.into_inner()))
     }
 
     /// Checks that `entry` of the tree with this size and root has this leaf hash.
-    ///
-    /// # Errors
-    /// [`ProofError`].
     pub fn prove(
         &self,
         (entry, leaf): (u64, &Hash),

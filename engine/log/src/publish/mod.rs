@@ -1,4 +1,4 @@
-//! The log as others read it: the public standards, byte for byte.
+//! The standard formats in which a log is published.
 //!
 //! ```text
 //!  Log ──▶ Checkpoint ──▶ Note (signed by the log, cosigned by witnesses) ──▶ TlogPolicy ──▶ TrustedHead
@@ -6,16 +6,15 @@
 //!   └──▶ tiles of hashes, bundles of entries ──────────────────────────▶ check, proofs ◀─────────┘
 //! ```
 //!
-//! C2SP signed-note, tlog-checkpoint, tlog-cosignature (Ed25519), tlog-witness, tlog-tiles,
-//! tlog-proof and tlog-policy, over the hashes of RFC 6962. Deliberately not here: fetching,
-//! caching, clocks, and ML-DSA signatures, whose lines are passed over as those
-//! of unknown keys.
+//! Implements C2SP signed-note, tlog-checkpoint, tlog-cosignature (Ed25519), tlog-witness,
+//! tlog-tiles, tlog-proof and tlog-policy. ML-DSA signatures are ignored like those of unknown
+//! keys. Callers do the fetching and caching.
 
 mod check;
 mod checkpoint;
+mod disclosed;
 mod hashes;
 mod note;
-mod openings;
 mod policy;
 mod proof;
 mod tile;
@@ -28,12 +27,12 @@ pub use checkpoint::{
     CHECKPOINT_BYTES_MAX, Checkpoint, auditor_name, auditor_vkey, log_name, log_vkey, witness_name,
     witness_vkey,
 };
+pub use disclosed::{BundleOpenings, EntryOpenings};
 pub use hashes::PathHashes;
 pub use note::{
     KEY_NAME_BYTES_MAX, KeyName, NOTE_BYTES_MAX, NOTE_SIGNATURES_MAX, Note, NoteError,
     SignatureKind, SignatureLine, Signed, VerifierKey, signature_lines,
 };
-pub use openings::{BundleOpenings, EntryOpenings};
 pub use policy::{
     POLICY_BYTES_MAX, POLICY_LINES_MAX, PolicyError, TlogPolicy, TrustError, TrustedHead,
 };

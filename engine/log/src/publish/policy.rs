@@ -1,53 +1,34 @@
-//! Which logs are believed, and whose cosignatures suffice (C2SP tlog-policy).
+//! Which logs are trusted, and whose cosignatures suffice (C2SP tlog-policy).
 //!
-//! Names in the file are bytes, not text: they are compared, never shown
-//! unescaped, and need not be UTF-8.
+//! Names in the file need not be UTF-8. They are compared as bytes and escaped for display.
 
 use super::checkpoint::{Checkpoint, decimal};
 use super::note::{Note, NoteError, SignatureKind, VerifierKey};
 use std::collections::BTreeMap;
 
-/// Longest policy file, in bytes.
 pub const POLICY_BYTES_MAX: usize = 256 << 10;
-/// Most lines that are not comments. The standard asks for 32 logs, witnesses and groups each.
+/// Excludes comments. The standard requires support for 32 logs, witnesses and groups each.
 pub const POLICY_LINES_MAX: usize = 512;
 
-/// What is wrong with a policy file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the log policy: {what}")]
 pub struct PolicyError {
     /// Counted from 1; 0 for the file as a whole.
     pub line: usize,
-    /// What, and what to write instead.
     pub what: String,
 }
 
-/// Why a checkpoint is not believed.
+/// Why a checkpoint is not trusted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
-    /// Not a note, or a signature that does not hold.
     #[error(transparent)]
     Note(#[from] NoteError),
-    /// No log of the policy signed it under its own name.
     #[error("no log of the policy signed this checkpoint of {origin:?}")]
-    Log {
-        /// Whose it says it is.
-        origin: String,
-    },
-    /// Too few cosignatures.
+    Log { origin: String },
     #[error("the cosignatures do not meet the policy's quorum: {have} of its witnesses cosigned")]
-    Quorum {
-        /// How many did.
-        have: usize,
-    },
-    /// A cosignature of a time to come.
-    #[error("witness {witness} cosigned {ahead_s} s ahead of this clock; set the clock right")]
-    Future {
-        /// Which.
-        witness: String,
-        /// By how much.
-        ahead_s: u64,
-    },
+    Quorum { have: usize },
+    #[error("witness {witness} cosigned {ahead_s} s ahead of this clock; check the clocks")]
+    Future { witness: String, ahead_s: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,23 +41,21 @@ enum Member {
     },
 }
 
-/// A log policy, complete and without contradictions.
+/// A validated log policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlogPolicy {
     logs: Vec<VerifierKey>,
     witnesses: Vec<VerifierKey>,
     urls: BTreeMap<VerifierKey, Vec<u8>>,
     members: Vec<Member>,
-    /// Index into the members; none is needed when absent.
+    /// Index into `members`; `None` if no cosignature is required.
     quorum: Option<usize>,
 }
 
-/// A checkpoint that a policy believes.
+/// A checkpoint that satisfies a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedHead {
-    /// Size and root.
     pub checkpoint: Checkpoint,
-    /// Which log of the policy.
     pub log: VerifierKey,
     /// Who cosigned, and when, in Unix seconds.
     pub cosigned: Vec<(VerifierKey, u64)>,
@@ -85,7 +64,7 @@ pub struct TrustedHead {
 struct Reader {
     out: TlogPolicy,
     names: BTreeMap<Vec<u8>, usize>,
-    /// Members that stand in a group.
+    /// For each member, whether it already belongs to a group.
     taken: Vec<bool>,
     quorum_seen: bool,
 }
@@ -106,7 +85,7 @@ impl Reader {
 
     fn define(&mut self, name: &[u8], member: Member) -> Result<(), String> {
         if name == b"none" {
-            return Err("the name none is taken: it means no quorum".into());
+            return Err("the name none is reserved: it means no quorum".into());
         }
         let shown = name.escape_ascii().to_string();
         let number = self.out.members.len();
@@ -124,12 +103,6 @@ impl Reader {
         at.copied().ok_or_else(|| format!("{shown} is not defined on a line before this one"))
     }
 
-    fn url(&mut self, key: &VerifierKey, url: Option<&[u8]>) {
-        if let Some(url) = url {
-            self.out.urls.insert(key.clone(), url.to_owned());
-        }
-    }
-
     fn line(&mut self, words: &[&[u8]]) -> Result<(), String> {
         let (first, rest) = words.split_first().ok_or("an empty line")?;
         match (*first, rest) {
@@ -138,7 +111,7 @@ impl Reader {
                 if self.out.logs.iter().any(|k| k.public() == key.public()) {
                     return Err("another log has the same key".into());
                 }
-                self.url(&key, url.first().copied());
+                self.out.urls.extend(url.first().map(|url| (key.clone(), url.to_vec())));
                 self.out.logs.push(key);
             }
             (b"witness", [name, key, url @ ..]) if url.len() <= 1 => {
@@ -148,7 +121,7 @@ impl Reader {
                     return Err("another witness has the same key".into());
                 }
                 self.define(name, Member::Witness(known.len()))?;
-                self.url(&key, url.first().copied());
+                self.out.urls.extend(url.first().map(|url| (key.clone(), url.to_vec())));
                 self.out.witnesses.push(key);
             }
             (b"group", [name, threshold, members @ ..]) if !members.is_empty() => {
@@ -167,12 +140,11 @@ impl Reader {
                     let at = self.known(member)?;
                     let shown = member.escape_ascii();
                     if std::mem::replace(&mut self.taken[at], true) {
-                        return Err(format!("{shown} is a group's member already"));
+                        return Err(format!("{shown} is already a member of a group"));
                     }
                     numbers.push(at);
                 }
-                let members = numbers;
-                self.define(name, Member::Group { threshold, members })?;
+                self.define(name, Member::Group { threshold, members: numbers })?;
             }
             (b"quorum", [name]) => {
                 if std::mem::replace(&mut self.quorum_seen, true) {
@@ -198,10 +170,6 @@ impl Reader {
 }
 
 impl TlogPolicy {
-    /// Reads a policy file.
-    ///
-    /// # Errors
-    /// [`PolicyError`] naming the line.
     pub fn parse(bytes: &[u8]) -> Result<Self, PolicyError> {
         let whole = |what: &str| PolicyError { line: 0, what: what.into() };
         if bytes.len() > POLICY_BYTES_MAX {
@@ -210,13 +178,13 @@ impl TlogPolicy {
         let allowed = |b: &u8| matches!(b, b'\t' | b'\n' | 0x20..=0x7e | 0x80..=0xff);
         if let Some(at) = bytes.iter().position(|b| !allowed(b)) {
             let line = 1 + bytes[..at].iter().filter(|b| **b == b'\n').count();
-            let what = "a control character; only tab and newline may stand in it".into();
+            let what = "control characters other than tab and newline are not allowed".into();
             return Err(PolicyError { line, what });
         }
-        // A file that was cut off could end in a weaker rule.
-        let body = bytes
-            .strip_suffix(b"\n")
-            .ok_or_else(|| whole("the last line does not end in a newline: cut off?"))?;
+        // A truncated file could end in a weaker rule.
+        let body = bytes.strip_suffix(b"\n").ok_or_else(|| {
+            whole("the last line does not end in a newline; the file may be truncated")
+        })?;
         let mut reader = Reader {
             out: Self {
                 logs: Vec::new(),
@@ -243,30 +211,28 @@ impl TlogPolicy {
             reader.line(&words).map_err(|what| PolicyError { line: n + 1, what })?;
         }
         if !reader.quorum_seen {
-            return Err(whole("no quorum line; `quorum none` asks for nobody"));
+            return Err(whole("no quorum line; write `quorum none` to require no cosignatures"));
         }
         Ok(reader.out)
     }
 
-    /// The logs that are believed.
     pub fn logs(&self) -> &[VerifierKey] {
         &self.logs
     }
-    /// The witnesses that may count.
     pub fn witnesses(&self) -> &[VerifierKey] {
         &self.witnesses
     }
-    /// The address that stands beside a log or witness.
+
+    /// Returns the URL listed for a log or witness.
     pub fn url(&self, key: &VerifierKey) -> Option<&str> {
-        let bytes = self.urls.get(key)?;
-        std::str::from_utf8(bytes).ok()
+        std::str::from_utf8(self.urls.get(key)?).ok()
     }
 
     /// Whether cosignatures of these witnesses (indices into [`TlogPolicy::witnesses`]) suffice.
     pub fn suffices(&self, cosigned: &[usize]) -> bool {
         let mut met = Vec::with_capacity(self.members.len());
         for member in &self.members {
-            // Members stand before the groups that name them.
+            // Members precede the groups that contain them.
             met.push(match member {
                 Member::Witness(at) => cosigned.contains(at),
                 Member::Group { threshold, members } => {
@@ -277,20 +243,15 @@ impl TlogPolicy {
         self.quorum.is_none_or(|at| met[at])
     }
 
-    /// Believes a checkpoint that one of the logs signed under its own name and that enough witnesses
-    /// cosigned. `now_s` refuses cosignatures over `ahead_s_max` ahead of it.
+    /// Checks that a trusted log signed its own checkpoint and enough witnesses cosigned it.
     ///
-    /// # Errors
-    /// [`TrustError`].
+    /// With `now = Some((now_s, ahead_s_max))`, cosignatures dated further ahead are refused.
     pub fn verify(&self, note: &Note, now: Option<(u64, u64)>) -> Result<TrustedHead, TrustError> {
         let checkpoint = Checkpoint::parse(note.text())?;
         let ours = |k: &&VerifierKey| k.name().as_str() == checkpoint.origin;
         let logs: Vec<VerifierKey> = self.logs.iter().filter(ours).cloned().collect();
         let log = note.verify(&logs)?.first().map(|s| logs[s.key].clone());
-        let Some(log) = log else {
-            let origin = checkpoint.origin;
-            return Err(TrustError::Log { origin });
-        };
+        let Some(log) = log else { return Err(TrustError::Log { origin: checkpoint.origin }) };
         let cosigned = note.verify(&self.witnesses)?;
         let indices: Vec<usize> = cosigned.iter().map(|s| s.key).collect();
         let cosigned: Vec<(VerifierKey, u64)> = cosigned
@@ -307,8 +268,7 @@ impl TlogPolicy {
             }
         }
         if !self.suffices(&indices) {
-            let have = indices.len();
-            return Err(TrustError::Quorum { have });
+            return Err(TrustError::Quorum { have: indices.len() });
         }
         Ok(TrustedHead { checkpoint, log, cosigned })
     }

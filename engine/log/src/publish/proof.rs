@@ -1,5 +1,4 @@
-//! Proofs of inclusion as files (C2SP tlog-proof): an index, an audit path and a
-//! signed checkpoint, which anybody checks with a log policy and nobody's servers.
+//! Inclusion proofs as files (C2SP tlog-proof), which can be verified offline.
 
 use super::checkpoint::{decimal, hash_line};
 use super::note::{NOTE_BYTES_MAX, Note, NoteError};
@@ -8,48 +7,37 @@ use crate::merkle::Hash;
 use crate::proof::{ProofError, verify_inclusion};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_core::refusal::require;
 use std::fmt;
 
-/// Longest file, in bytes.
 pub const TLOG_PROOF_BYTES_MAX: usize = NOTE_BYTES_MAX + (64 << 10);
-/// Longest path: no tree has more levels.
+/// No tree has more levels.
 const PATH_MAX: usize = 64;
 const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
 
-/// That an entry is in a log. Nothing in it is believed before [`TlogProof::verify`].
+/// A proof that an entry is in a log. Untrusted until [`TlogProof::verify`] succeeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlogProof {
-    /// What the application adds; nobody signed it as such.
+    /// Application data, which the proof does not authenticate.
     pub extra: Option<Vec<u8>>,
-    /// The entry's place.
     pub index: u64,
-    /// Its audit path, lowest first.
+    /// The audit path, from the leaf up.
     pub path: Vec<Hash>,
-    /// The log's checkpoint.
     pub checkpoint: Note,
 }
 
-/// Why a proof is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlogProofError {
-    /// The checkpoint.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// The path.
     #[error(transparent)]
     Proof(#[from] ProofError),
 }
 
 impl TlogProof {
-    /// Reads a file.
-    ///
-    /// # Errors
-    /// [`NoteError::Form`] saying what is wrong.
     pub fn parse(bytes: &[u8]) -> Result<Self, NoteError> {
         let form = NoteError::Form;
-        if bytes.len() > TLOG_PROOF_BYTES_MAX {
-            return Err(form("a proof over 320 KiB"));
-        }
+        require(bytes.len() <= TLOG_PROOF_BYTES_MAX, form("a proof over 320 KiB"))?;
         let text = std::str::from_utf8(bytes).map_err(|_| form("a proof is not UTF-8"))?;
         let (head, note) =
             text.split_once("\n\n").ok_or(form("no empty line before the proof's checkpoint"))?;
@@ -69,17 +57,12 @@ impl TlogProof {
         let index = index.and_then(decimal).ok_or(form("a proof without an index"))?;
         let path: Option<Vec<Hash>> = lines.map(hash_line).collect();
         let path = path.ok_or(form("a proof's hash is not 32 bytes in base64"))?;
-        if path.len() > PATH_MAX {
-            return Err(form("a proof of over 64 hashes"));
-        }
+        require(path.len() <= PATH_MAX, form("a proof of over 64 hashes"))?;
         let checkpoint = Note::parse(note.as_bytes())?;
         Ok(Self { extra, index, path, checkpoint })
     }
 
-    /// Believes that an entry with this leaf hash is in the log. `now` as for [`TlogPolicy::verify`].
-    ///
-    /// # Errors
-    /// [`TlogProofError`].
+    /// Checks that `leaf` is in the log. See [`TlogPolicy::verify`] for `now`.
     pub fn verify(
         &self,
         leaf: &Hash,

@@ -1,13 +1,12 @@
-//! Witnessing: what a log asks of a witness, and what the witness decides (C2SP tlog-witness).
+//! Requests for cosignatures, and a witness's decision on them (C2SP tlog-witness).
 //!
 //! ```text
 //!  Submission (old size, consistency proof, checkpoint) ─▶ decide_checkpoint ─▶ record it ─▶ SeenHead::cosign
 //!                                                              ▲ SeenHead: the newest one that was recorded
 //! ```
 //!
-//! Nothing is cosigned that was not recorded before: a cosignature is made of a
-//! [`SeenHead`] and of nothing else. So a witness that forgets what it signed,
-//! and not what it recorded, never contradicts itself.
+//! Cosigning needs a [`SeenHead`], so a witness records a checkpoint before it signs. It cannot
+//! contradict itself even if it forgets its signatures.
 
 use super::checkpoint::{Checkpoint, decimal, hash_line};
 use super::note::{KeyName, NOTE_BYTES_MAX, Note, NoteError, SignatureLine};
@@ -19,72 +18,58 @@ use quorate_core::crypto::sign::SigningKey;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Most hashes of a consistency proof.
+/// Maximum length of a consistency proof.
 pub const PROOF_HASHES_MAX: usize = 63;
-/// Longest request, in bytes: a note, and a proof of 45 bytes a line.
+/// Room for a note and a proof with 45 bytes per line.
 pub const SUBMISSION_BYTES_MAX: usize = NOTE_BYTES_MAX + (4 << 10);
 
-/// A request of `add-checkpoint`. Nothing in it is verified.
+/// An unverified `add-checkpoint` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Submission {
-    /// The size that the witness is thought to have recorded last; 0: none.
+    /// The size that the sender expects the witness to have recorded; 0 for none.
     pub old: u64,
-    /// That its tree is the beginning of the new one.
+    /// The consistency proof from `old` to the checkpoint in `note`.
     pub proof: Vec<Hash>,
-    /// The new checkpoint.
     pub note: Note,
 }
 
-/// Why a witness does not cosign. The standard has a status for each.
+/// Why a witness does not cosign, with the HTTP status that the standard assigns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum WitnessRefusal {
-    /// 400: not of the form of a request.
+    /// Status 400.
     #[error("not a request for a cosignature: {0}")]
     Form(String),
-    /// 400: the old size is above the new one.
+    /// Status 400.
     #[error("the old size {old} is above the checkpoint's {size}: a log does not shrink")]
-    Shrunk {
-        /// As stated.
-        old: u64,
-        /// The checkpoint's.
-        size: u64,
-    },
-    /// 404: nobody here believes such a log.
+    Shrunk { old: u64, size: u64 },
+    /// Status 404.
     #[error("no log of this name is witnessed here")]
     UnknownLog,
-    /// 403: the log did not sign it.
+    /// Status 403.
     #[error("the log's key did not sign this checkpoint")]
     Signature,
-    /// 409: another checkpoint was recorded last.
+    /// Status 409. `seen` is 0 if no checkpoint was recorded.
     #[error("the newest checkpoint that was recorded here has {seen} entries")]
-    OldSize {
-        /// Its size; 0 when there is none.
-        seen: u64,
-    },
-    /// 409: of this size another root was recorded. Both are signed: the log has two histories.
+    OldSize { seen: u64 },
+    /// Status 409. The log signed both roots, which proves a fork.
     #[error("another root was recorded here for {size} entries: the log has two histories")]
-    TwoRoots {
-        /// The size.
-        size: u64,
-    },
-    /// 422: it does not follow from what was recorded.
-    #[error("not a continuation of what was recorded here: {0}")]
+    TwoRoots { size: u64 },
+    /// Status 422.
+    #[error("inconsistent with the checkpoint recorded here: {0}")]
     Proof(String),
 }
 
-/// The newest head of a log that a witness recorded.
+/// The newest checkpoint of a log that a witness has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenHead {
-    /// How many entries.
     pub size: u64,
-    /// RFC 6962 root over them.
     pub root: Hash,
     /// When it was recorded, in Unix seconds.
     pub time_s: u64,
 }
 
 impl SeenHead {
-    /// The cosignature of `note`; `None` when it states another size or root than was recorded.
+    /// Cosigns `note`, or returns `None` if its size or root differs from the recorded one.
     pub fn cosign(&self, note: &Note, name: &KeyName, key: &SigningKey) -> Option<SignatureLine> {
         let stated = Checkpoint::parse(note.text()).ok()?;
         let same = (stated.size, stated.root) == (self.size, self.root);
@@ -92,10 +77,7 @@ impl SeenHead {
     }
 }
 
-/// Whether a witness that recorded `seen` last may record `new`, whose signature was verified.
-///
-/// # Errors
-/// [`WitnessRefusal`]: nothing is recorded, and nothing cosigned.
+/// Decides whether `new` may replace `seen`. The caller has verified the log's signature.
 pub fn decide_checkpoint(
     seen: Option<&SeenHead>,
     old: u64,
@@ -117,17 +99,11 @@ pub fn decide_checkpoint(
         Some(seen) => verify_consistency(old, &seen.root, size, &new.root, proof)
             .map_err(|e| WitnessRefusal::Proof(e.to_string())),
         None if proof.is_empty() => Ok(()),
-        None => Err(WitnessRefusal::Proof(
-            "the first checkpoint follows from nothing: its proof is empty".into(),
-        )),
+        None => Err(WitnessRefusal::Proof("the first proof must be empty".into())),
     }
 }
 
 impl Submission {
-    /// Reads a request.
-    ///
-    /// # Errors
-    /// [`WitnessRefusal::Form`].
     pub fn parse(bytes: &[u8]) -> Result<Self, WitnessRefusal> {
         let form = |what: &str| WitnessRefusal::Form(what.to_owned());
         if bytes.len() > SUBMISSION_BYTES_MAX {

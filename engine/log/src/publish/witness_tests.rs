@@ -81,13 +81,13 @@ fn each_refusal_has_its_reason_and_the_honest_log_goes_on() {
     assert_eq!(decide(7, &[], &of(5)), no("the old size"));
     assert_eq!(decide(5, &[], &of(5)), no("the newest checkpoint"));
     assert_eq!(decide(0, &[], &of(12)), no("the newest checkpoint"));
-    assert_eq!(decide(7, &proof(6, 12), &of(12)), no("not a continuation"));
-    assert_eq!(decide(7, &[], &of(12)), no("not a continuation"));
-    assert_eq!(decide(7, &[root], &of(7)), no("not a continuation"));
+    assert_eq!(decide(7, &proof(6, 12), &of(12)), no("inconsistent with the"));
+    assert_eq!(decide(7, &[], &of(12)), no("inconsistent with the"));
+    assert_eq!(decide(7, &[root], &of(7)), no("inconsistent with the"));
     let other = leaves(12, 3);
     assert_eq!(decide(7, &[], &head(&other[..7])), no("another root was"));
     let forged = consistency_proof(&Naive(&other), 7, 12).unwrap();
-    assert_eq!(decide(7, &forged, &head(&other)), no("not a continuation"));
+    assert_eq!(decide(7, &forged, &head(&other)), no("inconsistent with the"));
 
     // The first one follows from nothing.
     assert_eq!(decide_checkpoint(None, 0, &[], &of(9)), Ok(()));

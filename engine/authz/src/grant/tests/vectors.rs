@@ -1,4 +1,4 @@
-//! `docs/grants.md` says what the code does.
+//! Checks `docs/grants.md` against the code.
 
 use super::*;
 

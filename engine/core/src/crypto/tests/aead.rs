@@ -1,5 +1,4 @@
-//! Published vectors through our boundary and through an implementation in
-//! Rust, which must agree with ours on everything else too.
+//! Compares the cipher with published vectors and with a second implementation.
 
 use super::*;
 use chacha20poly1305::aead::{AeadInOut, KeyInit};

@@ -1,4 +1,4 @@
-//! A holder of chunks may swap, cut, add or replace them: none of it opens.
+//! Swapped, truncated, added and replaced chunks are all detected.
 
 use super::*;
 use crate::types::DataKey;

@@ -1,4 +1,4 @@
-//! Records sealed to a recipient: opened in their place, and nowhere else.
+//! Disclosed records open only with the right key and binding.
 
 use super::*;
 use rand::SeedableRng;

@@ -39,7 +39,7 @@ pub(crate) mod testing {
     }
 
     /// Every binding that differs in exactly one field, by one bit or character.
-    pub(crate) fn neighbours(b: &ShareBinding, bit: u32) -> Vec<ShareBinding> {
+    pub(crate) fn variations(b: &ShareBinding, bit: u32) -> Vec<ShareBinding> {
         let flip = |bytes: &mut [u8]| {
             let n = bit as usize % (bytes.len() * 8);
             bytes[n / 8] ^= 1 << (n % 8);
@@ -53,7 +53,7 @@ pub(crate) mod testing {
         all
     }
 }
-use testing::{binding, fixed, neighbours};
+use testing::{binding, fixed, variations};
 
 fn rng(seed: u64) -> ChaCha20Rng {
     ChaCha20Rng::seed_from_u64(seed)
@@ -83,7 +83,7 @@ proptest! {
             let sealed = sender.seal(&b, r, [7; 24], &share(1));
             prop_assert_eq!(sealed.len(), SEALED_LEN);
             prop_assert_eq!(*receiver.open(&b, r, &sealed).unwrap().expose(), [1; 32]);
-            for n in neighbours(&b, bit) {
+            for n in variations(&b, bit) {
                 prop_assert_eq!(receiver.open(&n, r, &sealed).unwrap_err(), SealError::DoesNotOpen);
             }
             let mut bad = sealed.clone();

@@ -1,5 +1,4 @@
-//! Looks for the bytes of every secret type in whatever can be printed of it,
-//! and holds that none can be cloned or serialised.
+//! Secret types never print their bytes, and cannot be cloned or serialised.
 
 use super::blob::BlobKey;
 use super::seal::{Receiver, RecipientKey, Sender};

@@ -7,10 +7,10 @@
 //!              └─ reject, withdraw, expiry, an approving officer who left ─▶ nothing is released
 //! ```
 //!
-//! An order's id is the hash of its bytes, the same at every custodian. Every
-//! custodian decides alone: at least two of its officers, never the submitter.
-//! Where an order stands is computed from who decided what and when, against
-//! the roster of the moment; nothing says "approved" that could go stale.
+//! An order's id is the hash of its bytes, so it is the same at every custodian. Each custodian
+//! decides independently: at least two officers other than the submitter must approve. The status
+//! is never stored. It is computed from the decisions and the current roster, so it cannot go
+//! stale.
 
 use super::envelope::Envelope;
 use super::officers::{
@@ -18,23 +18,21 @@ use super::officers::{
     Verdict, line, within_life,
 };
 use quorate_core::crypto::labels;
+use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, OfficerId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Shortest time between the approval that completes the quorum and the first release.
+/// Minimum time between the approval that completes the quorum and the first release.
 pub const COOL_OFF_MS_MIN: u64 = 60 * 60 * 1000;
-/// Longest life of an order, in milliseconds.
 pub const ORDER_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
-/// Fewest approvals, whatever the roster's quorum.
+/// Applies even if the roster's quorum is lower.
 pub const APPROVALS_MIN: usize = 2;
-/// Most chats, and most accounts, of one order.
+/// Maximum number of chats, and of accounts, in one order.
 pub const SCOPE_MAX: usize = 64;
-/// Longest text field, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1024;
-/// Longest recipient key, in bytes.
 pub const RECIPIENT_BYTES_MAX: usize = 2048;
-/// Longest time a key epoch counts as running, in milliseconds.
+/// The longest period that an epoch is assumed to cover.
 pub const EPOCH_RUN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// An order, as the submitter signs it.
@@ -43,17 +41,14 @@ pub const EPOCH_RUN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 pub struct Order {
     /// The court or authority.
     pub issuer: String,
-    /// The law and file number it rests on.
+    /// The law and the case number.
     pub legal_basis: String,
     /// BLAKE3 of the document that was served.
     pub document_hash: DocumentHash,
-    /// Whose and which records.
     pub scope: OrderScope,
-    /// Why, in a line.
     pub reason: String,
-    /// The submitter's public key; signs the order and decides on it nowhere.
+    /// The submitter signs the order and cannot approve or reject it.
     pub submitted_by: OfficerKey,
-    /// Nothing is released from then on.
     pub expires_ms: WallMs,
     /// The key that results are sealed to, in hex.
     pub recipient: String,
@@ -63,80 +58,60 @@ pub struct Order {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OrderScope {
-    /// Chats, up to [`SCOPE_MAX`]: what anybody wrote there.
+    /// All messages in these chats; at most [`SCOPE_MAX`].
     #[serde(default)]
     pub chats: BTreeSet<ChatId>,
-    /// Accounts, up to [`SCOPE_MAX`]: what they wrote, in the chats that they are or were members of.
+    /// Messages by these accounts, in their current and former chats; at most [`SCOPE_MAX`].
     #[serde(default)]
     pub accounts: BTreeSet<AccountId>,
-    /// Records from here on, Unix milliseconds.
     pub from_ms: WallMs,
-    /// Records before this.
+    /// Exclusive.
     pub to_ms: WallMs,
 }
 
-/// The id of the order in `envelope`: the hash of its bytes.
 pub fn order_id(envelope: &Envelope) -> OrderId {
     OrderId(blake3::derive_key(labels::ORDER_ID, envelope.payload.as_bytes()))
 }
 
-/// Where an order stands at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum OrderStatus {
-    /// Approvals are missing.
-    Open {
-        /// How many.
-        missing: usize,
-    },
-    /// Approved; nothing is released before this time.
-    CoolingOff {
-        /// Unix milliseconds.
-        until_ms: WallMs,
-    },
+    /// Needs `missing` more approvals.
+    Open { missing: usize },
+    /// Approved, but nothing is released before `until_ms`.
+    CoolingOff { until_ms: WallMs },
     /// Shares may be released.
     Releasable,
-    /// Shares were released; more may be until it expires.
+    /// Shares were released, and more may be until the order expires.
     Executed,
-    /// So many are against it that the quorum cannot stand.
+    /// So many officers rejected it that the quorum cannot be reached.
     Rejected,
-    /// Taken back by its submitter.
+    /// Withdrawn by its submitter.
     Withdrawn,
-    /// Its time is over.
+    /// Past its expiry date.
     Expired,
-    /// Approved, and too few other custodians have cosigned the approvals yet.
+    /// Approved, but too few peer custodians have cosigned the approvals.
     Uncosigned,
 }
 
 impl OrderStatus {
-    /// Its name for people and the log.
+    /// Returns the name used in output and log entries.
     pub fn name(&self) -> &'static str {
-        match self {
-            OrderStatus::Open { .. } => "open",
-            OrderStatus::CoolingOff { .. } => "cooling_off",
-            OrderStatus::Releasable => "releasable",
-            OrderStatus::Executed => "executed",
-            OrderStatus::Rejected => "rejected",
-            OrderStatus::Withdrawn => "withdrawn",
-            OrderStatus::Expired => "expired",
-            OrderStatus::Uncosigned => "uncosigned",
-        }
+        self.into()
     }
 
-    /// Whether shares may go out.
+    /// Whether shares may be released.
     pub fn releases(&self) -> bool {
         matches!(self, OrderStatus::Releasable | OrderStatus::Executed)
     }
 }
 
-/// An order at one custodian. Kept under its id for ever.
+/// One custodian's record of an order. It is never deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderState {
-    /// As it was signed.
     pub envelope: Envelope,
-    /// Who submitted it.
     pub submitter: OfficerId,
-    /// Entry time of the submission.
     pub submitted_ms: WallMs,
     /// Nothing is released from then on.
     pub expires_ms: WallMs,
@@ -144,16 +119,12 @@ pub struct OrderState {
     pub approvals: BTreeMap<OfficerId, WallMs>,
     /// Officers against it, with their reasons.
     pub rejections: BTreeMap<OfficerId, String>,
-    /// Taken back at.
     pub withdrawn_ms: Option<WallMs>,
     /// Log entry of the first release.
     pub executed: Option<u64>,
 }
 
-/// Takes an order in. The caller refuses an id it has seen before.
-///
-/// # Errors
-/// [`OfficerRefusal`].
+/// Validates a submitted order. The caller must refuse duplicate ids.
 pub fn submit(envelope: &Envelope, at: &Context<'_>) -> Result<OrderState, OfficerRefusal> {
     let Statement::Order(order) = Statement::read(envelope)? else {
         return Err(OfficerRefusal::Type("disclosure order"));
@@ -178,10 +149,7 @@ pub fn submit(envelope: &Envelope, at: &Context<'_>) -> Result<OrderState, Offic
 }
 
 fn check(order: &Order) -> Result<(), OfficerRefusal> {
-    let bad = |what, why: &str| {
-        let why = why.to_owned();
-        Err(OfficerRefusal::Order { what, why })
-    };
+    let bad = |what, why: &str| Err(OfficerRefusal::Order { what, why: why.to_owned() });
     for (what, text) in
         [("issuer", &order.issuer), ("legal basis", &order.legal_basis), ("reason", &order.reason)]
     {
@@ -206,15 +174,11 @@ fn check(order: &Order) -> Result<(), OfficerRefusal> {
 }
 
 impl OrderState {
-    /// Its id.
     pub fn id(&self) -> OrderId {
         order_id(&self.envelope)
     }
 
-    /// What it asks for.
-    ///
-    /// # Errors
-    /// Never for a state that [`submit`] made.
+    /// Parses the order. Never fails for a state created by [`submit`].
     pub fn order(&self) -> Result<Order, OfficerRefusal> {
         match Statement::read(&self.envelope)? {
             Statement::Order(order) => Ok(order),
@@ -222,7 +186,9 @@ impl OrderState {
         }
     }
 
-    /// Where it stands. Waits the longest of `cool_off_ms`, what officers set, and [`COOL_OFF_MS_MIN`].
+    /// Computes the status at `now_ms`.
+    ///
+    /// The cool-off is the longest of `cool_off_ms`, the roster's setting and [`COOL_OFF_MS_MIN`].
     pub fn status(&self, roster: &Roster, cool_off_ms: u64, now_ms: WallMs) -> OrderStatus {
         if self.withdrawn_ms.is_some() {
             return OrderStatus::Withdrawn;
@@ -236,7 +202,7 @@ impl OrderState {
         if against > 0 && may - against < needed {
             return OrderStatus::Rejected;
         }
-        // Only those of present officers; the latest one needed starts the cool-off.
+        // Only current officers count. The approval that completes the quorum starts the cool-off.
         let mut times: Vec<_> = self
             .approvals
             .iter()
@@ -245,8 +211,7 @@ impl OrderState {
             .collect();
         times.sort_unstable();
         let Some(complete_ms) = times.get(needed - 1) else {
-            let missing = needed - times.len();
-            return OrderStatus::Open { missing };
+            return OrderStatus::Open { missing: needed - times.len() };
         };
         let set_ms = roster.waits().cool_off_ms.unwrap_or(0);
         let cool_off_ms = cool_off_ms.max(set_ms).max(COOL_OFF_MS_MIN);
@@ -260,13 +225,10 @@ impl OrderState {
         }
     }
 
-    /// The state after one more decision.
+    /// Returns the state after one more decision.
     ///
-    /// An approval may be taken back by a rejection, also after a release:
-    /// nothing more goes out then. A rejection is final for its officer.
-    ///
-    /// # Errors
-    /// [`OfficerRefusal`]; the state does not change then.
+    /// An officer can replace an approval with a rejection, even after a release, to stop further
+    /// releases. A rejection is final.
     pub fn decide(
         &self,
         roster: &Roster,
@@ -289,22 +251,14 @@ impl OrderState {
         }
         let mut next = self.clone();
         if d.verdict == Verdict::Withdraw {
-            if d.officer != self.submitter {
-                let (named, signed) = (self.submitter, d.officer);
-                return Err(OfficerRefusal::NotTheSigner { named, signed });
-            }
+            let (named, signed) = (self.submitter, d.officer);
+            require(signed == named, OfficerRefusal::NotTheSigner { named, signed })?;
             next.withdrawn_ms = Some(at.now_ms);
             return Ok(next);
         }
-        if d.officer == self.submitter {
-            return Err(OfficerRefusal::Submitter(d.officer));
-        }
-        if !roster.has(&d.officer) {
-            return Err(OfficerRefusal::NotAnOfficer(d.officer));
-        }
-        if self.rejections.contains_key(&d.officer) {
-            return Err(OfficerRefusal::Twice(d.officer));
-        }
+        require(d.officer != self.submitter, OfficerRefusal::Submitter(d.officer))?;
+        require(roster.has(&d.officer), OfficerRefusal::NotAnOfficer(d.officer))?;
+        require(!self.rejections.contains_key(&d.officer), OfficerRefusal::Twice(d.officer))?;
         if d.verdict == Verdict::Reject {
             next.approvals.remove(&d.officer);
             next.rejections.insert(d.officer, d.reason.clone());
@@ -318,11 +272,8 @@ impl OrderState {
 /// One key epoch of a chat as a custodian sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredEpoch {
-    /// Its number in the chat.
     pub epoch: EpochNo,
-    /// Entry time of its store.
     pub stored_ms: WallMs,
-    /// The dealing.
     pub key: KeyId,
 }
 
@@ -330,24 +281,21 @@ pub struct StoredEpoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScopedEpoch {
-    /// Its number in the chat.
     pub epoch: EpochNo,
-    /// The dealing.
     pub key: KeyId,
-    /// When it counts as begun: when it was stored here.
+    /// The assumed start: when its share was stored here.
     pub from_ms: WallMs,
-    /// When it counts as ended: when its successor was stored, at most seven days later.
+    /// The assumed end: when its successor was stored, at most seven days later.
     pub to_ms: WallMs,
-    /// Whether its successor is stored. Until then it is not released: what
-    /// is being written under it now is nobody's past yet.
+    /// Whether its successor is stored. An open epoch is not released, because its key would also
+    /// decrypt future messages.
     pub closed: bool,
 }
 
-/// `epoch`, if it overlaps `scope`'s dates. `next_ms`: when the chat's next
-/// epoch was stored, also if it was destroyed since.
+/// Returns `epoch` with its period, if that overlaps the dates of `scope`.
 ///
-/// A share that came after its successor's ran before that one: for at most
-/// seven days, nobody here can say since when.
+/// `next_ms` is when the chat's next epoch was stored, even if it was shredded since. If a share
+/// arrived after its successor's, its start is unknown and taken as seven days before `next_ms`.
 pub fn in_scope(
     epoch: &StoredEpoch,
     next_ms: Option<WallMs>,

@@ -1,31 +1,24 @@
-//! Grants read before. One grant serves many requests, so whoever reads it
-//! again may spare the parsing and the signature check.
+//! A cache of parsed and verified grants, since one grant serves many requests.
 //!
-//! What is kept are results of pure functions: of a text named by its hash, and
-//! of that text and a public key. So it changes no decision, inside `apply` or
-//! outside: nodes that remember different grants decide alike.
+//! It holds only results of pure functions. Nodes with different cache contents therefore make the
+//! same decisions, so `apply` may use it.
 
 use super::{Grant, GrantHash, GrantRefusal};
 use quorate_core::crypto::sign::PUBLIC_LEN;
 use std::fmt;
 use std::sync::Arc;
 
-/// A memory of grants; it may forget any at any time.
+/// A cache of grants that may evict any entry at any time.
 pub trait KnownGrants: fmt::Debug + Send + Sync {
-    /// The grant with this hash, if it is remembered.
     fn recall(&self, hash: &GrantHash) -> Option<Arc<Grant>>;
 
-    /// The key that the grant with this hash was found signed with, if that is remembered.
+    /// Returns the key that the grant was verified with, if cached.
     fn signer(&self, hash: &GrantHash) -> Option<[u8; PUBLIC_LEN]>;
 
-    /// Remembers a grant, and the key when its signature was found to hold for it. Where nothing
-    /// is said of a key, one that is remembered stays.
+    /// Caches a grant and its verified signer. `None` keeps a signer that is already cached.
     fn keep(&self, grant: &Arc<Grant>, signer: Option<[u8; PUBLIC_LEN]>);
 
-    /// What [`Grant::parse`] gives for `compact`, whose hash is `hash`.
-    ///
-    /// # Errors
-    /// [`GrantRefusal`], as there.
+    /// Like [`Grant::parse`], but cached. `hash` must be the hash of `compact`.
     fn read(&self, compact: &str, hash: &GrantHash) -> Result<Arc<Grant>, GrantRefusal> {
         match self.recall(hash) {
             Some(grant) => Ok(grant),
@@ -33,10 +26,7 @@ pub trait KnownGrants: fmt::Debug + Send + Sync {
         }
     }
 
-    /// What [`Grant::verify`] gives; a grant that holds is remembered with its key.
-    ///
-    /// # Errors
-    /// [`GrantRefusal::Signature`].
+    /// Like [`Grant::verify`], but caches a success.
     fn verify(&self, grant: &Arc<Grant>, public: &[u8; PUBLIC_LEN]) -> Result<(), GrantRefusal> {
         if self.signer(grant.hash()) == Some(*public) {
             return Ok(());
@@ -47,7 +37,7 @@ pub trait KnownGrants: fmt::Debug + Send + Sync {
     }
 }
 
-/// Remembers nothing.
+/// Caches nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Afresh;
 

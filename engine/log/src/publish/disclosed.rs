@@ -1,22 +1,20 @@
-//! Openings as they are published to auditors, beside the bundles of entries.
+//! Disclosed fields as served to auditors.
 
 use crate::entry::Opening;
 use serde::{Deserialize, Serialize};
 
-/// `GET /openings/{bundle}`: what remains of the openings of 256 entries.
+/// The response of `GET /openings/{bundle}`, which covers 256 entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BundleOpenings {
-    /// Entries that have some, by index.
+    /// The entries that still have disclosed fields, ordered by index.
     pub entries: Vec<EntryOpenings>,
 }
 
-/// Salts and values behind an entry's commitments, in its order. Erased ones are missing.
+/// An entry's disclosed fields, in the order of its commitments. Erased ones are omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EntryOpenings {
-    /// The entry.
     pub entry: u64,
-    /// Its openings.
     pub openings: Vec<Opening>,
 }
