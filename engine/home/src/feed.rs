@@ -1,37 +1,35 @@
-//! What custodians said about freezes, and how long ago.
+//! Tracks the freezes that custodians report in their feeds.
 //!
-//! A home holds a feed with each custodian. A custodian that was not heard for
-//! [`FEED_GRACE_MS`] counts as unknown: neither live nor unfrozen.
+//! A custodian whose feed has been silent for [`FEED_GRACE_MS`] counts as unusable.
 
-use super::FEED_GRACE_MS;
+use crate::limits::FEED_GRACE_MS;
 use quorate_core::types::{ChatId, CustodianId, Mono};
 use quorate_protocol::peer::{Feed, FreezeScope};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most per-chat freezes remembered for one custodian after they were lifted;
-/// beyond it they are remembered as one that covers everything.
+/// Past freezes kept per custodian. Beyond this they merge into one that covers all chats.
 pub const FLOORS_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
-struct State {
+struct FeedState {
     heard: Option<Mono>,
     position: u64,
     freezes: BTreeMap<FreezeScope, u64>,
-    /// Highest position at which a freeze of this scope was ever seen to begin.
+    /// For each scope, the highest log position at which a freeze began.
     floors: BTreeMap<FreezeScope, u64>,
 }
 
-/// The freezes in force, as far as this node was told.
+/// The freezes that this node knows of.
 #[derive(Debug, Default)]
 pub struct FreezeView {
-    custodians: BTreeMap<CustodianId, State>,
+    custodians: BTreeMap<CustodianId, FeedState>,
 }
 
 impl FreezeView {
-    /// A custodian's feed arrived. Returns whether anything changed that may end leases.
+    /// Applies a feed. Returns whether the freezes changed, which may end leases.
     pub fn on_feed(&mut self, now: Mono, custodian: &CustodianId, feed: &Feed) -> bool {
         let state = self.custodians.entry(custodian.clone()).or_default();
-        // A lagging replica's feed says nothing new, not even that it is alive now.
+        // A feed from a lagging replica does not even prove that the custodian is live.
         if feed.position < state.position {
             return false;
         }
@@ -51,13 +49,12 @@ impl FreezeView {
         changed
     }
 
-    /// Whether it was heard within the grace.
+    /// Whether a feed arrived within [`FEED_GRACE_MS`].
     pub fn live(&self, now: Mono, custodian: &CustodianId) -> bool {
         let heard = self.custodians.get(custodian).and_then(|s| s.heard);
         heard.is_some_and(|at| now.saturating_sub(at) <= FEED_GRACE_MS)
     }
 
-    /// Whether it said that it releases nothing of this chat now.
     pub fn frozen(&self, custodian: &CustodianId, chat: &ChatId) -> bool {
         self.custodians.get(custodian).is_some_and(|s| {
             s.freezes.contains_key(&FreezeScope::All)
@@ -65,7 +62,6 @@ impl FreezeView {
         })
     }
 
-    /// The freezes a custodian has in force, as last told.
     pub fn freezes(&self, custodian: &CustodianId) -> Vec<FreezeScope> {
         let state = self.custodians.get(custodian);
         state.map_or_else(Vec::new, |s| s.freezes.keys().copied().collect())
@@ -77,8 +73,9 @@ impl FreezeView {
         ids.filter(|id| self.live(now, id) && !self.frozen(id, chat)).cloned().collect()
     }
 
-    /// Whether a release recorded at `entry` came before a freeze of its chat
-    /// that this node has seen, lifted since or not: it must not be leased.
+    /// Whether the release at log position `entry` precedes a known freeze of the chat.
+    ///
+    /// Such a key must not be leased, even if the freeze has been lifted.
     pub fn before_freeze(&self, custodian: &CustodianId, chat: &ChatId, entry: u64) -> bool {
         self.custodians.get(custodian).is_some_and(|s| {
             [FreezeScope::All, FreezeScope::Chat(*chat)]
@@ -87,7 +84,7 @@ impl FreezeView {
         })
     }
 
-    /// The next moment at which some custodian becomes unknown, if nothing is heard.
+    /// Returns when the next custodian's grace period ends.
     pub fn next_timeout(&self, now: Mono) -> Option<Mono> {
         let heard = self.custodians.values().filter_map(|s| s.heard);
         heard.map(|at| at + FEED_GRACE_MS + 1).filter(|at| *at > now).min()

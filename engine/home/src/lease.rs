@@ -1,12 +1,11 @@
 //! The lease table: which data keys one node may hold, and until when.
 //!
-//! Bounded in number and age, on the monotonic clock alone, so that a jump of
-//! the wall clock prolongs nothing. What holds the key is the caller's type
-//! `K`: the node puts keys into locked memory, tests use plain values. Whatever
-//! the table lets go of is returned, to be wiped by its drop.
+//! Ages use the monotonic clock, so a jump of the wall clock cannot extend a lease. The caller picks
+//! the key type `K`: locked memory in a node, plain values in tests. Methods return the keys that
+//! they remove, and dropping them wipes them.
 
-use super::LEASE_MS_MAX;
-use super::feed::FreezeView;
+use crate::feed::FreezeView;
+use crate::limits::LEASE_MS_MAX;
 use quorate_core::planted::planted;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, EpochNo, KeyId, Mono, PolicyId};
@@ -14,12 +13,11 @@ use quorate_protocol::peer::{Feed, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many leases, and how old.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseLimits {
-    /// Most that live at once; the least recently used goes first.
+    /// Beyond this many leases, the least recently used one is evicted.
     pub max: usize,
-    /// Longest life, in milliseconds; never more than [`LEASE_MS_MAX`].
+    /// Capped at [`LEASE_MS_MAX`].
     pub age_ms_max: u64,
 }
 
@@ -29,36 +27,26 @@ impl Default for LeaseLimits {
     }
 }
 
-/// A lease to be.
+/// A key to lease, and where it came from.
 #[derive(Debug)]
 pub struct Grantee<K> {
-    /// Chat and dealing.
     pub key: KeyRef,
     pub epoch: EpochNo,
-    /// Policy it was dealt under.
     pub policy: Arc<Policy>,
-    /// Whose release it comes from, with the log position of each; empty when
-    /// this node dealt the key itself.
+    /// Custodian and log position of each release. Empty if this node generated the key.
     pub releases: Vec<(CustodianId, u64)>,
-    /// When the custodians were asked, or the key was drawn: age counts from here.
+    /// When the key was requested or generated. The lease's age counts from here.
     pub asked: Mono,
-    /// The key.
     pub holder: K,
 }
 
-/// Why a key was not leased. It must be dropped, and may be asked for again.
+/// Why a key was not leased. The caller must drop it, and may fetch it again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// A release was recorded before a freeze that this node has seen.
-    #[error("the release by {custodian} came before a freeze already seen")]
-    BeforeFreeze {
-        /// Whose.
-        custodian: CustodianId,
-    },
-    /// Too few custodians are live and unfrozen for this chat.
+    #[error("the release by {custodian} precedes a known freeze")]
+    BeforeFreeze { custodian: CustodianId },
     #[error("live and unfrozen custodians do not satisfy the policy")]
-    Dark,
-    /// It was asked for longer ago than a lease may last.
+    Unavailable,
     #[error("the release took longer than a lease may last")]
     TooOld,
 }
@@ -85,7 +73,6 @@ pub struct LeaseTable<K> {
 }
 
 impl<K> LeaseTable<K> {
-    /// Empty.
     pub fn new(limits: LeaseLimits) -> Self {
         Self {
             limits: LeaseLimits {
@@ -106,41 +93,33 @@ impl<K> LeaseTable<K> {
     pub fn limits(&self) -> LeaseLimits {
         self.limits
     }
-    /// What custodians said about freezes.
+
     pub fn view(&self) -> &FreezeView {
         &self.view
     }
-    /// How many live, expired ones not yet swept included.
+    /// Counts the leases, including expired ones that have not been swept.
     pub fn len(&self) -> usize {
         self.leases.len()
     }
-    /// Whether none lives.
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty()
     }
-    /// Age of the oldest, in milliseconds.
+    /// Returns the age of the oldest lease.
     pub fn oldest_ms(&self, now: Mono) -> u64 {
         self.ages.first().map_or(0, |(since, _)| now.saturating_sub(*since))
     }
 
-    /// Leases a key. Returns what had to go for it.
-    ///
-    /// # Errors
-    /// [`Refused`], with the key handed back to be dropped.
+    /// Leases a key and returns the evicted ones. An error hands the key back to be dropped.
     pub fn insert(&mut self, now: Mono, grantee: Grantee<K>) -> Result<Vec<K>, (Refused, K)> {
-        let refused = self.why_not(now, &grantee);
+        let refused = self.refusal(now, &grantee);
         let Grantee { key, epoch, policy, asked, holder, .. } = grantee;
         if let Some(refused) = refused {
             return Err((refused, holder));
         }
-        let mut gone = Vec::new();
-        // The same key again (two readers asked): the younger release counts from its own time.
-        gone.extend(self.remove(&key.key_id));
+        // If two readers fetched the same key, the later lease replaces the earlier one.
+        let mut gone = Vec::from_iter(self.remove(&key.key_id));
         while self.leases.len() >= self.limits.max {
-            let Some((_, oldest)) = self.order.first_key_value() else {
-                break;
-            };
-            let oldest = *oldest;
+            let Some((_, &oldest)) = self.order.first_key_value() else { break };
             gone.extend(self.remove(&oldest));
         }
         self.uses += 1;
@@ -151,24 +130,23 @@ impl<K> LeaseTable<K> {
         Ok(gone)
     }
 
-    fn why_not(&self, now: Mono, grantee: &Grantee<K>) -> Option<Refused> {
+    fn refusal(&self, now: Mono, grantee: &Grantee<K>) -> Option<Refused> {
         let chat = &grantee.key.chat;
         if now.saturating_sub(grantee.asked) >= self.limits.age_ms_max {
             return Some(Refused::TooOld);
         }
         for (custodian, entry) in &grantee.releases {
             if self.view.before_freeze(custodian, chat, *entry) {
-                let custodian = custodian.clone();
-                return Some(Refused::BeforeFreeze { custodian });
+                return Some(Refused::BeforeFreeze { custodian: custodian.clone() });
             }
         }
         if !grantee.policy.satisfied_by(&self.view.usable(now, chat)) {
-            return Some(Refused::Dark);
+            return Some(Refused::Unavailable);
         }
         None
     }
 
-    /// The key of a dealing, if it is leased and young enough.
+    /// Returns a key whose lease has not expired, and marks it as used.
     pub fn get(&mut self, now: Mono, key: &KeyRef) -> Option<(&K, EpochNo)> {
         let age_max = self.limits.age_ms_max;
         let lease = self.leases.get_mut(&key.key_id)?;
@@ -182,16 +160,15 @@ impl<K> LeaseTable<K> {
         Some((&lease.holder, lease.epoch))
     }
 
-    /// A custodian's feed arrived; returns the keys that must go now.
+    /// Applies a custodian's feed, and removes the keys that its freezes make unavailable.
     pub fn on_feed(&mut self, now: Mono, custodian: &CustodianId, feed: &Feed) -> Vec<K> {
         if self.view.on_feed(now, custodian, feed) {
-            return self.drop_dark(now);
+            return self.drop_unavailable(now);
         }
         Vec::new()
     }
 
-    /// Time has passed; returns the keys that are too old, or whose custodians
-    /// have been silent too long.
+    /// Removes the keys that have expired or whose custodians have been silent too long.
     pub fn sweep(&mut self, now: Mono) -> Vec<K> {
         let mut gone = Vec::new();
         while let Some((since, key_id)) = self.ages.first().copied() {
@@ -200,18 +177,17 @@ impl<K> LeaseTable<K> {
             }
             gone.extend(self.remove(&key_id));
         }
-        gone.extend(self.drop_dark(now));
+        gone.extend(self.drop_unavailable(now));
         gone
     }
 
-    /// When [`LeaseTable::sweep`] wants to be called at the latest.
+    /// Returns the deadline for the next [`LeaseTable::sweep`].
     pub fn next_timeout(&self, now: Mono) -> Option<Mono> {
         let age = self.ages.first().map(|(since, _)| since + self.limits.age_ms_max);
         let silence = self.view.next_timeout(now);
         [age, silence].into_iter().flatten().min()
     }
 
-    /// Drops one lease: its epoch is shredded, or the shard moved away.
     pub fn remove(&mut self, key_id: &KeyId) -> Option<K> {
         let lease = self.leases.remove(key_id)?;
         self.order.remove(&lease.used);
@@ -219,7 +195,6 @@ impl<K> LeaseTable<K> {
         Some(lease.holder)
     }
 
-    /// Drops all leases whose key the predicate names.
     pub fn remove_if(&mut self, mut which: impl FnMut(&KeyRef) -> bool) -> Vec<K> {
         let leases = self.leases.values();
         let keys: Vec<KeyId> =
@@ -227,22 +202,22 @@ impl<K> LeaseTable<K> {
         keys.iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    fn drop_dark(&mut self, now: Mono) -> Vec<K> {
+    fn drop_unavailable(&mut self, now: Mono) -> Vec<K> {
         if planted("lease-outlives-freeze") {
             return Vec::new();
         }
-        // Leases of one chat and policy share the verdict; most share the set.
+        // Most leases have the same policy and usable custodians, so cache the result.
         let mut verdicts: BTreeMap<(PolicyId, BTreeSet<CustodianId>), bool> = BTreeMap::new();
-        let mut dark = Vec::new();
+        let mut unavailable = Vec::new();
         for lease in self.leases.values() {
             let usable = self.view.usable(now, &lease.key.chat);
             let verdict = verdicts
                 .entry((lease.policy.id(), usable))
                 .or_insert_with_key(|(_, usable)| lease.policy.satisfied_by(usable));
             if !*verdict {
-                dark.push(lease.key.key_id);
+                unavailable.push(lease.key.key_id);
             }
         }
-        dark.iter().filter_map(|id| self.remove(id)).collect()
+        unavailable.iter().filter_map(|id| self.remove(id)).collect()
     }
 }

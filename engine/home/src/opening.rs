@@ -1,27 +1,24 @@
-//! One epoch's opening, run by the shard's leader (DESIGN 6).
+//! The protocol by which a shard's leader opens an epoch.
 //!
 //! ```text
 //!  prepare ─▶ Prepared ── command() ──▶ raft ── Reply::Intent ──▶ committed() ─▶ Opening
-//!                │ no share can be reached from here                 │ sends, acks, thin, abandon
-//!                ▼ dropped: as if it had never been                  ▼
+//!                │ its shares cannot be sent                         │ sends shares, counts acks
+//!                ▼ dropped without a trace                           ▼ opened or abandoned
 //! ```
 //!
-//! Persist before send is held by the types: the sealed shares of a
-//! [`Prepared`] can only be sent by consuming it with the reply that says its
-//! intent is committed. A new leader makes an [`Opening`] from a
-//! [`PendingIntent`], which exists only as read from applied state; it never
-//! learns the data key, so it delivers what the old leader sealed, or abandons.
-//! Neither can mix the shares of two dealings: both carry one key id's shares only.
+//! The types enforce "persist before send": only the reply that confirms the intent turns a
+//! [`Prepared`] into an [`Opening`]. A new leader resumes from a [`PendingIntent`], which can only be
+//! read from applied state. It never learns the data key, so it delivers the old leader's shares or
+//! abandons the epoch. Both types hold the shares of one key id, so key splits cannot be mixed.
 //!
-//! The habit of protocol state machines with all storage and network outside
-//! is learnt from Oxide's trust-quorum.
+//! The style of a protocol state machine without I/O follows Oxide's trust-quorum.
 
-use super::command::{
+use crate::command::{
     Command, Conflict, DealingState, DealtLeaf, EpochAck, EpochIntent, Reply, SealedLeaf,
 };
-use super::read::PendingIntent;
-use super::rows::{LeafRow, LeafState};
-use super::{OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX, THIN_WAIT_MS};
+use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX};
+use crate::read::PendingIntent;
+use crate::rows::{LeafRow, LeafState};
 use quorate_core::crypto::seal::{self, SealError, Sender, ShareBinding};
 use quorate_core::crypto::subkeys;
 use quorate_core::planted::planted;
@@ -35,20 +32,15 @@ use rand_core::CryptoRng;
 use std::collections::{BTreeMap, BTreeSet};
 use subtle::ConstantTimeEq;
 
-/// Why no dealing could be made. Nothing was proposed.
+/// Why a key split failed. Nothing was proposed.
 #[derive(Debug, thiserror::Error)]
-pub enum DealError {
-    /// Too few custodians have a live sealing key that this leader knows.
+pub enum KeySplitError {
     #[error("no live sealing key is known for enough custodians; missing: {missing:?}")]
-    TooFewSessions {
-        /// Custodians without one.
-        missing: Vec<CustodianId>,
-    },
-    /// Splitting failed.
+    TooFewSessions { missing: Vec<CustodianId> },
     #[error("the data key could not be split: {0}")]
     Sharing(#[from] SharingError),
-    /// The shares do not give the key back: a bug or broken hardware. Nothing of it left this function.
-    #[error("the split shares do not recombine to the key; this node must not deal")]
+    /// Points to a bug or broken hardware. No share has left the node.
+    #[error("the shares do not recombine to the key; check this node's hardware")]
     SelfCheck,
 }
 
@@ -58,7 +50,7 @@ pub struct UncommittedSession {
     sender: Sender,
 }
 
-/// A committed seal session with the means to seal under it.
+/// A committed seal session.
 pub struct DealSession {
     session: SealSession,
     sender: Sender,
@@ -66,10 +58,7 @@ pub struct DealSession {
 }
 
 impl UncommittedSession {
-    /// Encapsulates to a custodian's sealing key. The caller has verified the statement.
-    ///
-    /// # Errors
-    /// [`SealError`] when the statement's key is none.
+    /// Encapsulates to a custodian's sealing key. The caller must have verified the statement.
     pub fn new<R: CryptoRng + ?Sized>(
         deployment: &DeploymentId,
         statement: &SealingKeyStatement,
@@ -88,65 +77,58 @@ impl UncommittedSession {
         };
         Ok(Self { session, sender })
     }
-    /// What must commit before it is used.
+    /// Returns the public part, which must be committed before use.
     pub fn session(&self) -> &SealSession {
         &self.session
     }
-    /// Usable, when `reply` is the one to a `SealSessions` that held it.
+    /// Activates the session. `reply` must answer the `SealSessions` command that contained it.
     pub fn committed(self, reply: &Reply, now: Mono) -> Option<DealSession> {
-        (reply == &Reply::Done).then_some(DealSession {
-            session: self.session,
-            sender: self.sender,
-            made: now,
-        })
+        let Self { session, sender } = self;
+        (reply == &Reply::Done).then_some(DealSession { session, sender, made: now })
     }
 }
 
 impl DealSession {
-    /// Its public part.
     pub fn session(&self) -> &SealSession {
         &self.session
     }
-    /// Whether it may still be sealed under.
+    /// Whether shares may still be sealed under this session.
     pub fn live(&self, now: Mono, wall: WallMs) -> bool {
         now.saturating_sub(self.made) < SESSION_MS_MAX && wall < self.session.expires_ms
     }
 }
 
-/// What is being dealt.
 #[derive(Clone, Copy, Debug)]
 pub struct DealContext {
     pub deployment: DeploymentId,
     pub chat: ChatId,
-    /// The epoch to open.
     pub epoch: EpochNo,
-    /// The chat's last opened dealing.
+    /// The key id of the chat's last opened epoch.
     pub previous: Option<KeyId>,
     /// When custodians destroy the shares, if ever.
     pub expires_ms: Option<WallMs>,
 }
 
-/// A dealing whose intent is not committed. Its shares cannot be reached.
+/// A key split whose intent is not committed, so its shares must not be sent.
 pub struct Prepared {
     intent: EpochIntent,
     key: DataKey,
 }
 
-/// Draws a data key and key id, splits, recombines as a check, seals each share.
+/// Generates a data key, splits it, checks that it recombines, and seals each share.
 ///
-/// Custodians without a session in `sessions` get no share: a lost margin from
-/// the start, refused when the others could not open it.
+/// Custodians without a session get no share. Fails if the others do not satisfy the policy.
 pub fn prepare<R: CryptoRng + ?Sized>(
     cx: &DealContext,
     policy: &Policy,
     sessions: &BTreeMap<CustodianId, &DealSession>,
     rng: &mut R,
-) -> Result<Prepared, DealError> {
-    let all: BTreeSet<CustodianId> = policy.structure().leaves().into_iter().cloned().collect();
+) -> Result<Prepared, KeySplitError> {
+    let all = policy.custodians();
     let sealable: BTreeSet<CustodianId> = sessions.keys().cloned().collect();
     if !policy.satisfied_by(&all.intersection(&sealable).cloned().collect()) {
         let missing = all.difference(&sealable).cloned().collect();
-        return Err(DealError::TooFewSessions { missing });
+        return Err(KeySplitError::TooFewSessions { missing });
     }
     let key = DataKey::generate(rng);
     let mut key_id = [0; KeyId::LEN];
@@ -156,7 +138,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
     let given: Vec<_> = shares.iter().map(|(id, share)| (id.clone(), share)).collect();
     let again = sharing::combine(policy.structure(), &given)?;
     if !bool::from(again.ct_eq(&key)) {
-        return Err(DealError::SelfCheck);
+        return Err(KeySplitError::SelfCheck);
     }
     if planted("dealings-mixed") {
         let mut other = sharing::split(policy.structure(), &DataKey::generate(rng), rng)?;
@@ -194,18 +176,14 @@ pub fn prepare<R: CryptoRng + ?Sized>(
 }
 
 impl Prepared {
-    /// The dealing.
     pub fn key(&self) -> KeyRef {
         KeyRef { chat: self.intent.chat, key_id: self.intent.key_id }
     }
-    /// What must commit first.
+    /// Returns the intent to propose.
     pub fn command(&self) -> Command {
         Command::EpochIntent(self.intent.clone())
     }
-    /// The opening, when `reply` says that exactly this intent is committed.
-    ///
-    /// # Errors
-    /// [`NotCommitted`]; the data key is gone with `self`.
+    /// Starts the opening if `reply` confirms this intent. Otherwise the data key is dropped.
     pub fn committed(
         self,
         reply: &Reply,
@@ -219,40 +197,27 @@ impl Prepared {
             other => return Err(NotCommitted::Refused(other.clone())),
         }
         let key = self.key();
+        let EpochIntent { chat, epoch, key_id, expires_ms, .. } = self.intent;
         let pending = self.intent.leaves.into_iter().map(|leaf| {
-            let (session, item) = leaf.sealed.map_or((None, None), |s| {
-                let item = SealedItem {
-                    chat: key.chat,
-                    epoch: self.intent.epoch,
-                    key_id: key.key_id,
-                    policy: self.intent.policy,
-                    commitment: leaf.commitment,
-                    sealed: s.bytes,
-                    expires_ms: self.intent.expires_ms,
-                };
-                (Some(s.session), Some(item))
+            let share = leaf.sealed.map(|s| {
+                let (policy, commitment, sealed) = (policy.id(), leaf.commitment, s.bytes);
+                (
+                    s.session,
+                    SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms },
+                )
             });
-            (leaf.custodian, Leaf::new(session, item, now))
+            (leaf.custodian, Leaf::new(share, LeafState::Expired, now))
         });
-        Ok(Opening::new(
-            key,
-            self.intent.epoch,
-            pending.collect(),
-            policy,
-            margins,
-            Some(self.key),
-            now,
-        ))
+        let leaves = pending.collect();
+        Ok(Opening::new(key, epoch, leaves, policy, margins, Some(self.key), now))
     }
 }
 
 /// Why an intent was not committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotCommitted {
-    /// Another dealing stands there.
-    #[error("the chat's epoch has moved on: {0:?}")]
+    #[error("the chat's epoch has changed: {0:?}")]
     Conflict(Conflict),
-    /// Refused for good.
     #[error("the shard refused the intent: {0:?}")]
     Refused(Reply),
 }
@@ -260,10 +225,9 @@ pub enum NotCommitted {
 /// What the leader must do next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send this share. At-least-once: stores are write-once per key id.
+    /// Send this share. Resending is safe, because custodians store each key id only once.
     Send {
         custodian: CustodianId,
-        /// The committed session it is sealed under.
         session: SessionId,
         item: SealedItem,
     },
@@ -272,61 +236,46 @@ pub enum Effect {
     Finished(End),
 }
 
-/// How an opening ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Records may be written under it. [`Opening::into_key`] has the key for a lease, if this leader dealt it.
-    Opened {
-        /// With less than the write margin.
-        thin: bool,
-    },
-    /// It will never open.
+    /// The epoch accepts writes. [`Opening::into_key`] returns its key.
+    Opened { under_replicated: bool },
+    /// The epoch will never open. Lists how each custodian had answered.
     Abandoned {
-        /// Who had acknowledged when it was given up.
         acked: Vec<CustodianId>,
-        /// Who refused, and what it said.
         refused: Vec<(CustodianId, StoreOutcome)>,
-        /// Who did not answer.
         silent: Vec<CustodianId>,
     },
-    /// Someone else decided it, or this node leads no more: look at the state.
+    /// Another leader decided, or this node lost leadership. Read the state again.
     Superseded,
 }
 
 struct Leaf {
-    session: Option<SessionId>,
-    item: Option<SealedItem>,
+    share: Option<(SessionId, SealedItem)>,
     state: LeafState,
     resend_at: Option<Mono>,
     wait: Mono,
-    sent: bool,
 }
 
 impl Leaf {
-    fn new(session: Option<SessionId>, item: Option<SealedItem>, now: Mono) -> Self {
-        let pending = item.is_some();
-        Self {
-            session,
-            state: if pending { LeafState::Pending } else { LeafState::Expired },
-            resend_at: pending.then_some(now),
-            item,
-            wait: RESEND_MS_MIN,
-            sent: false,
-        }
+    /// The leaf is pending if it has a share to send, and in state `otherwise` if not.
+    fn new(share: Option<(SessionId, SealedItem)>, otherwise: LeafState, now: Mono) -> Self {
+        let state = if share.is_some() { LeafState::Pending } else { otherwise };
+        Self { resend_at: share.is_some().then_some(now), share, state, wait: RESEND_MS_MIN }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Collecting,
-    /// An `EpochAcks` is proposed that should open it.
+    /// Waits for the reply to the `EpochAcks` that should open the epoch.
     Deciding,
-    /// An `Abandon` is proposed.
+    /// Waits for the reply to `Abandon`.
     Abandoning,
     Over,
 }
 
-/// A running opening. Handlers note what happened; [`Opening::take_effects`] drains what follows.
+/// An opening in progress. Call the `on_*` handlers, then [`Opening::take_effects`].
 pub struct Opening {
     key_ref: KeyRef,
     epoch: EpochNo,
@@ -335,7 +284,7 @@ pub struct Opening {
     margins: Margins,
     key: Option<DataKey>,
     started: Mono,
-    thin_wait_ms: Mono,
+    margin_wait_ms: Mono,
     phase: Phase,
     effects: Vec<Effect>,
 }
@@ -358,7 +307,7 @@ impl Opening {
             margins,
             key,
             started: now,
-            thin_wait_ms: THIN_WAIT_MS,
+            margin_wait_ms: MARGIN_WAIT_MS,
             phase: Phase::Collecting,
             effects: Vec::new(),
         };
@@ -366,10 +315,9 @@ impl Opening {
         opening
     }
 
-    /// A new leader takes over an intent it found. It delivers what is in the
-    /// outbox; the data key stays unknown to it.
+    /// Takes over another leader's intent and delivers the shares in the outbox.
     ///
-    /// `None` when `policy` is not the one the intent was dealt under.
+    /// Returns `None` if `policy` is not the intent's policy.
     pub fn resume(
         intent: PendingIntent,
         policy: Policy,
@@ -379,67 +327,56 @@ impl Opening {
         if policy.id() != intent.row.policy {
             return None;
         }
-        let mut undelivered: BTreeMap<CustodianId, SealedItem> =
-            intent.undelivered.into_iter().map(|(custodian, _, item)| (custodian, item)).collect();
+        let mut undelivered = intent.undelivered;
         let leaf = |l: LeafRow| {
-            let mut leaf = Leaf::new(l.session, undelivered.remove(&l.custodian), now);
-            if leaf.item.is_none() {
-                leaf.state = l.state;
-            }
+            let leaf = Leaf::new(undelivered.remove(&l.custodian), l.state, now);
             (l.custodian, leaf)
         };
         let leaves = intent.row.leaves.into_iter().map(leaf).collect();
         Some(Self::new(intent.key, intent.epoch, leaves, policy, margins, None, now))
     }
 
-    /// Waits another time for the margin than [`THIN_WAIT_MS`]; at most [`OPENING_MS_MAX`].
-    pub fn set_thin_wait(&mut self, ms: Mono) {
-        self.thin_wait_ms = ms.min(OPENING_MS_MAX);
+    /// Overrides [`MARGIN_WAIT_MS`], up to [`OPENING_MS_MAX`].
+    pub fn set_margin_wait(&mut self, ms: Mono) {
+        self.margin_wait_ms = ms.min(OPENING_MS_MAX);
     }
 
-    /// The dealing.
     pub fn key(&self) -> KeyRef {
         self.key_ref
     }
-    /// The epoch it opens.
     pub fn epoch(&self) -> EpochNo {
         self.epoch
     }
-    /// The policy it is dealt under.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
-    /// The data key, for a lease, if this leader dealt it. Only sensible after [`End::Opened`].
+    /// Returns the data key if this leader generated it. Call it after [`End::Opened`].
     pub fn into_key(self) -> Option<DataKey> {
         self.key
     }
-    /// What to do now; empty when there is nothing but to wait for [`Opening::next_timeout`].
+    /// Drains the pending effects. If there are none, wait for [`Opening::next_timeout`].
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
-    /// Whether it has ended.
     pub fn is_over(&self) -> bool {
         self.phase == Phase::Over
     }
 
-    /// When [`Opening::on_timeout`] wants to be called at the latest.
+    /// Returns the deadline for the next [`Opening::on_timeout`].
     pub fn next_timeout(&self) -> Option<Mono> {
         if self.phase != Phase::Collecting {
             return None;
         }
         let resend = self.leaves.values().filter_map(|l| l.resend_at).min();
         let give_up = self.started + OPENING_MS_MAX;
-        let thin = self.started + self.thin_wait_ms;
-        let thin = (self.can_wait_for_thin()).then_some(thin);
-        [resend, thin, Some(give_up)].into_iter().flatten().min()
+        let open = self.may_open_under_replicated().then_some(self.started + self.margin_wait_ms);
+        [resend, open, Some(give_up)].into_iter().flatten().min()
     }
 
-    /// Time has passed.
     pub fn on_timeout(&mut self, now: Mono) {
         self.step(now);
     }
 
-    /// A custodian answered about its share.
     pub fn on_outcome(&mut self, now: Mono, custodian: &CustodianId, outcome: StoreOutcome) {
         let Some(leaf) = self.leaves.get_mut(custodian) else {
             return;
@@ -448,14 +385,11 @@ impl Opening {
             return;
         }
         leaf.resend_at = None;
-        leaf.state = match outcome {
-            StoreOutcome::Stored | StoreOutcome::AlreadyStored => LeafState::Acked,
-            refused => LeafState::Refused(refused),
-        };
+        leaf.state = outcome.into();
         self.step(now);
     }
 
-    /// A send came back without an answer, or the custodian was busy: try again later.
+    /// Schedules a retry after a send timed out or the custodian was busy.
     pub fn on_failed(&mut self, now: Mono, custodian: &CustodianId) {
         if let Some(leaf) = self.leaves.get_mut(custodian)
             && leaf.state == LeafState::Pending
@@ -466,20 +400,21 @@ impl Opening {
         self.step(now);
     }
 
-    /// The shard answered what was proposed.
+    /// Handles the shard's reply to an [`Effect::Propose`].
     pub fn on_reply(&mut self, now: Mono, reply: &Reply) {
         let state = match (self.phase, reply) {
             (Phase::Deciding, Reply::Acks(states)) => states.first().copied(),
             (Phase::Abandoning, Reply::Done) => Some(DealingState::Abandoned),
             (Phase::Collecting | Phase::Over, _) => return,
-            // Conflict on abandoning: it was opened after all, by whom the state tells.
+            // A conflict on `Abandon` means that the epoch was opened after all.
             _ => None,
         };
         match state {
-            Some(DealingState::Open { thin }) => self.finish(End::Opened { thin }),
+            Some(DealingState::Open { under_replicated }) => {
+                self.finish(End::Opened { under_replicated })
+            }
             Some(DealingState::Abandoned) if self.phase == Phase::Abandoning => {
-                let end = self.abandoned();
-                self.finish(end);
+                self.finish(self.abandoned());
             }
             Some(DealingState::Intent) => {
                 self.phase = Phase::Collecting;
@@ -489,23 +424,16 @@ impl Opening {
         }
     }
 
-    /// A proposal was not answered, or this node leads no more. The next leader
-    /// finds the intent, whatever became of the proposal.
+    /// Stops after a lost proposal or lost leadership. The next leader resumes a pending intent.
     pub fn on_deposed(&mut self) {
         if self.phase != Phase::Over {
             self.finish(End::Superseded);
         }
     }
 
-    /// What is known so far, as an acknowledgement command; for delivery that
-    /// goes on after the opening ended.
     fn ack(&self, waited: bool) -> EpochAck {
-        let mut ack = EpochAck {
-            key: self.key_ref,
-            acked: self.acked().into_iter().collect(),
-            lost: Vec::new(),
-            waited,
-        };
+        let acked = self.acked().into_iter().collect();
+        let mut ack = EpochAck { key: self.key_ref, acked, lost: Vec::new(), waited };
         for (custodian, leaf) in &self.leaves {
             if let LeafState::Refused(outcome) = leaf.state {
                 ack.lost.push((custodian.clone(), outcome));
@@ -523,19 +451,18 @@ impl Opening {
         self.leaves.values().all(|l| l.state != LeafState::Pending)
     }
 
-    fn can_wait_for_thin(&self) -> bool {
+    fn may_open_under_replicated(&self) -> bool {
         !self.margins.require_margin && self.policy.satisfied_by(&self.acked())
     }
 
-    /// Decides what follows from the present state.
     fn step(&mut self, now: Mono) {
         if self.phase != Phase::Collecting {
             return;
         }
         let margin = self.policy.margin_of(&self.acked());
         let full = margin.is_some_and(|m| m >= usize::from(self.margins.write_margin));
-        let waited = self.settled() || now >= self.started + self.thin_wait_ms;
-        if full || (waited && self.can_wait_for_thin()) {
+        let waited = self.settled() || now >= self.started + self.margin_wait_ms;
+        if full || (waited && self.may_open_under_replicated()) {
             self.phase = Phase::Deciding;
             let acks = vec![self.ack(waited)];
             self.effects.push(Effect::Propose(Command::EpochAcks(acks)));
@@ -547,32 +474,21 @@ impl Opening {
             return;
         }
         for (custodian, leaf) in &mut self.leaves {
-            let (Some(session), Some(item)) = (leaf.session, &leaf.item) else {
-                continue;
-            };
-            if leaf.resend_at.is_some_and(|at| at <= now) {
-                leaf.resend_at = None;
-                leaf.sent = true;
-                self.effects.push(Effect::Send {
-                    custodian: custodian.clone(),
-                    session,
-                    item: item.clone(),
-                });
+            let Some((session, item)) = &leaf.share else { continue };
+            if leaf.resend_at.take_if(|at| *at <= now).is_some() {
+                let (custodian, item) = (custodian.clone(), item.clone());
+                self.effects.push(Effect::Send { custodian, session: *session, item });
             }
         }
     }
 
     fn abandoned(&self) -> End {
-        let mut refused = Vec::new();
-        let mut silent = Vec::new();
-        for (custodian, leaf) in &self.leaves {
-            match leaf.state {
-                LeafState::Acked => {}
-                LeafState::Refused(outcome) => refused.push((custodian.clone(), outcome)),
-                LeafState::Pending | LeafState::Expired => silent.push(custodian.clone()),
-            }
-        }
-        End::Abandoned { acked: self.acked().into_iter().collect(), refused, silent }
+        let EpochAck { acked, lost: refused, .. } = self.ack(true);
+        let silent = self
+            .leaves
+            .iter()
+            .filter(|(_, l)| matches!(l.state, LeafState::Pending | LeafState::Expired));
+        End::Abandoned { acked, refused, silent: silent.map(|(id, _)| id.clone()).collect() }
     }
 
     fn finish(&mut self, end: End) {

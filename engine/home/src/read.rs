@@ -1,46 +1,42 @@
-//! Reading a shard's applied state.
+//! Queries on a shard's applied state.
 //!
-//! Whoever serves from these has made sure first (by ReadIndex) that the state is recent enough.
+//! For a linearizable read, the caller must run ReadIndex first. Errors mean that the store failed
+//! or is damaged.
 
-use super::command::EpochIntent;
-use super::messages::lookup_key;
-use super::rows::{
-    self, ChatRow, DealingRow, DeletionRow, EpochRow, IdempotencyRow, LeafState, Meta, OutboxRow,
-    PolicyRow, RecordRow, ServiceRow, table,
+use crate::limits::{SERVICES_MAX, STATEMENTS_BYTES_MAX};
+use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
+use crate::rows::{
+    self, ChatRow, DealingRow, DeletionRow, EpochRow, IdempotencyRow, KvResult, LeafState, Meta,
+    OutboxRow, PolicyRow, RecordRow, ServiceRow, missing, table, tail,
 };
-use super::{SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{Invite, Member};
 use quorate_core::planted::forgotten;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::kv::{KvError, KvRead, Row};
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, PublicKey, ServiceId,
-    SessionId, StatementHash,
+    AccountId, BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, PublicKey,
+    ServiceId, SessionId, StatementHash,
 };
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem};
+use std::collections::BTreeMap;
 
-/// Most policies read at once.
 const POLICIES_READ_MAX: usize = 4096;
-/// Most statements read at once.
 const STATEMENTS_MAX: usize = 1024;
 
-/// A dealing that is committed and not yet open: what a new leader completes or
-/// abandons. Exists only as read from applied state.
+/// A committed intent whose epoch has not opened. A new leader completes or abandons it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingIntent {
     pub(super) key: KeyRef,
     pub(super) epoch: EpochNo,
     pub(super) row: EpochRow,
-    pub(super) undelivered: Vec<(CustodianId, SessionId, SealedItem)>,
+    pub(super) undelivered: BTreeMap<CustodianId, (SessionId, SealedItem)>,
 }
 
 impl PendingIntent {
-    /// The dealing.
     pub fn key(&self) -> KeyRef {
         self.key
     }
-    /// The policy it was dealt under.
     pub fn policy(&self) -> PolicyId {
         self.row.policy
     }
@@ -50,30 +46,20 @@ impl PendingIntent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutboxItem {
     pub custodian: CustodianId,
-    /// Sealed under which session.
     pub session: SessionId,
-    /// What is sent.
     pub item: SealedItem,
 }
 
-/// The shard's own row.
-///
-/// # Errors
-/// [`KvError`], as all functions here.
-pub fn meta(kv: &dyn KvRead) -> Result<Meta, KvError> {
+pub fn meta(kv: &dyn KvRead) -> KvResult<Meta> {
     Ok(rows::get(kv, &[table::META])?.unwrap_or_default())
 }
 
-/// The policy new epochs are dealt under.
-pub fn current_policy(kv: &dyn KvRead) -> Result<Option<(Policy, Margins)>, KvError> {
-    match meta(kv)?.policy {
-        Some(id) => policy(kv, &id),
-        None => Ok(None),
-    }
+/// Returns the policy for new epochs.
+pub fn current_policy(kv: &dyn KvRead) -> KvResult<Option<(Policy, Margins)>> {
+    meta(kv)?.policy.map_or(Ok(None), |id| policy(kv, &id))
 }
 
-/// A policy by id.
-pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> Result<Option<(Policy, Margins)>, KvError> {
+pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> KvResult<Option<(Policy, Margins)>> {
     let Some(row) = rows::get::<PolicyRow>(kv, &rows::key(table::POLICY, &[&id.0]))? else {
         return Ok(None);
     };
@@ -82,7 +68,7 @@ pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> Result<Option<(Policy, Margins)
     Ok(Some((policy, row.margins)))
 }
 
-pub fn chat(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<ChatRow>, KvError> {
+pub fn chat(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<ChatRow>> {
     rows::get(kv, &rows::chat_key(chat))
 }
 
@@ -92,42 +78,30 @@ pub fn members(
     chat: &ChatId,
     after: Option<&AccountId>,
     limit: usize,
-) -> Result<Vec<(AccountId, Member)>, KvError> {
+) -> KvResult<Vec<(AccountId, Member)>> {
     let prefix = rows::key(table::MEMBER, &[&chat.0]);
-    let found = scan_after(kv, &prefix, after.map(|a| &a.0[..]), limit)?;
-    found
-        .into_iter()
-        .map(|(key, value)| {
-            let account = AccountId(tail(&key, prefix.len())?);
-            Ok((account, rows::decode(&key, &value)?))
-        })
-        .collect()
+    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, value| {
+        Ok((AccountId(tail(key, prefix.len())?), rows::decode(key, value)?))
+    })
 }
 
-/// Where an account stands in a chat, if it is a member.
-pub fn member(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-) -> Result<Option<Member>, KvError> {
+pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<Option<Member>> {
     rows::get(kv, &rows::member_key(chat, account))
 }
 
-/// An invite to a chat, if it was not revoked or used up. It may have run out.
-pub fn invite(kv: &dyn KvRead, chat: &ChatId, key: &PublicKey) -> Result<Option<Invite>, KvError> {
+/// Returns an invite that is neither revoked nor used up. It may have expired.
+pub fn invite(kv: &dyn KvRead, chat: &ChatId, key: &PublicKey) -> KvResult<Option<Invite>> {
     rows::get(kv, &rows::invite_key(chat, key))
 }
 
-/// A service's key, ended or not.
-pub fn service(kv: &dyn KvRead, id: &ServiceId) -> Result<Option<ServiceRow>, KvError> {
+/// Returns a service credential, which may be revoked.
+pub fn service(kv: &dyn KvRead, id: &ServiceId) -> KvResult<Option<ServiceRow>> {
     rows::get(kv, &rows::service_key(id))
 }
 
-/// All keys of services, ended ones too, in order of id.
-pub fn services(kv: &dyn KvRead) -> Result<Vec<ServiceRow>, KvError> {
-    let found = kv.scan(&[table::SERVICE], &[table::SERVICE + 1], SERVICES_MAX, false)?;
-    let rows = found.iter().map(|(key, value)| rows::decode(key, value));
-    rows.collect()
+/// All service credentials in order of id, including revoked ones.
+pub fn services(kv: &dyn KvRead) -> KvResult<Vec<ServiceRow>> {
+    rows::scan(kv, &[table::SERVICE], None, SERVICES_MAX, rows::decode)
 }
 
 /// Chats that an account is a member of, in order of id, after `after`.
@@ -136,22 +110,16 @@ pub fn chats_of(
     account: &AccountId,
     after: Option<&ChatId>,
     limit: usize,
-) -> Result<Vec<(ChatId, ChatRow)>, KvError> {
+) -> KvResult<Vec<(ChatId, ChatRow)>> {
     let prefix = rows::key(table::ACCOUNT, &[&account.0]);
-    let found = scan_after(kv, &prefix, after.map(|c| &c.0[..]), limit)?;
-    found
-        .into_iter()
-        .map(|(key, _)| {
-            let id = ChatId(tail(&key, prefix.len())?);
-            let row = chat(kv, &id)?;
-            let row = row.ok_or_else(|| KvError(format!("chat {id} of a member is gone")))?;
-            Ok((id, row))
-        })
-        .collect()
+    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
+        let id = ChatId(tail(key, prefix.len())?);
+        Ok((id, chat(kv, &id)?.ok_or_else(|| missing("row", &id))?))
+    })
 }
 
 /// Statements of a chat's chain from number `from` on, in order, up to [`STATEMENTS_BYTES_MAX`].
-pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> Result<Vec<Envelope>, KvError> {
+pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Vec<Envelope>> {
     let prefix = rows::key(table::STATEMENT, &[&chat.0]);
     let start = rows::statement_key(chat, from);
     let (mut out, mut bytes) = (Vec::new(), 0);
@@ -165,50 +133,26 @@ pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> Result<Vec<Envel
     Ok(out)
 }
 
-fn scan_after(
-    kv: &dyn KvRead,
-    prefix: &[u8],
-    after: Option<&[u8]>,
-    limit: usize,
-) -> Result<Vec<Row>, KvError> {
-    let mut from = prefix.to_vec();
-    if let Some(after) = after {
-        from.extend_from_slice(after);
-        from.push(0);
-    }
-    kv.scan(&from, &rows::prefix_end(prefix), limit, false)
-}
-
 /// Chats in order of id, after `after`.
 pub fn chats(
     kv: &dyn KvRead,
     after: Option<&ChatId>,
     limit: usize,
-) -> Result<Vec<(ChatId, ChatRow)>, KvError> {
-    let mut from = after.map_or_else(|| vec![table::CHAT], rows::chat_key);
-    if after.is_some() {
-        from.push(0);
-    }
-    let rows = kv.scan(&from, &[table::CHAT + 1], limit, false)?;
-    rows.into_iter()
-        .map(|(key, value)| Ok((ChatId(tail(&key, 1)?), rows::decode(&key, &value)?)))
-        .collect()
+) -> KvResult<Vec<(ChatId, ChatRow)>> {
+    rows::scan(kv, &[table::CHAT], after.map(|id| &id.0[..]), limit, |key, value| {
+        Ok((ChatId(tail(key, 1)?), rows::decode(key, value)?))
+    })
 }
 
-pub fn record(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    message: MessageId,
-) -> Result<Option<RecordRow>, KvError> {
+pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Option<RecordRow>> {
     rows::get(kv, &rows::record_key(chat, message))
 }
 
-/// A deletion that was recorded.
 pub fn deletion(
     kv: &dyn KvRead,
     chat: &ChatId,
     id: &StatementHash,
-) -> Result<Option<DeletionRow>, KvError> {
+) -> KvResult<Option<DeletionRow>> {
     rows::get(kv, &rows::deletion_key(chat, id))
 }
 
@@ -218,50 +162,43 @@ pub fn page(
     chat: &ChatId,
     from: MessageId,
     limit: usize,
-) -> Result<Vec<(MessageId, RecordRow)>, KvError> {
+) -> KvResult<Vec<(MessageId, RecordRow)>> {
     let end = rows::prefix_end(&rows::key(table::RECORD, &[&chat.0]));
     let rows = kv.scan(&rows::record_key(chat, from), &end, limit, false)?;
-    rows.into_iter()
-        .map(|(key, value)| {
-            let id = MessageId::from_be_bytes(tail(&key, 33)?);
-            Ok((id, rows::decode(&key, &value)?))
-        })
-        .collect()
+    rows.iter().map(|(k, v)| Ok((u64::from_be_bytes(tail(k, 33)?), rows::decode(k, v)?))).collect()
 }
 
-/// One epoch's dealing.
-pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> Result<Option<EpochRow>, KvError> {
+pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<EpochRow>> {
     rows::get(kv, &rows::epoch_key(chat, epoch))
 }
 
-/// What a key id was used for.
-pub fn dealing(kv: &dyn KvRead, key_id: &KeyId) -> Result<Option<DealingRow>, KvError> {
-    rows::get(kv, &rows::key(table::DEALING, &[&key_id.0]))
+pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<DealingRow>> {
+    rows::get(kv, &rows::key(table::KEY_SPLIT, &[&key_id.0]))
 }
 
-/// The dealing behind a key id with its epoch, unless abandoned.
-pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> Result<Option<(EpochNo, EpochRow)>, KvError> {
-    match dealing(kv, &key.key_id)? {
+/// Returns the epoch that uses a key. An abandoned key has none: its epoch number is reused.
+pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> KvResult<Option<(EpochNo, EpochRow)>> {
+    match key_split(kv, &key.key_id)? {
         Some(d) if d.chat == key.chat && d.abandoned_ms.is_none() => {
-            Ok(epoch(kv, &d.chat, d.epoch)?.map(|row| (d.epoch, row)))
+            let row = epoch(kv, &d.chat, d.epoch)?.filter(|row| row.key_id == key.key_id);
+            Ok(Some((d.epoch, row.ok_or_else(|| missing("epoch", &d.chat))?)))
         }
         _ => Ok(None),
     }
 }
 
-/// The first result under an idempotency key, whether or not expired.
+/// Returns the original result for an idempotency key, even if it has expired.
 pub fn first_result(
     kv: &dyn KvRead,
     chat: &ChatId,
     device: &str,
     idempotency: &str,
-) -> Result<Option<IdempotencyRow>, KvError> {
-    let row: Option<IdempotencyRow> = rows::get(kv, &lookup_key(chat, device, idempotency))?;
+) -> KvResult<Option<IdempotencyRow>> {
+    let row = rows::get::<IdempotencyRow>(kv, &rows::idempotency_key(chat, device, idempotency))?;
     Ok(row.filter(|row| !forgotten(row.at_ms)))
 }
 
-/// One committed session.
-pub fn session(kv: &dyn KvRead, id: &SessionId) -> Result<Option<SealSession>, KvError> {
+pub fn session(kv: &dyn KvRead, id: &SessionId) -> KvResult<Option<SealSession>> {
     rows::get(kv, &rows::key(table::SESSION, &[&id.0]))
 }
 
@@ -270,158 +207,166 @@ pub fn pending_intents(
     kv: &dyn KvRead,
     after: Option<&ChatId>,
     limit: usize,
-) -> Result<Vec<PendingIntent>, KvError> {
-    let mut from = vec![table::INTENT];
-    if let Some(after) = after {
-        from.extend_from_slice(&after.0);
-        from.push(0);
-    }
-    let mut out = Vec::new();
-    for (key, _) in kv.scan(&from, &[table::INTENT + 1], limit, false)? {
-        out.extend(pending_intent(kv, &ChatId(tail(&key, 1)?))?);
-    }
-    Ok(out)
+) -> KvResult<Vec<PendingIntent>> {
+    let found = rows::scan(kv, &[table::INTENT], after.map(|id| &id.0[..]), limit, |key, _| {
+        pending_intent(kv, &ChatId(tail(key, 1)?))
+    })?;
+    Ok(found.into_iter().flatten().collect())
 }
 
-/// The pending intent of one chat.
-pub fn pending_intent(kv: &dyn KvRead, id: &ChatId) -> Result<Option<PendingIntent>, KvError> {
+pub fn pending_intent(kv: &dyn KvRead, id: &ChatId) -> KvResult<Option<PendingIntent>> {
     let Some((epoch_no, key_id)) = chat(kv, id)?.and_then(|c| c.intent) else {
         return Ok(None);
     };
     let row = epoch(kv, id, epoch_no)?
         .filter(|r| r.key_id == key_id)
-        .ok_or_else(|| KvError(format!("the intent of chat {id} is gone")))?;
-    let mut undelivered = Vec::new();
+        .ok_or_else(|| missing("intent", id))?;
+    let mut undelivered = BTreeMap::new();
     for leaf in row.leaves.iter().filter(|l| l.state == LeafState::Pending) {
         let Some(session) = leaf.session else {
             continue;
         };
         let key = rows::outbox_key(&leaf.custodian, &session, &key_id);
         if let Some(row) = rows::get::<OutboxRow>(kv, &key)? {
-            undelivered.push((leaf.custodian.clone(), session, item(row, key_id)));
+            undelivered.insert(leaf.custodian.clone(), (session, item(row, key_id)));
         }
     }
     let key = KeyRef { chat: *id, key_id };
     Ok(Some(PendingIntent { key, epoch: epoch_no, row, undelivered }))
 }
 
-/// Undelivered shares for one custodian, oldest session first within the order of
-/// ids, from `after` on.
+/// Undelivered shares for one custodian, in order of session and key id, after `after`.
 pub fn outbox(
     kv: &dyn KvRead,
     custodian: &CustodianId,
     after: Option<(SessionId, KeyId)>,
     limit: usize,
-) -> Result<Vec<OutboxItem>, KvError> {
+) -> KvResult<Vec<OutboxItem>> {
     let prefix = rows::key(table::OUTBOX, &[custodian.as_str().as_bytes(), &[0]]);
-    let from = match after {
-        Some((session, key_id)) => {
-            let mut key = rows::outbox_key(custodian, &session, &key_id);
-            key.push(0);
-            key
-        }
-        None => prefix.clone(),
-    };
-    let rows = kv.scan(&from, &rows::prefix_end(&prefix), limit, false)?;
-    rows.into_iter()
-        .map(|(key, value)| {
-            let ids: [u8; 32] = tail(&key, prefix.len())?;
-            let (session, key_id) = ids.split_at(16);
-            let row: OutboxRow = rows::decode(&key, &value)?;
-            let key_id = KeyId(tail(key_id, 0)?);
-            Ok(OutboxItem {
-                custodian: custodian.clone(),
-                session: SessionId(tail(session, 0)?),
-                item: item(row, key_id),
-            })
-        })
-        .collect()
+    let after = after.map(|(session, key_id)| [session.0, key_id.0].concat());
+    rows::scan(kv, &prefix, after.as_deref(), limit, |key, value| {
+        let session = SessionId(rows::field(key, prefix.len())?);
+        let key_id = KeyId(tail(key, prefix.len() + SessionId::LEN)?);
+        let item = item(rows::decode(key, value)?, key_id);
+        Ok(OutboxItem { custodian: custodian.clone(), session, item })
+    })
 }
 
 /// Abandonments one custodian has not confirmed.
-pub fn abandoned(
-    kv: &dyn KvRead,
-    custodian: &CustodianId,
-    limit: usize,
-) -> Result<Vec<KeyRef>, KvError> {
+pub fn abandoned(kv: &dyn KvRead, custodian: &CustodianId, limit: usize) -> KvResult<Vec<KeyRef>> {
     let prefix = rows::key(table::ABANDONED, &[custodian.as_str().as_bytes(), &[0]]);
-    let rows = kv.scan(&prefix, &rows::prefix_end(&prefix), limit, false)?;
-    rows.into_iter()
-        .map(|(key, value)| {
-            Ok(KeyRef { chat: ChatId(tail(&value, 0)?), key_id: KeyId(tail(&key, prefix.len())?) })
-        })
-        .collect()
+    rows::scan(kv, &prefix, None, limit, |key, value| {
+        Ok(KeyRef { chat: ChatId(tail(value, 0)?), key_id: KeyId(tail(key, prefix.len())?) })
+    })
 }
 
-/// Opened epochs with less than their margin, in order of chat.
-pub fn thin_epochs(kv: &dyn KvRead, limit: usize) -> Result<Vec<(ChatId, EpochNo)>, KvError> {
-    let rows = kv.scan(&[table::THIN], &[table::THIN + 1], limit, false)?;
-    rows.into_iter()
-        .map(|(key, _)| {
-            let chat = key.get(1..33).ok_or_else(|| cut(&key))?;
-            Ok((ChatId(tail(chat, 0)?), EpochNo::from_be_bytes(tail(&key, 33)?)))
-        })
-        .collect()
+pub fn under_replicated_epochs(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(ChatId, EpochNo)>> {
+    rows::scan(kv, &[table::UNDER_REPLICATED], None, limit, |key, _| {
+        Ok((ChatId(rows::field(key, 1)?), EpochNo::from_be_bytes(tail(key, 33)?)))
+    })
 }
 
 /// Journalled receipts, oldest first.
-pub fn receipts(kv: &dyn KvRead, limit: usize) -> Result<Vec<Receipt>, KvError> {
-    let rows = kv.scan(&[table::RECEIPT], &[table::RECEIPT + 1], limit, false)?;
-    rows.iter().map(|(k, v)| rows::decode(k, v)).collect()
+pub fn receipts(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<Receipt>> {
+    rows::scan(kv, &[table::RECEIPT], None, limit, rows::decode)
 }
 
-/// Journalled receipts behind `after`, oldest first, and the place of the last one; `after` is such a
-/// place, or empty.
+/// Returns a page of receipts and the cursor for the next one. The first cursor is empty.
 pub fn receipts_after(
     kv: &dyn KvRead,
     after: &[u8],
     limit: usize,
-) -> Result<(Vec<Receipt>, Option<Vec<u8>>), KvError> {
-    let mut from = rows::key(table::RECEIPT, &[after]);
-    // Nothing stands under a place with a zero byte more: it is the next one there could be.
-    from.push(0);
-    let rows = kv.scan(&from, &[table::RECEIPT + 1], limit, false)?;
-    let last = rows.last().map(|(key, _)| key[1..].to_vec());
-    let receipts: Result<Vec<_>, _> = rows.iter().map(|(k, v)| rows::decode(k, v)).collect();
-    Ok((receipts?, last))
+) -> KvResult<(Vec<Receipt>, Option<Vec<u8>>)> {
+    let mut last = None;
+    let receipts = rows::scan(kv, &[table::RECEIPT], Some(after), limit, |key, value| {
+        last = Some(key[1..].to_vec());
+        rows::decode(key, value)
+    })?;
+    Ok((receipts, last))
 }
 
-/// Every policy that epochs were or will be dealt under, by id.
-pub fn policies(kv: &dyn KvRead) -> Result<Vec<(PolicyId, PolicyRow)>, KvError> {
-    let rows = kv.scan(&[table::POLICY], &[table::POLICY + 1], POLICIES_READ_MAX, false)?;
-    let one = |(key, value): &Row| Ok((PolicyId(tail(key, 1)?), rows::decode(key, value)?));
-    rows.iter().map(one).collect()
-}
-
-/// Whether an intent with these bytes is what stands committed; for tests and dumps.
-pub fn same_dealing(row: &EpochRow, intent: &EpochIntent) -> bool {
-    row.key_id == intent.key_id
-        && row.check == intent.check
-        && row.leaves.len() == intent.leaves.len()
-        && row
-            .leaves
-            .iter()
-            .zip(&intent.leaves)
-            .all(|(a, b)| a.custodian == b.custodian && a.commitment == b.commitment)
+/// Every policy that was ever set, in order of id.
+pub fn policies(kv: &dyn KvRead) -> KvResult<Vec<(PolicyId, PolicyRow)>> {
+    rows::scan(kv, &[table::POLICY], None, POLICIES_READ_MAX, |key, value| {
+        Ok((PolicyId(tail(key, 1)?), rows::decode(key, value)?))
+    })
 }
 
 fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
-    SealedItem {
-        chat: row.chat,
-        epoch: row.epoch,
-        key_id,
-        policy: row.policy,
-        commitment: row.commitment,
-        sealed: row.sealed,
-        expires_ms: row.expires_ms,
-    }
+    let OutboxRow { chat, epoch, policy, commitment, sealed, expires_ms } = row;
+    SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms }
 }
 
-fn tail<const N: usize>(bytes: &[u8], from: usize) -> Result<[u8; N], KvError> {
-    bytes.get(from..).and_then(|b| b.try_into().ok()).ok_or_else(|| cut(bytes))
+/// Returns an upload, which may have expired.
+pub fn upload(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
+    rows::get(kv, &rows::object_key(table::UPLOAD, of))
 }
 
-fn cut(key: &[u8]) -> KvError {
-    let table = key.first().copied().unwrap_or(0);
-    KvError(format!("a key or value of table {table:#04x} has the wrong length"))
+pub fn object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
+    rows::get(kv, &rows::object_key(table::OBJECT, of))
+}
+
+/// Returns an object's encrypted manifest.
+pub fn manifest(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<Vec<u8>>> {
+    kv.get(&rows::object_key(table::MANIFEST, of))
+}
+
+/// Finds an upload or object by its idempotency key.
+pub fn upload_id(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    device: &str,
+    idempotency: &str,
+) -> KvResult<Option<BlobId>> {
+    rows::get(kv, &rows::upload_key(chat, device, idempotency))
+}
+
+/// Objects of a chat in order of id, after `after`.
+pub fn objects(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    after: Option<&BlobId>,
+    limit: usize,
+) -> KvResult<Vec<(BlobId, ObjectRow)>> {
+    let prefix = rows::key(table::OBJECT, &[&chat.0]);
+    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, value| {
+        Ok((object_ref(key, 1)?.blob, rows::decode(key, value)?))
+    })
+}
+
+/// Index and tag of an upload's or object's chunks from `from` on.
+pub fn chunks(
+    kv: &dyn KvRead,
+    of: &ObjectRef,
+    from: u32,
+    limit: usize,
+) -> KvResult<Vec<(u32, [u8; 16])>> {
+    let end = rows::prefix_end(&rows::object_key(table::CHUNK, of));
+    let found = kv.scan(&rows::chunk_key(of, from), &end, limit, false)?;
+    found.iter().map(|(k, v)| chunk_ref(k, v).map(|chunk| (chunk.index, chunk.tag))).collect()
+}
+
+/// Returns the tag of a chunk's current version.
+pub fn tag(kv: &dyn KvRead, of: &ObjectRef, index: u32) -> KvResult<Option<[u8; 16]>> {
+    kv.get(&rows::chunk_key(of, index))?.map(|value| tail(&value, 0)).transpose()
+}
+
+/// All chunks that a node of this shard should have, in order, after `after`.
+pub fn chunks_after(
+    kv: &dyn KvRead,
+    after: Option<&ChunkRef>,
+    limit: usize,
+) -> KvResult<Vec<ChunkRef>> {
+    let after = after.map(|chunk| rows::chunk_key(&chunk.of, chunk.index));
+    rows::scan(kv, &[table::CHUNK], after.as_ref().map(|key| &key[1..]), limit, chunk_ref)
+}
+
+fn chunk_ref(key: &[u8], value: &[u8]) -> KvResult<ChunkRef> {
+    let index = u32::from_be_bytes(tail(key, 49)?);
+    Ok(ChunkRef { of: object_ref(key, 1)?, index, tag: tail(value, 0)? })
+}
+
+/// Reads the chat and object id at offset `at` of a key.
+pub(super) fn object_ref(key: &[u8], at: usize) -> KvResult<ObjectRef> {
+    Ok(ObjectRef { chat: ChatId(rows::field(key, at)?), blob: BlobId(rows::field(key, at + 32)?) })
 }

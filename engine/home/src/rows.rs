@@ -1,23 +1,25 @@
-//! A shard's key space: one ordered key space, the first byte names the table.
+//! The layout of a shard's ordered key space. A key's first byte names its table.
 //!
 //! Numbers in keys are big-endian so that they sort; names are followed by a
-//! zero byte, which no name contains. Values are [`codec`] bytes of the row types here.
+//! zero byte, which no name contains. Values are encoded with [`codec`]. Timestamps are in entry
+//! time (see [`crate::apply`]).
 
 use crate::objects::ObjectRef;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatHead, Invite, Member};
 use quorate_authz::service::ServiceKey;
-use quorate_core::crypto::message::RecordKind;
+use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
-use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, PublicKey, Revision,
-    ServiceId, SessionId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, KeyId, MessageId, PolicyId, PublicKey,
+    Revision, ServiceId, SessionId, StatementHash, WallMs, codec,
 };
 use quorate_protocol::peer::StoreOutcome;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub type KvResult<T> = Result<T, KvError>;
 
 /// Format version of every row.
 pub const ROW_VERSION: u8 = 1;
@@ -46,10 +48,10 @@ pub mod table {
     pub const IDEMPOTENCY_TIME: u8 = 0x0a;
     /// receipt time (8), custodian, 0, entry (8) → `Receipt`.
     pub const RECEIPT: u8 = 0x0b;
-    /// chat, epoch (4) of an opened epoch with less than its margin → nothing.
-    pub const THIN: u8 = 0x0c;
-    /// key id → [`DealingRow`](super::DealingRow): every dealing ever intended here.
-    pub const DEALING: u8 = 0x0d;
+    /// chat, epoch (4) of an under-replicated epoch → nothing.
+    pub const UNDER_REPLICATED: u8 = 0x0c;
+    /// key id → [`DealingRow`](super::DealingRow), kept for ever.
+    pub const KEY_SPLIT: u8 = 0x0d;
     /// custodian, 0, key id → chat: abandonments it has not confirmed.
     pub const ABANDONED: u8 = 0x0e;
     /// expiry (8), session id → nothing.
@@ -66,23 +68,23 @@ pub mod table {
     pub const UNDO: u8 = 0x14;
     /// chat, hash of a deletion statement → [`DeletionRow`](super::DeletionRow).
     pub const DELETION: u8 = 0x15;
-    /// chat → how many deletions of it wait.
+    /// chat → number of pending deletions.
     pub const DELETIONS: u8 = 0x16;
     /// service → [`ServiceRow`](super::ServiceRow).
     pub const SERVICE: u8 = 0x17;
     /// chat, blob → [`UploadRow`](crate::objects::UploadRow).
     pub const UPLOAD: u8 = 0x18;
-    /// chat, device length (1), device, idempotency key → blob: uploads, and objects for good.
+    /// chat, device length (1), device, idempotency key → blob of an upload or object.
     pub const UPLOAD_KEY: u8 = 0x19;
-    /// entry time (8) of its end, chat, blob → nothing: an upload, or chunks of one that ended.
+    /// expiry (8), chat, blob → nothing. Expiry 0 marks an ended upload whose chunk rows remain.
     pub const UPLOAD_TIME: u8 = 0x1a;
-    /// chat, blob, index (4) → tag (16), bare: a chunk of an upload or object.
+    /// chat, blob, index (4) → the chunk's raw tag (16).
     pub const CHUNK: u8 = 0x1b;
     /// chat, blob → [`ObjectRow`](crate::objects::ObjectRow).
     pub const OBJECT: u8 = 0x1c;
-    /// chat, blob → the object's sealed manifest, bare.
+    /// chat, blob → the object's encrypted manifest, raw.
     pub const MANIFEST: u8 = 0x1d;
-    /// chat → how many edits there were; chat, number of an edit (8) → [`EditRow`](crate::events::EditRow).
+    /// chat → number of edits; chat, edit number (8) → [`EditRow`](crate::events::EditRow).
     pub const EDIT: u8 = 0x40;
     /// receipt time (8), custodian, 0, entry (8) → nothing: a receipt without a proof.
     pub const UNPROVEN: u8 = 0x48;
@@ -90,102 +92,89 @@ pub mod table {
     pub const PROOF: u8 = 0x49;
     /// entry time (8), custodian, 0, size (8), entry (8) of a proof → nothing.
     pub const PROOF_TIME: u8 = 0x4a;
-    /// number (8) → [`SignedDisclosure`](crate::register::SignedDisclosure); shard 0 only.
+    /// number (8) → `SignedDisclosure`; shard 0 only.
     pub const DISCLOSURE: u8 = 0x43;
-    /// custodian → `DisclosureSeen`: how far its log has the register; shard 0 only.
+    /// custodian → `DisclosureSeen`, the newest register entry in its log; shard 0 only.
     pub const REGISTER_SEEN: u8 = 0x44;
 }
 
-/// The shard's own row.
+/// The shard's clock, policy and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     /// Entry time of the last command.
     pub time_ms: WallMs,
-    /// The policy new epochs are dealt under.
+    /// The policy for new epochs.
     pub policy: Option<PolicyId>,
     pub chats: u64,
     /// Records, profiles included.
     pub records: u64,
     /// Epochs opened so far.
     pub epochs: u64,
-    /// Epochs opened so far with less than their margin now.
-    pub thin: u64,
+    /// Epochs that currently have less than their write margin.
+    pub under_replicated: u64,
     /// Sealed shares not yet delivered.
     pub outbox: u64,
-    /// Undelivered shares given up, for ever refused or expired: lost margins.
+    /// Shares that were refused permanently or expired before delivery.
     pub lost: u64,
 }
 
-/// A policy epochs were or will be dealt under.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRow {
-    /// Canonical bytes.
     #[serde(with = "serde_bytes")]
     pub canonical: Vec<u8>,
-    /// Margins, as last set.
     pub margins: Margins,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatRow {
-    /// Where its chain of statements ends, and what that says of the chat itself.
+    /// The tip of the chat's chain, and the settings that follow from it.
     pub head: ChatHead,
-    /// Entry time of its creation.
     pub created_ms: WallMs,
     /// Id of its next record; 0 until the profile is written.
     pub next: MessageId,
-    /// The epoch records are written under.
+    /// The epoch that accepts writes.
     pub open: Option<OpenEpoch>,
     /// The last epoch that was opened.
     pub last: Option<(EpochNo, KeyId)>,
-    /// The dealing being opened.
+    /// The epoch that is being opened.
     pub intent: Option<(EpochNo, KeyId)>,
 }
 
-/// What a chat's newest statement changed, as it was before.
+/// The previous values of the rows that a chat's newest statement changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndoRow {
     pub head: ChatHead,
-    /// The member it changed.
     pub member: Option<(AccountId, Option<Member>)>,
-    /// The invite it changed.
     pub invite: Option<(PublicKey, Option<Invite>)>,
 }
 
-/// A deletion that was signed, and waits to be carried out.
+/// A pending deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionRow {
-    /// As it was signed; its mandate ends 24 hours after it was made.
+    /// Its mandate ends 24 hours after it was signed.
     pub statement: Envelope,
-    /// Entry time of its recording.
     pub at_ms: WallMs,
 }
 
-/// A service's key. The same in every shard.
+/// A service credential. Every shard has a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceRow {
-    /// As it was enrolled.
     pub key: ServiceKey,
-    /// Entry time.
     pub enrolled_ms: WallMs,
     /// The operator who enrolled it.
     pub by: String,
-    /// Entry time at which an operator ended it.
+    /// When an operator revoked it.
     pub ended_ms: Option<WallMs>,
 }
 
-/// The open epoch of a chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenEpoch {
     pub epoch: EpochNo,
-    /// Its dealing.
     pub key_id: KeyId,
-    /// Entry time of its opening.
     pub opened_ms: WallMs,
     /// Records sealed under it, edits included.
     pub records: u32,
-    /// Less than the write margin.
-    pub thin: bool,
+    pub under_replicated: bool,
 }
 
 /// A sealed record and its visible metadata.
@@ -194,44 +183,45 @@ pub struct RecordRow {
     pub kind: RecordKind,
     /// Revision, from 0.
     pub revision: Revision,
-    /// Entry time of the first write.
     pub sent_ms: WallMs,
-    /// Entry time of the last edit.
     pub edited_ms: Option<WallMs>,
     /// Device that wrote it first.
     pub device: String,
-    /// Epoch it is sealed under.
     pub epoch: EpochNo,
-    /// Dealing it is sealed under.
     pub key_id: KeyId,
-    /// Sealed content.
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
 }
 
-/// One dealing of one epoch.
+impl RecordRow {
+    /// Returns the associated data of the record's ciphertext.
+    pub fn binding(&self, deployment: DeploymentId, chat: ChatId, id: MessageId) -> RecordBinding {
+        let Self { revision, key_id, kind, .. } = *self;
+        RecordBinding { deployment, chat, message: id, revision, key_id, kind }
+    }
+}
+
+/// Record 0 is the chat's profile.
+pub fn record_kind(id: MessageId) -> RecordKind {
+    if id == 0 { RecordKind::Profile } else { RecordKind::Message }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochRow {
-    /// The dealing.
     pub key_id: KeyId,
-    /// Policy it was dealt under.
     pub policy: PolicyId,
     /// Commits to the data key.
     pub check: [u8; 32],
-    /// Hash of the whole intent, to tell a repetition from another dealing.
+    /// Hash of the whole intent, to recognise a retry.
     pub intent: [u8; 32],
     /// One per leaf, in canonical order.
     pub leaves: Vec<LeafRow>,
-    /// Custodians destroy the shares then.
+    /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
-    /// Entry time of the intent.
     pub intent_ms: WallMs,
-    /// Entry time of the opening.
     pub opened_ms: Option<WallMs>,
-    /// Entry time of the closing.
     pub closed_ms: Option<WallMs>,
-    /// Opened, with less than the write margin now.
-    pub thin: bool,
+    pub under_replicated: bool,
 }
 
 impl EpochRow {
@@ -242,37 +232,44 @@ impl EpochRow {
     }
 }
 
-/// One leaf of a dealing.
+/// One leaf of a key split.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeafRow {
     pub custodian: CustodianId,
     /// Commitment to its share.
     pub commitment: [u8; 32],
-    /// Session its sealed share in the outbox is sealed under.
+    /// The seal session of the share in the outbox.
     pub session: Option<SessionId>,
-    /// Where it stands.
     pub state: LeafState,
 }
 
-/// Where one leaf's share is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeafState {
     /// In the outbox.
     Pending,
-    /// Durably at its custodian.
+    /// Stored durably by its custodian.
     Acked,
-    /// Its custodian said it never will be.
+    /// Refused permanently by its custodian.
     Refused(StoreOutcome),
-    /// The sealing version lived out before it was delivered, or none was known when dealt.
+    /// The sealing key expired before delivery, or none was known at the key split.
     Expired,
 }
 
-/// What a key id was used for.
+impl From<StoreOutcome> for LeafState {
+    fn from(outcome: StoreOutcome) -> Self {
+        match outcome {
+            StoreOutcome::Stored | StoreOutcome::AlreadyStored => Self::Acked,
+            refused => Self::Refused(refused),
+        }
+    }
+}
+
+/// The chat and epoch that a key id was used for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DealingRow {
     pub chat: ChatId,
     pub epoch: EpochNo,
-    /// Entry time of its abandonment: a tombstone, for ever.
+    /// If set, the row is a tombstone.
     pub abandoned_ms: Option<WallMs>,
 }
 
@@ -280,30 +277,22 @@ pub struct DealingRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxRow {
     pub chat: ChatId,
-    /// Its key epoch.
     pub epoch: EpochNo,
-    /// Policy it was dealt under.
     pub policy: PolicyId,
-    /// Commitment to the share.
     pub commitment: [u8; 32],
-    /// Sealed bytes.
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
-    /// The share's own expiry.
     pub expires_ms: Option<WallMs>,
 }
 
-/// The first result under an idempotency key.
+/// The original result for an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRow {
-    /// Keyed digest of what was written.
+    /// Digest of the content, keyed by the data key `key_id`.
     pub digest: [u8; 32],
-    /// The dealing the digest is keyed by.
     pub key_id: KeyId,
-    /// Record.
     pub id: MessageId,
     pub revision: Revision,
-    /// Entry time.
     pub at_ms: WallMs,
 }
 
@@ -311,7 +300,7 @@ pub struct IdempotencyRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyList(pub Vec<serde_bytes::ByteBuf>);
 
-/// Joins key parts behind a table byte.
+/// Builds a key from a table byte and its parts.
 pub fn key(table: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + parts.iter().map(|p| p.len()).sum::<usize>());
     out.push(table);
@@ -333,7 +322,6 @@ pub fn chat_key(chat: &ChatId) -> Vec<u8> {
 pub fn member_key(chat: &ChatId, account: &AccountId) -> Vec<u8> {
     key(table::MEMBER, &[&chat.0, &account.0])
 }
-/// Key of a chat in the list of an account's chats.
 pub fn account_key(account: &AccountId, chat: &ChatId) -> Vec<u8> {
     key(table::ACCOUNT, &[&account.0, &chat.0])
 }
@@ -346,50 +334,42 @@ pub fn statement_key(chat: &ChatId, number: u64) -> Vec<u8> {
 pub fn deletion_key(chat: &ChatId, id: &StatementHash) -> Vec<u8> {
     key(table::DELETION, &[&chat.0, &id.0])
 }
-/// Key of the number of a chat's deletions.
 pub fn deletions_key(chat: &ChatId) -> Vec<u8> {
     key(table::DELETIONS, &[&chat.0])
 }
-/// Key of what a chat's newest statement changed.
 pub fn undo_key(chat: &ChatId) -> Vec<u8> {
     key(table::UNDO, &[&chat.0])
 }
-/// Key of a service's key.
 pub fn service_key(service: &ServiceId) -> Vec<u8> {
     key(table::SERVICE, &[&service.0])
 }
-/// Key of an entry of the register of metadata disclosures.
 pub fn disclosure_key(number: u64) -> Vec<u8> {
     key(table::DISCLOSURE, &[&number.to_be_bytes()])
 }
-/// Key of how far a custodian's log has that register.
 pub fn register_seen_key(custodian: &CustodianId) -> Vec<u8> {
     key(table::REGISTER_SEEN, &[custodian.as_str().as_bytes()])
 }
-/// Key of an upload, an object or its manifest, by `table`; with [`table::CHUNK`] what its chunks' keys begin with.
+/// Key of an upload, object or manifest. For [`table::CHUNK`], the prefix of its chunks' keys.
 pub fn object_key(table: u8, of: &ObjectRef) -> Vec<u8> {
     key(table, &[&of.chat.0, &of.blob.0])
 }
 pub fn chunk_key(of: &ObjectRef, index: u32) -> Vec<u8> {
     key(table::CHUNK, &[&of.chat.0, &of.blob.0, &index.to_be_bytes()])
 }
-/// Key of where an upload's idempotency key leads. `device` is at most 64 bytes, checked before.
 pub fn upload_key(chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
     by_device(table::UPLOAD_KEY, chat, device, idempotency)
 }
-/// Key of an undelivered share.
 pub fn outbox_key(custodian: &CustodianId, session: &SessionId, key_id: &KeyId) -> Vec<u8> {
     let name = custodian.as_str().as_bytes();
     key(table::OUTBOX, &[name, &[0], &session.0, &key_id.0])
 }
-/// Key of an unconfirmed abandonment.
 pub fn abandoned_key(custodian: &CustodianId, key_id: &KeyId) -> Vec<u8> {
     key(table::ABANDONED, &[custodian.as_str().as_bytes(), &[0], &key_id.0])
 }
-/// Key of a first result. `device` is at most 64 bytes, checked before.
 pub fn idempotency_key(chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
     by_device(table::IDEMPOTENCY, chat, device, idempotency)
 }
+/// The caller must have checked that `device` has at most 64 bytes.
 fn by_device(table: u8, chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
     let len = u8::try_from(device.len()).unwrap_or(u8::MAX);
     key(table, &[&chat.0, &[len], device.as_bytes(), idempotency.as_bytes()])
@@ -406,27 +386,46 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![u8::MAX; prefix.len() + 1]
 }
 
-/// Reads and decodes one row.
-///
-/// # Errors
-/// [`KvError`] when the store fails, or holds bytes this build did not write there.
-pub fn get<T: DeserializeOwned>(
-    kv: &(impl KvRead + ?Sized),
-    key: &[u8],
-) -> Result<Option<T>, KvError> {
+/// Maps up to `limit` rows whose keys start with `prefix` and sort after `prefix + after`.
+pub(crate) fn scan<T>(
+    kv: &dyn KvRead,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    limit: usize,
+    mut map: impl FnMut(&[u8], &[u8]) -> KvResult<T>,
+) -> KvResult<Vec<T>> {
+    let from = after.map_or_else(|| prefix.to_vec(), |after| [prefix, after, &[0]].concat());
+    kv.scan(&from, &prefix_end(prefix), limit, false)?.iter().map(|(k, v)| map(k, v)).collect()
+}
+
+/// Reads `N` bytes at offset `at`.
+pub(crate) fn field<const N: usize>(key: &[u8], at: usize) -> KvResult<[u8; N]> {
+    tail(key.get(..at + N).unwrap_or(key), at)
+}
+
+/// Reads the rest from offset `at`, which must be exactly `N` bytes.
+pub(crate) fn tail<const N: usize>(bytes: &[u8], at: usize) -> KvResult<[u8; N]> {
+    bytes.get(at..).and_then(|b| b.try_into().ok()).ok_or_else(|| {
+        let table = bytes.first().copied().unwrap_or(0);
+        KvError(format!("a key or value of table {table:#04x} has the wrong length"))
+    })
+}
+
+/// Reports a row that another row refers to, but that does not exist.
+pub(crate) fn missing(what: &str, chat: &ChatId) -> KvError {
+    KvError(format!("the {what} of chat {chat} is missing"))
+}
+
+pub fn get<T: DeserializeOwned>(kv: &(impl KvRead + ?Sized), key: &[u8]) -> KvResult<Option<T>> {
     kv.get(key)?.map(|bytes| decode(key, &bytes)).transpose()
 }
 
-/// Decodes a row's value.
-///
-/// # Errors
-/// [`KvError`] naming the table: applied state that does not decode is damage.
-pub fn decode<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<T, KvError> {
+/// Decodes a row's value. A failure means that the store is damaged.
+pub fn decode<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> KvResult<T> {
     codec::decode("row", ROW_VERSION, bytes)
         .map_err(|e| KvError(format!("table {:#04x}: {e}", key.first().copied().unwrap_or(0))))
 }
 
-/// Encodes and writes one row.
-pub(super) fn put<T: Serialize>(kv: &mut dyn Kv, key: &[u8], row: &T) -> Result<(), KvError> {
+pub(super) fn put<T: Serialize>(kv: &mut dyn Kv, key: &[u8], row: &T) -> KvResult<()> {
     kv.put(key, &codec::encode(ROW_VERSION, row))
 }

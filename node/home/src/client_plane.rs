@@ -1,23 +1,22 @@
-//! What clients ask of a home: operations for shards' leaders, and what any node does itself.
+//! Implements the client API: forwards operations to shard leaders, and serves the rest locally.
 
-use crate::access::sessions::place_of;
-use crate::access::{Admitted, admit};
+use crate::access::sessions::parse_token;
+use crate::access::{AuthorizedCaller, admit};
 use crate::admin::status::status;
-use crate::context::{Fail, RETRY_MS};
+use crate::error::{invalid, not_found, unavailable};
 use crate::events;
 use crate::forward::{Home, Request};
-use crate::objects::Chunks;
-use crate::operations::AnyOperation;
+use crate::objects::service::Chunks;
 use crate::operations::chats::ListShardChats;
 use crate::operations::leader::LeaderOperation;
-use crate::operations::statements;
+use crate::operations::{AnyOperation, statements};
 use crate::shard::shard_of;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Action, GrantRefusal};
 use quorate_authz::identity::{AccountPayload, account_id};
-use quorate_core::types::{BlobId, ChatId, Outcome};
+use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
@@ -30,7 +29,7 @@ use quorate_protocol::api::{
 use quorate_protocol::operation::{Operation, PageLimit};
 use quorate_protocol::peer::ChainId;
 
-/// Wait for another node's word about a session or stream that it made, in milliseconds.
+/// Timeout for asking another node about one of its sessions or streams.
 const SESSION_MS_MAX: u64 = 2_000;
 
 impl<O> Perform<O> for Home
@@ -44,26 +43,19 @@ where
 }
 
 /// A reply that belongs to no log position.
-fn anywhere<T>(value: T) -> At<T> {
+fn without_position<T>(value: T) -> At<T> {
     At { shard: 0, index: 0, value }
 }
 
-fn unavailable(detail: String) -> HomeError {
-    HomeError::Unavailable { detail, retry_ms: RETRY_MS, outcome: Outcome::NotDone }
-}
-
 impl Home {
-    /// Lets a caller in that wants nothing of a chat.
-    async fn admitted(&self, caller: &Caller) -> Result<Admitted, HomeError> {
-        admit(&self.parts, caller, Action::Read, None).await.map_err(|e| match e {
-            Fail::Home(e) => e,
-            other => unavailable(other.to_string()),
-        })
+    /// Admits a caller for a request that is not about a chat.
+    async fn admitted(&self, caller: &Caller) -> Result<AuthorizedCaller, HomeError> {
+        Ok(admit(&self.parts, caller, Action::Read, None).await?)
     }
 
     /// The peer service that carries chunks of large objects.
     pub fn chunks(&self) -> Chunks {
-        Chunks::new(self.parts.objects.clone())
+        Chunks(self.parts.objects.clone())
     }
 
     /// The deployment as seen from this node.
@@ -74,15 +66,15 @@ impl Home {
 
 impl Perform<GetStatus> for Home {
     async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Status> {
-        Ok(anywhere(self.status().await))
+        Ok(without_position(self.status().await))
     }
 }
 
 impl Perform<ListChats> for Home {
-    /// Asks shard after shard: they follow each other in order of id.
+    /// Queries the shards in order, because they hold consecutive ranges of chat ids.
     async fn perform(&self, caller: Caller, operation: ListChats) -> HomeResult<ChatList> {
         let ChatsQuery { after, limit: PageLimit(limit), profile } = operation.query;
-        let shards = u32::try_from(self.parts.shards.len()).unwrap_or(u32::MAX);
+        let shards = self.parts.shard_count();
         let first = after.as_ref().map_or(0, |id| shard_of(id, shards));
         let mut out =
             At { shard: first, index: 0, value: ChatList { chats: Vec::new(), next: None } };
@@ -115,16 +107,15 @@ impl Perform<SubmitAccountStatement> for Home {
         let about = match statement.read("account statement") {
             Ok(AccountPayload::Genesis(_)) => account_id(&statement),
             Ok(AccountPayload::Statement(s)) => s.account,
-            Err(e) => return Err(HomeError::Invalid { detail: format!("the statement: {e}") }),
+            Err(e) => return Err(invalid(format!("malformed statement: {e}")).into()),
         };
         if about != operation.account {
-            let detail = format!("the statement is about account {about}");
-            return Err(HomeError::Invalid { detail });
+            return Err(invalid(format!("the statement is about account {about}")).into());
         }
         let chain = ChainId::Account(about);
-        let said = statements::tell(&self.parts, chain, &statement).await;
+        let replies = statements::broadcast(&self.parts, chain, &statement).await;
         self.forget_everywhere(chain).await;
-        Ok(anywhere(said.shown()))
+        Ok(without_position(replies.to_api()))
     }
 }
 
@@ -135,44 +126,45 @@ impl Perform<GetAccountChain> for Home {
         operation: GetAccountChain,
     ) -> HomeResult<AccountChain> {
         let account = operation.account;
-        // Others' devices and authorities are nobody else's business.
+        // An account's devices and authorities are private.
         if self.admitted(&caller).await?.account() != account {
             let why = GrantRefusal::DeviceUnknown;
-            let detail = format!("the grant is of another account than {account}");
+            let detail = format!("the grant does not belong to account {account}");
             return Err(HomeError::Denied { why, detail });
         }
         let from = operation.query.from.unwrap_or(0);
-        statements::account_chain(&self.parts, account, from).await.map(anywhere)
+        Ok(without_position(statements::account_chain(&self.parts, account, from).await?))
     }
 }
 
 impl Perform<RenewStream> for Home {
     async fn perform(&self, caller: Caller, operation: RenewStream) -> HomeResult<StreamRenewed> {
-        // Before anything is said of streams.
+        // Admit first, so that strangers cannot probe for streams.
         self.admitted(&caller).await?;
-        let place = events::place_of(&operation.stream);
+        let place = events::parse_stream_name(&operation.stream);
         let known = place.filter(|(node, _)| self.parts.config.nodes.contains(node));
-        let (node, id) =
-            known.ok_or_else(|| HomeError::NotFound { what: "the event stream".into() })?;
+        let (node, id) = known.ok_or_else(|| not_found("the event stream"))?;
         if node == self.parts.config.node {
-            return self.events.renew(caller, id).await.map(anywhere);
+            return self.events.renew(caller, id).await.map(without_position);
         }
         let renewed = self.ask(node, &Request::Renew(caller, id), SESSION_MS_MAX).await;
         let renewed: Result<StreamRenewed, HomeError> =
             renewed.map_err(|e| unavailable(format!("node {node}, which has the stream: {e}")))?;
-        renewed.map(anywhere)
+        renewed.map(without_position)
     }
 }
 
 impl HomeApi for Home {
     async fn open_session(&self, caller: Caller) -> Result<Session, HomeError> {
         let (who, parts) = (self.admitted(&caller).await?, &self.parts);
-        let made = self.browsers.open(parts.config.node, who.grant(), parts.clock.wall());
-        made.ok_or_else(|| unavailable("as many sessions of browsers as this node keeps".into()))
+        let made = self.browsers.open(parts.config.node, &who.grant, parts.clock.wall());
+        made.ok_or_else(|| {
+            unavailable("this node has reached its limit of browser sessions").into()
+        })
     }
 
     async fn session(&self, token: String) -> Option<String> {
-        let (node, hash) = place_of(&token)?;
+        let (node, hash) = parse_token(&token)?;
         let config = &self.parts.config;
         if node == config.node {
             return self.browsers.grant(&hash, self.parts.clock.wall());

@@ -1,24 +1,16 @@
-//! Event streams: what a client is told while it happens, from this node's own applied state.
+//! Event streams, served from this node's applied state. Events carry no content.
 //!
-//! ```text
-//!  watch ── state went on? ─▶ chats that streams follow ── one changed ─▶ bells
-//!  Stream::next ◀── asked for by the connection: may it still? what is new? ◀── bell, or a while
-//! ```
-//!
-//! A stream holds places and no queue to speak of: what a reader does not take yet is read from
-//! state when it does. One that takes nothing for [`UNREAD_MS_MAX`] is ended. Where a stream
-//! stopped, any node goes on (`engine::home::events`).
-//!
-//! Deliberately not here: content, and HTTP (`http::events`).
+//! [`watch`] polls the shards and wakes the streams whose chats changed. When its connection asks for
+//! an event, a stream checks its permission and reads what is new. It keeps cursors instead of a
+//! backlog, so a slow reader costs no memory and any node can continue the stream.
 
-use crate::access::{self, Access, Admitted};
-use crate::context::{Fail, RETRY_MS};
+use crate::access::{self, Access};
+use crate::error::{OperationError, Result, invalid, not_found, unavailable};
 use futures::stream::BoxStream;
-use parking_lot::{Mutex, MutexGuard};
-use quorate_authz::grant::Action;
-use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, Outcome, WallMs};
-use quorate_home::events::{EditRow, Follower, News, Place, place};
-use quorate_home::read;
+use parking_lot::Mutex;
+use quorate_authz::grant::{Action, GrantRefusal};
+use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
+use quorate_home::events::{ChatEvent, Cursor, EditRow, Watcher, latest};
 use quorate_http::home_api::{Caller, HomeError, Notification};
 use quorate_protocol::api::events::{EVENT_ID_BYTES_MAX, Event, StreamRenewed};
 use std::collections::{BTreeMap, VecDeque};
@@ -28,79 +20,71 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Streams open at one node at most: half of its connections.
+/// Streams on one node: half of its connection limit.
 pub const STREAMS_MAX: usize = 512;
-/// Streams of one account open at one node at most.
+/// Streams of one account on one node.
 pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
-/// A stream that had something to tell and was not read for so long is ended, in milliseconds.
+/// A stream is closed if its events stay unread for this long.
 pub const UNREAD_MS_MAX: u64 = 30_000;
-/// How often it is looked whether state went on.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Every so many looks all chats are looked at, and whether they are dark.
-const LOOKS_PER_ROUND: u32 = 20;
-/// A stream's device is looked up anew after so long, in milliseconds: the grace of the feeds.
+const POLL_MS: u64 = 50;
+/// Every nth poll checks all chats, including their availability.
+const POLLS_PER_ROUND: u32 = 20;
+/// How often a stream's device is looked up again. Equals the feeds' grace period.
 const RECHECK_MS: u64 = 30_000;
-/// Events gathered at once.
+/// Events of one chat that are read at once.
 const AT_ONCE_MAX: usize = 256;
-/// Pause while custodians do not say whether somebody may still be told, in milliseconds.
-const HELD_MS: u64 = 500;
-/// Bytes of a chat's id that name it in a stream's places.
+/// Retry delay while custodians cannot confirm the reader's permission.
+const HOLD_BACK_MS: u64 = 500;
+/// Bytes of a chat id that appear in an event id.
 const SHORT_ID_LEN: usize = 8;
 
-/// What a stream is known by at the node that made it.
-pub(crate) type StreamId = [u8; 16];
+pub type StreamId = [u8; 16];
 
-/// The node that made a stream, and its id there; `None` for what names no stream.
-pub(crate) fn place_of(text: &str) -> Option<(NodeId, StreamId)> {
+/// Splits a stream's name into its node and id.
+pub fn parse_stream_name(text: &str) -> Option<(NodeId, StreamId)> {
     let (node, id) = text.split_once('.')?;
     let mut out = [0; 16];
     hex::decode_to_slice(id, &mut out).ok()?;
     let named = (node.parse().ok()?, out);
-    (name_of(named) == text).then_some(named)
+    (stream_name(named) == text).then_some(named)
 }
 
-fn name_of((node, id): (NodeId, StreamId)) -> String {
+fn stream_name((node, id): (NodeId, StreamId)) -> String {
     format!("{node}.{}", hex::encode(id))
 }
 
-/// Whose a stream is, and what it follows.
-struct Live {
+/// The part of a stream that is shared with [`watch`].
+struct Subscription {
     id: StreamId,
     account: AccountId,
     device: DeviceId,
     chats: Vec<ChatId>,
     grant: Mutex<(Caller, WallMs)>,
-    bell: Notify,
-    /// Since when something waits to be read, on the monotonic clock; 0: nothing does.
+    wake: Notify,
+    /// Monotonic time since which an event has been waiting, or 0 if none is.
     unread: AtomicU64,
-    /// Nobody read it for too long.
-    given_up: AtomicBool,
+    /// Set after [`UNREAD_MS_MAX`].
+    timed_out: AtomicBool,
 }
 
-impl Live {
-    fn grant(&self) -> (Caller, WallMs) {
-        self.grant.lock().clone()
-    }
-}
-
-/// A chat that streams follow.
+/// A chat with at least one stream.
 #[derive(Default)]
-struct Followed {
-    seen: Option<Place>,
-    dark: bool,
-    streams: Vec<Arc<Live>>,
+struct WatchedChat {
+    seen: Option<Cursor>,
+    frozen: bool,
+    streams: Vec<Arc<Subscription>>,
 }
 
 #[derive(Default)]
-struct Kept {
-    by: BTreeMap<StreamId, Arc<Live>>,
-    chats: BTreeMap<ChatId, Followed>,
+struct StreamTable {
+    by_id: BTreeMap<StreamId, Arc<Subscription>>,
+    chats: BTreeMap<ChatId, WatchedChat>,
 }
 
 /// The streams open at this node.
 pub struct Events {
     access: Arc<Access>,
-    kept: Mutex<Kept>,
+    table: Mutex<StreamTable>,
     closing: AtomicBool,
 }
 
@@ -112,215 +96,166 @@ impl Deref for Events {
 }
 
 impl Events {
-    pub(crate) fn new(access: Arc<Access>) -> Self {
-        Self { access, kept: Mutex::default(), closing: AtomicBool::new(false) }
+    pub fn new(access: Arc<Access>) -> Self {
+        Self { access, table: Mutex::default(), closing: AtomicBool::new(false) }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock()
-    }
-
-    fn add(&self, live: &Arc<Live>) -> Result<(), String> {
-        let mut kept = self.kept();
-        let of_account = kept.by.values().filter(|l| l.account == live.account);
-        if kept.by.len() >= STREAMS_MAX {
+    fn add(&self, subscription: &Arc<Subscription>) -> Result<(), String> {
+        let mut table = self.table.lock();
+        let of_account = table.by_id.values().filter(|l| l.account == subscription.account);
+        if table.by_id.len() >= STREAMS_MAX {
             return Err(format!("{STREAMS_MAX} event streams are open at this node"));
         }
         if of_account.count() >= STREAMS_OF_ACCOUNT_MAX {
-            return Err(format!(
-                "the account has {STREAMS_OF_ACCOUNT_MAX} event streams open at this node"
-            ));
+            return Err(format!("the account has {STREAMS_OF_ACCOUNT_MAX} event streams here"));
         }
-        kept.by.insert(live.id, live.clone());
-        for chat in &live.chats {
-            let followed = kept.chats.entry(*chat).or_default();
-            followed.streams.push(live.clone());
+        table.by_id.insert(subscription.id, subscription.clone());
+        for chat in &subscription.chats {
+            table.chats.entry(*chat).or_default().streams.push(subscription.clone());
         }
         Ok(())
     }
 
-    fn remove(&self, live: &Arc<Live>) {
-        let mut kept = self.kept();
-        kept.by.remove(&live.id);
-        for chat in &live.chats {
-            if let Some(followed) = kept.chats.get_mut(chat) {
-                followed.streams.retain(|l| !Arc::ptr_eq(l, live));
-                if followed.streams.is_empty() {
-                    kept.chats.remove(chat);
+    fn remove(&self, subscription: &Arc<Subscription>) {
+        let mut table = self.table.lock();
+        table.by_id.remove(&subscription.id);
+        for chat in &subscription.chats {
+            if let Some(watched) = table.chats.get_mut(chat) {
+                watched.streams.retain(|l| !Arc::ptr_eq(l, subscription));
+                if watched.streams.is_empty() {
+                    table.chats.remove(chat);
                 }
             }
         }
     }
 
-    fn dark(&self, chat: &ChatId) -> bool {
-        self.kept().chats.get(chat).is_some_and(|f| f.dark)
+    fn frozen(&self, chat: &ChatId) -> bool {
+        self.table.lock().chats.get(chat).is_some_and(|f| f.frozen)
     }
 
-    /// Lets a stream of this node go on under a fresh grant of the same account and device.
-    ///
-    /// # Errors
-    /// [`HomeError`]; the stream goes on under the grant that it has.
-    pub(crate) async fn renew(
-        &self,
-        caller: Caller,
-        id: StreamId,
-    ) -> Result<StreamRenewed, HomeError> {
-        let who = access::admit(self, &caller, Action::Read, None).await;
-        let who: Admitted = who.map_err(refused)?;
-        let live = self.kept().by.get(&id).cloned();
-        // Of others' streams nothing is said.
-        let own = |live: &Arc<Live>| {
-            (live.account, live.device) == (who.account(), *who.grant().device())
+    /// Extends a stream with a new grant of the same device. On failure it keeps its old grant.
+    pub async fn renew(&self, caller: Caller, id: StreamId) -> Result<StreamRenewed, HomeError> {
+        let who = access::admit(self, &caller, Action::Read, None).await?;
+        let subscription = self.table.lock().by_id.get(&id).cloned();
+        // Do not reveal that another device's stream exists.
+        let own = |subscription: &Arc<Subscription>| {
+            (subscription.account, subscription.device) == (who.account(), *who.grant.device())
         };
-        let live = live
-            .filter(own)
-            .ok_or_else(|| HomeError::NotFound { what: "the event stream".into() })?;
-        for chat in &live.chats {
-            access::names(who.grant(), chat).map_err(refused)?;
+        let subscription = subscription.filter(own).ok_or_else(|| not_found("the event stream"))?;
+        for chat in &subscription.chats {
+            access::require_chat(&who.grant, chat)?;
         }
-        let mut held = live.grant.lock();
-        if who.grant().expires_ms() > held.1 {
-            *held = (caller, who.grant().expires_ms());
+        let mut held = subscription.grant.lock();
+        if who.grant.expires_ms() > held.1 {
+            *held = (caller, who.grant.expires_ms());
         }
-        let ends_ms = held.1;
-        drop(held);
-        live.bell.notify_one();
-        Ok(StreamRenewed { ends_ms })
+        subscription.wake.notify_one();
+        Ok(StreamRenewed { ends_ms: held.1 })
     }
 
-    /// Ends every stream: the node stops.
-    pub(crate) fn close(&self) {
+    /// Ends every stream, for shutdown.
+    pub fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
-        self.kept().by.values().for_each(|l| l.bell.notify_one());
+        self.table.lock().by_id.values().for_each(|l| l.wake.notify_one());
     }
 }
 
-/// Looks which chats went on, for the streams that follow them, until the home stops.
-pub(crate) async fn watch(core: Arc<Events>) {
-    let mut applied = vec![0; core.shards.len()];
-    let mut looks = 0;
-    loop {
-        tokio::select! {
-            () = core.stop.cancelled() => return core.close(),
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
-        looks = (looks + 1) % LOOKS_PER_ROUND;
-        for (shard, seen) in core.shards.iter().zip(&mut applied) {
+/// Wakes the streams whose chats changed, until the node stops.
+pub async fn watch(cx: Arc<Events>) {
+    let mut applied = vec![0; cx.shards.len()];
+    let mut polls = 0;
+    while cx.pause(POLL_MS).await {
+        polls = (polls + 1) % POLLS_PER_ROUND;
+        for (shard, seen) in cx.shards.iter().zip(&mut applied) {
             let now = shard.applied();
-            // What became visible a moment after its number is found in the next round.
-            if *seen != now || looks == 0 {
+            // State may become visible after its index does. The next full round catches that.
+            if *seen != now || polls == 0 {
                 *seen = now;
-                look(&core, shard.number, looks == 0);
+                poll_shard(&cx, shard.number, polls == 0);
             }
         }
-        if looks == 0 {
-            give_up(&core, core.clock.mono());
+        if polls == 0 {
+            close_unread(&cx, cx.clock.mono());
         }
     }
+    cx.close();
 }
 
-fn look(core: &Events, shard: u32, shade: bool) {
-    let of_shard = |chat: &ChatId| core.shard(chat).number == shard;
-    let chats: Vec<ChatId> = {
-        let kept = core.kept();
-        kept.chats.keys().filter(|c| of_shard(c)).copied().collect()
-    };
+fn poll_shard(cx: &Events, shard: u32, check_freezes: bool) {
+    let of_shard = |chat: &ChatId| cx.shard(chat).number == shard;
+    let chats: Vec<ChatId> = cx.table.lock().chats.keys().copied().filter(of_shard).collect();
     for chat in chats {
-        let Ok(now) = core.shard(&chat).view(|kv| place(kv, &chat)) else {
-            continue; // The next look reads it.
+        let Ok(now) = cx.shard(&chat).view(|kv| latest(kv, &chat)) else {
+            continue; // The next poll retries.
         };
-        let dark = shade.then(|| is_dark(core, &chat));
-        let mut kept = core.kept();
-        let Some(followed) = kept.chats.get_mut(&chat) else {
+        let frozen = check_freezes.then(|| is_frozen(cx, &chat));
+        let mut table = cx.table.lock();
+        let Some(watched) = table.chats.get_mut(&chat) else {
             continue;
         };
-        let dark = dark.unwrap_or(followed.dark);
-        if (followed.seen, followed.dark) != (now, dark) {
-            (followed.seen, followed.dark) = (now, dark);
-            let since = core.clock.mono().max(1);
-            for live in &followed.streams {
-                let _ =
-                    live.unread.compare_exchange(0, since, Ordering::Relaxed, Ordering::Relaxed);
-                live.bell.notify_one();
+        let frozen = frozen.unwrap_or(watched.frozen);
+        if (watched.seen, watched.frozen) != (now, frozen) {
+            (watched.seen, watched.frozen) = (now, frozen);
+            let since = cx.clock.mono().max(1);
+            for subscription in &watched.streams {
+                let _ = subscription.unread.compare_exchange(
+                    0,
+                    since,
+                    Ordering::Relaxed,
+                    Ordering::Relaxed,
+                );
+                subscription.wake.notify_one();
             }
         }
     }
 }
 
-/// Whether so many custodians froze the chat that the others are too few.
-fn is_dark(core: &Events, chat: &ChatId) -> bool {
-    let mut open = core.config.policy.custodians();
-    open.retain(|c| !core.leases.frozen(c, chat));
-    !core.config.policy.satisfied_by(&open)
+/// Whether a blocking set of custodians has frozen the chat.
+fn is_frozen(cx: &Events, chat: &ChatId) -> bool {
+    let mut open = cx.config.policy.custodians();
+    open.retain(|c| !cx.leases.frozen(c, chat));
+    !cx.config.policy.satisfied_by(&open)
 }
 
-/// Makes room for others where nobody reads.
-fn give_up(core: &Events, now: u64) {
-    let unread: Vec<Arc<Live>> = {
-        let kept = core.kept();
-        let late = |live: &&Arc<Live>| {
-            let since = live.unread.load(Ordering::Relaxed);
-            since != 0 && now.saturating_sub(since) > UNREAD_MS_MAX
-        };
-        kept.by.values().filter(late).cloned().collect()
+/// Closes streams that nobody reads, to free their slots.
+fn close_unread(cx: &Events, now: u64) {
+    let late = |subscription: &&Arc<Subscription>| {
+        let since = subscription.unread.load(Ordering::Relaxed);
+        since != 0 && now.saturating_sub(since) > UNREAD_MS_MAX
     };
-    for live in unread {
-        live.given_up.store(true, Ordering::Relaxed);
-        core.remove(&live);
-        live.bell.notify_one();
+    let unread: Vec<_> = cx.table.lock().by_id.values().filter(late).cloned().collect();
+    for subscription in unread {
+        subscription.timed_out.store(true, Ordering::Relaxed);
+        cx.remove(&subscription);
+        subscription.wake.notify_one();
     }
 }
 
 /// One chat in a stream.
-struct Followee {
-    follower: Follower,
-    dark: bool,
-    /// Whether this node knew the account as a member: when it does not any more, it is out.
+struct ChatCursor {
+    watcher: Watcher,
+    frozen: bool,
+    /// Whether this node has seen the account as a member. Tells a removal from a lagging node.
     member: bool,
 }
 
-/// Why a stream ends.
-enum End {
-    Closing,
-    Unread,
-    GrantOver,
-    Removed(ChatId),
-    Denied(Fail),
+/// Builds the last event of a stream that the client can resume.
+fn end(code: &str, detail: impl ToString) -> Event {
+    let next_step = "open a new stream on any node, with the last event id that you received";
+    Event::End { code: code.into(), detail: detail.to_string(), next_step: next_step.into() }
 }
 
-impl From<End> for Event {
-    fn from(end: End) -> Self {
-        let again = "open another stream with the last id that you were sent, at any node";
-        let (code, detail, next_step) = match end {
-            End::Closing => ("closing".into(), "this node stops".into(), again),
-            End::Unread => {
-                let detail = format!("nothing was read for {} s", UNREAD_MS_MAX / 1_000);
-                ("unread".into(), detail, again)
-            }
-            End::GrantOver => {
-                let detail = "the grant ended, and no fresh one came".into();
-                ("grant_expired".into(), detail, again)
-            }
-            End::Removed(chat) => {
-                let detail = format!("the account is no member of chat {chat} any more");
-                let next = "open another stream under a grant that does not name the chat";
-                ("not_member".into(), detail, next)
-            }
-            End::Denied(Fail::Home(HomeError::Denied { why, detail })) => {
-                let next = "open another stream under a grant that holds, for chats of the account";
-                (why.code().into(), detail, next)
-            }
-            End::Denied(e) => ("unavailable".into(), e.to_string(), again),
-        };
-        Event::End { code, detail, next_step: next_step.into() }
-    }
+/// Builds the last event of a stream whose reader lost permission.
+fn end_denied(why: GrantRefusal, detail: String) -> Event {
+    let next_step = "open a new stream with a valid grant that names only the account's chats";
+    Event::End { code: why.code().into(), detail, next_step: next_step.into() }
 }
 
 /// A stream, as its connection reads it.
 struct Stream {
-    core: Arc<Events>,
-    live: Arc<Live>,
-    chats: BTreeMap<ChatId, Followee>,
+    cx: Arc<Events>,
+    subscription: Arc<Subscription>,
+    chats: BTreeMap<ChatId, ChatCursor>,
     queue: VecDeque<Notification>,
     checked: u64,
     opened: bool,
@@ -329,12 +264,11 @@ struct Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.core.remove(&self.live);
+        self.cx.remove(&self.subscription);
     }
 }
 
 impl Stream {
-    /// The next event, when there is one.
     async fn next(&mut self) -> Option<Notification> {
         if self.over {
             return None;
@@ -342,241 +276,213 @@ impl Stream {
         if !self.opened {
             self.opened = true;
             let event = Event::Opened {
-                stream: name_of((self.core.config.node, self.live.id)),
-                chats: self.live.chats.iter().map(ToString::to_string).collect(),
-                ends_ms: self.live.grant().1,
+                stream: stream_name((self.cx.config.node, self.subscription.id)),
+                chats: self.subscription.chats.iter().map(ToString::to_string).collect(),
+                ends_ms: self.subscription.grant.lock().1,
             };
-            return Some(self.told(event));
+            return Some(self.notification(event));
         }
         loop {
-            self.live.unread.store(0, Ordering::Relaxed);
+            self.subscription.unread.store(0, Ordering::Relaxed);
             let more = match self.ended().await {
                 Some(end) => Err(end),
                 None => self.gather().await,
             };
             let waits = match more {
-                Err(end) => {
+                Err(event) => {
                     self.over = true;
-                    // Without an id: what was gathered and not sent comes with the next stream.
-                    return Some(Notification { id: None, event: end.into() });
+                    // No id, so that the next stream repeats the events that are still queued.
+                    return Some(Notification { id: None, event });
                 }
                 Ok(waits) => waits,
             };
-            if let Some(told) = self.queue.pop_front() {
+            if let Some(notification) = self.queue.pop_front() {
                 if !self.queue.is_empty() {
-                    let now = self.core.clock.mono().max(1);
-                    self.live.unread.store(now, Ordering::Relaxed);
+                    let now = self.cx.clock.mono().max(1);
+                    self.subscription.unread.store(now, Ordering::Relaxed);
                 }
-                return Some(told);
+                return Some(notification);
             }
             tokio::select! {
-                () = self.live.bell.notified() => {}
+                () = self.subscription.wake.notified() => {}
                 () = tokio::time::sleep(waits) => {}
             }
         }
     }
 
-    /// With the places behind everything that was gathered so far.
-    fn told(&self, event: Event) -> Notification {
-        let one = |(chat, f): (&ChatId, &Followee)| {
-            let dark = if f.dark { "!" } else { "" };
-            format!("{}:{}{dark}", short(chat), f.follower.place())
+    /// Adds the event id: the cursors of all chats after the events queued so far.
+    fn notification(&self, event: Event) -> Notification {
+        let one = |(chat, f): (&ChatId, &ChatCursor)| {
+            let frozen = if f.frozen { "!" } else { "" };
+            format!("{}:{}{frozen}", short_id(chat), f.watcher.cursor())
         };
-        let places: Vec<String> = self.chats.iter().map(one).collect();
-        Notification { id: Some(places.join(",")), event }
+        let cursors: Vec<String> = self.chats.iter().map(one).collect();
+        Notification { id: Some(cursors.join(",")), event }
     }
 
-    async fn ended(&mut self) -> Option<End> {
-        let core = &self.core;
-        if core.closing.load(Ordering::Relaxed) {
-            return Some(End::Closing);
+    /// Returns the last event if the stream must end.
+    async fn ended(&mut self) -> Option<Event> {
+        let cx = &self.cx;
+        if cx.closing.load(Ordering::Relaxed) {
+            return Some(end("closing", "this node is shutting down"));
         }
-        if self.live.given_up.load(Ordering::Relaxed) {
-            return Some(End::Unread);
+        if self.subscription.timed_out.load(Ordering::Relaxed) {
+            return Some(end(
+                "unread",
+                format!("nothing was read for {} s", UNREAD_MS_MAX / 1_000),
+            ));
         }
-        let (caller, ends_ms) = self.live.grant();
-        if core.clock.wall() >= ends_ms {
-            return Some(End::GrantOver);
+        let (caller, ends_ms) = self.subscription.grant.lock().clone();
+        if cx.clock.wall() >= ends_ms {
+            return Some(end("grant_expired", "the grant expired and was not renewed"));
         }
-        let account = self.live.account;
-        for (chat, followee) in &mut self.chats {
-            // What this node cannot read now it tells nothing of either.
-            let Ok(member) =
-                core.shard(chat).view(|kv| Ok(read::member(kv, chat, &account)?.is_some()))
-            else {
-                continue;
-            };
-            if followee.member && !member {
-                return Some(End::Removed(*chat));
+        let account = self.subscription.account;
+        for (chat, state) in &mut self.chats {
+            // If the store cannot be read, no events are sent either.
+            let Ok(member) = cx.shard(chat).is_member(chat, &account) else { continue };
+            if state.member && !member {
+                let detail = format!("the account is no longer a member of chat {chat}");
+                return Some(end_denied(GrantRefusal::NotMember, detail));
             }
-            followee.member = member;
+            state.member = member;
         }
-        if core.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
-            self.checked = core.clock.mono();
-            let device = access::admit(core, &caller, Action::Read, None).await;
-            if let Err(e @ Fail::Home(HomeError::Denied { .. })) = device {
-                return Some(End::Denied(e));
+        if cx.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
+            self.checked = cx.clock.mono();
+            let device = access::admit(cx, &caller, Action::Read, None).await;
+            if let Err(OperationError::Home(HomeError::Denied { why, detail })) = device {
+                return Some(end_denied(why, detail));
             }
         }
         None
     }
 
-    /// Reads what is new, and asks whether it may be told; how long to wait when there is nothing.
-    async fn gather(&mut self) -> Result<Duration, End> {
-        let (caller, ends_ms) = self.live.grant();
+    /// Queues new events that the reader may see. Returns how long to wait, or the last event.
+    async fn gather(&mut self) -> Result<Duration, Event> {
+        let (caller, ends_ms) = self.subscription.grant.lock().clone();
         if !self.queue.is_empty() {
             return Ok(Duration::ZERO);
         }
-        let chats = self.live.chats.clone();
+        let chats = self.subscription.chats.clone();
         for chat in &chats {
-            let followee = &self.chats[chat];
-            let mut follower = followee.follower;
-            let dark = self.core.dark(chat);
-            let news = match followee.member {
-                true => self.core.shard(chat).view(|kv| follower.news(kv, chat, AT_ONCE_MAX)),
-                // This node is late: it did not hear yet that the account came in.
+            let state = &self.chats[chat];
+            let mut watcher = state.watcher;
+            let frozen = self.cx.frozen(chat);
+            let news = match state.member {
+                true => self.cx.shard(chat).view(|kv| watcher.next_events(kv, chat, AT_ONCE_MAX)),
+                // This node has not yet applied the statement that added the account.
                 false => continue,
             };
-            // A store that cannot be read now is read again in a while.
+            // A failed read is retried later.
             let news = news.unwrap_or_default();
-            if news.is_empty() && dark == followee.dark {
+            if news.is_empty() && frozen == state.frozen {
                 continue;
             }
-            match access::admit(&self.core, &caller, Action::Read, Some(*chat)).await {
-                Ok(_) => self.tell(*chat, news, dark),
-                Err(e @ Fail::Home(HomeError::Denied { .. })) => return Err(End::Denied(e)),
-                // Notification when custodians say that it may be.
-                Err(_) => return Ok(Duration::from_millis(HELD_MS)),
+            match access::admit(&self.cx, &caller, Action::Read, Some(*chat)).await {
+                Ok(_) => self.enqueue(*chat, news, frozen),
+                Err(OperationError::Home(HomeError::Denied { why, detail })) => {
+                    return Err(end_denied(why, detail));
+                }
+                // Hold the events back until the custodians answer.
+                Err(_) => return Ok(Duration::from_millis(HOLD_BACK_MS)),
             }
         }
-        let rest = ends_ms.saturating_sub(self.core.clock.wall());
+        let rest = ends_ms.saturating_sub(self.cx.clock.wall());
         Ok(Duration::from_millis(rest.clamp(1, RECHECK_MS)))
     }
 
-    /// Puts events into the queue, each with the places behind it.
-    fn tell(&mut self, chat: ChatId, news: Vec<(News, Place)>, dark: bool) {
+    fn enqueue(&mut self, chat: ChatId, news: Vec<(ChatEvent, Cursor)>, frozen: bool) {
         for (what, at) in news {
-            self.chats.get_mut(&chat).expect("a chat of this stream").follower = Follower::at(at);
+            self.chats.get_mut(&chat).expect("a chat of this stream").watcher = Watcher::at(at);
             let position = at.to_string();
             let chat_text = chat.to_string();
             let event = match what {
-                News::Written(id) => Event::Message { chat: chat_text, id, revision: 0, position },
-                News::Edited(EditRow { message, revision }) => {
+                ChatEvent::Written(id) => {
+                    Event::Message { chat: chat_text, id, revision: 0, position }
+                }
+                ChatEvent::Edited(EditRow { message, revision }) => {
                     Event::Message { chat: chat_text, id: message, revision, position }
                 }
-                News::Missed => Event::Missed { chat: chat_text, position },
-                News::Members(number) => Event::Members { chat: chat_text, number, position },
+                ChatEvent::Missed => Event::Missed { chat: chat_text, position },
+                ChatEvent::Members(number) => Event::Members { chat: chat_text, number, position },
             };
-            let told = self.told(event);
-            self.queue.push_back(told);
+            self.queue.push_back(self.notification(event));
         }
-        let followee = self.chats.get_mut(&chat).expect("a chat of this stream");
-        if followee.dark != dark {
-            followee.dark = dark;
-            let chat_text = chat.to_string();
-            let told = self.told(Event::Dark { chat: chat_text, dark });
-            self.queue.push_back(told);
+        let state = self.chats.get_mut(&chat).expect("a chat of this stream");
+        if state.frozen != frozen {
+            state.frozen = frozen;
+            let event = Event::Dark { chat: chat.to_string(), dark: frozen };
+            self.queue.push_back(self.notification(event));
         }
     }
 }
 
-fn short(chat: &ChatId) -> String {
+fn short_id(chat: &ChatId) -> String {
     hex::encode(&chat.0[..SHORT_ID_LEN])
 }
 
-/// The places in a `Last-Event-ID`, by the beginning of the chat's id.
-fn places(text: &str) -> Result<BTreeMap<String, (Place, bool)>, HomeError> {
-    let wrong = || HomeError::Invalid {
-        detail: "the last event's id is none that a stream of this home sent".into(),
-    };
+/// Parses a `Last-Event-ID` into cursor and unavailability for each shortened chat id.
+fn parse_event_id(text: &str) -> Result<BTreeMap<String, (Cursor, bool)>> {
+    let wrong = || invalid("the last event id was not issued by this home");
     if text.len() > EVENT_ID_BYTES_MAX {
         return Err(wrong());
     }
     let one = |part: &str| {
         let (chat, at) = part.split_once(':')?;
-        let (at, dark) = match at.strip_suffix('!') {
-            Some(at) => (at, true),
-            None => (at, false),
-        };
-        Some((chat.to_owned(), (at.parse().ok()?, dark)))
+        let (at, frozen) = at.strip_suffix('!').map_or((at, false), |at| (at, true));
+        Some((chat.to_owned(), (at.parse().ok()?, frozen)))
     };
     text.split(',').map(|p| one(p).ok_or_else(wrong)).collect()
 }
 
-fn unavailable(detail: String) -> HomeError {
-    HomeError::Unavailable { detail, retry_ms: RETRY_MS, outcome: Outcome::NotDone }
-}
-
-fn refused(e: Fail) -> HomeError {
-    match e {
-        Fail::Home(e) => e,
-        other => unavailable(other.to_string()),
-    }
-}
-
-/// Opens a stream of the chats that the caller's grant names, behind the event `after`.
-///
-/// # Errors
-/// [`HomeError`]: the caller may not read one of them, or as many streams are open as may be.
-pub(crate) async fn open(
-    core: &Arc<Events>,
+/// Opens a stream for the chats in the caller's grant, starting after the event id `after`.
+pub async fn open(
+    cx: &Arc<Events>,
     caller: Caller,
     after: Option<String>,
 ) -> Result<BoxStream<'static, Notification>, HomeError> {
-    let who = access::admit(core, &caller, Action::Read, None).await;
-    let who = who.map_err(refused)?;
-    let mut chats: Vec<ChatId> = who.grant().claims().chats.iter().map(|c| c.chat).collect();
+    let who = access::admit(cx, &caller, Action::Read, None).await?;
+    let mut chats: Vec<ChatId> = who.grant.claims().chats.iter().map(|c| c.chat).collect();
     chats.sort_unstable();
     if chats.is_empty() {
-        let detail = "the grant names no chat to tell anything of".into();
-        return Err(HomeError::Invalid { detail });
+        return Err(invalid("the grant names no chat to watch").into());
     }
-    let (account, device) = (who.account(), *who.grant().device());
-    core.directory.warm(core, account, device, &chats).await;
+    let (account, device) = (who.account(), *who.grant.device());
+    cx.directory.warm(cx, account, device, &chats).await;
     for chat in &chats {
-        let member = access::admit(core, &caller, Action::Read, Some(*chat)).await;
-        member.map_err(refused)?;
+        access::admit(cx, &caller, Action::Read, Some(*chat)).await?;
     }
-    let known = after.as_deref().map(places).transpose()?.unwrap_or_default();
-    let mut followees = BTreeMap::new();
+    let known = after.as_deref().map(parse_event_id).transpose()?.unwrap_or_default();
+    let mut cursors = BTreeMap::new();
     for chat in &chats {
-        let (at, dark) = match known.get(&short(chat)) {
+        let (at, frozen) = match known.get(&short_id(chat)) {
             Some(known) => *known,
-            None => {
-                let now = core.shard(chat).view(|kv| place(kv, chat));
-                (now.map_err(|e| refused(e.into()))?.unwrap_or_default(), false)
-            }
+            None => (cx.shard(chat).view(|kv| latest(kv, chat))?.unwrap_or_default(), false),
         };
-        // Known from the beginning: who is put out before a first look at the stream is out as well.
-        let member = core.shard(chat).view(|kv| Ok(read::member(kv, chat, &account)?.is_some()));
-        let followee =
-            Followee { follower: Follower::at(at), dark, member: member.unwrap_or(false) };
-        followees.insert(*chat, followee);
+        // Read this now, so that a removal before the stream's first poll is noticed too.
+        let member = cx.shard(chat).is_member(chat, &account).unwrap_or(false);
+        cursors.insert(*chat, ChatCursor { watcher: Watcher::at(at), frozen, member });
     }
-    let live = Arc::new(Live {
+    let subscription = Arc::new(Subscription {
         id: rand::random(),
         account,
         device,
         chats,
-        grant: Mutex::new((caller, who.grant().expires_ms())),
-        bell: Notify::new(),
+        grant: Mutex::new((caller, who.grant.expires_ms())),
+        wake: Notify::new(),
         unread: AtomicU64::new(0),
-        given_up: AtomicBool::new(false),
+        timed_out: AtomicBool::new(false),
     });
-    core.add(&live).map_err(unavailable)?;
+    cx.add(&subscription).map_err(unavailable)?;
     let stream = Stream {
-        core: core.clone(),
-        live,
-        chats: followees,
+        cx: cx.clone(),
+        subscription,
+        chats: cursors,
         queue: VecDeque::new(),
-        checked: core.clock.mono(),
+        checked: cx.clock.mono(),
         opened: false,
         over: false,
     };
-    let next = |mut stream: Stream| async move {
-        let told = stream.next().await?;
-        Some((told, stream))
-    };
+    let next = |mut stream: Stream| async move { Some((stream.next().await?, stream)) };
     Ok(Box::pin(futures::stream::unfold(stream, next)))
 }
 
@@ -588,7 +494,7 @@ mod tests {
     use futures::StreamExt;
     use quorate_http::home_api::HomeApi;
 
-    /// A connection whose other end takes nothing asks for nothing either.
+    /// A connection whose client does not read stops polling its stream.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_stream_that_nobody_reads_makes_room_and_says_so() {
         let w = World::new();
@@ -600,32 +506,32 @@ mod tests {
         }
         let full = open().await;
         assert!(matches!(full, Err(HomeError::Unavailable { .. })));
-        let core = &w.home().events;
-        let late = || core.clock.mono() + UNREAD_MS_MAX + 1;
-        give_up(core, late());
-        assert_eq!(core.kept().by.len(), all.len(), "nothing happened");
+        let cx = &w.home().events;
+        let late = || cx.clock.mono() + UNREAD_MS_MAX + 1;
+        close_unread(cx, late());
+        assert_eq!(cx.table.lock().by_id.len(), all.len(), "nothing happened");
         let write = w.home().append(caller(), chat, append(&["m1"]));
         write.await.unwrap();
-        let unread = |l: &Arc<Live>| l.unread.load(Ordering::Relaxed) != 0;
-        while !core.kept().by.values().all(unread) {
-            tokio::time::sleep(LOOK_EVERY).await;
+        let unread = |l: &Arc<Subscription>| l.unread.load(Ordering::Relaxed) != 0;
+        while !cx.table.lock().by_id.values().all(unread) {
+            crate::shard::sleep_ms(POLL_MS).await;
         }
-        give_up(core, late());
+        close_unread(cx, late());
         assert!(open().await.is_ok());
-        let mut told = all.remove(0);
-        told.next().await.unwrap();
-        let last = told.next().await.unwrap().event;
+        let mut notification = all.remove(0);
+        notification.next().await.unwrap();
+        let last = notification.next().await.unwrap().event;
         assert!(matches!(last, Event::End { code, .. } if code == "unread"));
-        assert!(told.next().await.is_none());
+        assert!(notification.next().await.is_none());
     }
 
     #[test]
     fn a_stream_is_named_in_one_way() {
         let id = [0xab; 16];
-        let name = name_of((7, id));
-        assert_eq!(place_of(&name), Some((7, id)));
+        let name = stream_name((7, id));
+        assert_eq!(parse_stream_name(&name), Some((7, id)));
         for bad in ["", "7", "7.ab", &name.to_uppercase(), &format!("0{name}")] {
-            assert_eq!(place_of(bad), None, "{bad}");
+            assert_eq!(parse_stream_name(bad), None, "{bad}");
         }
     }
 }

@@ -1,23 +1,22 @@
-//! A home on one node: does what it is asked here, or has the shard's leader do it.
+//! Runs operations on the shard's leader: locally, or by forwarding them to another node.
 //!
-//! Every operation may be repeated (writes carry idempotency keys), so what got
-//! lost on the way is sent again until the deadline. Only then is the caller
-//! told *unknown*.
+//! Writes carry idempotency keys, so every operation is retried until its deadline. Only then does
+//! the caller get the outcome "unknown".
 
 use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
-use crate::admin::status::{NodeWord, own_word};
-use crate::context::{Fail, RETRY_MS};
+use crate::context::Context;
+use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
 use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
+use crate::shard::sleep_ms;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
-use quorate_net::config::ClusterRole;
-use quorate_net::peer::{CallError, PeerIdentity, PeerTarget, Service, ServiceError, services};
+use quorate_net::peer::{CallError, PeerIdentity, Service, ServiceError, services};
 use quorate_protocol::peer::ChainId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,14 +24,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Longest an operation is tried, in milliseconds.
+/// Deadline for an operation, including retries.
 pub const OPERATION_MS_MAX: u64 = 20_000;
-/// Pause before an operation is tried again, in milliseconds.
-const AGAIN_MS: u64 = 50;
-/// Wait for another node's word about itself, in milliseconds.
+/// Pause before an operation is tried again.
+const RETRY_PAUSE_MS: u64 = 50;
+/// Timeout for status and cache invalidation requests to another node.
 const PEER_STATUS_MS: u64 = 700;
 
-/// A home on this node.
+/// A running home node.
 pub struct Home {
     pub(crate) parts: Arc<Parts>,
     pub(crate) events: Arc<Events>,
@@ -40,9 +39,9 @@ pub struct Home {
     pub(crate) tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What home nodes ask each other.
+/// A request between nodes of one home.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Request {
+pub enum Request {
     Operation(Caller, AnyOperation),
     Node,
     Forget(ChainId),
@@ -50,13 +49,27 @@ pub(crate) enum Request {
     Renew(Caller, StreamId),
 }
 
-/// The caller of operations that other parts of this home ask for: nobody, under no grant.
-pub(crate) fn nobody() -> Caller {
+/// A node's contribution to the status.
+#[derive(Serialize, Deserialize)]
+pub struct NodeReport {
+    pub leads: Vec<u32>,
+    /// How many entries each follower lags, for every shard that this node leads.
+    pub lags: Vec<(NodeId, Option<u64>)>,
+}
+
+fn own_report(cx: &Context) -> NodeReport {
+    let led = cx.shards.iter().filter(|shard| shard.leading().here);
+    let leads = led.clone().map(|shard| shard.number).collect();
+    NodeReport { leads, lags: led.flat_map(|shard| shard.lags()).collect() }
+}
+
+/// Returns the caller of internal operations, which has no grant.
+pub(crate) fn internal_caller() -> Caller {
     Caller { grant: String::new(), request: RequestId::default() }
 }
 
 impl Home {
-    /// Ends event streams: connections that are to end wait for them. Call it before planes stop.
+    /// Ends all event streams. Call it before stopping the listeners, which wait for them.
     pub fn end_streams(&self) {
         self.events.close();
     }
@@ -65,19 +78,17 @@ impl Home {
     pub async fn shutdown(&self) {
         self.parts.stop.cancel();
         let tasks = std::mem::take(&mut *self.tasks.lock());
-        for task in tasks {
-            let _ = task.await;
-        }
+        join_all(tasks).await;
         self.parts.leases.remove_if(|_| true);
     }
 
-    /// Has the leader of its shard do an operation.
+    /// Runs an operation on the leader of its shard.
     pub(crate) async fn run<O>(&self, caller: Caller, operation: O) -> HomeResult<O::Reply>
     where
         O: LeaderOperation,
         AnyOperation: From<O>,
     {
-        let shard = operation.place().shard(self.parts.shards.len());
+        let shard = operation.shard().number(self.parts.shard_count());
         self.at_leader(shard, O::WRITES, move |node, wait_ms| {
             let (caller, operation) = (caller.clone(), operation.clone());
             Box::pin(async move {
@@ -85,25 +96,25 @@ impl Home {
                     return perform(&self.parts, caller, operation).await;
                 };
                 let request = Request::Operation(caller, operation.into());
-                self.ask(node, &request, wait_ms).await.map_err(Fail::from)?
+                self.ask(node, &request, wait_ms).await.map_err(OperationError::from)?
             })
         })
         .await
     }
 
-    /// Makes an attempt here (`None`) or at whoever leads, which is given so many milliseconds,
-    /// again and again until it is done, refused or too late.
+    /// Retries `attempt` until it succeeds, fails for good or runs out of time.
+    ///
+    /// Its arguments are the leader (`None` for this node) and the remaining milliseconds.
     pub(crate) async fn at_leader<'a, T>(
         &'a self,
         number: u32,
         writes: bool,
-        attempt: impl Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<At<T>, Fail>>,
+        attempt: impl Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<At<T>>>,
     ) -> HomeResult<T> {
         let parts = &self.parts;
         let deadline = parts.clock.mono() + OPERATION_MS_MAX;
         let shard = parts.shards.get(number as usize);
-        let shard = shard
-            .ok_or_else(|| HomeError::Invalid { detail: format!("there is no shard {number}") })?;
+        let shard = shard.ok_or_else(|| invalid(format!("there is no shard {number}")))?;
         let mut unknown = false;
         let mut hint = None;
         loop {
@@ -112,35 +123,32 @@ impl Home {
             let done = match (leading.here, leading.leader.or(hint)) {
                 (true, _) => attempt(None, left).await,
                 (false, Some(node)) if node != parts.config.node => attempt(Some(node), left).await,
-                _ => Err(Fail::NotDone("the shard has no leader now".into())),
+                _ => Err(not_done("the shard has no leader now")),
             };
             let why = match done {
                 Ok(at) => return Ok(at),
-                // An earlier attempt may have been done: nothing later can say that it was not.
-                Err(Fail::Home(HomeError::Quorum { detail, problem, .. })) if unknown => {
+                // An earlier attempt may have taken effect, whatever this one reports.
+                Err(OperationError::Home(HomeError::Quorum { detail, problem, .. })) if unknown => {
                     return Err(HomeError::Quorum { detail, problem, outcome: Outcome::Unknown });
                 }
-                Err(Fail::Home(e)) => return Err(e),
-                Err(Fail::NotLeader(leader)) => {
+                Err(OperationError::Home(e)) => return Err(e),
+                Err(OperationError::NotLeader(leader)) => {
                     hint = leader.filter(|l| *l != parts.config.node);
                     "the shard's leader is changing".to_owned()
                 }
-                Err(Fail::NotDone(why)) => why,
-                Err(Fail::Unknown(why)) => {
+                Err(OperationError::NotDone(why)) => why,
+                Err(OperationError::Unknown(why)) => {
                     unknown |= writes;
                     why
                 }
             };
-            if parts.clock.mono() + AGAIN_MS >= deadline {
-                return Err(HomeError::Unavailable {
-                    detail: why,
-                    retry_ms: RETRY_MS,
-                    outcome: if unknown { Outcome::Unknown } else { Outcome::NotDone },
-                });
+            if parts.clock.mono() + RETRY_PAUSE_MS >= deadline {
+                let outcome = if unknown { Outcome::Unknown } else { Outcome::NotDone };
+                return Err(HomeError::Unavailable { detail: why, retry_ms: RETRY_MS, outcome });
             }
             tokio::select! {
                 () = shard.changed(leading) => {}
-                () = tokio::time::sleep(Duration::from_millis(AGAIN_MS)) => {}
+                () = sleep_ms(RETRY_PAUSE_MS) => {}
             }
         }
     }
@@ -152,34 +160,31 @@ impl Home {
         request: &Request,
         wait_ms: u64,
     ) -> Result<T, CallError> {
-        let config = &self.parts.config;
-        let target = PeerTarget { role: ClusterRole::Home, cluster: config.home.to_string(), node };
+        let target = self.parts.peer(node);
         let wait = Duration::from_millis(wait_ms);
         let body = serde_json::to_vec(request).map_err(|e| CallError::NotSent(e.to_string()))?;
-        let transport = self.parts.custodians.transport();
-        let answer = transport.call(&target, services::HOME, body, wait).await?;
+        let answer = self.parts.transport.call(&target, services::HOME, body, wait).await?;
         serde_json::from_slice(&answer)
-            .map_err(|e| CallError::Unknown(format!("the answer of node {node}: {e}")))
+            .map_err(|e| CallError::Unknown(format!("malformed answer from node {node}: {e}")))
     }
 
-    /// Every node of this home forgets what it remembers of an account, so that a revocation is
-    /// obeyed when its caller is told of it. A node that cannot be told forgets by itself within
-    /// [`STANDING_MS`], which is waited for.
+    /// Invalidates every node's cache, so that a revocation is in effect once it is confirmed.
+    ///
+    /// If a node is unreachable, waits [`STANDING_MS`] for its cache to expire.
     pub(crate) async fn forget_everywhere(&self, chain: ChainId) {
         self.parts.directory.forget(&chain);
         let config = &self.parts.config;
         let others = config.nodes.iter().filter(|n| **n != config.node);
         let request = Request::Forget(chain);
         let answers = others.map(|n| self.ask::<()>(*n, &request, PEER_STATUS_MS));
-        if futures::future::join_all(answers).await.iter().any(Result::is_err) {
-            tokio::time::sleep(Duration::from_millis(STANDING_MS)).await;
+        if join_all(answers).await.iter().any(Result::is_err) {
+            sleep_ms(STANDING_MS).await;
         }
     }
 
-    /// What a node of this home says about itself.
-    pub(crate) async fn node_status(&self, node: NodeId) -> Option<NodeWord> {
+    pub(crate) async fn node_status(&self, node: NodeId) -> Option<NodeReport> {
         if node == self.parts.config.node {
-            return Some(own_word(&self.parts));
+            return Some(own_report(&self.parts));
         }
         self.ask(node, &Request::Node, PEER_STATUS_MS).await.ok()
     }
@@ -198,7 +203,7 @@ impl Service for Home {
             drop(body);
             let answer = match request {
                 Request::Operation(caller, operation) => operation.answer(parts, caller).await,
-                Request::Node => serde_json::to_vec(&own_word(parts)),
+                Request::Node => serde_json::to_vec(&own_report(parts)),
                 Request::Forget(chain) => {
                     parts.directory.forget(&chain);
                     serde_json::to_vec(&())

@@ -1,4 +1,4 @@
-//! The home: chats and messages, sealed, with their keys at the custodians.
+//! A home node: stores encrypted chats whose keys are held by custodians.
 //!
 //! ```text
 //!  client ─▶ client_plane ─▶ forward ──(leader elsewhere)──▶ peer plane ─▶ forward there
@@ -11,17 +11,15 @@
 //!  admin::maintenance: lease sweep, outbox delivery, intents left by other leaders
 //! ```
 //!
-//! [`context`] says which part may use which.
-//!
-//! Deliberately not here: decisions. Who is asked, when an epoch is open, what
-//! a repetition means and which lease must go is `quorate_home` and `quorum`.
+//! The module `context` describes the layers. The deterministic logic (state machine, choice of
+//! custodians, lease rules) is in `quorate_home`.
 mod access;
 mod admin;
 mod client_plane;
 mod context;
 pub mod custodians;
 mod data_keys;
-mod disclosure;
+mod error;
 mod events;
 mod forward;
 mod objects;
@@ -32,6 +30,8 @@ mod start;
 mod tests;
 
 pub use context::HomeConfig;
+pub use error::OperationError;
 pub use forward::{Home, OPERATION_MS_MAX};
-pub use objects::{CHUNKS_IN_FLIGHT_MAX, Chunks};
+pub use objects::CHUNKS_IN_FLIGHT_MAX;
+pub use objects::service::Chunks;
 pub use operations::client_plane;

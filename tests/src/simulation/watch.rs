@@ -220,11 +220,11 @@ fn home_row(kv: &MemKv, key: &[u8], value: Option<&[u8]>, recorder: &mut Recorde
                     acked: row.acked(),
                     wanted: usize::from(margins.write_margin),
                     required: margins.require_margin,
-                    thin: row.thin,
+                    thin: row.under_replicated,
                 });
             }
         }
-        (table::DEALING, Some(value)) => {
+        (table::KEY_SPLIT, Some(value)) => {
             let row: DealingRow = rows::decode(key, value).expect("applied rows decode");
             if row.abandoned_ms.is_some() {
                 recorder.fact(Fact::Abandoned { key_id: KeyId(array(&key[1..17])) });

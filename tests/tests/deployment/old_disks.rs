@@ -64,7 +64,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     });
     assert!(shown.unwrap().contains("comes back with"));
     let status = world.quorate(&["status"]);
-    assert!(status.out.contains("node 3 of this home is out"), "{status:?}");
+    assert!(status.out.contains("node 3 of this home is excluded"), "{status:?}");
     // Metrics follow within a second.
     let counted = eventually(WAIT, || {
         let out = world.metric(&node(HOME, 1), "quorate_raft_rewound_nodes");

@@ -1,6 +1,6 @@
 //! The collector's state machine. See the [module](super) for the picture.
 
-use super::{NoQuorum, Quorum, may_end, sufficient};
+use crate::quorum::result::{NoQuorum, Quorum, is_temporary};
 use quorate_core::planted::planted;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
@@ -9,39 +9,38 @@ use quorate_protocol::peer::{KeyRef, LatencyMs, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Keys in one collection, and in one request.
+pub const KEYS_MAX: usize = quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
+
 /// One key to collect.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// Chat and dealing.
     pub key: KeyRef,
-    /// The policy it was dealt under.
     pub policy: Arc<Policy>,
-    /// Commitment to each custodian's share; one without is never asked.
+    /// Commitments to the shares. A custodian without one is never asked.
     pub commitments: BTreeMap<CustodianId, [u8; 32]>,
 }
 
-/// What is known of a custodian before it is asked. Orders; never excludes.
+/// A custodian's recent behaviour. It affects the order of requests, but excludes nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hint {
-    /// It answered lately.
+    /// It answered recently.
     #[default]
     Good,
-    /// Nothing is known.
     Unknown,
-    /// It failed lately, lied lately, or said that it is frozen: ask it last.
+    /// It recently failed, sent a false share or reported a freeze, so it is asked last.
     Bad,
 }
 
-/// How the collector waits.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectorConfig {
-    /// Shortest wait before others are asked in place of a late one, in milliseconds.
+    /// Minimum delay before a slow custodian's request is hedged.
     pub hedge_ms_min: u64,
-    /// The wait in multiples of the custodian's known latency.
+    /// The hedge delay as a multiple of the custodian's latency.
     pub hedge_factor: u64,
-    /// Wait for a custodian of unknown latency, in milliseconds.
+    /// The hedge delay if the latency is unknown.
     pub hedge_unknown_ms: u64,
-    /// When one that does not answer counts as unreachable, in milliseconds.
+    /// After this, a silent custodian counts as unreachable.
     pub timeout_ms: u64,
 }
 
@@ -55,29 +54,28 @@ impl Default for CollectorConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AskId(pub u32);
 
-/// Ask this custodian for these keys, in this order, in one request.
+/// One request to send to a custodian.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// To be handed back with the answer.
+    /// Pass this back with the answer.
     pub id: AskId,
     pub custodian: CustodianId,
     pub keys: Vec<KeyRef>,
-    /// The request is over then: its answer would come too late.
     pub deadline: Mono,
 }
 
 /// One key's part of a custodian's answer.
 #[derive(Debug)]
 pub enum Answer {
-    /// A share, opened from its seal and not yet checked.
+    /// An unsealed share that has not been checked against its commitment.
     Share(Share),
     Refused(Refusal),
-    /// What came does not open under the lease key: as false as a wrong share.
+    /// The share does not open under the lease key. Counts as a false share.
     Garbled,
 }
 
 #[derive(Debug)]
-enum State {
+enum ShareState {
     Asked { late: bool },
     Good(Share),
     Refused(Refusal),
@@ -94,7 +92,7 @@ enum Verdict {
 
 struct Key {
     wanted: Wanted,
-    states: BTreeMap<CustodianId, State>,
+    states: BTreeMap<CustodianId, ShareState>,
     verdict: Verdict,
 }
 
@@ -105,7 +103,7 @@ struct Flight {
     deadline: Mono,
 }
 
-/// Collects the shares of up to [`KEYS_MAX`](super::KEYS_MAX) keys.
+/// Collects the shares of up to [`KEYS_MAX`] keys.
 pub struct Collector {
     config: CollectorConfig,
     keys: Vec<Key>,
@@ -115,19 +113,18 @@ pub struct Collector {
     next_ask: u32,
 }
 
-/// What choosing depends on; keys that agree in it get the same answer.
+/// Cache key for choosing custodians: the policy, those counted on, and those excluded.
 type Situation = (PolicyId, BTreeSet<CustodianId>, BTreeSet<CustodianId>);
 
 impl Collector {
-    /// Starts. Keys beyond [`KEYS_MAX`](super::KEYS_MAX) are the caller's mistake and ignored;
-    /// custodians that `known` does not name are of unknown latency and hint.
+    /// Starts collecting. Ignores keys beyond [`KEYS_MAX`].
     pub fn new(
         now: Mono,
         config: CollectorConfig,
         wanted: Vec<Wanted>,
         known: BTreeMap<CustodianId, (Hint, Option<LatencyMs>)>,
     ) -> Self {
-        let keys = wanted.into_iter().take(super::KEYS_MAX);
+        let keys = wanted.into_iter().take(KEYS_MAX);
         let keys =
             keys.map(|wanted| Key { wanted, states: BTreeMap::new(), verdict: Verdict::Open });
         let mut collector = Self {
@@ -142,12 +139,10 @@ impl Collector {
         collector
     }
 
-    /// Requests to send now.
     pub fn take_asks(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.asks)
     }
 
-    /// Whether every key is decided.
     pub fn is_over(&self) -> bool {
         self.keys.iter().all(|k| !matches!(k.verdict, Verdict::Open))
     }
@@ -157,7 +152,7 @@ impl Collector {
         self.keys.get(index).is_none_or(|k| !matches!(k.verdict, Verdict::Open))
     }
 
-    /// When [`Collector::on_timeout`] wants to be called at the latest.
+    /// Returns the deadline for the next [`Collector::on_timeout`].
     pub fn next_timeout(&self) -> Option<Mono> {
         if self.is_over() {
             return None;
@@ -166,8 +161,9 @@ impl Collector {
         flights.map(|f| f.hedge_at.unwrap_or(f.deadline)).min()
     }
 
-    /// A custodian answered: one [`Answer`] per key of the request, in order.
-    /// Missing ones count as silence; an unknown or repeated `id` is ignored.
+    /// Handles a reply with one [`Answer`] for each requested key, in order.
+    ///
+    /// Missing answers count as silence. An unknown or repeated `id` is ignored.
     pub fn on_answer(&mut self, now: Mono, id: AskId, answers: Vec<Answer>) {
         let Some(flight) = self.flights.remove(&id) else {
             return;
@@ -177,9 +173,9 @@ impl Collector {
             let answer = answers.next();
             let key = &mut self.keys[index];
             let state = match answer {
-                None => State::Silent,
-                Some(Answer::Refused(why)) => State::Refused(why),
-                Some(Answer::Garbled) => State::Lied,
+                None => ShareState::Silent,
+                Some(Answer::Refused(why)) => ShareState::Refused(why),
+                Some(Answer::Garbled) => ShareState::Lied,
                 Some(Answer::Share(share)) => key.check(&flight.custodian, share),
             };
             key.states.insert(flight.custodian.clone(), state);
@@ -187,13 +183,12 @@ impl Collector {
         self.plan(now);
     }
 
-    /// A request could not be sent, or failed: its custodian is unreachable.
+    /// Handles a request that failed or could not be sent.
     pub fn on_unreachable(&mut self, now: Mono, id: AskId) {
         self.silence(id);
         self.plan(now);
     }
 
-    /// Time has passed.
     pub fn on_timeout(&mut self, now: Mono) {
         let due: Vec<AskId> =
             self.flights.iter().filter(|(_, f)| f.deadline <= now).map(|(id, _)| *id).collect();
@@ -204,7 +199,7 @@ impl Collector {
             if flight.hedge_at.is_some_and(|at| at <= now) {
                 flight.hedge_at = None;
                 for index in &flight.keys {
-                    let late = State::Asked { late: true };
+                    let late = ShareState::Asked { late: true };
                     self.keys[*index].states.insert(flight.custodian.clone(), late);
                 }
             }
@@ -212,7 +207,7 @@ impl Collector {
         self.plan(now);
     }
 
-    /// The result of key number `index`, once; `None` while it is open or when it was taken.
+    /// Takes the result for key number `index`. `None` if it is undecided or already taken.
     pub fn take(&mut self, index: usize) -> Option<Result<Quorum, NoQuorum>> {
         let key = self.keys.get_mut(index)?;
         match key.verdict {
@@ -223,18 +218,18 @@ impl Collector {
         let mut quorum = Quorum { shares: Vec::new(), lied: BTreeSet::new() };
         for (custodian, state) in std::mem::take(&mut key.states) {
             match state {
-                State::Good(share) => quorum.shares.push((custodian, share)),
-                State::Lied => drop(quorum.lied.insert(custodian)),
+                ShareState::Good(share) => quorum.shares.push((custodian, share)),
+                ShareState::Lied => drop(quorum.lied.insert(custodian)),
                 _ => {}
             }
         }
         (!quorum.shares.is_empty()).then_some(Ok(quorum))
     }
 
-    /// Everyone caught with a false share so far, for any key.
+    /// Returns the custodians that sent a false share for any key.
     pub fn liars(&self) -> BTreeSet<CustodianId> {
         let states = self.keys.iter().flat_map(|k| &k.states);
-        let liars = states.filter(|(_, s)| matches!(s, State::Lied));
+        let liars = states.filter(|(_, s)| matches!(s, ShareState::Lied));
         liars.map(|(id, _)| id.clone()).collect()
     }
 
@@ -243,14 +238,14 @@ impl Collector {
             return;
         };
         for index in flight.keys {
-            self.keys[index].states.insert(flight.custodian.clone(), State::Silent);
+            self.keys[index].states.insert(flight.custodian.clone(), ShareState::Silent);
         }
-        // Other keys that come to need it ask it last.
+        // Ask this custodian last for the other keys.
         let known = self.known.entry(flight.custodian).or_default();
         known.0 = Hint::Bad;
     }
 
-    /// Decides keys, and asks whoever is needed now and not yet asked.
+    /// Decides the keys that can be decided, and queues requests for the others.
     fn plan(&mut self, now: Mono) {
         let mut asks: BTreeMap<CustodianId, Vec<usize>> = BTreeMap::new();
         let mut memo: BTreeMap<Situation, Option<BTreeSet<CustodianId>>> = BTreeMap::new();
@@ -260,14 +255,15 @@ impl Collector {
             if !matches!(key.verdict, Verdict::Open) {
                 continue;
             }
-            if key.wanted.policy.satisfied_by(&key.in_state(|s| matches!(s, State::Good(_)))) {
+            if key.wanted.policy.satisfied_by(&key.in_state(|s| matches!(s, ShareState::Good(_)))) {
                 key.verdict = Verdict::Won;
                 continue;
             }
             let excluded = key.excluded();
-            let hopeful = key.in_state(|s| matches!(s, State::Good(_) | State::Asked { .. }));
-            let prompt =
-                key.in_state(|s| matches!(s, State::Good(_) | State::Asked { late: false }));
+            let hopeful =
+                key.in_state(|s| matches!(s, ShareState::Good(_) | ShareState::Asked { .. }));
+            let prompt = key
+                .in_state(|s| matches!(s, ShareState::Good(_) | ShareState::Asked { late: false }));
             if !key.satisfiable(&excluded) {
                 key.verdict = Verdict::Lost;
                 continue;
@@ -275,12 +271,11 @@ impl Collector {
             if key.wanted.policy.satisfied_by(&prompt) {
                 continue;
             }
-            // A late one is not counted on, and not asked again either; where
-            // nothing else is left, it is all there is to wait for.
+            // Prefer a set without late custodians. If there is none, keep waiting for them.
             let mut choose = |have: &BTreeSet<CustodianId>, without: &BTreeSet<CustodianId>| {
                 let policy = &key.wanted.policy;
                 memo.entry((policy.id(), have.clone(), without.clone()))
-                    .or_insert_with(|| cheapest(known, sufficient(policy, have, without)))
+                    .or_insert_with(|| cheapest(known, policy.what_would_suffice(have, without)))
                     .clone()
             };
             let late: BTreeSet<_> = hopeful.difference(&prompt).cloned().collect();
@@ -290,7 +285,7 @@ impl Collector {
                 .unwrap_or_default();
             for custodian in chosen {
                 if !key.states.contains_key(&custodian) {
-                    let asked = State::Asked { late: false };
+                    let asked = ShareState::Asked { late: false };
                     key.states.insert(custodian.clone(), asked);
                     asks.entry(custodian).or_default().push(index);
                 }
@@ -315,40 +310,30 @@ impl Collector {
             keys: keys.iter().map(|i| self.keys[*i].wanted.key).collect(),
             deadline,
         });
-        let flight = Flight {
-            custodian,
-            keys,
-            hedge_at: Some(now.saturating_add(hedge)).filter(|at| *at < deadline),
-            deadline,
-        };
-        self.flights.insert(id, flight);
+        let hedge_at = Some(now.saturating_add(hedge)).filter(|at| *at < deadline);
+        self.flights.insert(id, Flight { custodian, keys, hedge_at, deadline });
     }
 }
 
 impl Key {
-    fn check(&self, custodian: &CustodianId, share: Share) -> State {
-        let commitment = self.wanted.commitments.get(custodian);
+    fn check(&self, custodian: &CustodianId, share: Share) -> ShareState {
         let key_id = &self.wanted.key.key_id;
-        match commitment {
-            Some(c)
-                if planted("share-unchecked")
-                    || sharing::commitment_holds(key_id, custodian, &share, c) =>
-            {
-                State::Good(share)
-            }
-            _ => State::Lied,
-        }
+        let valid = self.wanted.commitments.get(custodian).is_some_and(|c| {
+            planted("share-unchecked") || sharing::commitment_holds(key_id, custodian, &share, c)
+        });
+        if valid { ShareState::Good(share) } else { ShareState::Lied }
     }
 
-    fn in_state(&self, which: impl Fn(&State) -> bool) -> BTreeSet<CustodianId> {
+    fn in_state(&self, which: impl Fn(&ShareState) -> bool) -> BTreeSet<CustodianId> {
         let states = self.states.iter().filter(|(_, s)| which(s));
         states.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Custodians that will give no share of this key: asked in vain, or without a commitment.
+    /// Returns the custodians that failed to give a share, or have no commitment.
     fn excluded(&self) -> BTreeSet<CustodianId> {
-        let mut out =
-            self.in_state(|s| matches!(s, State::Refused(_) | State::Lied | State::Silent));
+        let mut out = self.in_state(|s| {
+            matches!(s, ShareState::Refused(_) | ShareState::Lied | ShareState::Silent)
+        });
         for leaf in self.wanted.policy.structure().leaves() {
             if !self.wanted.commitments.contains_key(leaf) {
                 out.insert(leaf.clone());
@@ -358,38 +343,35 @@ impl Key {
     }
 
     fn satisfiable(&self, excluded: &BTreeSet<CustodianId>) -> bool {
-        let leaves = self.wanted.policy.structure().leaves();
-        let left = leaves.into_iter().filter(|l| !excluded.contains(*l));
-        self.wanted.policy.satisfied_by(&left.cloned().collect())
+        self.wanted.policy.satisfied_by(&(&self.wanted.policy.custodians() - excluded))
     }
 
     fn no_quorum(&self) -> NoQuorum {
-        let answered = self.in_state(|s| matches!(s, State::Good(_)));
-        let lied = self.in_state(|s| matches!(s, State::Lied));
+        let answered = self.in_state(|s| matches!(s, ShareState::Good(_)));
+        let lied = self.in_state(|s| matches!(s, ShareState::Lied));
         let refused: Vec<(CustodianId, Refusal)> = self
             .states
             .iter()
             .filter_map(|(id, s)| match s {
-                State::Refused(why) => Some((id.clone(), *why)),
+                ShareState::Refused(why) => Some((id.clone(), *why)),
                 _ => None,
             })
             .collect();
         let mut never = lied.clone();
-        let for_good = refused.iter().filter(|(_, why)| !may_end(*why));
+        let for_good = refused.iter().filter(|(_, why)| !is_temporary(*why));
         never.extend(for_good.map(|(id, _)| id.clone()));
         NoQuorum {
-            would_suffice: sufficient(&self.wanted.policy, &answered, &never),
+            would_suffice: self.wanted.policy.what_would_suffice(&answered, &never),
             answered,
             refused,
             lied,
-            unreachable: self.in_state(|s| matches!(s, State::Silent)),
-            pending: self.in_state(|s| matches!(s, State::Asked { .. })),
+            unreachable: self.in_state(|s| matches!(s, ShareState::Silent)),
+            pending: self.in_state(|s| matches!(s, ShareState::Asked { .. })),
         }
     }
 }
 
-/// The set that is expected to answer first: fewest doubtful members, then the
-/// lowest slowest round trip, then the fewest members, then by name.
+/// Picks the set that should answer first: by hints, then latency, then size, then name.
 fn cheapest(
     known: &BTreeMap<CustodianId, (Hint, Option<LatencyMs>)>,
     sets: Vec<BTreeSet<CustodianId>>,

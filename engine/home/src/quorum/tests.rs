@@ -5,10 +5,13 @@ use super::*;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::{ChatId, DataKey, KeyId, Mono, Structure};
+use quorate_core::types::{CustodianId, Share};
+use quorate_protocol::peer::Refusal;
 use quorate_protocol::peer::{KeyRef, LatencyMs};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
@@ -36,7 +39,7 @@ fn default_policy() -> Policy {
     policy_of(gate(3, children))
 }
 
-/// One dealing with everyone's share.
+/// One key split with everyone's share.
 struct Dealing {
     wanted: Wanted,
     shares: BTreeMap<CustodianId, Share>,
@@ -73,21 +76,21 @@ enum Fate {
 const FATES: [Fate; 6] =
     [Fate::Share, Fate::LateShare, Fate::Lie, Fate::Refuse, Fate::Silence, Fate::Fail];
 
-fn answer(dealing: &Dealing, custodian: &CustodianId, fate: Fate) -> Answer {
+fn answer(key_split: &Dealing, custodian: &CustodianId, fate: Fate) -> Answer {
     match fate {
         Fate::Lie => Answer::Share(Share::generate(&mut ChaCha20Rng::seed_from_u64(99))),
         Fate::Refuse => Answer::Refused(Refusal::Frozen),
-        _ => Answer::Share(dealing.shares[custodian].duplicate()),
+        _ => Answer::Share(key_split.shares[custodian].duplicate()),
     }
 }
 
 /// Runs one assignment to its end and checks what must hold on the way.
-fn run(dealing: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
-    let policy = &dealing.wanted.policy;
+fn run(key_split: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
+    let policy = &key_split.wanted.policy;
     let latency = |c: &CustodianId| 10 + 10 * fates.keys().position(|k| k == c).unwrap() as u64;
     let known = fates.keys().map(|c| (c.clone(), (Hint::Good, Some(latency(c)))));
     let config = CollectorConfig::default();
-    let mut collector = Collector::new(0, config, vec![dealing.wanted.clone()], known.collect());
+    let mut collector = Collector::new(0, config, vec![key_split.wanted.clone()], known.collect());
     let (mut now, mut steps) = (0, 0);
     // What the test itself knows of each custodian: good, waited for, late.
     let (mut good, mut prompt, mut asked) = (set(&[]), set(&[]), set(&[]));
@@ -146,7 +149,7 @@ fn run(dealing: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
         if matches!(fate, Fate::Share | Fate::LateShare) {
             good.insert(custodian.clone());
         }
-        collector.on_answer(now, ask, vec![answer(dealing, &custodian, fate)]);
+        collector.on_answer(now, ask, vec![answer(key_split, &custodian, fate)]);
     }
     let honest: BTreeSet<_> = fates
         .iter()
@@ -164,7 +167,7 @@ fn run(dealing: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
             assert!(policy.satisfied_by(&honest), "{fates:?}");
             let shares: Vec<_> = quorum.shares.iter().map(|(c, s)| (c.clone(), s)).collect();
             let key = sharing::combine(policy.structure(), &shares).unwrap();
-            assert!(bool::from(key.ct_eq(&dealing.key)));
+            assert!(bool::from(key.ct_eq(&key_split.key)));
             assert!(quorum.lied.is_subset(&of(Fate::Lie)));
         }
         Err(e) => {
@@ -184,7 +187,7 @@ fn run(dealing: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
 }
 
 fn walk(policy: &Policy, fates: &[Fate]) {
-    let dealing = deal(policy, 1);
+    let key_split = deal(policy, 1);
     let ids: Vec<CustodianId> = policy.structure().leaves().into_iter().cloned().collect();
     for mut n in 0..fates.len().pow(ids.len() as u32) {
         let mut assigned = BTreeMap::new();
@@ -192,7 +195,7 @@ fn walk(policy: &Policy, fates: &[Fate]) {
             assigned.insert(id.clone(), fates[n % fates.len()]);
             n /= fates.len();
         }
-        run(&dealing, &assigned);
+        run(&key_split, &assigned);
     }
 }
 

@@ -61,11 +61,11 @@ fn an_intent_is_compared_and_set_and_its_repetition_is_success() {
     // A second leader that opens the same epoch with another key.
     let other = fake_intent(chat, 0, None, 2);
     assert_eq!(conflict_of(shard.apply(22, propose(&other))).0, ConflictWhy::Intent);
-    // The same key id with another commitment is another dealing.
+    // The same key id with another commitment is another key split.
     let mut forged = intent.clone();
     forged.leaves[0].commitment = [9; 32];
     assert_eq!(conflict_of(shard.apply(22, propose(&forged))).0, ConflictWhy::Intent);
-    // And with the key id of a dealing of another chat.
+    // And with the key id of a key split of another chat.
     let chat_b = shard.chat("b");
     let stolen = fake_intent(chat_b, 0, None, 1);
     assert_eq!(conflict_of(shard.apply(22, propose(&stolen))).0, ConflictWhy::Intent);
@@ -119,17 +119,19 @@ fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
     assert_eq!(acks(&["ch", "is"], true).0, DealingState::Intent);
     // de and nl count once: three, without margin.
     assert_eq!(acks(&["de", "nl"], false).0, DealingState::Intent);
-    let (state, thin) = acks(&[], true);
-    assert_eq!(state, DealingState::Open { thin: true });
-    assert_eq!(read::thin_epochs(&thin.kv, 9).unwrap(), vec![(chat, 0)]);
-    assert!(read::chat(&thin.kv, &chat).unwrap().unwrap().open.unwrap().thin);
+    let (state, under_replicated) = acks(&[], true);
+    assert_eq!(state, DealingState::Open { under_replicated: true });
+    assert_eq!(read::under_replicated_epochs(&under_replicated.kv, 9).unwrap(), vec![(chat, 0)]);
+    assert!(
+        read::chat(&under_replicated.kv, &chat).unwrap().unwrap().open.unwrap().under_replicated
+    );
     // Delivery goes on, and the margin comes back.
     let (state, full) = acks(&["sg"], false);
-    assert_eq!(state, DealingState::Open { thin: false });
-    assert_eq!(read::thin_epochs(&full.kv, 9).unwrap(), vec![]);
-    assert!(!read::chat(&full.kv, &chat).unwrap().unwrap().open.unwrap().thin);
+    assert_eq!(state, DealingState::Open { under_replicated: false });
+    assert_eq!(read::under_replicated_epochs(&full.kv, 9).unwrap(), vec![]);
+    assert!(!read::chat(&full.kv, &chat).unwrap().unwrap().open.unwrap().under_replicated);
     let meta = read::meta(&full.kv).unwrap();
-    assert_eq!((meta.thin, meta.outbox, meta.epochs), (0, 1, 1));
+    assert_eq!((meta.under_replicated, meta.outbox, meta.epochs), (0, 1, 1));
     assert_eq!(read::outbox(&full.kv, &id("br"), None, 9).unwrap().len(), 1);
     assert_eq!(read::outbox(&full.kv, &id("sg"), None, 9).unwrap().len(), 0);
 }
@@ -146,7 +148,7 @@ fn a_required_margin_never_opens_thin() {
     let reply = shard.apply(30, Command::EpochAcks(vec![ack(key, &three, true)]));
     assert_eq!(reply, Reply::Acks(vec![DealingState::Intent]));
     let reply = shard.apply(31, Command::EpochAcks(vec![ack(key, &[id("br")], false)]));
-    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { thin: false }]));
+    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { under_replicated: false }]));
 }
 
 #[test]
@@ -188,12 +190,12 @@ fn a_refused_share_is_a_lost_margin_until_it_is_acknowledged() {
     let mut refused = ack(key, &[id("is"), id("sg"), id("br")], true);
     refused.lost = vec![(id("ch"), StoreOutcome::BadShare)];
     let reply = shard.apply(30, Command::EpochAcks(vec![refused]));
-    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { thin: true }]));
+    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { under_replicated: true }]));
     let row = read::epoch(&shard.kv, &chat, 0).unwrap().unwrap();
     let ch = row.leaves.iter().find(|l| l.custodian == id("ch")).unwrap();
     assert_eq!(ch.state, LeafState::Refused(StoreOutcome::BadShare));
     let meta = read::meta(&shard.kv).unwrap();
-    assert_eq!((meta.outbox, meta.lost, meta.thin), (2, 1, 1));
+    assert_eq!((meta.outbox, meta.lost, meta.under_replicated), (2, 1, 1));
 }
 
 #[test]
@@ -208,7 +210,7 @@ fn undelivered_shares_go_when_their_session_expires() {
     shard.apply(30, Command::EpochAcks(vec![ack(key, &three, true)]));
     assert_eq!(shard.apply(SESSION_EXPIRES_MS, Command::Sweep), Reply::Done);
     let meta = read::meta(&shard.kv).unwrap();
-    assert_eq!((meta.outbox, meta.lost, meta.thin), (0, 3, 1));
+    assert_eq!((meta.outbox, meta.lost, meta.under_replicated), (0, 3, 1));
     assert_eq!(read::session(&shard.kv, &session_id(&id("br"))).unwrap(), None);
     let row = read::epoch(&shard.kv, &chat, 0).unwrap().unwrap();
     let expired = row.leaves.iter().filter(|l| l.state == LeafState::Expired);

@@ -2,8 +2,8 @@
 //!
 //! Each schedule says which custodians are down and after which step the leader
 //! dies; a second leader (which may die too) takes over from applied state. At
-//! the end exactly one dealing is open or none is pending, its shares at the
-//! custodians are of that dealing alone, and they recombine to the key that
+//! the end exactly one key split is open or none is pending, its shares at the
+//! custodians are of that key split alone, and they recombine to the key that
 //! `check` commits to.
 
 use super::fixtures::*;
@@ -160,9 +160,9 @@ impl World {
         assert!(subkeys::key_check_holds(&key, &row.check), "{schedule}: another key");
         for custodian in self.custodians.values() {
             for key_id in custodian.stored.keys() {
-                let dealing = read::dealing(&self.shard.kv, key_id).unwrap();
-                let dealing = dealing.expect("a share of a dealing that was never intended");
-                assert!(dealing.abandoned_ms.is_none() || self.down.contains(&custodian.id));
+                let key_split = read::key_split(&self.shard.kv, key_id).unwrap();
+                let key_split = key_split.expect("a share of a key split that was never intended");
+                assert!(key_split.abandoned_ms.is_none() || self.down.contains(&custodian.id));
             }
         }
     }
@@ -208,7 +208,7 @@ fn a_deposed_leader_and_its_successor_never_mix_two_dealings() {
     w.budget = usize::MAX;
     assert_eq!(w.shard.apply(5, Command::Abandon(intent)), Reply::Done);
     w.deliver_abandonments();
-    assert_eq!(w.lead().ok().flatten(), Some(End::Opened { thin: false }));
+    assert_eq!(w.lead().ok().flatten(), Some(End::Opened { under_replicated: false }));
     // The old leader's acknowledgements arrive late.
     let all: Vec<_> = w.custodians.keys().cloned().collect();
     let late = w.shard.apply(6, Command::EpochAcks(vec![ack(intent, &all, true)]));

@@ -70,7 +70,7 @@ fn a_statement_stands_once_and_changes_no_record() {
     let (mut shard, chat) = written();
     let before = shard.kv.clone();
     let d = good(chat, 1);
-    let stands = |repeated| Reply::DeletionStands { at_ms: NOW, repeated };
+    let stands = |repeated| Reply::DeletionRecorded { at_ms: NOW, repeated };
     assert_eq!(tell(&mut shard, &d, 1), stands(false));
     let after = shard.kv.clone();
     // Repeated, also when its mandate is long over.
@@ -126,7 +126,7 @@ fn who_may_not_delete_what_is_not_there_and_other_epochs_are_refused() {
     assert_eq!(code(tell(&mut shard, &anyone, 2)), "role_missing");
     let creators = Deletion { account: account(1), device: device_id(&public(1)), ..anyone };
     let reply = tell(&mut shard, &creators, 1);
-    assert!(matches!(reply, Reply::DeletionStands { .. }), "{reply:?}");
+    assert!(matches!(reply, Reply::DeletionRecorded { .. }), "{reply:?}");
     // A newcomer does not reach epochs before it.
     let early = Deletion { messages: vec![1], epochs: vec![0], ..good(chat, 2) };
     assert_eq!(code(tell(&mut shard, &early, 2)), "epoch_before_membership");
@@ -144,7 +144,7 @@ fn who_may_not_delete_what_is_not_there_and_other_epochs_are_refused() {
     assert_eq!(code(tell(&mut shard, &good(chat, 1), 1)), "epochs");
     let moved = Deletion { epochs: vec![1], ..good(chat, 1) };
     let reply = tell(&mut shard, &moved, 1);
-    assert!(matches!(reply, Reply::DeletionStands { .. }), "{reply:?}");
+    assert!(matches!(reply, Reply::DeletionRecorded { .. }), "{reply:?}");
 }
 
 fn add(shard: &mut Shard, chat: ChatId, who: u8, role: Role) {
@@ -170,7 +170,7 @@ fn so_many_wait_and_no_more() {
         nonce[..4].copy_from_slice(&n.to_be_bytes());
         let d = Deletion { nonce: Nonce(nonce), ..good(chat, 1) };
         let reply = tell(&mut shard, &d, 1);
-        assert!(matches!(reply, Reply::DeletionStands { .. }), "{n}: {reply:?}");
+        assert!(matches!(reply, Reply::DeletionRecorded { .. }), "{n}: {reply:?}");
     }
     assert_eq!(code(tell(&mut shard, &good(chat, 1), 1)), "deletions");
 }

@@ -4,7 +4,7 @@ use crate::command::{
     ChatStatement, Command, DealtLeaf, EpochAck, EpochIntent, NewRecord, Proposal, Reply,
     SealedLeaf, SetPolicy, WriteMessages,
 };
-use crate::{machine, read};
+use crate::{apply, read};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatGenesis, ChatPayload};
@@ -78,7 +78,7 @@ impl Shard {
     pub fn apply(&mut self, now_ms: WallMs, command: Command) -> Reply {
         self.index += 1;
         let at = Position { term: 1, index: self.index };
-        machine::apply(&mut self.kv, at, Proposal { now_ms, command }).unwrap()
+        apply::apply(&mut self.kv, at, Proposal { now_ms, command }).unwrap()
     }
     pub fn chat(&mut self, nonce: &str) -> ChatId {
         match self.apply(10, Command::CreateChat(genesis(nonce))) {
@@ -92,7 +92,7 @@ impl Shard {
         let reply = self.apply(10, Command::SealSessions(sessions.collect()));
         assert_eq!(reply, Reply::Done);
     }
-    /// Opens the next epoch with a fake dealing that everyone acknowledges.
+    /// Opens the next epoch with a fake key split that everyone acknowledges.
     pub fn open(&mut self, now_ms: WallMs, chat: ChatId, key: u8) -> KeyRef {
         let row = read::chat(&self.kv, &chat).unwrap().unwrap();
         let epoch = row.last.map_or(0, |(e, _)| e + 1);

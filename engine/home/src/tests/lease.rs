@@ -89,7 +89,7 @@ fn freezes_that_block_the_policy_drop_leases_of_their_scope() {
     assert_eq!(t.on_feed(2, &id("is"), &feed(5, &[(FreezeScope::All, 5)])), NONE);
     assert_eq!(t.on_feed(2, &id("sg"), &feed(5, &[(chat, 5)])), vec![1]);
     assert!(t.get(3, &key(2)).is_some());
-    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Dark, 1)));
+    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Unavailable, 1)));
     // One half of the bloc is not the bloc.
     assert_eq!(t.on_feed(4, &id("de"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
     assert_eq!(t.on_feed(4, &id("br"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
@@ -131,7 +131,7 @@ fn a_lagging_feed_does_not_undo_a_freeze() {
     }
     t.on_feed(3, &id("ch"), &feed(7, &[]));
     assert!(t.view().frozen(&id("ch"), &key(1).chat));
-    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Dark, 1)));
+    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Unavailable, 1)));
 }
 
 proptest! {

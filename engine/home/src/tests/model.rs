@@ -121,11 +121,11 @@ impl Run {
             Op::Intent { chat, key, stale } => self.intent(chat, key, stale)?,
             Op::Ack { key, mask, waited } => self.ack(key, mask, waited)?,
             Op::Abandon { key } => {
-                let Some((chat, dealing)) = self.model.dealings.get(&key).cloned() else {
+                let Some((chat, key_split)) = self.model.dealings.get(&key).cloned() else {
                     return Ok(());
                 };
                 let reply = self.apply(Command::Abandon(self.key(chat, key)));
-                match dealing {
+                match key_split {
                     Dealing::Opened => prop_assert!(matches!(reply, Reply::Conflict(_))),
                     _ => {
                         prop_assert_eq!(reply, Reply::Done);
@@ -176,7 +176,7 @@ impl Run {
     }
 
     fn ack(&mut self, key: u8, mask: u8, waited: bool) -> Result<(), TestCaseError> {
-        let Some((chat, dealing)) = self.model.dealings.get(&key).cloned() else {
+        let Some((chat, key_split)) = self.model.dealings.get(&key).cloned() else {
             return Ok(());
         };
         let acked: Vec<_> = (0..6).filter(|i| mask >> i & 1 == 1).map(|i| id(NAMES[i])).collect();
@@ -184,7 +184,7 @@ impl Run {
         let Reply::Acks(states) = reply else {
             return Err(TestCaseError::fail("not acks"));
         };
-        match dealing {
+        match key_split {
             Dealing::Abandoned => prop_assert_eq!(states[0], DealingState::Abandoned),
             Dealing::Opened => {
                 let ok = matches!(states[0], DealingState::Open { .. } | DealingState::Closed);
@@ -193,8 +193,8 @@ impl Run {
             Dealing::Intent(had) => {
                 let has = (had | mask) & 0x3f;
                 if margin_one(has) || (waited && authorised(has)) {
-                    let thin = !margin_one(has);
-                    prop_assert_eq!(states[0], DealingState::Open { thin });
+                    let under_replicated = !margin_one(has);
+                    prop_assert_eq!(states[0], DealingState::Open { under_replicated });
                     self.model.dealings.insert(key, (chat, Dealing::Opened));
                     let chat = self.model.chats.get_mut(&chat).unwrap();
                     chat.last = Some((chat.last.map_or(0, |(e, _)| e + 1), key));
@@ -310,7 +310,10 @@ impl Run {
             .map(|c| read::outbox(&self.shard.kv, c, None, 1000).unwrap().len())
             .sum();
         prop_assert_eq!(meta.outbox, outbox as u64);
-        prop_assert_eq!(meta.thin as usize, read::thin_epochs(&self.shard.kv, 1000).unwrap().len());
+        prop_assert_eq!(
+            meta.under_replicated as usize,
+            read::under_replicated_epochs(&self.shard.kv, 1000).unwrap().len()
+        );
         let intents = read::pending_intents(&self.shard.kv, None, 1000).unwrap().len();
         prop_assert_eq!(intents, self.model.chats.values().filter(|c| c.intent.is_some()).count());
         Ok(())

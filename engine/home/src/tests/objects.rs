@@ -4,10 +4,10 @@ use super::fixtures::*;
 use crate::command::{Command, ConflictWhy, Reply};
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectRef,
-    UPLOAD_MS_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep, read,
+    UPLOAD_MS_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
 };
 use crate::rows::table;
-use crate::{EPOCH_RECORDS_MAX, machine};
+use crate::{EPOCH_RECORDS_MAX, apply, read};
 use proptest::prelude::*;
 use quorate_core::crypto::blob::{Layout, WRAPPED_KEY_LEN};
 use quorate_core::types::kv::{MemKv, Position};
@@ -318,7 +318,7 @@ proptest! {
             let at = Position { term: 1, index };
             let bytes = crate::Proposal { now_ms, command }.encode();
             let proposal = crate::Proposal::decode(&bytes).unwrap();
-            machine::apply(&mut kv, at, proposal).unwrap();
+            apply::apply(&mut kv, at, proposal).unwrap();
         }
         prop_assert!(kv == shard.kv);
         // When all time is over, objects are all that is left.

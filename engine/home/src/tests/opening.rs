@@ -3,7 +3,7 @@
 use super::fixtures::*;
 use crate::command::*;
 use crate::opening::*;
-use crate::{OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX, THIN_WAIT_MS, read};
+use crate::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX, read};
 use quorate_core::policy::Margins;
 use quorate_core::types::{ChatId, CustodianId};
 use quorate_protocol::peer::{KeyRef, StoreOutcome};
@@ -34,7 +34,7 @@ fn world(margins: Margins) -> World {
 }
 
 impl World {
-    fn prepare(&mut self, without: &[&str]) -> Result<Prepared, DealError> {
+    fn prepare(&mut self, without: &[&str]) -> Result<Prepared, KeySplitError> {
         let cx = DealContext {
             deployment: DEPLOYMENT,
             chat: self.chat,
@@ -82,7 +82,7 @@ fn it_sends_to_all_at_once_and_opens_with_the_margin() {
     let Effect::Propose(command) = effects.into_iter().next().unwrap() else { unreachable!() };
     let reply = w.shard.apply(3, command);
     o.on_reply(1030, &reply);
-    assert_eq!(o.take_effects(), vec![Effect::Finished(End::Opened { thin: false })]);
+    assert_eq!(o.take_effects(), vec![Effect::Finished(End::Opened { under_replicated: false })]);
     assert!(o.is_over() && o.into_key().is_some());
 }
 
@@ -95,10 +95,10 @@ fn it_opens_thin_after_three_seconds_or_when_all_have_answered() {
         o.on_outcome(1010, &id(name), StoreOutcome::Stored);
     }
     assert_eq!(o.take_effects(), vec![]);
-    assert_eq!(o.next_timeout(), Some(1000 + THIN_WAIT_MS));
-    o.on_timeout(1000 + THIN_WAIT_MS - 1);
+    assert_eq!(o.next_timeout(), Some(1000 + MARGIN_WAIT_MS));
+    o.on_timeout(1000 + MARGIN_WAIT_MS - 1);
     assert_eq!(o.take_effects(), vec![]);
-    o.on_timeout(1000 + THIN_WAIT_MS);
+    o.on_timeout(1000 + MARGIN_WAIT_MS);
     assert_eq!(o.take_effects(), propose_acks(o.key(), &["ch", "is", "sg"], true));
 
     let mut w = world(MARGINS);
@@ -162,7 +162,7 @@ fn a_required_margin_waits_and_then_abandons() {
     for name in ["ch", "is", "sg"] {
         o.on_outcome(1010, &id(name), StoreOutcome::Stored);
     }
-    o.on_timeout(1000 + THIN_WAIT_MS);
+    o.on_timeout(1000 + MARGIN_WAIT_MS);
     assert_eq!(o.take_effects(), vec![]);
     assert_eq!(o.next_timeout(), Some(1000 + OPENING_MS_MAX));
     o.on_timeout(1000 + OPENING_MS_MAX);
@@ -205,7 +205,7 @@ fn a_new_leader_delivers_what_is_in_the_outbox() {
         other => panic!("{other:?}"),
     };
     new.on_reply(5002, &reply);
-    assert_eq!(new.take_effects(), vec![Effect::Finished(End::Opened { thin: false })]);
+    assert_eq!(new.take_effects(), vec![Effect::Finished(End::Opened { under_replicated: false })]);
     assert!(new.into_key().is_none(), "a new leader cannot know the data key");
 }
 
@@ -227,7 +227,7 @@ fn too_few_sealing_keys_are_refused_by_name() {
     let mut w = world(MARGINS);
     assert!(w.prepare(&["ch", "nl"]).is_ok());
     match w.prepare(&["br", "de", "nl", "sg"]) {
-        Err(DealError::TooFewSessions { missing }) => {
+        Err(KeySplitError::TooFewSessions { missing }) => {
             assert_eq!(missing, ["br", "de", "nl", "sg"].map(id));
         }
         other => panic!("{}", other.is_ok()),

@@ -1,7 +1,8 @@
 //! Receipts wait for their proof, get it once, and are forgotten with it.
 
 use super::fixtures::{Shard, id};
-use crate::proofs::{self, Prove, Unproven};
+use crate::command::Prove;
+use crate::proofs::{self, UnprovenReceipt};
 use crate::{Command, RECEIPT_MS_MAX, Reply};
 use quorate_core::types::RequestId;
 use quorate_log::publish::PathHashes;
@@ -24,7 +25,7 @@ fn receipt(custodian: &str, entry: u64) -> Receipt {
     }
 }
 
-fn prove(all: &[Unproven], size: u64) -> Command {
+fn prove(all: &[UnprovenReceipt], size: u64) -> Command {
     let entries = all.iter().map(|one| one.receipt.entry);
     Command::Prove(Prove {
         custodian: id("ch"),

@@ -1,7 +1,7 @@
 //! The register of metadata disclosures, as shard 0 keeps it.
 
 use super::fixtures::*;
-use crate::command::{Command, Reply};
+use crate::command::{Command, RegisterStep, Reply};
 use crate::register::*;
 use quorate_authz::officers::DocumentHash;
 use quorate_core::types::{HomeId, StatementHash};
@@ -39,7 +39,7 @@ fn enter(shard: &mut Shard, entry: SignedDisclosure) -> Reply {
 #[test]
 fn entries_follow_each_other_and_stay() {
     let mut shard = Shard::new(MARGINS);
-    assert_eq!(register_head(&shard.kv).unwrap().0, 0);
+    assert_eq!(register_tip(&shard.kv).unwrap().0, 0);
     let first = entry(1, StatementHash::default(), 3);
     let second = entry(2, first.hash(), 1);
     assert!(matches!(enter(&mut shard, second.clone()), Reply::Refused(_)));
@@ -55,7 +55,7 @@ fn entries_follow_each_other_and_stay() {
         assert!(matches!(enter(&mut shard, wrong), Reply::Refused(_)));
     }
     enter(&mut shard, second.clone());
-    assert_eq!(register_head(&shard.kv).unwrap(), (2, second.hash()));
+    assert_eq!(register_tip(&shard.kv).unwrap(), (2, second.hash()));
     assert_eq!(disclosures(&shard.kv, 0).unwrap(), [first.clone(), second.clone()]);
     assert_eq!(disclosures(&shard.kv, 1).unwrap(), std::slice::from_ref(&second));
     let head = disclosure_head(&shard.kv, 2).unwrap().unwrap();

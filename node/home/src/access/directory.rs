@@ -1,116 +1,105 @@
-//! Who may do what, as the custodians say.
+//! Looks up devices and memberships at the custodians, and caches the answers.
 //!
-//! Good standing is believed when a set of custodians that satisfies the policy
-//! says the same: together they could release the chat's keys to whom they
-//! like, so nothing is trusted that was not before. What was believed is
-//! remembered for [`STANDING_MS`] and forgotten at once when a statement about
-//! it passes through this home. An operation is done by its shard's leader, and
-//! so are statements about its chat; a node that begins to lead forgets all.
+//! An answer counts when the custodians that agree on it satisfy the policy. They could release the
+//! chat's keys to anyone, so this adds no trust. Answers are cached for [`STANDING_MS`], or until a
+//! statement about the account or chat passes through this home. Chat statements pass through the
+//! shard's leader, so a new leader clears its cache.
 
-use crate::context::{Context, Fail};
+use crate::context::Context;
+use crate::context::locks::LockMap;
+use crate::error::{OperationError, Result, no_quorum};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorate_authz::grant::{ChatRange, GrantRefusal};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, EpochNo};
 use quorate_home::FEED_GRACE_MS;
+use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::peer::{
     CHATS_PER_LOOKUP_MAX, ChainId, CustodianReply, CustodianRequest, LookupReply, LookupRequest,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::hash::Hash;
 
-/// How long good standing is believed without asking again, in milliseconds on
-/// the monotonic clock. A removal told to custodians past this home is obeyed
-/// here after so long: well within the feed grace of 30 s.
+/// How long an answer is cached. This bounds the delay of a removal that bypassed this home, and
+/// is well below [`FEED_GRACE_MS`].
 pub const STANDING_MS: u64 = 5_000;
-/// Wait for custodians' answers, in milliseconds: each may have lost its leader just now, and
-/// needs an election and a second attempt.
+/// Lookup timeout. It allows for an election at the custodian and a second attempt.
 const LOOKUP_MS_MAX: u64 = 6_000;
-/// The same where there is something to go on with: whoever waits is not held up for long.
+/// Lookup timeout if there is a stale answer to fall back on.
 const RENEWAL_MS_MAX: u64 = 1_000;
-/// That too few custodians answer is told to others who ask for so long, so that they do not
-/// wait for it one after the other.
+/// How long a missing quorum is cached, so that queued callers do not time out one by one.
 const FAILURE_MS: u64 = 500;
-/// Standings remembered at most.
-const REMEMBERED_MAX: usize = 65_536;
+const CACHE_ENTRIES_MAX: usize = 65_536;
 
-/// Whose standing, and in which chat if in any.
+/// The device, and optionally the chat, that a lookup is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Who {
+pub struct Subject {
     pub account: AccountId,
-    /// The device that signs for it.
     pub device: DeviceId,
-    /// The chat it wants something of.
     pub chat: Option<ChatId>,
 }
 
-/// Good standing.
+/// Confirms a live device and, if a chat was named, its account's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The device's public key.
     pub public: [u8; 32],
-    /// In the chat asked for: the first epoch that the account may read as a member.
+    /// The first epoch that the member may read.
     pub from_epoch: Option<EpochNo>,
 }
 
-/// What is remembered, on the monotonic clock.
+/// A cached answer. Times are on the monotonic clock.
 #[derive(Clone, Copy)]
-struct Held {
+struct CachedStanding {
     standing: Standing,
-    /// When the question was put that it answers: an answer is no younger.
-    told: u64,
-    /// When custodians were asked last, in vain or not.
+    /// When the successful lookup began: the answer is at least this recent.
+    confirmed: u64,
+    /// The time of the last lookup, successful or not.
     asked: u64,
 }
 
-/// What is known of one [`Who`].
 #[derive(Default)]
-struct Entry {
-    held: Option<Held>,
-    /// When too few custodians answered, and who did.
+struct CacheEntry {
+    cached: Option<CachedStanding>,
+    /// Time and error of the last lookup, if it found no quorum.
     failed: Option<(u64, HomeError)>,
 }
 
-impl Entry {
-    /// Good standing, in answer to a question that was put at `asked`.
-    fn told(standing: Standing, asked: u64) -> Self {
-        let held = Held { standing, told: asked, asked };
-        Self { held: Some(held), failed: None }
+impl CacheEntry {
+    fn confirmed(standing: Standing, asked: u64) -> Self {
+        Self { cached: Some(CachedStanding { standing, confirmed: asked, asked }), failed: None }
     }
 
-    /// Whether what is held may be believed without asking.
     fn is_fresh(&self, now: u64) -> bool {
-        let fresh = |held: &Held| now.saturating_sub(held.asked) < STANDING_MS;
-        self.held.as_ref().is_some_and(fresh)
+        self.cached.is_some_and(|cached| now.saturating_sub(cached.asked) < STANDING_MS)
     }
 
-    /// Cut off from custodians, what they said last is believed for the grace of their feeds, as leases are.
-    fn spare(&self, now: u64) -> Option<Held> {
-        let graced = |held: &Held| now.saturating_sub(held.told) < FEED_GRACE_MS;
-        self.held.filter(graced)
+    /// While custodians are unreachable, their last answer has the same grace period as leases.
+    fn fallback(&self, now: u64) -> Option<CachedStanding> {
+        self.cached.filter(|cached| now.saturating_sub(cached.confirmed) < FEED_GRACE_MS)
     }
 
-    /// Keeps what came of a question that was put at `asked`, and says what the caller is told.
+    /// Caches the result of a lookup that began at `asked`, and returns the caller's answer.
     fn settle(
         &mut self,
-        judged: Result<Standing, HomeError>,
+        result: Result<Standing, HomeError>,
         asked: u64,
         now: u64,
     ) -> Result<Standing, HomeError> {
-        let spare = self.spare(asked);
+        let fallback = self.fallback(asked);
         *self = Self::default();
-        match (judged, spare) {
+        match (result, fallback) {
             (Ok(standing), _) => {
-                *self = Self::told(standing, asked);
+                *self = Self::confirmed(standing, asked);
                 Ok(standing)
             }
-            (Err(HomeError::Quorum { .. }), Some(spare)) => {
-                self.held = Some(Held { asked: now, ..spare });
-                Ok(spare.standing)
+            (Err(HomeError::Quorum { .. }), Some(fallback)) => {
+                self.cached = Some(CachedStanding { asked: now, ..fallback });
+                Ok(fallback.standing)
             }
             (Err(e @ HomeError::Quorum { .. }), None) => {
                 self.failed = Some((now, e.clone()));
@@ -121,295 +110,234 @@ impl Entry {
     }
 }
 
-type Slot = Arc<tokio::sync::Mutex<Entry>>;
+/// Another chat that is added to a lookup, with its locked cache entry.
+type ExtraChat = (ChatId, tokio::sync::OwnedMutexGuard<CacheEntry>);
 
-/// A chat that is asked about along with another one, and what is known of it, held meanwhile.
-type Companion = (ChatId, tokio::sync::OwnedMutexGuard<Entry>);
-
-/// Keys of devices that were in good standing here. A device's id is made of its key.
-type Devices = HashMap<(AccountId, DeviceId), [u8; 32]>;
-
-/// What this node believes of devices and members.
 #[derive(Default)]
 pub struct Directory {
-    slots: Mutex<HashMap<Who, Slot>>,
-    devices: Mutex<Devices>,
+    slots: LockMap<Subject, CacheEntry, CACHE_ENTRIES_MAX>,
+    /// Keys of devices that were confirmed before. A device's id is derived from its key.
+    devices: Mutex<HashMap<(AccountId, DeviceId), [u8; 32]>>,
 }
 
 impl Directory {
-    fn slots(&self) -> MutexGuard<'_, HashMap<Who, Slot>> {
-        self.slots.lock()
-    }
-
-    fn devices(&self) -> MutexGuard<'_, Devices> {
-        self.devices.lock()
-    }
-
-    fn remember(&self, who: &Who, standing: &Standing) {
-        let mut devices = self.devices();
-        if devices.len() >= REMEMBERED_MAX {
+    fn remember(&self, who: &Subject, standing: &Standing) {
+        let mut devices = self.devices.lock();
+        if devices.len() >= CACHE_ENTRIES_MAX {
             devices.clear();
         }
         devices.insert((who.account, who.device), standing.public);
     }
 
-    /// The key of a device that was in good standing here before, when custodians have to be asked
-    /// about it now. It proves a signature, and no standing.
-    pub(crate) fn expected(&self, core: &Context, who: &Who) -> Option<[u8; 32]> {
-        let public = *self.devices().get(&(who.account, who.device))?;
-        let slot = self.slot(*who);
-        // Held: somebody asks just now, perhaps for another chat of the same grant.
-        let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(core.clock.mono()));
+    /// Returns the key of a previously confirmed device that now needs a new lookup.
+    ///
+    /// The key can verify a signature, but does not prove that the device is still live.
+    pub fn known_key(&self, cx: &Context, who: &Subject) -> Option<[u8; 32]> {
+        let public = *self.devices.lock().get(&(who.account, who.device))?;
+        let slot = self.slots.get(*who);
+        // A locked entry means a lookup in progress, perhaps for another chat of the same grant.
+        let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(cx.clock.mono()));
         (!fresh).then_some(public)
     }
 
-    fn slot(&self, who: Who) -> Slot {
-        let mut slots = self.slots();
-        if slots.len() >= REMEMBERED_MAX {
-            // Those in use are kept by whoever waits on them.
-            slots.retain(|_, slot| Arc::strong_count(slot) > 1);
-        }
-        slots.entry(who).or_default().clone()
-    }
-
-    /// Forgets everything about an account or a chat.
+    /// Invalidates the cache for an account or chat.
     pub fn forget(&self, chain: &ChainId) {
         if let ChainId::Account(account) = chain {
-            self.devices().retain(|(of, _), _| of != account);
+            self.devices.lock().retain(|(of, _), _| of != account);
         }
-        self.slots().retain(|who, _| match chain {
+        self.slots.retain(|who| match chain {
             ChainId::Account(account) => who.account != *account,
             ChainId::Chat(chat) => who.chat != Some(*chat),
         });
     }
 
-    /// Forgets everything. What passed through another leader while this node did not lead is
-    /// not known here.
     pub fn clear(&self) {
-        self.slots().clear();
-        self.devices().clear();
+        self.slots.retain(|_| false);
+        self.devices.lock().clear();
     }
 
-    /// Takes up to [`CHATS_PER_LOOKUP_MAX`] − 1 chats along when custodians are asked about `who`: those of
-    /// `along` whose standing has to be asked about, too, at this node, and that nobody asks about just now.
-    /// `spare`: whether there is something to go on with, which says how long is waited.
-    fn companions(
+    /// Picks chats from `along` that this node leads and that need a lookup too.
+    ///
+    /// They must match in having a `fallback`, because that determines the timeout.
+    fn extra_chats(
         &self,
-        core: &Context,
-        who: &Who,
+        cx: &Context,
+        who: &Subject,
         along: &[ChatRange],
-        spare: bool,
-    ) -> Vec<Companion> {
-        let now = core.clock.mono();
+        fallback: bool,
+    ) -> Vec<ExtraChat> {
+        let now = cx.clock.mono();
         let of = |chat: ChatId| {
-            let who = Who { chat: Some(chat), ..*who };
-            let entry = self.slot(who).try_lock_owned().ok()?;
-            let alike = !entry.is_fresh(now) && entry.spare(now).is_some() == spare;
+            let who = Subject { chat: Some(chat), ..*who };
+            let entry = self.slots.get(who).try_lock_owned().ok()?;
+            let alike = !entry.is_fresh(now) && entry.fallback(now).is_some() == fallback;
             alike.then_some((chat, entry))
         };
         let others = along.iter().map(|range| range.chat);
-        let here = others.filter(|chat| who.chat != Some(*chat) && core.shard(chat).leading().here);
+        let here = others.filter(|chat| who.chat != Some(*chat) && cx.shard(chat).leading().here);
         here.filter_map(of).take(CHATS_PER_LOOKUP_MAX - 1).collect()
     }
 
-    /// Asks custodians, unless it is remembered. Callers that ask the same wait for one answer, and so do
-    /// callers that ask about the other chats of a grant, `along`: good standing in them is remembered as well.
+    /// Returns the cached standing, or looks it up together with the grant's other chats, `along`.
     ///
-    /// # Errors
-    /// [`HomeError::Denied`] when custodians say that it may not, [`HomeError::Quorum`]
-    /// when too few say anything.
-    pub(crate) async fn standing(
+    /// Concurrent callers share one lookup. Fails with [`HomeError::Denied`] or [`HomeError::Quorum`].
+    pub async fn standing(
         &self,
-        core: &Context,
-        who: Who,
+        cx: &Context,
+        who: Subject,
         along: &[ChatRange],
-    ) -> Result<Standing, Fail> {
-        let slot = self.slot(who);
+    ) -> Result<Standing> {
+        let slot = self.slots.get(who);
         let mut entry = slot.lock().await;
-        let now = core.clock.mono();
-        if let Some(held) = &entry.held
+        let now = cx.clock.mono();
+        if let Some(cached) = &entry.cached
             && entry.is_fresh(now)
         {
-            return Ok(held.standing);
+            return Ok(cached.standing);
         }
         if let Some((at, e)) = &entry.failed
             && now.saturating_sub(*at) < FAILURE_MS
         {
-            return Err(Fail::Home(e.clone()));
+            return Err(OperationError::Home(e.clone()));
         }
-        let spare = entry.spare(now).is_some();
-        let wait_ms = match spare {
-            true => RENEWAL_MS_MAX,
-            false => LOOKUP_MS_MAX,
-        };
-        let companions = match who.chat {
-            Some(_) => self.companions(core, &who, along, spare),
+        let fallback = entry.fallback(now).is_some();
+        let wait_ms = if fallback { RENEWAL_MS_MAX } else { LOOKUP_MS_MAX };
+        let extra_chats = match who.chat {
+            Some(_) => self.extra_chats(cx, &who, along, fallback),
             None => Vec::new(),
         };
-        let others = companions.iter().map(|(chat, _)| *chat);
+        let others = extra_chats.iter().map(|(chat, _)| *chat);
         let chats: Vec<ChatId> = who.chat.into_iter().chain(others).collect();
-        // Nobody waits longer for what is asked along.
-        let said = ask(core, who.account, who.device, &chats, wait_ms, |said| {
-            decided(&core.config.policy, said, 0)
-        });
-        let said = said.await;
-        let answered = core.clock.mono();
-        let judged = judge(core, &said, 0);
-        let silence = matches!(judged, Err(HomeError::Quorum { .. }));
-        for (n, (_, mut entry)) in companions.into_iter().enumerate() {
-            match judge(core, &said, n + 1) {
-                // Others were not waited for: whoever asks about this chat waits for them.
+        // The extra chats must not delay the caller.
+        let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
+        let replies = look_up(cx, who.account, who.device, &chats, wait_ms, enough).await;
+        let answered = cx.clock.mono();
+        let result = evaluate(cx, &replies, 0);
+        let silence = matches!(result, Err(HomeError::Quorum { .. }));
+        for (n, (_, mut entry)) in extra_chats.into_iter().enumerate() {
+            match evaluate(cx, &replies, n + 1) {
+                // The lookup ended before this chat was decided, so there is no failure to cache.
                 Err(HomeError::Quorum { .. }) if !silence => {}
-                judged => drop(entry.settle(judged, now, answered)),
+                result => drop(entry.settle(result, now, answered)),
             }
         }
-        if let Ok(standing) = &judged {
+        if let Ok(standing) = &result {
             self.remember(&who, standing);
         }
-        entry.settle(judged, now, answered).map_err(Fail::Home)
+        entry.settle(result, now, answered).map_err(OperationError::Home)
     }
 
-    /// Whether a device is one of an account, or was once: a satisfying set of custodians says so.
-    ///
-    /// # Errors
-    /// [`HomeError::Quorum`] when too few say anything.
-    pub(crate) async fn belongs(
+    /// Asks a quorum whether a device belongs, or once belonged, to an account.
+    pub async fn belongs(
         &self,
-        core: &Context,
+        cx: &Context,
         account: AccountId,
         device: DeviceId,
-    ) -> Result<bool, Fail> {
-        let policy = &core.config.policy;
+    ) -> Result<bool> {
+        let policy = &cx.config.policy;
         let all = policy.custodians();
-        let found = |said: &Answers| {
+        let found = |replies: &LookupReplies| {
             let known = |known: bool| {
-                let of = said.iter();
+                let of = replies.iter();
                 let of = of.filter(|(_, r)| (r.device != DeviceStanding::Unknown) == known);
                 of.map(|(c, _)| c.clone()).collect::<BTreeSet<_>>()
             };
-            let hopeful = all.difference(&known(false)).cloned().collect();
-            match (policy.satisfied_by(&known(true)), policy.satisfied_by(&hopeful)) {
+            let remaining = all.difference(&known(false)).cloned().collect();
+            match (policy.satisfied_by(&known(true)), policy.satisfied_by(&remaining)) {
                 (true, _) => Some(true),
                 (false, false) => Some(false),
                 (false, true) => None,
             }
         };
-        let found_enough = |said: &Answers| found(said).is_some();
-        let said = ask(core, account, device, &[], LOOKUP_MS_MAX, found_enough).await;
-        found(&said).ok_or_else(|| {
-            let answered: BTreeSet<CustodianId> = said.keys().cloned().collect();
-            let silent = all.difference(&answered).cloned().collect();
-            Fail::Home(core.too_few(answered, silent))
-        })
+        let found_enough = |replies: &LookupReplies| found(replies).is_some();
+        let replies = look_up(cx, account, device, &[], LOOKUP_MS_MAX, found_enough).await;
+        found(&replies).ok_or_else(|| undecided(policy, &replies))
     }
 
-    /// Asks about many chats of one account at once, and remembers good standing in them.
-    pub(crate) async fn warm(
-        &self,
-        core: &Context,
-        account: AccountId,
-        device: DeviceId,
-        chats: &[ChatId],
-    ) {
+    /// Fills the cache for many chats of one account with few lookups.
+    pub async fn warm(&self, cx: &Context, account: AccountId, device: DeviceId, chats: &[ChatId]) {
         for chats in chats.chunks(CHATS_PER_LOOKUP_MAX) {
-            // Taken before asking: what is forgotten meanwhile stays forgotten.
-            let slots: Vec<Slot> = chats
-                .iter()
-                .map(|chat| {
-                    let chat = Some(*chat);
-                    self.slot(Who { account, device, chat })
-                })
-                .collect();
-            let now = core.clock.mono();
-            let said = ask(core, account, device, chats, LOOKUP_MS_MAX, |said| {
-                (0..chats.len()).all(|n| decided(&core.config.policy, said, n))
+            // Take the entries first, so that an invalidation during the lookup is not undone.
+            let slot =
+                |chat: &ChatId| self.slots.get(Subject { account, device, chat: Some(*chat) });
+            let slots: Vec<_> = chats.iter().map(slot).collect();
+            let now = cx.clock.mono();
+            let replies = look_up(cx, account, device, chats, LOOKUP_MS_MAX, |replies| {
+                (0..chats.len()).all(|n| is_decided(&cx.config.policy, replies, n))
             });
-            let said = said.await;
+            let replies = replies.await;
             for (n, slot) in slots.iter().enumerate() {
-                // Whoever holds it asks just now.
-                if let Ok(standing) = judge(core, &said, n)
+                // A locked entry has its own lookup in progress.
+                if let Ok(standing) = evaluate(cx, &replies, n)
                     && let Ok(mut entry) = slot.try_lock()
                 {
-                    *entry = Entry::told(standing, now);
+                    *entry = CacheEntry::confirmed(standing, now);
                 }
             }
         }
     }
 }
 
-type Answers = BTreeMap<CustodianId, LookupReply>;
+type LookupReplies = BTreeMap<CustodianId, LookupReply>;
 
-/// What custodians say, until `enough` or all were heard or waited for.
-async fn ask(
-    core: &Context,
+/// Collects answers until they are `enough`, or every custodian has answered or timed out.
+async fn look_up(
+    cx: &Context,
     account: AccountId,
     device: DeviceId,
     chats: &[ChatId],
     wait_ms: u64,
-    enough: impl Fn(&Answers) -> bool,
-) -> Answers {
+    enough: impl Fn(&LookupReplies) -> bool,
+) -> LookupReplies {
     let request = CustodianRequest::Lookup(LookupRequest {
-        home: core.config.home.clone(),
-        deployment: core.config.deployment,
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
         account,
         device,
         chats: chats.to_vec(),
     });
-    let request = &request;
-    let leaves = core.config.policy.custodians();
-    let mut asked: FuturesUnordered<_> = leaves
-        .into_iter()
-        .map(|custodian| async move {
-            let asked = core.custodians.ask(&custodian, request, wait_ms);
-            let reply = asked.await;
-            (custodian, reply)
-        })
-        .collect();
-    let mut said = Answers::new();
+    let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, wait_ms));
+    let mut replies = LookupReplies::new();
     while let Some((custodian, reply)) = asked.next().await {
         match reply {
             Ok(CustodianReply::Lookup(reply)) if reply.chats.len() == chats.len() => {
-                said.insert(custodian, reply);
-                if enough(&said) {
+                replies.insert(custodian, reply);
+                if enough(&replies) {
                     break;
                 }
             }
-            Ok(_) => tracing::warn!(%custodian, "its word about a device is something else"),
-            Err(e) => tracing::debug!("no word about a device: {e}"),
+            Ok(_) => tracing::warn!(%custodian, "unexpected reply to a device lookup"),
+            Err(e) => tracing::debug!("device lookup failed: {e}"),
         }
     }
-    said
+    replies
 }
 
-/// Whether those who were not heard could still change what is found.
-fn decided(policy: &Policy, said: &Answers, nth: usize) -> bool {
-    believed(policy, said, nth).is_some() || against(policy, said, nth).is_some()
+/// Whether further answers can no longer change the result.
+fn is_decided(policy: &Policy, replies: &LookupReplies, nth: usize) -> bool {
+    agreed_standing(policy, replies, nth).is_some() || refusal(policy, replies, nth).is_some()
 }
 
-/// What was said of the `nth` chat asked about, or of the device where none was.
-fn judge(core: &Context, said: &Answers, nth: usize) -> Result<Standing, HomeError> {
-    let policy = &core.config.policy;
-    if let Some(standing) = believed(policy, said, nth) {
-        return Ok(standing);
-    }
-    Err(against(policy, said, nth).unwrap_or_else(|| {
-        let answered: BTreeSet<CustodianId> = said.keys().cloned().collect();
-        let mut silent = policy.custodians();
-        silent.retain(|c| !answered.contains(c));
-        core.too_few(answered, silent)
-    }))
+/// Evaluates the answers for the `nth` chat, or for the device if the lookup named no chat.
+fn evaluate(cx: &Context, replies: &LookupReplies, nth: usize) -> Result<Standing, HomeError> {
+    let policy = &cx.config.policy;
+    agreed_standing(policy, replies, nth).ok_or_else(|| {
+        refusal(policy, replies, nth).unwrap_or_else(|| undecided(policy, replies).into())
+    })
 }
 
-/// The good standing that a satisfying set agrees on.
-fn believed(policy: &Policy, said: &Answers, nth: usize) -> Option<Standing> {
-    let mut good = said.values().filter_map(|reply| standing_of(reply, nth));
+fn undecided(policy: &Policy, replies: &LookupReplies) -> OperationError {
+    let answered = replies.keys().cloned().collect();
+    let silent = &policy.custodians() - &answered;
+    no_quorum(policy, answered, silent).into()
+}
+
+/// Returns the standing that a quorum agrees on.
+fn agreed_standing(policy: &Policy, replies: &LookupReplies, nth: usize) -> Option<Standing> {
+    let mut good = replies.values().filter_map(|reply| standing_of(reply, nth));
     good.find(|standing| {
-        let agree = said
-            .iter()
-            .filter(|(_, reply)| standing_of(reply, nth).as_ref() == Some(standing))
-            .map(|(c, _)| c.clone())
-            .collect();
-        policy.satisfied_by(&agree)
+        let agree = replies.iter().filter(|(_, reply)| standing_of(reply, nth) == Some(*standing));
+        policy.satisfied_by(&agree.map(|(c, _)| c.clone()).collect())
     })
 }
 
@@ -423,24 +351,24 @@ fn standing_of(reply: &LookupReply, nth: usize) -> Option<Standing> {
     Some(Standing { public, from_epoch })
 }
 
-/// What most of those say who stand in the way, if they do.
-fn against(policy: &Policy, said: &Answers, nth: usize) -> Option<HomeError> {
+/// Returns the most common refusal, unless the outstanding answers could still form a quorum.
+fn refusal(policy: &Policy, replies: &LookupReplies, nth: usize) -> Option<HomeError> {
     let mut reasons: BTreeMap<GrantRefusal, BTreeSet<CustodianId>> = BTreeMap::new();
-    for (custodian, reply) in said {
+    for (custodian, reply) in replies {
         if let Some(why) = denial(reply, nth) {
             reasons.entry(why).or_default().insert(custodian.clone());
         }
     }
-    let against: BTreeSet<&CustodianId> = reasons.values().flatten().collect();
-    let hopeful: BTreeSet<CustodianId> =
-        policy.custodians().into_iter().filter(|c| !against.contains(c)).collect();
-    let silent = policy.custodians().len() - said.len();
+    let remaining = &policy.custodians() - &reasons.values().flatten().cloned().collect();
+    let silent = policy.custodians().len() - replies.len();
     let (why, who) = reasons.iter().max_by_key(|(_, who)| who.len())?;
-    if silent > 0 && policy.satisfied_by(&hopeful) {
+    if silent > 0 && policy.satisfied_by(&remaining) {
         return None;
     }
-    let names: Vec<String> = who.iter().map(ToString::to_string).collect();
-    Some(HomeError::Denied { why: *why, detail: format!("{why} (says {})", names.join(", ")) })
+    Some(HomeError::Denied {
+        why: *why,
+        detail: format!("{why} (reported by {})", join_names(who)),
+    })
 }
 
 fn denial(reply: &LookupReply, nth: usize) -> Option<GrantRefusal> {
@@ -492,23 +420,23 @@ mod tests {
         let mut seen = BTreeSet::new();
         for n in 0..answers.len().pow(all.len() as u32) {
             let pick = |i: usize| answers[n / answers.len().pow(i as u32) % answers.len()].clone();
-            let said: BTreeMap<_, _> =
+            let replies: BTreeMap<_, _> =
                 all.iter().enumerate().filter_map(|(i, c)| Some((c.clone(), pick(i)?))).collect();
             let of = |wanted: &LookupReply| -> BTreeSet<CustodianId> {
-                let of = said.iter().filter(|(_, r)| *r == wanted);
+                let of = replies.iter().filter(|(_, r)| *r == wanted);
                 of.map(|(c, _)| c.clone()).collect()
             };
-            let found = believed(&policy, &said, 0);
+            let found = agreed_standing(&policy, &replies, 0);
             for (key, reply) in [(1, member(1, 0)), (2, member(2, 0))] {
                 let believes = found.is_some_and(|s| s.public == [key; 32]);
                 seen.insert((key, believes));
                 if believes {
-                    assert!(policy.satisfied_by(&of(&reply)), "{said:?}");
+                    assert!(policy.satisfied_by(&of(&reply)), "{replies:?}");
                 }
             }
             let any = [member(1, 0), member(2, 0)];
             let should = any.iter().any(|r| policy.satisfied_by(&of(r)));
-            assert_eq!(found.is_some(), should, "{said:?}");
+            assert_eq!(found.is_some(), should, "{replies:?}");
         }
         assert_eq!(seen.len(), 4, "both keys were believed and not believed");
     }
@@ -519,14 +447,14 @@ mod tests {
         let all = policy.custodians();
         let revoked = || says(DeviceStanding::Revoked, Some(MemberStanding::NotMember));
         let everyone: BTreeMap<_, _> = all.iter().map(|c| (c.clone(), revoked())).collect();
-        let Some(HomeError::Denied { why, detail }) = against(&policy, &everyone, 0) else {
+        let Some(HomeError::Denied { why, detail }) = refusal(&policy, &everyone, 0) else {
             panic!("everyone refuses");
         };
         assert_eq!(why, GrantRefusal::DeviceRevoked);
         assert!(all.iter().all(|c| detail.contains(c.as_str())), "{detail}");
         let one = BTreeMap::from([(custodian(all.first().unwrap().as_str()), revoked())]);
         assert!(
-            against(&policy, &one, 0).is_none(),
+            refusal(&policy, &one, 0).is_none(),
             "one custodian alone denies nothing while the others are silent"
         );
     }

@@ -1,29 +1,31 @@
-//! Whether a caller's grant lets it do what it asks for, at the node that does it.
+//! Checks callers' grants and service credentials.
 //!
-//! Custodians decide again, each on its own, when keys are asked of them; this
-//! is for what needs no custodian: reading and writing under a lease.
+//! Custodians check a grant themselves before they release shares. The checks here protect reads
+//! and writes under a leased key, which involve no release.
 
 pub mod directory;
 pub mod sessions;
 
-use crate::context::{Context, Fail};
+use crate::context::Context;
+use crate::error::{OperationError, Result};
 use crate::shard::Shard;
-use directory::{Directory, Who};
+use directory::{Directory, Subject};
 use quorate_authz::grant::{
     Action, Grant, GrantHash, GrantRefusal, KnownGrants, Shown, decide_grant, decide_key,
 };
 use quorate_authz::service::{ServiceRefusal, ServiceShown, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::types::{AccountId, ChatId, EpochNo, PublicKey, ServiceId};
+use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_net::grants::GrantMemory;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Decides who may do what, by grants and by what custodians say of devices and members.
+/// Adds access control to the [`Context`].
 pub struct Access {
     context: Arc<Context>,
-    pub(crate) directory: Directory,
+    pub directory: Directory,
     grants: GrantMemory,
 }
 
@@ -35,46 +37,36 @@ impl Deref for Access {
 }
 
 impl Access {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
+    pub fn new(context: Arc<Context>) -> Self {
         Self { context, directory: Directory::default(), grants: GrantMemory::default() }
     }
 }
 
-/// A caller that was let in.
+/// A caller whose grant, device and membership have been checked.
 #[derive(Clone, Debug)]
-pub struct Admitted {
-    grant: Arc<Grant>,
-    public: PublicKey,
+pub struct AuthorizedCaller {
+    pub grant: Arc<Grant>,
+    /// The device's key.
+    pub public: PublicKey,
     member: Option<(ChatId, MemberStanding)>,
 }
 
-pub(crate) fn denied(why: GrantRefusal) -> Fail {
-    Fail::Home(HomeError::Denied { why, detail: why.to_string() })
+pub fn denied(why: GrantRefusal) -> OperationError {
+    OperationError::Home(HomeError::Denied { why, detail: why.to_string() })
 }
 
-impl Admitted {
-    /// The grant.
-    pub(crate) fn grant(&self) -> &Arc<Grant> {
-        &self.grant
-    }
-
-    /// The account.
-    pub(crate) fn account(&self) -> AccountId {
+impl AuthorizedCaller {
+    pub fn account(&self) -> AccountId {
         self.grant.claims().account
     }
 
-    /// The key of its device.
-    pub(crate) fn public(&self) -> PublicKey {
-        self.public
-    }
-
-    /// The device, as idempotency rows and records name it.
-    pub(crate) fn device(&self) -> String {
+    /// Returns the device id in the form used by records and idempotency rows.
+    pub fn device(&self) -> String {
         self.grant.device().to_string()
     }
 
-    /// Whether the grant and the membership cover this epoch of the chat.
-    pub(crate) fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<(), Fail> {
+    /// Checks that the grant and the membership cover this epoch of the chat.
+    pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
         let member = match &self.member {
             Some((of, standing)) if of == chat => *standing,
             _ => MemberStanding::UnknownChat,
@@ -83,170 +75,156 @@ impl Admitted {
     }
 }
 
-/// Whether a grant names a chat.
-pub(crate) fn names(grant: &Grant, chat: &ChatId) -> Result<(), Fail> {
+pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
     let named = grant.claims().chats.iter().any(|c| c.chat == *chat);
     named.then_some(()).ok_or_else(|| denied(GrantRefusal::ChatNotGranted))
 }
 
-/// Lets a caller in, or says why not. Of `chat` it must be a member, and the grant must name it.
-pub(crate) async fn admit(
-    core: &Access,
+/// Checks a caller's grant. If `chat` is given, the grant must name it and come from a member.
+pub async fn admit(
+    cx: &Access,
     caller: &Caller,
     action: Action,
     chat: Option<ChatId>,
-) -> Result<Admitted, Fail> {
-    admit_under(core, read(core, caller)?, action, chat, |_| {}).await
+) -> Result<AuthorizedCaller> {
+    admit_under(cx, parse_grant(cx, caller)?, action, chat, |_| {}).await
 }
 
-/// Lets a reader of a chat in. Where custodians are asked about a device that was in good standing
-/// before, `meanwhile` is told of its grant first, so that the keys can be asked for at the same time:
-/// custodians decide about them themselves, and nobody waits for two answers one after the other.
-pub(crate) async fn admit_reader(
-    core: &Access,
+/// Like [`admit`] for reading, but calls `meanwhile` before a known device is looked up again.
+///
+/// The caller can then fetch keys in parallel and save a round trip. This is safe because
+/// custodians check the grant before they release anything.
+pub async fn admit_reader(
+    cx: &Access,
     caller: &Caller,
     chat: ChatId,
     meanwhile: impl FnOnce(&Arc<Grant>),
-) -> Result<Admitted, Fail> {
-    let grant = read(core, caller)?;
-    admit_under(core, grant, Action::Read, Some(chat), meanwhile).await
+) -> Result<AuthorizedCaller> {
+    let grant = parse_grant(cx, caller)?;
+    admit_under(cx, grant, Action::Read, Some(chat), meanwhile).await
 }
 
-/// A grant that is remembered spares a signature check, and decides nothing: whoever asks again
-/// is asked about anew.
-fn read(core: &Access, caller: &Caller) -> Result<Arc<Grant>, Fail> {
+/// Caching a grant saves only the signature check. All other checks run on every request.
+fn parse_grant(cx: &Access, caller: &Caller) -> Result<Arc<Grant>> {
     let hash = GrantHash::of(&caller.grant);
-    core.grants.read(&caller.grant, &hash).map_err(denied)
+    cx.grants.read(&caller.grant, &hash).map_err(denied)
 }
 
 async fn admit_under(
-    core: &Access,
+    cx: &Access,
     grant: Arc<Grant>,
     action: Action,
     chat: Option<ChatId>,
     meanwhile: impl FnOnce(&Arc<Grant>),
-) -> Result<Admitted, Fail> {
+) -> Result<AuthorizedCaller> {
     let claims = grant.claims();
-    // What needs no custodian comes first: a stale grant costs them nothing.
-    let unless_device = Shown {
-        deployment: &core.config.deployment,
-        home: &core.config.home,
+    // Run the local checks first, so that an expired grant causes no load on custodians.
+    let assuming_live_device = Shown {
+        deployment: &cx.config.deployment,
+        home: &cx.config.home,
         device: DeviceStanding::Live { public: [0; 32] },
         signature_holds: true,
         action,
-        now_ms: core.clock.wall(),
+        now_ms: cx.clock.wall(),
     };
-    decide_grant(&grant, &unless_device).map_err(denied)?;
+    decide_grant(&grant, &assuming_live_device).map_err(denied)?;
     if let Some(chat) = &chat {
-        names(&grant, chat)?;
+        require_chat(&grant, chat)?;
     }
-    let who = Who { account: claims.account, device: *grant.device(), chat };
-    if let Some(public) = core.directory.expected(core, &who)
-        && core.grants.verify(&grant, &public).is_ok()
+    let who = Subject { account: claims.account, device: *grant.device(), chat };
+    if let Some(public) = cx.directory.known_key(cx, &who)
+        && cx.grants.verify(&grant, &public).is_ok()
     {
         meanwhile(&grant);
     }
-    // Whoever reads one chat of a grant often reads the others next.
-    let standing = core.directory.standing(core, who, &claims.chats);
-    let standing = standing.await?;
-    let holds = core.grants.verify(&grant, &standing.public);
-    holds.map_err(denied)?;
-    // Which role it is says nothing of keys.
+    // Readers often go on to the grant's other chats, so look those up too.
+    let standing = cx.directory.standing(cx, who, &claims.chats).await?;
+    cx.grants.verify(&grant, &standing.public).map_err(denied)?;
+    // The role does not affect access to keys.
     let role = Role::Member;
     let member = chat
         .zip(standing.from_epoch)
         .map(|(chat, from_epoch)| (chat, MemberStanding::Member { role, from_epoch }));
-    Ok(Admitted { grant, public: PublicKey(standing.public), member })
+    Ok(AuthorizedCaller { grant, public: PublicKey(standing.public), member })
 }
 
-/// Who appends messages.
 #[derive(Clone, Debug)]
 pub enum Author {
-    /// Somebody's device, under a grant.
-    Person(Admitted),
-    /// A service credential. No key is asked of custodians on its behalf.
+    Person(AuthorizedCaller),
+    /// The home never fetches a key on behalf of a service.
     Service(ServiceId),
 }
 
 impl Author {
-    /// As idempotency rows and records name it.
-    pub(crate) fn device(&self) -> String {
+    pub fn device(&self) -> String {
         match self {
             Self::Person(who) => who.device(),
             Self::Service(id) => id.to_string(),
         }
     }
 
-    /// Whether it may write in this epoch of the chat. A service was let in for the chat, and
-    /// writes in whichever epoch is dealt for it.
-    pub(crate) fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<(), Fail> {
+    /// Checks that the author may write in this epoch. A service is not limited to epochs.
+    pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
         match self {
             Self::Person(who) => who.may(chat, epoch),
             Self::Service(_) => Ok(()),
         }
     }
 
-    /// Whether it is a service.
-    pub(crate) fn is_service(&self) -> bool {
+    pub fn is_service(&self) -> bool {
         matches!(self, Self::Service(_))
     }
 
-    /// Whether what is refused to the one is refused to the other.
-    pub(crate) fn same(&self, other: &Self) -> bool {
+    /// Whether both use the same credential, so that a refusal applies to both.
+    pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Person(a), Self::Person(b)) => a.grant() == b.grant(),
+            (Self::Person(a), Self::Person(b)) => a.grant == b.grant,
             (Self::Service(a), Self::Service(b)) => a == b,
             _ => false,
         }
     }
 }
 
-/// Lets somebody append to a chat: under a grant, or with a service credential.
-pub(crate) async fn author(
-    core: &Access,
-    shard: &Shard,
-    caller: &Caller,
-    chat: ChatId,
-) -> Result<Author, Fail> {
-    match read(core, caller) {
+/// Admits a writer that has either a grant or a service credential.
+pub async fn author(cx: &Access, shard: &Shard, caller: &Caller, chat: ChatId) -> Result<Author> {
+    match parse_grant(cx, caller) {
         Ok(grant) => {
-            let admitted = admit_under(core, grant, Action::Write, Some(chat), |_| {}).await;
+            let admitted = admit_under(cx, grant, Action::Write, Some(chat), |_| {}).await;
             admitted.map(Author::Person)
         }
-        Err(Fail::Home(HomeError::Denied { why: GrantRefusal::ServiceCredential, .. })) => {
-            serve(core, shard, caller, &chat).await.map(Author::Service)
-        }
+        Err(OperationError::Home(HomeError::Denied {
+            why: GrantRefusal::ServiceCredential,
+            ..
+        })) => admit_service(cx, shard, caller, &chat).await.map(Author::Service),
         Err(e) => Err(e),
     }
 }
 
-/// Lets a service append. Members are those this home knows of: what it writes it could forge as
-/// well, and nothing is opened for it.
-async fn serve(
-    core: &Access,
+/// Checks a service credential against this home's own member list.
+///
+/// That is enough: the home could forge the service's writes anyway, and nothing is decrypted.
+async fn admit_service(
+    cx: &Access,
     shard: &Shard,
     caller: &Caller,
     chat: &ChatId,
-) -> Result<ServiceId, Fail> {
-    let refused = |why: ServiceRefusal| {
-        let detail = why.to_string();
-        Fail::Home(HomeError::Service { why, detail })
-    };
+) -> Result<ServiceId> {
+    let refused = |why: ServiceRefusal| HomeError::Service { why, detail: why.to_string() };
     let token = ServiceToken::parse(&caller.grant).map_err(refused)?;
-    // An operator's word that it ended counts from the moment it was confirmed.
+    // A revocation must take effect as soon as it is confirmed.
     shard.read_index().await?;
     let (service, account) = (*token.service(), token.claims().account);
     let (row, member) = shard.view(|kv| {
-        let row = quorate_home::read::service(kv, &service)?;
-        Ok((row, quorate_home::read::member(kv, chat, &account)?.is_some()))
+        let row = read::service(kv, &service)?;
+        Ok((row, read::member(kv, chat, &account)?.is_some()))
     })?;
     let shown = ServiceShown {
-        deployment: &core.config.deployment,
-        home: &core.config.home,
+        deployment: &cx.config.deployment,
+        home: &cx.config.home,
         key: row.as_ref().map(|row| (&row.key, row.ended_ms)),
         chat,
         member,
-        now_ms: core.clock.wall(),
+        now_ms: cx.clock.wall(),
     };
     decide_service(&token, &shown).map_err(refused)?;
     Ok(service)

@@ -1,34 +1,28 @@
-//! Sessions of browsers: a cookie stands for a grant where no header can be sent.
+//! Browser sessions: a cookie replaces the grant header.
 //!
-//! A browser that shows a picture or follows a stream sends no header of a
-//! page's choosing, only cookies. So a page trades its grant for a random token
-//! in a cookie that pages cannot read. The node that made it keeps the token's hash and the
-//! grant, in memory alone, and tells the home's other nodes when they ask.
-//!
-//! The grant decides as it would in a header, at every use: nothing is allowed
-//! by the cookie that it does not allow, and nothing after it ended. Which
-//! routes take a cookie at all, `http::client` says.
+//! A page cannot add headers to image or event-stream requests. So it exchanges its grant for a
+//! random token in an `HttpOnly` cookie. The issuing node keeps the token's hash and the grant in
+//! memory, and other nodes query it. The grant is checked on every use, as if it came in a header.
+//! `quorate_http` decides which routes accept a cookie.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, NodeId, WallMs};
 use quorate_http::home_api::Session;
-use rand::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Sessions kept at most.
 const SESSIONS_MAX: usize = 16_384;
-/// Sessions of one account kept at most; the oldest makes room.
+/// Sessions of one account. Beyond this, the oldest is evicted.
 const OF_ACCOUNT_MAX: usize = 32;
 /// Random bytes of a token.
 const TOKEN_LEN: usize = 32;
 
-/// The hash of a token: what is kept, and what nodes ask each other about.
-pub(crate) type TokenHash = [u8; 32];
+/// Nodes store and exchange only this hash, never the token.
+pub type TokenHash = [u8; 32];
 
-/// The node that made a token, and what it keeps of it; `None` for what is no token.
-pub(crate) fn place_of(token: &str) -> Option<(NodeId, TokenHash)> {
+/// Returns the issuing node and the hash of a well-formed token.
+pub fn parse_token(token: &str) -> Option<(NodeId, TokenHash)> {
     let (node, secret) = token.split_once('.')?;
     let lower = |c: u8| c.is_ascii_digit() || (b'a'..=b'f').contains(&c);
     let formed = secret.len() == 2 * TOKEN_LEN && secret.bytes().all(lower);
@@ -36,81 +30,68 @@ pub(crate) fn place_of(token: &str) -> Option<(NodeId, TokenHash)> {
     formed.then(|| (node, *blake3::hash(token.as_bytes()).as_bytes()))
 }
 
-struct Row {
-    grant: Arc<Grant>,
-    expires_ms: WallMs,
-}
-
 #[derive(Default)]
-struct Kept {
-    by: BTreeMap<TokenHash, Row>,
-    of: BTreeMap<AccountId, VecDeque<TokenHash>>,
+struct SessionTable {
+    by_token: BTreeMap<TokenHash, Arc<Grant>>,
+    by_account: BTreeMap<AccountId, VecDeque<TokenHash>>,
 }
 
-impl Kept {
+impl SessionTable {
     fn remove(&mut self, hash: &TokenHash) {
-        let Some(row) = self.by.remove(hash) else {
-            return;
-        };
-        let account = row.grant.claims().account;
-        if let Some(of) = self.of.get_mut(&account) {
-            of.retain(|h| h != hash);
-            if of.is_empty() {
-                self.of.remove(&account);
+        let Some(grant) = self.by_token.remove(hash) else { return };
+        let account = grant.claims().account;
+        if let Some(by_account) = self.by_account.get_mut(&account) {
+            by_account.retain(|h| h != hash);
+            if by_account.is_empty() {
+                self.by_account.remove(&account);
             }
         }
     }
 
     fn sweep(&mut self, now_ms: WallMs) {
-        let over = self.by.iter().filter(|(_, row)| now_ms >= row.expires_ms);
-        let over: Vec<TokenHash> = over.map(|(hash, _)| *hash).collect();
-        over.iter().for_each(|hash| self.remove(hash));
+        let expired = self.by_token.iter().filter(|(_, grant)| now_ms >= grant.expires_ms());
+        let expired: Vec<TokenHash> = expired.map(|(hash, _)| *hash).collect();
+        expired.iter().for_each(|hash| self.remove(hash));
     }
 }
 
-/// The sessions that this node made.
+/// The sessions that this node issued.
 #[derive(Default)]
-pub struct BrowserSessions(Mutex<Kept>);
+pub struct BrowserSessions(Mutex<SessionTable>);
 
 impl BrowserSessions {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock()
-    }
-
-    /// Makes a session for a grant that was admitted; `None` when as many as may be live already.
-    pub(crate) fn open(&self, node: NodeId, grant: &Arc<Grant>, now_ms: WallMs) -> Option<Session> {
-        let mut secret = [0; TOKEN_LEN];
-        rand::rng().fill_bytes(&mut secret);
+    /// Creates a session for an admitted grant. Returns `None` if the node is at its limit.
+    pub fn open(&self, node: NodeId, grant: &Arc<Grant>, now_ms: WallMs) -> Option<Session> {
+        let secret: [u8; TOKEN_LEN] = rand::random();
         let token = format!("{node}.{}", hex::encode(secret));
-        let (_, hash) = place_of(&token)?;
-        let mut kept = self.kept();
-        if kept.by.len() >= SESSIONS_MAX {
-            kept.sweep(now_ms);
+        let (_, hash) = parse_token(&token)?;
+        let mut table = self.0.lock();
+        if table.by_token.len() >= SESSIONS_MAX {
+            table.sweep(now_ms);
         }
         let account = grant.claims().account;
-        let of = kept.of.get(&account).filter(|of| of.len() >= OF_ACCOUNT_MAX);
-        if let Some(oldest) = of.and_then(|of| of.front()).copied() {
-            kept.remove(&oldest);
+        let by_account =
+            table.by_account.get(&account).filter(|by_account| by_account.len() >= OF_ACCOUNT_MAX);
+        if let Some(oldest) = by_account.and_then(|by_account| by_account.front()).copied() {
+            table.remove(&oldest);
         }
-        if kept.by.len() >= SESSIONS_MAX {
+        if table.by_token.len() >= SESSIONS_MAX {
             return None;
         }
-        let expires_ms = grant.expires_ms();
-        let row = Row { grant: grant.clone(), expires_ms };
-        kept.by.insert(hash, row);
-        kept.of.entry(account).or_default().push_back(hash);
-        Some(Session { token, rest_s: expires_ms.saturating_sub(now_ms) / 1000 })
+        table.by_token.insert(hash, grant.clone());
+        table.by_account.entry(account).or_default().push_back(hash);
+        Some(Session { token, rest_s: grant.expires_ms().saturating_sub(now_ms) / 1000 })
     }
 
-    /// The grant behind a token, while it holds.
-    pub(crate) fn grant(&self, hash: &TokenHash, now_ms: WallMs) -> Option<String> {
-        let mut kept = self.kept();
-        let row = kept.by.get(hash)?;
-        if now_ms >= row.expires_ms {
-            kept.remove(hash);
+    /// Returns a token's grant unless it has expired.
+    pub fn grant(&self, hash: &TokenHash, now_ms: WallMs) -> Option<String> {
+        let mut table = self.0.lock();
+        let grant = table.by_token.get(hash)?;
+        if now_ms >= grant.expires_ms() {
+            table.remove(hash);
             return None;
         }
-        Some(row.grant.compact().to_owned())
+        Some(grant.compact().to_owned())
     }
 }
 
@@ -129,25 +110,25 @@ mod tests {
         let now = grant.expires_ms() - 5_500;
         let s = sessions.open(7, &grant, now).unwrap();
         assert_eq!(s.rest_s, 5);
-        let (node, hash) = place_of(&s.token).unwrap();
+        let (node, hash) = parse_token(&s.token).unwrap();
         assert_eq!(node, 7);
         assert_eq!(sessions.grant(&hash, now).as_deref(), Some(grant.compact()));
         assert_eq!(sessions.grant(&[0; 32], now), None);
         assert_eq!(sessions.grant(&hash, grant.expires_ms()), None);
         assert_eq!(sessions.grant(&hash, now), None, "it is forgotten");
-        assert!(sessions.kept().of.is_empty());
+        assert!(sessions.0.lock().by_account.is_empty());
         for bad in ["", "7", "7.", ".ab", "7.zz", &s.token[..40], &s.token.to_uppercase()] {
-            assert_eq!(place_of(bad), None, "{bad}");
+            assert_eq!(parse_token(bad), None, "{bad}");
         }
         let other = s.token.replacen("7.", "07.", 1);
-        assert_eq!(place_of(&other), None);
+        assert_eq!(parse_token(&other), None);
     }
 
     #[test]
     fn one_account_cannot_take_the_room_of_others() {
         let (sessions, anna, boris) = (BrowserSessions::default(), granted(ANNA), granted(BORIS));
         let now = anna.expires_ms() - 1_000;
-        let hash = |s: Session| place_of(&s.token).unwrap().1;
+        let hash = |s: Session| parse_token(&s.token).unwrap().1;
         let his = hash(sessions.open(1, &boris, now).unwrap());
         let first = hash(sessions.open(1, &anna, now).unwrap());
         for _ in 0..OF_ACCOUNT_MAX {
@@ -155,6 +136,6 @@ mod tests {
         }
         assert_eq!(sessions.grant(&first, now), None, "the oldest made room");
         assert!(sessions.grant(&his, now).is_some());
-        assert_eq!(sessions.kept().by.len(), OF_ACCOUNT_MAX + 1);
+        assert_eq!(sessions.0.lock().by_token.len(), OF_ACCOUNT_MAX + 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Background work of leaders, status, and what operators ask of a home.
+//! Background maintenance, status, and the operator API.
 
 pub mod maintenance;
 pub mod operators;

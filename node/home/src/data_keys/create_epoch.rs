@@ -1,67 +1,63 @@
-//! Opening epochs: runs the engine's state machine of one opening, once a chat at a time.
+//! Opens epochs by driving the engine's [`Opening`], one at a time for each chat.
 
 use crate::access::Author;
-use crate::context::{Fail, not_found, quorum_error};
+use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
-use crate::data_keys::deliver_shares::Sent;
-use crate::data_keys::leases::{LeaseError, LeasedKey, NewLease};
-use crate::data_keys::openings::Running;
-use crate::shard::{Shard, ShardError};
+use crate::data_keys::deliver_shares::Delivery;
+use crate::data_keys::openings::DeliveryGuard;
+use crate::error::{OperationError, Result, no_quorum, not_done, quorum_error, quorum_problem};
+use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, Outcome, SessionId};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, SessionId};
 use quorate_home::command::EpochAck;
-use quorate_home::opening::{self, DealContext, DealError, Effect, End, NotCommitted, Opening};
+use quorate_home::lease::Grantee;
+use quorate_home::opening::{self, DealContext, Effect, End, KeySplitError, NotCommitted, Opening};
+use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::QuorumProblem;
 use quorate_protocol::peer::{KeyRef, SealSession, StoreOutcome};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// Turns of looking and opening before a writer is told to come back.
-const TURNS_MAX: usize = 6;
-/// An open epoch this close to its end by age is not written to any more, in
-/// milliseconds: clocks of old and new leaders may differ.
+/// Attempts to find or open an epoch before the write fails.
+const ATTEMPTS_MAX: usize = 6;
+/// Writes to an epoch stop this long before its age limit, to allow for clock skew between leaders.
 const AGE_SLACK_MS: u64 = 1_000;
 
-/// The open dealing of a chat with room for `count` records, and its key: leased, leased again
-/// under the writer's grant, or of an epoch that is opened now. The grant covers the epoch; a
-/// service writes under what was dealt here and is still leased, or opens the next.
-pub(crate) async fn writable(
-    core: &Arc<DataKeys>,
+/// Returns the key of an open epoch that has room for `count` records and that `who` may write to.
+///
+/// Opens a new epoch if the current one is full, too old, or its key cannot be obtained.
+pub async fn writable_key(
+    cx: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     count: u32,
     who: &Author,
-) -> Result<(KeyRef, LeasedKey), Fail> {
+) -> Result<(KeyRef, LeasedKey)> {
     let mut unobtainable: Option<KeyId> = None;
-    for _ in 0..TURNS_MAX {
-        let row = shard
-            .view(|kv| read::chat(kv, chat))?
-            .ok_or_else(|| not_found(format!("chat {chat}")))?;
-        if let Some((key, epoch)) =
-            usable(core, &row, chat, count).filter(|(k, _)| Some(k.key_id) != unobtainable)
+    for _ in 0..ATTEMPTS_MAX {
+        let row = shard.chat(chat)?;
+        if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, count)
+            .filter(|(k, _)| Some(k.key_id) != unobtainable)
         {
-            match core.key_to_write(key, epoch, who).await {
+            match cx.key_to_write(key, epoch, who).await {
                 Ok(lease) => return Ok((key, lease)),
-                // What is in the way is the writer's: no reason to wear out an epoch.
-                Err(e) if of_the_caller(&e) => return Err(e),
-                // Its custodians may be fewer than a new dealing would find.
+                // A new epoch would not help this writer.
+                Err(e) if is_caller_error(&e) => return Err(e),
+                // A new key split may reach more custodians than the old one.
                 Err(e) => {
-                    tracing::info!(%chat, "no key for writing, opening the next epoch: {e:?}");
+                    tracing::info!(%chat, "no key for writing, opening the next epoch: {e}");
                     unobtainable = Some(key.key_id);
                 }
             }
         }
-        let guard = core.openings.lock(chat).await;
-        let again = shard
-            .view(|kv| read::chat(kv, chat))?
-            .ok_or_else(|| not_found(format!("chat {chat}")))?;
+        let _guard = cx.openings.chats.get(*chat).lock_owned().await;
+        let again = shard.chat(chat)?;
         let moved = again.open.as_ref().map(|o| o.key_id) != row.open.as_ref().map(|o| o.key_id);
         if moved {
             continue;
@@ -69,166 +65,159 @@ pub(crate) async fn writable(
         if again.intent.is_none() {
             who.may(chat, next_epoch(&again))?;
         }
-        if let Some(key) = open_next(core, shard, chat, &again).await? {
-            drop(guard);
+        if let Some(key) = open_next(cx, shard, chat, &again).await? {
             return Ok(key);
         }
     }
-    Err(Fail::NotDone(format!("the epochs of chat {chat} keep changing")))
+    Err(not_done(format!("the epochs of chat {chat} keep changing")))
 }
 
-/// Whether an error is about this caller's grant alone, so that another caller may fare better.
-pub(crate) fn of_the_caller(e: &Fail) -> bool {
-    matches!(e, Fail::Home(HomeError::Denied { .. } | HomeError::Spent { account: true, .. }))
+/// Whether an error concerns only this caller's grant or budget.
+pub fn is_caller_error(e: &OperationError) -> bool {
+    matches!(
+        e,
+        OperationError::Home(HomeError::Denied { .. } | HomeError::Spent { account: true, .. })
+    )
 }
 
 fn next_epoch(row: &ChatRow) -> EpochNo {
     row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1))
 }
 
-fn usable(core: &DataKeys, row: &ChatRow, chat: &ChatId, count: u32) -> Option<(KeyRef, EpochNo)> {
+fn open_epoch_with_room(
+    cx: &DataKeys,
+    row: &ChatRow,
+    chat: &ChatId,
+    count: u32,
+) -> Option<(KeyRef, EpochNo)> {
     let open = row.open.as_ref()?;
-    let age = core.clock.wall().saturating_sub(open.opened_ms);
+    let age = cx.clock.wall().saturating_sub(open.opened_ms);
     let fits = open.records.saturating_add(count) <= EPOCH_RECORDS_MAX;
     let key = KeyRef { chat: *chat, key_id: open.key_id };
     (fits && age + AGE_SLACK_MS < EPOCH_AGE_MS_MAX).then_some((key, open.epoch))
 }
 
-/// Opens the chat's next epoch, or completes what another leader began.
-/// `None`: the state has moved on, look again.
+/// Opens the next epoch or resumes a pending intent. `None` means: read the state again.
 async fn open_next(
-    core: &Arc<DataKeys>,
+    cx: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     row: &ChatRow,
-) -> Result<Option<(KeyRef, LeasedKey)>, Fail> {
+) -> Result<Option<(KeyRef, LeasedKey)>> {
     if row.intent.is_some() {
-        resume(core, shard, chat).await?;
+        resume(cx, shard, chat).await?;
         return Ok(None);
     }
-    let Some((policy, margins)) = shard.view(|kv| read::current_policy(kv))? else {
-        return Err(Fail::NotDone("no policy is set yet".into()));
+    let Some((policy, margins)) = shard.view(read::current_policy)? else {
+        return Err(not_done("no policy is set yet"));
     };
     let policy = Arc::new(policy);
-    core.wait_usable(&policy, chat).await.map_err(|e| quorum_error(&e, Outcome::NotDone))?;
-    let sessions = core.sessions.ensure(core, shard, &policy).await?;
-    let cx = DealContext {
-        deployment: core.config.deployment,
+    cx.wait_usable(&policy, chat).await?;
+    let sessions = cx.sessions.ensure(cx, shard, &policy).await?;
+    let target = DealContext {
+        deployment: cx.config.deployment,
         chat: *chat,
         epoch: next_epoch(row),
         previous: row.last.map(|(_, key)| key),
         expires_ms: None,
     };
-    let asked = core.clock.mono();
+    let asked = cx.clock.mono();
     let prepared = {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
-        opening::prepare(&cx, &policy, &sessions, &mut rand::rng())
-            .map_err(|e| deal_failed(&policy, e))?
+        opening::prepare(&target, &policy, &sessions, &mut rand::rng())
+            .map_err(|e| split_failed(&policy, e))?
     };
-    let running = Running::new(&core.openings, prepared.key().key_id);
-    let (_, reply) = shard.propose(core.clock.wall(), prepared.command()).await?;
+    let running = DeliveryGuard::new(&cx.openings, prepared.key().key_id);
+    let (_, reply) = shard.propose(prepared.command()).await?;
     quorate_net::failpoint!("home::intent_committed");
-    let committed = prepared.committed(&reply, (*policy).clone(), margins, core.clock.mono());
+    let committed = prepared.committed(&reply, (*policy).clone(), margins, cx.clock.mono());
     let opening = match committed {
         Ok(opening) => opening,
         Err(NotCommitted::Conflict(_)) => return Ok(None),
-        Err(e) => return Err(Fail::NotDone(e.to_string())),
+        Err(e) => return Err(not_done(e)),
     };
     let sessions = sessions.values().map(|s| (s.session().id, Arc::new(s.session().clone())));
-    let (opening, end) = drive(core, shard, opening, sessions.collect(), running).await;
+    let (opening, end) = drive(cx, shard, opening, sessions.collect(), running).await;
     match end {
-        End::Opened { .. } => lease_own(core, opening, policy, asked).await.map(Some),
+        End::Opened { .. } => {
+            let (key, epoch) = (opening.key(), opening.epoch());
+            let holder = opening.into_key().ok_or_else(|| not_done("the new epoch has no key"))?;
+            let lease = Grantee { key, epoch, policy, releases: Vec::new(), asked, holder };
+            Ok(Some((key, cx.lease(lease)?)))
+        }
         End::Superseded => Ok(None),
         End::Abandoned { acked, refused, silent } => {
-            let e = too_few(&policy, &margins, acked, refused, silent);
-            Err(Fail::Home(e))
+            let none =
+                no_quorum(&policy, acked.into_iter().collect(), silent.into_iter().collect());
+            Err(abandoned(&policy, margins, &none, &refused))
         }
     }
 }
 
-async fn lease_own(
-    core: &Arc<DataKeys>,
-    opening: Opening,
-    policy: Arc<Policy>,
-    asked: u64,
-) -> Result<(KeyRef, LeasedKey), Fail> {
-    let (key, epoch) = (opening.key(), opening.epoch());
-    let data_key = opening
-        .into_key()
-        .ok_or_else(|| Fail::NotDone("an opening of our own has no key".into()))?;
-    let lease = NewLease { key, epoch, policy: policy.clone(), releases: Vec::new(), asked };
-    match core.leases.insert(lease, data_key) {
-        Ok(lease) => Ok((key, lease)),
-        Err(LeaseError::Refused(_)) => {
-            let dark = core.dark(&policy, &key.chat);
-            Err(Fail::Home(quorum_error(&dark, Outcome::NotDone)))
-        }
-        Err(e @ LeaseError::Full) => Err(Fail::NotDone(e.to_string())),
-    }
-}
-
-/// Completes or abandons an intent that another leader left. The caller holds
-/// the chat's lock or is the only one who could open it.
-pub(crate) async fn resume(core: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) -> Result<(), Fail> {
-    let found = shard.view(|kv| {
-        let Some(pending) = read::pending_intent(kv, chat)? else {
-            return Ok(None);
-        };
-        let policy = read::policy(kv, &pending.policy())?;
-        Ok(policy.map(|p| (pending, p)))
-    })?;
-    let Some((pending, (policy, margins))) = found else {
+/// Completes or abandons another leader's intent. The caller must hold the chat's lock.
+async fn resume(cx: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) -> Result<()> {
+    let Some(pending) = shard.view(|kv| read::pending_intent(kv, chat))? else { return Ok(()) };
+    let Some((policy, margins)) = shard.view(|kv| read::policy(kv, &pending.policy()))? else {
         return Ok(());
     };
     let key_id = pending.key().key_id;
-    if core.openings.is_running(&key_id) {
+    if cx.openings.is_running(&key_id) {
         return Ok(());
     }
-    let running = Running::new(&core.openings, key_id);
-    let Some(opening) = Opening::resume(pending, policy, margins, core.clock.mono()) else {
+    let running = DeliveryGuard::new(&cx.openings, key_id);
+    let Some(opening) = Opening::resume(pending, policy, margins, cx.clock.mono()) else {
         return Ok(());
     };
-    tracing::info!(%chat, key = %key_id, "completing an opening that was found");
-    drive(core, shard, opening, BTreeMap::new(), running).await;
+    tracing::info!(%chat, key = %key_id, "resuming a pending epoch intent");
+    drive(cx, shard, opening, BTreeMap::new(), running).await;
     Ok(())
 }
 
-/// Same, taking the chat's lock.
-pub(crate) async fn resume_locked(core: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) {
-    let _guard = core.openings.lock(chat).await;
-    if let Err(e) = resume(core, shard, chat).await {
-        tracing::debug!(%chat, "an intent stays: {e}");
+pub async fn resume_locked(cx: &Arc<DataKeys>, shard: &Shard, chat: ChatId) {
+    let _guard = cx.openings.chats.get(chat).lock_owned().await;
+    if let Err(e) = resume(cx, shard, &chat).await {
+        tracing::debug!(%chat, "could not resume an epoch intent: {e}");
     }
 }
 
-type Sends = FuturesUnordered<BoxFuture<'static, (CustodianId, Sent)>>;
+type ShareSends = FuturesUnordered<BoxFuture<'static, (CustodianId, Delivery)>>;
 
-/// Runs an opening to its end. Shares that are still on their way then go on in the background.
+/// Runs an opening to its end. Sends that are still in flight continue in the background.
 async fn drive(
-    core: &Arc<DataKeys>,
+    cx: &Arc<DataKeys>,
     shard: &Shard,
     mut opening: Opening,
-    mut sessions: BTreeMap<SessionId, Arc<SealSession>>,
-    running: Running,
+    sessions: BTreeMap<SessionId, Arc<SealSession>>,
+    running: DeliveryGuard,
 ) -> (Opening, End) {
-    opening.set_thin_wait(core.config.thin_wait_ms);
-    let mut sends: Sends = FuturesUnordered::new();
+    opening.set_margin_wait(cx.config.thin_wait_ms);
+    let mut sends: ShareSends = FuturesUnordered::new();
     loop {
         let mut replies = Vec::new();
         for effect in opening.take_effects() {
             match effect {
                 Effect::Finished(end) => {
-                    let key = opening.key();
-                    after(core, shard, key, &end, sends, running);
+                    if let End::Opened { under_replicated } = end {
+                        let labels =
+                            [("under_replicated", if under_replicated { "yes" } else { "no" })];
+                        metrics::counter!("quorate_home_epochs_opened_total", &labels).increment(1);
+                        tokio::spawn(record_late_acks(
+                            shard.clone(),
+                            opening.key(),
+                            sends,
+                            running,
+                        ));
+                    }
                     return (opening, end);
                 }
                 Effect::Send { custodian, session, item } => {
                     quorate_net::failpoint!("home::before_send");
-                    let known = session_of(shard, &mut sessions, &session);
-                    let (core, number) = (core.clone(), shard.number);
+                    let stored = || shard.view(|kv| read::session(kv, &session)).ok()?;
+                    let known = sessions.get(&session).cloned().or_else(|| stored().map(Arc::new));
+                    let (cx, number) = (cx.clone(), shard.number);
                     sends.push(Box::pin(async move {
                         let sent = match known {
-                            Some(session) => core.stores.send(&core, number, session, item).await,
+                            Some(session) => cx.stores.send(&cx, number, session, item).await,
                             None => None,
                         };
                         quorate_net::failpoint!("home::after_send");
@@ -237,7 +226,7 @@ async fn drive(
                 }
                 Effect::Propose(command) => {
                     quorate_net::failpoint!("home::before_decide");
-                    replies.push(shard.propose(core.clock.wall(), command).await);
+                    replies.push(shard.propose(command).await);
                     quorate_net::failpoint!("home::after_decide");
                 }
             }
@@ -245,134 +234,70 @@ async fn drive(
         if !replies.is_empty() {
             for reply in replies {
                 match reply {
-                    Ok((_, reply)) => opening.on_reply(core.clock.mono(), &reply),
+                    Ok((_, reply)) => opening.on_reply(cx.clock.mono(), &reply),
                     Err(_) => opening.on_deposed(),
                 }
             }
             continue;
         }
-        let now = core.clock.mono();
+        let now = cx.clock.mono();
         let wait = opening.next_timeout().unwrap_or(now).saturating_sub(now);
         tokio::select! {
-            () = core.stop.cancelled() => opening.on_deposed(),
+            () = cx.stop.cancelled() => opening.on_deposed(),
             Some((custodian, sent)) = sends.next(), if !sends.is_empty() => match sent {
-                Some(outcome) => opening.on_outcome(core.clock.mono(), &custodian, outcome),
-                None => opening.on_failed(core.clock.mono(), &custodian),
+                Some(outcome) => opening.on_outcome(cx.clock.mono(), &custodian, outcome),
+                None => opening.on_failed(cx.clock.mono(), &custodian),
             },
-            () = tokio::time::sleep(Duration::from_millis(wait.max(1))) => {
-                opening.on_timeout(core.clock.mono());
+            () = sleep_ms(wait.max(1)) => {
+                opening.on_timeout(cx.clock.mono());
             }
         }
     }
 }
 
-fn session_of(
-    shard: &Shard,
-    sessions: &mut BTreeMap<SessionId, Arc<SealSession>>,
-    id: &SessionId,
-) -> Option<Arc<SealSession>> {
-    if let Some(session) = sessions.get(id) {
-        return Some(session.clone());
-    }
-    let session = shard.view(|kv| read::session(kv, id)).ok().flatten()?;
-    let session = Arc::new(session);
-    sessions.insert(*id, session.clone());
-    Some(session)
-}
-
-/// Late answers still count: they shrink the outbox and restore a margin.
-fn after(
-    core: &Arc<DataKeys>,
-    shard: &Shard,
+/// Late answers shrink the outbox and raise fault tolerance. Unanswered shares stay in the outbox.
+async fn record_late_acks(
+    shard: Shard,
     key: KeyRef,
-    end: &End,
-    mut sends: Sends,
-    running: Running,
+    mut sends: ShareSends,
+    _running: DeliveryGuard,
 ) {
-    let thin = match end {
-        End::Opened { thin } => *thin,
-        _ => return,
-    };
-    metrics::counter!("quorate_home_epochs_opened_total", "thin" => if thin { "yes" } else { "no" })
-        .increment(1);
-    if sends.is_empty() {
-        return;
+    let mut ack = EpochAck::new(key);
+    while let Some((custodian, sent)) = sends.next().await {
+        if let Some(outcome) = sent {
+            ack.add(custodian, outcome);
+        }
     }
-    let (core, shard) = (core.clone(), shard.clone());
-    tokio::spawn(async move {
-        let _running = running;
-        let mut ack = EpochAck { key, acked: Vec::new(), lost: Vec::new(), waited: false };
-        while let Some((custodian, sent)) = sends.next().await {
-            match sent {
-                Some(StoreOutcome::Stored | StoreOutcome::AlreadyStored) => {
-                    ack.acked.push(custodian)
-                }
-                Some(refused) => ack.lost.push((custodian, refused)),
-                None => {} // Stays in the outbox.
-            }
-        }
-        if !ack.acked.is_empty() || !ack.lost.is_empty() {
-            let proposed = shard.propose(core.clock.wall(), Command::EpochAcks(vec![ack])).await;
-            if let Err(e @ ShardError::NotDone(_)) = proposed {
-                tracing::debug!("late acknowledgements stay to be repeated: {e}");
-            }
-        }
-    });
+    if ack != EpochAck::new(key)
+        && let Err(e) = shard.propose(Command::EpochAcks(vec![ack])).await
+    {
+        tracing::debug!("could not record late acknowledgements: {e}");
+    }
 }
 
-fn deal_failed(policy: &Policy, e: DealError) -> Fail {
-    let DealError::TooFewSessions { missing } = &e else {
-        tracing::error!("dealing failed: {e}");
-        return Fail::NotDone(e.to_string());
+fn split_failed(policy: &Policy, e: KeySplitError) -> OperationError {
+    let KeySplitError::TooFewSessions { missing } = &e else {
+        tracing::error!("key split failed: {e}");
+        return not_done(e);
     };
-    let mut have = policy.custodians();
-    have.retain(|c| !missing.contains(c));
-    Fail::Home(problem(policy, e.to_string(), have, Vec::new(), missing.clone()))
+    let missing = missing.iter().cloned().collect();
+    let none = no_quorum(policy, &policy.custodians() - &missing, missing);
+    quorum_error(e.to_string(), quorum_problem(&none))
 }
 
-fn too_few(
+fn abandoned(
     policy: &Policy,
-    margins: &Margins,
-    acked: Vec<CustodianId>,
-    refused: Vec<(CustodianId, StoreOutcome)>,
-    silent: Vec<CustodianId>,
-) -> HomeError {
-    let names = |list: &[CustodianId]| {
-        let names: Vec<&str> = list.iter().map(CustodianId::as_str).collect();
-        names.join(", ")
-    };
-    let have: BTreeSet<CustodianId> = acked.iter().cloned().collect();
-    let why = if policy.satisfied_by(&have) {
+    margins: Margins,
+    none: &NoQuorum,
+    refused: &[(CustodianId, StoreOutcome)],
+) -> OperationError {
+    let why = if policy.satisfied_by(&none.answered) {
         format!("the policy requires a write margin of {}", margins.write_margin)
     } else {
-        "too few custodians took their share of a new epoch's key".to_owned()
+        "too few custodians stored their share of a new epoch's key".to_owned()
     };
-    let detail = format!(
-        "{why}; stored: {}; not reached: {}; the epoch was abandoned",
-        names(&acked),
-        names(&silent)
-    );
-    problem(policy, detail, have, refused, silent)
-}
-
-fn problem(
-    policy: &Policy,
-    detail: String,
-    have: BTreeSet<CustodianId>,
-    refused: Vec<(CustodianId, StoreOutcome)>,
-    silent: Vec<CustodianId>,
-) -> HomeError {
-    let suffice = policy.what_would_suffice(&have, &BTreeSet::new());
-    let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
-    HomeError::Quorum {
-        detail,
-        problem: QuorumProblem {
-            answered: names(&have),
-            refused: refused.iter().map(|(c, o)| (c.to_string(), format!("{o:?}"))).collect(),
-            lied: Vec::new(),
-            unreachable: silent.iter().map(ToString::to_string).collect(),
-            would_suffice: suffice.iter().map(names).collect(),
-        },
-        outcome: Outcome::NotDone,
-    }
+    let (stored, silent) = (join_names(&none.answered), join_names(&none.unreachable));
+    let detail = format!("{why}; stored: {stored}; not reached: {silent}; the epoch was abandoned");
+    let refused = refused.iter().map(|(c, why)| (c.to_string(), format!("{why:?}"))).collect();
+    quorum_error(detail, QuorumProblem { refused, ..quorum_problem(none) })
 }

@@ -1,4 +1,4 @@
-//! Sealed shares on their way to custodians: one queue a custodian, many shares a request.
+//! Sends sealed shares to custodians in batches, with one queue for each custodian.
 
 use crate::context::Context;
 use crate::data_keys::seal_sessions::SealSessions;
@@ -16,84 +16,82 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 const WAITING_MAX: usize = 8_192;
 /// Requests in flight to one custodian.
 const IN_FLIGHT_MAX: usize = 8;
-/// Wait for one request, in milliseconds.
+/// Timeout for one request.
 const STORE_MS_MAX: u64 = 3_000;
 
-/// What became of a share; `None` when it is not known.
-pub type Sent = Option<StoreOutcome>;
+/// A custodian's answer about a share, or `None` if it gave none.
+pub type Delivery = Option<StoreOutcome>;
 
-struct Parcel {
+struct PendingShare {
     shard: u32,
     session: Arc<SealSession>,
     item: SealedItem,
-    done: oneshot::Sender<Sent>,
+    done: oneshot::Sender<Delivery>,
 }
 
-/// The queues, made when first used.
-pub struct Stores {
-    queues: Mutex<BTreeMap<CustodianId, mpsc::Sender<Parcel>>>,
+pub struct ShareQueues {
+    queues: Mutex<BTreeMap<CustodianId, mpsc::Sender<PendingShare>>>,
     sessions: Arc<SealSessions>,
 }
 
-impl Stores {
-    /// `sessions`: what the shares are sealed under.
-    pub(crate) fn new(sessions: Arc<SealSessions>) -> Self {
+impl ShareQueues {
+    pub fn new(sessions: Arc<SealSessions>) -> Self {
         Self { queues: Mutex::default(), sessions }
     }
 
-    /// Sends one share and waits for its outcome. The caller holds the proof that its intent is committed.
-    pub(crate) async fn send(
+    /// Sends one share and waits for the answer. The share's intent must be committed.
+    pub async fn send(
         &self,
-        core: &Arc<Context>,
+        cx: &Arc<Context>,
         shard: u32,
         session: Arc<SealSession>,
         item: SealedItem,
-    ) -> Sent {
+    ) -> Delivery {
         let custodian = session.custodian.clone();
         let (done, wait) = oneshot::channel();
-        let parcel = Parcel { shard, session, item, done };
+        let share = PendingShare { shard, session, item, done };
         let queue = {
             let mut queues = self.queues.lock();
             let queue = queues.entry(custodian.clone()).or_insert_with(|| {
                 let (tx, rx) = mpsc::channel(WAITING_MAX);
-                tokio::spawn(deliver(core.clone(), self.sessions.clone(), custodian, rx));
+                tokio::spawn(deliver(cx.clone(), self.sessions.clone(), custodian, rx));
                 tx
             });
             queue.clone()
         };
-        queue.try_send(parcel).ok()?;
+        queue.try_send(share).ok()?;
         wait.await.ok().flatten()
     }
 }
 
 async fn deliver(
-    core: Arc<Context>,
+    cx: Arc<Context>,
     sessions: Arc<SealSessions>,
     custodian: CustodianId,
-    mut queue: mpsc::Receiver<Parcel>,
+    mut queue: mpsc::Receiver<PendingShare>,
 ) {
     let slots = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut batch = Vec::new();
     loop {
-        // First a slot, then the batch: what arrives while all are busy goes together.
+        // Take a slot first, so that shares arriving while all slots are busy form one batch.
         let Ok(slot) = slots.clone().acquire_owned().await else {
             return;
         };
         let count = tokio::select! {
-            () = core.stop.cancelled() => return,
+            () = cx.stop.cancelled() => return,
             count = queue.recv_many(&mut batch, KEYS_PER_REQUEST_MAX) => count,
         };
         if count == 0 {
             return;
         }
-        let mut by_session: BTreeMap<SessionId, Vec<Parcel>> = BTreeMap::new();
-        for parcel in batch.drain(..) {
-            by_session.entry(parcel.session.id).or_default().push(parcel);
+        let mut by_session: BTreeMap<SessionId, Vec<PendingShare>> = BTreeMap::new();
+        for share in batch.drain(..) {
+            by_session.entry(share.session.id).or_default().push(share);
         }
-        let (core, sessions, custodian) = (core.clone(), sessions.clone(), custodian.clone());
+        let (cx, sessions, custodian) = (cx.clone(), sessions.clone(), custodian.clone());
         tokio::spawn(async move {
-            for parcels in by_session.into_values() {
-                request(&core, &sessions, &custodian, parcels).await;
+            for shares in by_session.into_values() {
+                request(&cx, &sessions, &custodian, shares).await;
             }
             drop(slot);
         });
@@ -101,39 +99,33 @@ async fn deliver(
 }
 
 async fn request(
-    core: &Context,
+    cx: &Context,
     sessions: &SealSessions,
     custodian: &CustodianId,
-    parcels: Vec<Parcel>,
+    shares: Vec<PendingShare>,
 ) {
-    let Some(first) = parcels.first() else { return };
+    let Some(first) = shares.first() else { return };
     let (session, shard) = (first.session.clone(), first.shard);
     let request = CustodianRequest::Store(StoreRequest {
-        home: core.config.home.clone(),
-        deployment: core.config.deployment,
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
         session: (*session).clone(),
-        items: parcels.iter().map(|p| p.item.clone()).collect(),
+        items: shares.iter().map(|p| p.item.clone()).collect(),
     });
-    let reply = core.custodians.ask(custodian, &request, STORE_MS_MAX).await;
+    let reply = cx.custodians.ask(custodian, &request, STORE_MS_MAX).await;
     let outcomes = match reply {
-        Ok(CustodianReply::Store(outcomes)) if outcomes.len() == parcels.len() => outcomes,
-        Ok(_) => {
-            tracing::warn!(%custodian, "a store was answered by something else");
-            return;
-        }
-        Err(e) => {
-            tracing::debug!("a share was not delivered: {e}");
-            return;
-        }
+        Ok(CustodianReply::Store(outcomes)) if outcomes.len() == shares.len() => outcomes,
+        Ok(_) => return tracing::warn!(%custodian, "unexpected reply to a store request"),
+        Err(e) => return tracing::debug!("a share was not delivered: {e}"),
     };
     if outcomes.contains(&StoreOutcome::SealingKeyGone) {
-        core.custodians.forget_sealing_key(custodian);
+        cx.custodians.forget_sealing_key(custodian);
         sessions.forget(shard, custodian, &session.id).await;
     }
-    for (parcel, outcome) in parcels.into_iter().zip(outcomes) {
+    for (share, outcome) in shares.into_iter().zip(outcomes) {
         if !matches!(outcome, StoreOutcome::Stored | StoreOutcome::AlreadyStored) {
-            tracing::warn!(%custodian, key = %parcel.item.key_id, ?outcome, "a share was not taken");
+            tracing::warn!(%custodian, key = %share.item.key_id, ?outcome, "a share was refused");
         }
-        let _ = parcel.done.send(Some(outcome));
+        let _ = share.done.send(Some(outcome));
     }
 }

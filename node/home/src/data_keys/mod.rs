@@ -1,35 +1,38 @@
 //! Data keys: leased ones, keys obtained from custodians, and keys of new epochs.
 
+pub mod collect;
 pub mod create_epoch;
 pub mod deliver_shares;
 pub mod fetch;
-pub mod leases;
 pub mod openings;
 pub mod seal_sessions;
 
-use crate::access::{Access, Admitted, Author};
-use crate::context::{Fail, quorum_error};
-use deliver_shares::Stores;
-use fetch::{ObtainError, Want};
-use leases::LeasedKey;
+use crate::access::{Access, Author, AuthorizedCaller};
+use crate::context::leases::LeasedKey;
+use crate::error::{Result, not_done};
+use deliver_shares::ShareQueues;
+use fetch::KeyRequest;
+use futures::future::join_all;
 use openings::Openings;
 use quorate_authz::grant::{Grant, decide_key};
 use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{EpochNo, Outcome};
-use quorate_http::home_api::HomeError;
+use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_protocol::peer::{KeyRef, Reason};
 use seal_sessions::SealSessions;
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// The keys that this node reads and writes under.
+type KeyReceiver = oneshot::Receiver<Result<LeasedKey>>;
+
+/// Adds fetching and creating data keys to [`Access`].
 pub struct DataKeys {
     access: Arc<Access>,
-    wants: mpsc::Sender<Want>,
-    pub(crate) sessions: Arc<SealSessions>,
-    pub(crate) stores: Stores,
-    pub(crate) openings: Arc<Openings>,
+    requests: mpsc::Sender<KeyRequest>,
+    pub sessions: Arc<SealSessions>,
+    pub stores: ShareQueues,
+    pub openings: Arc<Openings>,
 }
 
 impl Deref for DataKeys {
@@ -40,96 +43,74 @@ impl Deref for DataKeys {
 }
 
 impl DataKeys {
-    /// `wants`: where wishes for keys go; [`fetch::run`] takes them.
-    pub(crate) fn new(access: Arc<Access>, wants: mpsc::Sender<Want>) -> Self {
+    /// [`fetch::run`] must serve the other end of the channel.
+    pub fn new(access: Arc<Access>, requests: mpsc::Sender<KeyRequest>) -> Self {
         let sessions = Arc::new(SealSessions::new(access.shards.len()));
-        let stores = Stores::new(sessions.clone());
-        Self { access, wants, sessions, stores, openings: Arc::default() }
+        let stores = ShareQueues::new(sessions.clone());
+        Self { access, requests, sessions, stores, openings: Arc::default() }
     }
 
-    /// Asks custodians for a key that nobody waits for yet, if the grant covers it and it is not
-    /// leased. What they grant is leased.
-    pub(crate) fn ask_ahead(&self, grant: &Arc<Grant>, key: KeyRef, epoch: EpochNo) {
-        // Whether the account is a member, and since when, custodians know.
+    /// Starts fetching a key in the background if the grant covers it and it is not leased.
+    pub fn prefetch(&self, grant: &Arc<Grant>, key: KeyRef, epoch: EpochNo) {
+        // The custodians check the real membership.
         let member = MemberStanding::Member { role: Role::Member, from_epoch: 0 };
         if decide_key(grant, member, &key.chat, epoch).is_err() || self.leases.get(&key).is_some() {
             return;
         }
-        let (done, _) = oneshot::channel();
-        let want = Want { key, reason: Reason::Read, grant: grant.clone(), done };
-        // Too many are waited for: then this one is asked for when it is needed.
-        let _ = self.wants.try_send(want);
+        // If the queue is full, the reader requests the key later.
+        let _ = self.enqueue(key, Reason::Read, grant);
     }
 
-    /// Keys for these dealings and their epochs, leased or obtained from custodians under the
-    /// caller's grant, in order. What the grant does not cover is refused, leased or not.
-    pub(crate) async fn keys(
+    fn enqueue(&self, key: KeyRef, reason: Reason, grant: &Arc<Grant>) -> Result<KeyReceiver> {
+        let (done, receiver) = oneshot::channel();
+        let sent = self.requests.try_send(KeyRequest { key, reason, grant: grant.clone(), done });
+        sent.map(|()| receiver).map_err(|_| not_done("too many key requests are waiting"))
+    }
+
+    /// Returns a leased key, or fetches it. The grant must cover the epoch in both cases.
+    pub async fn key(
         &self,
-        keys: &[(KeyRef, EpochNo)],
+        key: KeyRef,
+        epoch: EpochNo,
         reason: Reason,
-        who: &Admitted,
-    ) -> Vec<Result<LeasedKey, Fail>> {
-        let mut waits = Vec::with_capacity(keys.len());
-        for (key, epoch) in keys {
-            if let Err(e) = who.may(&key.chat, *epoch) {
-                waits.push(Err(Err(e)));
-                continue;
-            }
-            if let Some(lease) = self.leases.get(key) {
-                waits.push(Ok(lease));
-                continue;
-            }
-            let (done, wait) = oneshot::channel();
-            let want = Want { key: *key, reason, grant: who.grant().clone(), done };
-            waits.push(match self.wants.try_send(want) {
-                Ok(()) => Err(Ok(wait)),
-                Err(_) => Err(Err(Fail::NotDone("too many keys are waited for".into()))),
-            });
+        who: &AuthorizedCaller,
+    ) -> Result<LeasedKey> {
+        who.may(&key.chat, epoch)?;
+        if let Some(lease) = self.leases.get(&key) {
+            return Ok(lease);
         }
-        let mut out = Vec::with_capacity(keys.len());
-        for wait in waits {
-            out.push(match wait {
-                Ok(lease) => Ok(lease),
-                Err(Err(e)) => Err(e),
-                Err(Ok(wait)) => match wait.await {
-                    Ok(result) => result.map_err(Fail::from),
-                    Err(_) => Err(Fail::NotDone("shutting down".into())),
-                },
-            });
-        }
-        out
+        self.enqueue(key, reason, &who.grant)?.await.map_err(|_| not_done("shutting down"))?
     }
 
-    /// The key to write under in a dealing that is there already: of a service it must be dealt
-    /// in this lease, since nothing is ever released on its behalf.
-    pub(crate) async fn key_to_write(
+    /// Gets several keys of a chat for reading. All are queued at once, so that they form a batch.
+    pub async fn keys(
+        &self,
+        chat: ChatId,
+        epochs: BTreeMap<KeyId, EpochNo>,
+        who: &AuthorizedCaller,
+    ) -> Vec<(KeyId, Result<LeasedKey>)> {
+        let get = |(key_id, epoch)| async move {
+            (key_id, self.key(KeyRef { chat, key_id }, epoch, Reason::Read, who).await)
+        };
+        join_all(epochs.into_iter().map(get)).await
+    }
+
+    /// Gets an existing epoch's key for writing.
+    ///
+    /// Nothing is released for a service, so it can use only a key that this node generated.
+    pub async fn key_to_write(
         &self,
         key: KeyRef,
         epoch: EpochNo,
         who: &Author,
-    ) -> Result<LeasedKey, Fail> {
+    ) -> Result<LeasedKey> {
         match who {
-            Author::Person(who) => {
-                let mut keys = self.keys(&[(key, epoch)], Reason::Write, who).await;
-                keys.remove(0)
+            Author::Person(who) => self.key(key, epoch, Reason::Write, who).await,
+            Author::Service(_) => {
+                self.leases.get(&key).filter(|k| k.generated).ok_or_else(|| {
+                    not_done("a service credential cannot fetch keys from custodians")
+                })
             }
-            Author::Service(_) => self.leases.dealt(&key).ok_or_else(|| {
-                Fail::NotDone("a service credential takes no key from custodians".into())
-            }),
-        }
-    }
-}
-
-impl From<ObtainError> for Fail {
-    fn from(e: ObtainError) -> Self {
-        match e {
-            ObtainError::Quorum(e) => Fail::Home(quorum_error(&e, Outcome::NotDone)),
-            ObtainError::Denied { why, detail } => Fail::Home(HomeError::Denied { why, detail }),
-            ObtainError::Spent { detail, retry_ms, account } => {
-                Fail::Home(HomeError::Spent { detail, retry_ms, account })
-            }
-            ObtainError::Missing => Fail::NotDone("the dealing is not known here".into()),
-            ObtainError::Unavailable(why) => Fail::NotDone(why),
         }
     }
 }

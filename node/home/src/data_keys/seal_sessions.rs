@@ -1,8 +1,10 @@
-//! Seal sessions of the shards this node leads: one encapsulation a custodian,
-//! sealing version and ten minutes, committed before anything is sealed under it.
+//! Seal sessions of the shards that this node leads.
+//!
+//! A session is one key encapsulation to a custodian. It is committed first, then used for ten minutes.
 
 use crate::context::Context;
-use crate::shard::{Shard, ShardError};
+use crate::error::Result;
+use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, SessionId};
@@ -12,58 +14,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-type Live = BTreeMap<CustodianId, Arc<DealSession>>;
+type LiveSessions = BTreeMap<CustodianId, Arc<DealSession>>;
 
 /// Sessions by shard.
-pub struct SealSessions(Vec<Mutex<Live>>);
+pub struct SealSessions(Vec<Mutex<LiveSessions>>);
 
 impl SealSessions {
-    pub(crate) fn new(shards: usize) -> Self {
+    pub fn new(shards: usize) -> Self {
         Self((0..shards).map(|_| Mutex::default()).collect())
     }
 
-    /// Live sessions with every custodian of the policy that has a sealing key
-    /// known here; made and committed where none lives.
-    ///
-    /// # Errors
-    /// [`ShardError`] when they could not be committed.
-    pub(crate) async fn ensure(
+    /// Returns a session for each custodian with a known sealing key, and commits missing ones.
+    pub async fn ensure(
         &self,
-        core: &Context,
+        cx: &Context,
         shard: &Shard,
         policy: &Policy,
-    ) -> Result<Live, ShardError> {
-        let Some(held) = self.0.get(shard.number as usize) else {
-            return Err(ShardError::NotDone("no such shard".into()));
-        };
-        // Held while making new ones, so that a crowd of openings makes one each.
-        let mut held = held.lock().await;
-        let (now, wall) = (core.clock.mono(), core.clock.wall());
+    ) -> Result<LiveSessions> {
+        // Hold the lock throughout, so that concurrent openings share the new sessions.
+        let mut held = self.0[shard.number as usize].lock().await;
+        let (now, wall) = (cx.clock.mono(), cx.clock.wall());
         held.retain(|_, s| s.live(now, wall));
         let missing: Vec<CustodianId> =
             policy.custodians().into_iter().filter(|c| !held.contains_key(c)).collect();
-        let statements = join_all(missing.iter().map(|c| core.custodians.sealing_key(c))).await;
+        let statements = join_all(missing.iter().map(|c| cx.custodians.sealing_key(c))).await;
         let mut made = Vec::new();
-        for statement in statements {
-            match statement {
-                Ok(statement) => {
-                    let deployment = &core.config.deployment;
-                    match UncommittedSession::new(deployment, &statement, &mut rand::rng()) {
-                        Ok(session) => made.push(session),
-                        Err(e) => {
-                            tracing::warn!(custodian = %statement.custodian, "its sealing key cannot be used: {e}")
-                        }
-                    }
-                }
-                Err(e) => tracing::debug!("dealing without it: {e}"),
+        for (custodian, statement) in missing.iter().zip(statements) {
+            let new = |s| UncommittedSession::new(&cx.config.deployment, &s, &mut rand::rng());
+            match statement.map(new) {
+                Ok(Ok(session)) => made.push(session),
+                Ok(Err(e)) => tracing::warn!(%custodian, "invalid sealing key: {e}"),
+                Err(e) => tracing::debug!(%custodian, "no sealing key, so it gets no share: {e}"),
             }
         }
         if !made.is_empty() {
             let sessions = made.iter().map(|s| s.session().clone()).collect();
-            let command = Command::SealSessions(sessions);
-            let (_, reply) = shard.propose(wall, command).await?;
+            let (_, reply) = shard.propose_at(wall, Command::SealSessions(sessions)).await?;
             for session in made {
-                if let Some(session) = session.committed(&reply, core.clock.mono()) {
+                if let Some(session) = session.committed(&reply, cx.clock.mono()) {
                     held.insert(session.session().custodian.clone(), Arc::new(session));
                 }
             }
@@ -71,20 +59,16 @@ impl SealSessions {
         Ok(held.clone())
     }
 
-    /// Drops a custodian's session if it is this one: its sealing key is gone there.
-    pub(crate) async fn forget(&self, shard: u32, custodian: &CustodianId, session: &SessionId) {
-        if let Some(held) = self.0.get(shard as usize) {
-            let mut held = held.lock().await;
-            if held.get(custodian).is_some_and(|s| s.session().id == *session) {
-                held.remove(custodian);
-            }
-        }
+    /// Drops a session whose sealing key the custodian no longer has.
+    pub async fn forget(&self, shard: u32, custodian: &CustodianId, session: &SessionId) {
+        self.0[shard as usize]
+            .lock()
+            .await
+            .retain(|c, s| c != custodian || s.session().id != *session);
     }
 
-    /// Drops all of a shard: this node leads it no more.
-    pub(crate) async fn clear(&self, shard: u32) {
-        if let Some(held) = self.0.get(shard as usize) {
-            held.lock().await.clear();
-        }
+    /// Drops a shard's sessions when this node's term as leader ends.
+    pub async fn clear(&self, shard: u32) {
+        self.0[shard as usize].lock().await.clear();
     }
 }

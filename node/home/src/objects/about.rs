@@ -1,51 +1,64 @@
-//! What an object is called and holds, sealed so that nobody sees it, not even its length.
+//! An object's key and its encrypted description.
 
+use crate::access::AuthorizedCaller;
 use crate::context::Context;
-use crate::data_keys::leases::LeasedKey;
+use crate::context::leases::LeasedKey;
+use crate::data_keys::DataKeys;
+use crate::error::Result;
+use crate::objects::damaged;
 use quorate_core::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
+use quorate_core::types::{DeploymentId, KeyId};
 use quorate_home::objects::{ObjectHead, ObjectRef};
+use quorate_protocol::peer::{KeyRef, Reason};
 use serde::{Deserialize, Serialize};
 
-/// Descriptions are filled up with spaces to a multiple of so many bytes.
+/// Descriptions are padded to a multiple of this, to hide their length.
 const PAD_BYTES: usize = 256;
 
-/// Name and media type, as the uploader said them.
+/// Name and media type, as given by the uploader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct About {
-    /// What it is called.
+pub struct Description {
     pub name: Option<String>,
     pub media_type: Option<String>,
 }
 
-impl About {
-    pub(crate) fn seal(&self, key: &BlobKey, of: &ObjectRef) -> Vec<u8> {
+impl Description {
+    pub fn seal(&self, key: &BlobKey, of: &ObjectRef) -> Vec<u8> {
         let mut text = serde_json::to_vec(self).expect("two optional texts are JSON");
         text.resize(text.len().next_multiple_of(PAD_BYTES), b' ');
         blob::seal_about(key, &of.blob, rand::random(), &text)
     }
 
-    pub(crate) fn open(key: &BlobKey, of: &ObjectRef, sealed: &[u8]) -> Result<Self, BlobError> {
+    pub fn open(key: &BlobKey, of: &ObjectRef, sealed: &[u8]) -> Result<Self, BlobError> {
         let text = blob::open_about(key, &of.blob, sealed)?;
         serde_json::from_slice(&text).map_err(|_| BlobError::About)
     }
 }
 
-/// Where a blob's key belongs.
-pub(crate) fn place(
-    core: &Context,
-    of: &ObjectRef,
-    key_id: quorate_core::types::KeyId,
-) -> BlobBinding {
-    BlobBinding { deployment: core.config.deployment, chat: of.chat, key_id, blob: of.blob }
+/// Returns the associated data of an object's wrapped key.
+pub fn binding(deployment: DeploymentId, of: &ObjectRef, key_id: KeyId) -> BlobBinding {
+    BlobBinding { deployment, chat: of.chat, key_id, blob: of.blob }
 }
 
-/// The key of a blob, under the lease of its epoch's.
-pub(crate) fn key(
-    core: &Context,
+/// Unwraps an object's key with its epoch's data key.
+pub fn unwrap_key(
+    cx: &Context,
     of: &ObjectRef,
     head: &ObjectHead,
     lease: &LeasedKey,
-) -> Result<BlobKey, BlobError> {
-    let place = place(core, of, head.key_id);
-    blob::unwrap_key(&lease.subkeys(), &place, &head.wrapped_key)
+) -> Result<BlobKey> {
+    let binding = binding(cx.config.deployment, of, head.key_id);
+    blob::unwrap_key(&lease.subkeys(), &binding, &head.wrapped_key).map_err(|e| damaged(of, &e))
+}
+
+/// Obtains the epoch's data key and unwraps an object's key.
+pub async fn fetch_key(
+    cx: &DataKeys,
+    who: &AuthorizedCaller,
+    of: &ObjectRef,
+    head: &ObjectHead,
+    reason: Reason,
+) -> Result<BlobKey> {
+    let key = KeyRef { chat: of.chat, key_id: head.key_id };
+    unwrap_key(cx, of, head, &cx.key(key, head.epoch, reason, who).await?)
 }

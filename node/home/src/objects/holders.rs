@@ -1,8 +1,11 @@
-//! The nodes that hold chunks: sending to all of them, asking them.
+//! Replicates chunks to the home's nodes, and fetches them back.
 
-use super::service::{Answer, Request, ask};
-use super::store::Sealed;
-use super::{Fail, Objects, Shard, blocking};
+use crate::context::blocking;
+use crate::error::{Result, not_done};
+use crate::objects::Objects;
+use crate::objects::store::SealedChunk;
+use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
+use crate::shard::Shard;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -12,31 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Wait for one node to have a chunk durably, in milliseconds.
+/// Timeout for one node to have a chunk durably.
 const PUT_MS_MAX: u64 = 10_000;
-/// What a node that is slower than the majority gets beyond it, in milliseconds. It fetches later
-/// what it did not get.
+/// Extra time for nodes that are slower than the majority. They fetch missed chunks later.
 const BEHIND_MS_MAX: u64 = 1_000;
-/// Wait for a chunk from another node, in milliseconds.
+/// Timeout for a chunk from another node.
 const GET_MS_MAX: u64 = 5_000;
 
-type Sends = FuturesUnordered<BoxFuture<'static, (NodeId, Result<(), String>)>>;
+type ChunkSends = FuturesUnordered<BoxFuture<'static, (NodeId, Result<(), String>)>>;
 
-/// Sends a sealed chunk to every member and returns when a majority of those that vote has it
-/// durably. The others get it in the background; `room` is given back when nothing is on its way any more.
-pub(crate) async fn store(
-    core: &Arc<Objects>,
+/// Sends a chunk to every node, and returns once a majority of voters has stored it durably.
+///
+/// The remaining sends continue in the background and hold the permit `permit` until they end.
+pub async fn store(
+    cx: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,
-    sealed: Sealed,
-    room: OwnedSemaphorePermit,
-) -> Result<(), Fail> {
+    sealed: SealedChunk,
+    permit: OwnedSemaphorePermit,
+) -> Result<()> {
     let members = shard.members();
     let sealed = Arc::new(sealed);
-    let mut sends = Sends::new();
+    let mut sends = ChunkSends::new();
     for node in members.voters.iter().chain(&members.learners).copied() {
-        let (core, sealed) = (core.clone(), sealed.clone());
-        sends.push(Box::pin(async move { (node, put(&core, node, chunk, sealed).await) }));
+        let (cx, sealed) = (cx.clone(), sealed.clone());
+        sends.push(Box::pin(async move { (node, put(&cx, node, chunk, sealed).await) }));
     }
     drop(sealed);
     let needed = members.voters.len() / 2 + 1;
@@ -51,108 +54,101 @@ pub(crate) async fn store(
             tokio::spawn(async move {
                 let rest = async { while sends.next().await.is_some() {} };
                 let _ = tokio::time::timeout(Duration::from_millis(BEHIND_MS_MAX), rest).await;
-                drop(room);
+                drop(permit);
             });
             return Ok(());
         }
     }
-    Err(Fail::NotDone(format!(
-        "{have} nodes have the chunk durably, {needed} are needed; {}",
-        refused.join("; ")
-    )))
+    let refused = refused.join("; ");
+    Err(not_done(format!("{have} nodes stored the chunk, {needed} are needed; {refused}")))
 }
 
 async fn put(
-    core: &Arc<Objects>,
+    cx: &Arc<Objects>,
     node: NodeId,
     chunk: ChunkRef,
-    sealed: Arc<Sealed>,
+    sealed: Arc<SealedChunk>,
 ) -> Result<(), String> {
-    if node == core.config.node {
-        return keep(core, chunk, sealed).await;
+    if node == cx.config.node {
+        return store_local(cx, chunk, sealed).await;
     }
-    let request = Request::Put {
-        chunk,
-        sealed_ms: sealed.sealed_ms,
-        sealed: serde_bytes::Bytes::new(&sealed.bytes),
-    };
-    match ask(core, node, &request, PUT_MS_MAX).await {
-        Ok(Answer::Stored(stored)) => stored,
-        Ok(_) => Err("answers something else".into()),
+    let bytes = serde_bytes::Bytes::new(&sealed.bytes);
+    let request = ChunkRequest::Put { chunk, sealed_ms: sealed.sealed_ms, sealed: bytes };
+    match ask(cx, node, &request, PUT_MS_MAX).await {
+        Ok(ChunkReply::Stored(stored)) => stored,
+        Ok(_) => Err("unexpected reply".into()),
         Err(e) => Err(e.to_string()),
     }
 }
 
 /// Writes a chunk to this node's own disk.
-pub(crate) async fn keep(
-    core: &Arc<Objects>,
+pub async fn store_local(
+    cx: &Arc<Objects>,
     chunk: ChunkRef,
-    sealed: Arc<Sealed>,
+    sealed: Arc<SealedChunk>,
 ) -> Result<(), String> {
-    // It forgets what its state does not name, and its state stands still.
-    let out = core.shards.first().map(Shard::rewound).unwrap_or_default();
-    if let Some(why) = out.get(&core.config.node) {
-        return Err(format!("this node is out: {why}"));
+    // A rolled-back node applies nothing, and deletes chunks that its state does not name.
+    let out = cx.shards.first().map(|shard| shard.rewound()).unwrap_or_default();
+    if let Some(why) = out.get(&cx.config.node) {
+        return Err(format!("this node is excluded: {why}"));
     }
-    let store = core.store.clone();
+    let store = cx.store.clone();
     let written = blocking(move || store.put(&chunk, &sealed)).await;
-    let written = written.map_err(|e| e.to_string())?;
-    written.map_err(|e| e.to_string())
+    written.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
 }
 
-/// A chunk from this node's own disk, if it is there and whole.
-pub(crate) async fn own(core: &Arc<Objects>, chunk: ChunkRef) -> Option<Sealed> {
-    let store = core.store.clone();
-    match blocking(move || store.get(&chunk)).await {
-        Ok(Ok(found)) => found,
-        Ok(Err(e)) => {
-            tracing::error!("a chunk's file cannot be read: {e}");
-            None
-        }
-        Err(_) => None,
-    }
+/// Reads an undamaged chunk from this node's disk.
+pub async fn load_local(cx: &Arc<Objects>, chunk: ChunkRef) -> Option<SealedChunk> {
+    let store = cx.store.clone();
+    let found = blocking(move || store.get(&chunk)).await.ok()?;
+    found.inspect_err(|e| tracing::error!("a chunk's file cannot be read: {e}")).ok()?
 }
 
-/// What the other members said of a chunk.
-pub(crate) enum Asked<T> {
-    Found(T),
-    /// Every one of them answered, and none has it whole.
-    Nowhere,
-    /// Some did not answer.
-    Silent(String),
+/// Reads a local chunk that passes `check`.
+pub async fn read_local<T: Send + 'static>(
+    cx: &Arc<Objects>,
+    chunk: ChunkRef,
+    check: &ChunkCheck<T>,
+) -> Option<T> {
+    run_check(check, &Arc::new(load_local(cx, chunk).await?)).await
 }
 
-/// Tells whether sealed bytes are the chunk that is wanted, and what it makes of them.
-pub(crate) type Check<T> = Arc<dyn Fn(&[u8]) -> Option<T> + Send + Sync>;
+/// Verifies an encrypted chunk and converts it, for example by decrypting it.
+pub type ChunkCheck<T> = Arc<dyn Fn(&[u8]) -> Option<T> + Send + Sync>;
 
-/// Asks the other members, one after the other, for a chunk that passes `check`.
-pub(crate) async fn fetch<T: Send + 'static>(
-    core: &Arc<Objects>,
+/// Asks the other nodes in turn for a chunk that passes `check`.
+///
+/// Returns `None` only if all of them answered and none has it.
+pub async fn fetch<T: Send + 'static>(
+    cx: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,
-    check: &Check<T>,
-) -> Asked<(T, Arc<Sealed>)> {
+    check: &ChunkCheck<T>,
+) -> Result<Option<(T, Arc<SealedChunk>)>> {
     let members = shard.members();
     let mut silent = None;
     let others = members.voters.iter().chain(&members.learners);
-    for node in others.filter(|n| **n != core.config.node) {
-        match ask(core, *node, &Request::Get(chunk), GET_MS_MAX).await {
-            Ok(Answer::Chunk(Some((sealed_ms, bytes)))) => {
-                let bytes = bytes.into_vec();
-                let sealed = Arc::new(Sealed { sealed_ms, bytes });
-                if let Some(made) = pass(check, &sealed).await {
-                    return Asked::Found((made, sealed));
+    for node in others.filter(|n| **n != cx.config.node) {
+        match ask(cx, *node, &ChunkRequest::Get(chunk), GET_MS_MAX).await {
+            Ok(ChunkReply::Chunk(Some((sealed_ms, bytes)))) => {
+                let sealed = Arc::new(SealedChunk { sealed_ms, bytes: bytes.into_vec() });
+                if let Some(made) = run_check(check, &sealed).await {
+                    return Ok(Some((made, sealed)));
                 }
             }
             Ok(_) => {}
-            Err(e) => silent = Some(format!("node {node}: {e}")),
+            Err(e) => {
+                silent = Some(format!("cannot fetch chunk {} from node {node}: {e}", chunk.index))
+            }
         }
     }
-    silent.map_or(Asked::Nowhere, Asked::Silent)
+    silent.map_or(Ok(None), |why| Err(not_done(why)))
 }
 
-/// Runs a check, which may decipher, away from the async runtime.
-pub(crate) async fn pass<T: Send + 'static>(check: &Check<T>, sealed: &Arc<Sealed>) -> Option<T> {
+async fn run_check<T: Send + 'static>(
+    check: &ChunkCheck<T>,
+    sealed: &Arc<SealedChunk>,
+) -> Option<T> {
     let (check, sealed) = (check.clone(), sealed.clone());
     blocking(move || check(&sealed.bytes)).await.ok()?
 }

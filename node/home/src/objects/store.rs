@@ -1,8 +1,8 @@
-//! Sealed chunks on this node's disk, a file each.
+//! Stores encrypted chunks on this node's disk, one file each.
 //!
 //! ```text
 //! DATA/objects/CHAT/BLOB/INDEX-TAG   ids and tag in hex
-//! DATA/objects/incoming/N            on their way in; deleted at a start
+//! DATA/objects/incoming/N            being written; deleted at startup
 //! ```
 //!
 //! | offset | bytes | field |
@@ -14,9 +14,8 @@
 //! | 24 | 32 | BLAKE3 of the bytes before, chat, blob, index (little-endian) and the sealed chunk |
 //! | 56 | … | the sealed chunk |
 //!
-//! The hash is of ciphertext under a random nonce: it tells damage, and
-//! nothing of the content. A file is complete and durable before its name is
-//! there, and its name is durable before [`ChunkStore::put`] returns.
+//! The hash covers ciphertext with a random nonce, so it detects damage and reveals no content. A
+//! file is durable before it is renamed, and the rename is durable before [`ChunkStore::put`] returns.
 
 use parking_lot::Mutex;
 use quorate_core::crypto::blob::{CHUNK_BYTES_MAX, chunk_tag, sealed_chunk_len};
@@ -34,31 +33,30 @@ const VERSION: u32 = 1;
 /// Bytes before the sealed chunk.
 const HEADER_BYTES: usize = 56;
 const HASHED_BYTES: usize = 24;
-/// Chunks are taken only while so many bytes of the disk stay free: the node's log lies there, too.
+/// Free space reserved for the write-ahead log, which is on the same disk.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const INCOMING: &str = "incoming";
 
-/// A sealed chunk and when it was sealed.
+/// An encrypted chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sealed {
-    /// By the leader that sealed it.
+pub struct SealedChunk {
+    /// When the leader encrypted it.
     pub sealed_ms: WallMs,
     /// Nonce, ciphertext, tag.
     pub bytes: Vec<u8>,
 }
 
-/// The chunks of one node.
 pub struct ChunkStore {
     dir: PathBuf,
     next: AtomicU64,
-    /// Held while a name gets another file, or loses it.
+    /// Held while a file is renamed into place or deleted.
     names: Mutex<()>,
     fatal: Fatal,
     free_bytes_min: u64,
 }
 
 impl ChunkStore {
-    /// Opens `dir`, which is made if it is missing.
+    /// Opens or creates `dir`.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let incoming = dir.join(INCOMING);
         match fs::remove_dir_all(&incoming) {
@@ -84,49 +82,42 @@ impl ChunkStore {
         self.of(&chunk.of).join(name)
     }
 
-    /// Whether there is a file for this sealing of the chunk. It may be damaged.
+    /// Whether this version of the chunk has a file. The file may be damaged.
     pub fn has(&self, chunk: &ChunkRef) -> bool {
         self.path(chunk).is_file()
     }
 
-    /// Keeps a sealed chunk. When this returns well, a power cut does not take it away.
-    ///
-    /// # Errors
-    /// When it is not this chunk, or the disk is full or refuses. If the disk cannot be believed
-    /// any more, the process ends.
-    pub fn put(&self, chunk: &ChunkRef, sealed: &Sealed) -> io::Result<()> {
+    /// Stores a chunk durably. Fails if the bytes do not match `chunk` or cannot be written.
+    pub fn put(&self, chunk: &ChunkRef, sealed: &SealedChunk) -> io::Result<()> {
         let fits = sealed.bytes.len() <= sealed_chunk_len(CHUNK_BYTES_MAX);
         if !fits || chunk_tag(&sealed.bytes) != Some(chunk.tag) {
-            return Err(io::Error::new(ErrorKind::InvalidData, "another chunk"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "wrong chunk tag or size"));
         }
         self.has_room()?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let incoming = self.dir.join(INCOMING).join(number.to_string());
         let written = self.write(&incoming, chunk, sealed);
         if written.is_err() {
-            // What is left of it goes at the next start.
+            // If this fails too, the next startup deletes the file.
             let _ = fs::remove_file(&incoming);
         }
         written
     }
 
-    fn write(&self, incoming: &Path, chunk: &ChunkRef, sealed: &Sealed) -> io::Result<()> {
+    fn write(&self, incoming: &Path, chunk: &ChunkRef, sealed: &SealedChunk) -> io::Result<()> {
         let mut file = File::create(incoming)?;
         file.write_all(&header(chunk, sealed))?;
         file.write_all(&sealed.bytes)?;
         self.durable(file.sync_all(), incoming)?;
         let (path, dir) = (self.path(chunk), self.of(&chunk.of));
-        let named = {
-            let _names = self.names.lock();
-            create_dir_durably(&dir)?;
-            fs::rename(incoming, path)
-        };
-        named?;
+        let names = self.names.lock();
+        create_dir_durably(&dir)?;
+        fs::rename(incoming, path)?;
+        drop(names);
         self.durable(File::open(&dir)?.sync_all(), &dir)
     }
 
-    /// A full disk is told to the caller; any other failure to write through ends the process:
-    /// nothing can be concluded by trying again.
+    /// Ends the process if `fsync` failed, because a retry proves nothing. A full disk is only an error.
     fn durable(&self, synced: io::Result<()>, what: &Path) -> io::Result<()> {
         if let Err(e) = &synced
             && !matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
@@ -144,34 +135,33 @@ impl ChunkStore {
             return Ok(());
         }
         let (free, min) = (free >> 20, self.free_bytes_min >> 20);
-        let why = format!("{free} MiB are free on its disk, chunks are taken from {min} MiB on");
+        let why = format!("only {free} MiB are free on its disk; storing chunks needs {min} MiB");
         Err(io::Error::new(ErrorKind::StorageFull, why))
     }
 
-    /// Reads a chunk; `None` when it is not here or damaged. A damaged file is deleted, so that
-    /// whoever looks for missing chunks finds it missing.
-    pub fn get(&self, chunk: &ChunkRef) -> io::Result<Option<Sealed>> {
+    /// Reads a chunk. A damaged file is deleted and reported as `None`, so that repair replaces it.
+    pub fn get(&self, chunk: &ChunkRef) -> io::Result<Option<SealedChunk>> {
         let path = self.path(chunk);
         match read(&path, chunk)? {
-            Found::Whole(sealed) => return Ok(Some(sealed)),
-            Found::Nothing => return Ok(None),
-            Found::Damaged => {}
+            ChunkFile::Whole(sealed) => return Ok(Some(sealed)),
+            ChunkFile::Nothing => return Ok(None),
+            ChunkFile::Damaged => {}
         }
         let _names = self.names.lock();
-        // It may have been put right meanwhile.
+        // The file may have been repaired meanwhile.
         match read(&path, chunk)? {
-            Found::Whole(sealed) => Ok(Some(sealed)),
-            Found::Nothing => Ok(None),
-            Found::Damaged => {
+            ChunkFile::Whole(sealed) => Ok(Some(sealed)),
+            ChunkFile::Nothing => Ok(None),
+            ChunkFile::Damaged => {
                 metrics::counter!("quorate_home_chunks_damaged_total").increment(1);
-                tracing::error!(path = %path.display(), "a chunk's file is damaged and is deleted; check this node's disk");
+                tracing::error!(path = %path.display(), "deleting a damaged chunk file; check this node's disk");
                 fs::remove_file(&path)?;
                 Ok(None)
             }
         }
     }
 
-    /// Everything that has a directory here.
+    /// Lists the objects and uploads that have a directory.
     pub fn all(&self) -> io::Result<Vec<ObjectRef>> {
         let mut out = Vec::new();
         for (name, path) in entries(&self.dir)? {
@@ -185,7 +175,7 @@ impl ChunkStore {
         Ok(out)
     }
 
-    /// The chunks of one object or upload that have a file, former sealings too.
+    /// Lists the chunk files of an object or upload, including replaced versions.
     pub fn chunks(&self, of: &ObjectRef) -> io::Result<Vec<ChunkRef>> {
         let parsed = |name: &str| {
             let (index, tag) = name.split_once('-')?;
@@ -199,7 +189,7 @@ impl ChunkStore {
         Ok(found.iter().filter_map(|(name, _)| parsed(name)).collect())
     }
 
-    /// Deletes the file of a chunk if it was sealed before `before_ms`, or cannot say when.
+    /// Deletes a chunk's file if it was encrypted before `before_ms` or its header is cut off.
     pub fn delete_older(&self, chunk: &ChunkRef, before_ms: WallMs) -> io::Result<bool> {
         let path = self.path(chunk);
         let mut head = [0; HEADER_BYTES];
@@ -217,10 +207,10 @@ impl ChunkStore {
     }
 
     /// Deletes the directories of an object that has no files left.
-    pub fn tidy(&self, of: &ObjectRef) {
+    pub fn remove_empty_dirs(&self, of: &ObjectRef) {
         let _names = self.names.lock();
         let dir = self.of(of);
-        // One that is not empty stays: that is what is meant.
+        // `remove_dir` fails on a directory that is not empty, as intended.
         if fs::remove_dir(&dir).is_ok()
             && let Some(chat) = dir.parent()
         {
@@ -234,12 +224,7 @@ fn entries(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?,
     };
-    let mut out = Vec::new();
-    for entry in found {
-        let entry = entry?;
-        out.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
-    }
-    Ok(out)
+    found.map(|entry| entry.map(|e| (e.file_name().to_string_lossy().into(), e.path()))).collect()
 }
 
 fn hash(head: &[u8], chunk: &ChunkRef, sealed: &[u8]) -> [u8; 32] {
@@ -250,7 +235,7 @@ fn hash(head: &[u8], chunk: &ChunkRef, sealed: &[u8]) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-fn header(chunk: &ChunkRef, sealed: &Sealed) -> [u8; HEADER_BYTES] {
+fn header(chunk: &ChunkRef, sealed: &SealedChunk) -> [u8; HEADER_BYTES] {
     let len = u32::try_from(sealed.bytes.len()).expect("a sealed chunk is a few mebibytes at most");
     let mut head = [0; HEADER_BYTES];
     head[..8].copy_from_slice(MAGIC);
@@ -268,36 +253,33 @@ fn sealed_ms(head: &[u8; HEADER_BYTES]) -> WallMs {
     WallMs::from_le_bytes(bytes)
 }
 
-enum Found {
-    Whole(Sealed),
+enum ChunkFile {
+    Whole(SealedChunk),
     Damaged,
     Nothing,
 }
 
-fn read(path: &Path, chunk: &ChunkRef) -> io::Result<Found> {
+fn read(path: &Path, chunk: &ChunkRef) -> io::Result<ChunkFile> {
     let mut file = match File::open(path) {
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(ChunkFile::Nothing),
         file => file?,
     };
     let mut head = [0; HEADER_BYTES];
     match file.read_exact(&mut head) {
-        Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Ok(Found::Damaged),
+        Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Ok(ChunkFile::Damaged),
         read => read?,
     }
-    // The file says how long it is; what it may be is limited before memory is taken.
+    // Check the length before allocating.
     let len = file.metadata()?.len().saturating_sub(HEADER_BYTES as u64);
     let len = usize::try_from(len).unwrap_or(usize::MAX);
     if len > sealed_chunk_len(CHUNK_BYTES_MAX) {
-        return Ok(Found::Damaged);
+        return Ok(ChunkFile::Damaged);
     }
     let mut bytes = Vec::with_capacity(len);
     file.read_to_end(&mut bytes)?;
-    let sealed = Sealed { sealed_ms: sealed_ms(&head), bytes };
+    let sealed = SealedChunk { sealed_ms: sealed_ms(&head), bytes };
     let whole = head == header(chunk, &sealed) && chunk_tag(&sealed.bytes) == Some(chunk.tag);
-    Ok(match whole {
-        true => Found::Whole(sealed),
-        false => Found::Damaged,
-    })
+    Ok(if whole { ChunkFile::Whole(sealed) } else { ChunkFile::Damaged })
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn chunk(index: u32, tag: u8) -> (ChunkRef, Sealed) {
+fn chunk(index: u32, tag: u8) -> (ChunkRef, SealedChunk) {
     let of = ObjectRef { chat: ChatId([1; 32]), blob: BlobId([2; 16]) };
     let mut bytes = vec![7; 100 + index as usize];
     bytes.extend([tag; 16]);
     let chunk = ChunkRef { of, index, tag: [tag; 16] };
     let sealed_ms = 1_000;
-    (chunk, Sealed { sealed_ms, bytes })
+    (chunk, SealedChunk { sealed_ms, bytes })
 }
 
 fn open() -> (tempfile::TempDir, ChunkStore) {
@@ -34,14 +34,14 @@ fn a_chunk_is_read_back_and_a_former_sealing_stays_beside_it() {
     assert_eq!(store.all().unwrap(), [first.0.of]);
     let wrong = store.put(&first.0, &second.1).unwrap_err();
     assert_eq!(wrong.kind(), ErrorKind::InvalidData);
-    // Sealed at 1,000: not older than that.
+    // SealedChunk at 1,000: not older than that.
     assert!(!store.delete_older(&first.0, 1_000).unwrap());
     assert!(store.delete_older(&first.0, 1_001).unwrap());
     assert!(!store.delete_older(&first.0, 1_001).unwrap());
-    store.tidy(&first.0.of);
+    store.remove_empty_dirs(&first.0.of);
     assert!(store.has(&second.0), "a directory with files stays");
     store.delete_older(&second.0, 2_000).unwrap();
-    store.tidy(&first.0.of);
+    store.remove_empty_dirs(&first.0.of);
     assert_eq!(store.all().unwrap(), []);
 }
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::Command;
-use quorate_home::objects::{CHUNK_RECORD_MS_MAX, UPLOAD_MS_MAX, read};
+use quorate_home::objects::{CHUNK_RECORD_MS_MAX, UPLOAD_MS_MAX};
+use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError, HomeResult, UploadRefusal};
 use quorate_protocol::api::objects::{BeginUpload, CHUNK_BYTES_MIN, Object, Upload};
 use std::path::{Path, PathBuf};
@@ -90,9 +91,9 @@ fn files(w: &World, node: usize) -> Vec<PathBuf> {
 
 /// One round of repair of a chat's shard on a node.
 async fn repair(w: &World, node: usize, chat: ChatId) {
-    let core = &w.homes[node].parts.objects;
+    let cx = &w.homes[node].parts.objects;
     let mut checked = None;
-    let round = repair::round(core, core.shard(&chat), &mut checked);
+    let round = repair::round(cx, cx.shard(&chat), &mut checked);
     round.await.unwrap();
 }
 
@@ -189,11 +190,11 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
     // The other's, found by nobody but its own search.
     flip(&files(&w, 2)[2]);
     std::fs::remove_file(&files(&w, 2)[0]).unwrap();
-    let core = &w.homes[1].parts.objects;
-    assert!(repair::lacks_any(core, core.shard(&chat)).await.unwrap());
+    let cx = &w.homes[1].parts.objects;
+    assert!(repair::lacks_any(cx, cx.shard(&chat)).await.unwrap());
     repair(&w, 1, chat).await;
     assert_eq!(contents(2), good);
-    assert!(!repair::lacks_any(core, core.shard(&chat)).await.unwrap());
+    assert!(!repair::lacks_any(cx, cx.shard(&chat)).await.unwrap());
     // On both: never returned as data.
     flip(&files(&w, 1)[0]);
     flip(&files(&w, 2)[0]);
@@ -212,11 +213,11 @@ async fn files_go_when_the_state_can_name_them_no_more_and_not_before() {
     send(&w, 0, chat, id(&upload), 0, &all).await;
     send(&w, 0, chat, id(&upload), 0, &all).await;
     assert_eq!(files(&w, 2).len(), 5);
-    let core = &w.homes[0].parts.objects;
-    let shard = core.shard(&chat);
+    let cx = &w.homes[0].parts.objects;
+    let shard = cx.shard(&chat);
     let sweep = async |ahead_ms: u64| {
-        let now = core.clock.wall() + ahead_ms;
-        shard.propose(now, Command::Sweep).await.unwrap();
+        let now = cx.clock.wall() + ahead_ms;
+        shard.propose_at(now, Command::Sweep).await.unwrap();
         repair(&w, 1, chat).await;
         files(&w, 2).len()
     };

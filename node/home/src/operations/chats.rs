@@ -1,64 +1,58 @@
 //! Creating, showing and listing chats.
 
-use super::leader::{Done, Leader, LeaderOperation, Place};
-use super::write_records::{self, NewRecords};
-use super::{open_records, statements};
-use crate::access::{self, Admitted, Author};
-use crate::context::{Context, Fail, invalid, not_found};
-use crate::data_keys::DataKeys;
+use crate::access::{self, Author, AuthorizedCaller};
+use crate::context::Context;
+use crate::error::{Result, invalid, no_chat, no_quorum, not_found, rejected};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::write_records::{self, NewRecords};
+use crate::operations::{open_records, statements};
 use crate::shard::Shard;
+use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Action, decide_key};
-use quorate_authz::membership::{ChatGenesis, ChatPayload};
+use quorate_authz::membership::ChatPayload;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::ChatId;
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, read};
-use quorate_http::home_api::Caller;
 use quorate_protocol::api::{AddChat, Chat, ChatHead, ChatsQuery, GetChat, GetChatHead};
 use quorate_protocol::peer::ChainId;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
-/// Marks idempotency keys that are not a client's: clients' are printable.
+/// Prefix of internal idempotency keys. It cannot collide, because clients' keys are printable.
 const PROFILE_KEY: &str = "\u{1}profile/";
 
 impl LeaderOperation for AddChat {
     type Reply = Chat;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.body.chat())
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.body.chat())
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (id, request) = (self.body.chat(), self.body);
         let statement = Envelope::from(&request.genesis);
-        let profile = write_records::bytes(&request.profile)?;
+        let profile = write_records::encode_content(&request.profile)?;
         let creator = access::admit(leader, &leader.caller, Action::Write, None).await?;
-        may_found(leader, &creator, &id, &statement)?;
+        check_genesis(leader, &creator, &id, &statement)?;
         if leader.shard.view(|kv| read::chat(kv, &id))?.is_none() {
-            found(leader, id, &creator, statement).await?;
+            create(leader, id, &creator, statement).await?;
         }
-        let who = access::admit(leader, &leader.caller, Action::Write, Some(id)).await?;
-        let records = NewRecords {
-            who: Author::Person(who),
-            profile: true,
-            messages: vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)],
-        };
+        let who = leader.writer(id).await?;
+        let messages = vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)];
+        let records = NewRecords { who: Author::Person(who), profile: true, messages };
         let (written, _) = leader.writers.append(leader, id, records).await?;
-        let mut chat = show(&leader.shard, &id)?;
-        chat.profile = Some(request.profile);
-        Ok((written, chat))
+        Ok((written, Chat { profile: Some(request.profile), ..show(&leader.shard, &id)? }))
     }
 }
 
 impl LeaderOperation for GetChat {
     type Reply = Chat;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = access::admit(leader, &leader.caller, Action::Read, Some(self.chat)).await?;
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.reader(self.chat).await?;
         let mut chat = show(&leader.shard, &self.chat)?;
         if self.query.profile {
             let profile = open_records::message(leader, &who, self.chat, 0).await?;
@@ -70,12 +64,11 @@ impl LeaderOperation for GetChat {
 
 impl LeaderOperation for GetChatHead {
     type Reply = ChatHead;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    /// Told to members, to whoever may join a public chat, and to whoever has an invite that
-    /// counts; to others the chat is not there.
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    /// Visible to members, holders of a valid invite, and everyone if the chat is public.
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = &self.chat;
         let who = access::admit(leader, &leader.caller, Action::Read, None).await?;
         let (row, member, invite) = leader.shard.view(|kv| {
@@ -88,8 +81,7 @@ impl LeaderOperation for GetChatHead {
         })?;
         let counts = invite.is_some_and(|i| leader.clock.wall() < i.expires_ms);
         let row = row.filter(|row| member.is_some() || row.head.public || counts);
-        let row =
-            row.ok_or_else(|| not_found(format!("chat {chat}, or an invite to it that counts,")))?;
+        let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
         let head = row.head.head;
         Ok((leader.index, ChatHead { number: head.number, hash: head.hash.to_string() }))
     }
@@ -104,110 +96,104 @@ pub struct ListShardChats {
 
 impl LeaderOperation for ListShardChats {
     type Reply = Vec<Chat>;
-    fn place(&self) -> Place {
-        Place::Shard(self.shard)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let ChatsQuery { after, limit, profile } = self.query;
         let who = access::admit(leader, &leader.caller, Action::Read, None).await?;
         let chats = list(&leader.shard, &who, after, limit.0)?;
         let chats = match profile {
-            true => with_profiles(leader, &leader.caller, &who, chats).await,
+            true => with_profiles(leader, &who, chats).await,
             false => chats.into_iter().map(|(_, chat)| chat).collect(),
         };
         Ok((leader.index, chats))
     }
 }
 
-/// Whether the caller signed the genesis itself, and its grant covers the chat's first epoch.
-fn may_found(
-    core: &Context,
-    who: &Admitted,
+/// Checks that the caller signed the genesis and that its grant covers the first epoch.
+fn check_genesis(
+    cx: &Context,
+    who: &AuthorizedCaller,
     id: &ChatId,
     statement: &Envelope,
-) -> Result<ChatGenesis, Fail> {
+) -> Result<()> {
     let genesis = match statement.read("genesis of a chat") {
         Ok(ChatPayload::Genesis(genesis)) => genesis,
-        Ok(ChatPayload::Statement(_)) => {
-            return Err(invalid("the genesis is a later statement of a chat"));
-        }
-        Err(e) => return Err(invalid(format!("the genesis: {e}"))),
+        Ok(ChatPayload::Statement(_)) => return Err(invalid("the statement is not a genesis")),
+        Err(e) => return Err(invalid(format!("malformed genesis: {e}"))),
     };
-    if genesis.deployment != core.config.deployment {
-        let of = genesis.deployment;
-        return Err(invalid(format!("the genesis is for deployment {of}")));
+    if genesis.deployment != cx.config.deployment {
+        return Err(invalid(format!("the genesis is for deployment {}", genesis.deployment)));
     }
     let by = (genesis.creator, genesis.device);
-    if by != (who.account(), *who.grant().device()) {
+    if by != (who.account(), *who.grant.device()) {
         return Err(invalid("the genesis is signed by another device than the grant"));
     }
     let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
-    decide_key(who.grant(), creator, id, 0).map_err(access::denied)?;
-    Ok(genesis)
+    decide_key(&who.grant, creator, id, 0).map_err(access::denied)
 }
 
-/// The custodians come first: of a chat they do not know, no grant opens anything.
-async fn found(
+/// Registers the chat at the custodians first, because they release no keys of an unknown chat.
+async fn create(
     leader: &Leader,
     id: ChatId,
-    who: &Admitted,
+    who: &AuthorizedCaller,
     statement: Envelope,
-) -> Result<(), Fail> {
-    let said = statements::tell(leader, ChainId::Chat(id), &statement).await;
-    let took = said.took();
-    if !leader.config.policy.satisfied_by(&took) {
-        return Err(match said.refused.values().next() {
-            Some(why) => statements::refused(why),
-            None => Fail::Home(leader.too_few(took, said.silent)),
+) -> Result<()> {
+    let replies = statements::broadcast(leader, ChainId::Chat(id), &statement).await;
+    let accepted = replies.accepted();
+    if !leader.config.policy.satisfied_by(&accepted) {
+        return Err(match replies.refused.values().next() {
+            Some(why) => why.clone().into(),
+            None => no_quorum(&leader.config.policy, accepted, replies.silent).into(),
         });
     }
     let created = Command::CreateChat(ChatStatement {
         deployment: leader.config.deployment,
         statement,
         account: who.account(),
-        device: who.public(),
+        device: who.public,
     });
-    match leader.shard.propose(leader.clock.wall(), created).await?.1 {
+    match leader.shard.propose(created).await?.1 {
         Reply::Chat { .. } => Ok(()),
-        Reply::Refused(why) => Err(statements::refused(&why)),
-        other => Err(Fail::NotDone(format!("the shard refused the chat: {other:?}"))),
+        other => Err(rejected("chat", other)),
     }
 }
 
-/// One chat, if its profile is written.
-fn show(shard: &Shard, id: &ChatId) -> Result<Chat, Fail> {
-    let row = shard.view(|kv| read::chat(kv, id))?.filter(|row| row.next > 0);
-    Ok(shown(id, &row.ok_or_else(|| not_found(format!("chat {id}")))?))
+/// A chat is visible only once its profile is written.
+fn show(shard: &Shard, id: &ChatId) -> Result<Chat> {
+    let row = shard.chat(id)?;
+    if row.next > 0 { Ok(to_api(id, &row)) } else { Err(no_chat(id)) }
 }
 
-fn shown(id: &ChatId, row: &ChatRow) -> Chat {
+fn to_api(id: &ChatId, row: &ChatRow) -> Chat {
     Chat {
         id: id.to_string(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
-        thin: row.open.as_ref().is_some_and(|o| o.thin),
+        thin: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
     }
 }
 
 fn list(
     shard: &Shard,
-    who: &Admitted,
-    after: Option<ChatId>,
+    who: &AuthorizedCaller,
+    mut after: Option<ChatId>,
     limit: usize,
-) -> Result<Vec<(ChatId, Chat)>, Fail> {
+) -> Result<Vec<(ChatId, Chat)>> {
     let account = who.account();
     let mut chats = Vec::new();
-    let mut after = after;
-    // Chats whose profile is not written yet are passed over.
+    // Skip chats whose profile is not written yet.
     while chats.len() < limit {
         let step = limit - chats.len();
         let more = shard.view(|kv| read::chats_of(kv, &account, after.as_ref(), step))?;
         let ended = more.len() < step;
         after = more.last().map(|(id, _)| *id).or(after);
         let written = more.iter().filter(|(_, row)| row.next > 0);
-        chats.extend(written.map(|(id, row)| (*id, shown(id, row))));
+        chats.extend(written.map(|(id, row)| (*id, to_api(id, row))));
         if ended {
             break;
         }
@@ -217,24 +203,22 @@ fn list(
 
 /// Adds the profiles that the grant covers and that can be opened.
 async fn with_profiles(
-    core: &Arc<DataKeys>,
-    caller: &Caller,
-    who: &Admitted,
+    leader: &Leader,
+    who: &AuthorizedCaller,
     chats: Vec<(ChatId, Chat)>,
 ) -> Vec<Chat> {
     let granted = chats.iter().map(|(id, _)| *id);
     let granted: Vec<ChatId> =
-        granted.filter(|id| access::names(who.grant(), id).is_ok()).collect();
-    let device = *who.grant().device();
-    core.directory.warm(core, who.account(), device, &granted).await;
+        granted.filter(|id| access::require_chat(&who.grant, id).is_ok()).collect();
+    let device = *who.grant.device();
+    leader.directory.warm(leader, who.account(), device, &granted).await;
     let opened = chats.into_iter().map(|(id, mut chat)| async move {
-        let who = access::admit(core, caller, Action::Read, Some(id)).await;
-        if let Ok(who) = who
-            && let Ok(message) = open_records::message(core, &who, id, 0).await
+        if let Ok(who) = leader.reader(id).await
+            && let Ok(message) = open_records::message(leader, &who, id, 0).await
         {
             chat.profile = Some(message.content);
         }
         chat
     });
-    futures::future::join_all(opened).await
+    join_all(opened).await
 }

@@ -1,11 +1,13 @@
-//! What the leader of a shard does, and what it works with.
+//! The trait for operations that run on a shard's leader.
 
-use super::statements::Chains;
-use super::write_records::Writers;
-use crate::context::Fail;
+use crate::access::{self, AuthorizedCaller};
+use crate::context::locks::LockMap;
 use crate::data_keys::DataKeys;
+use crate::error::{Result, not_done};
 use crate::objects::Objects;
+use crate::operations::write_records::Writers;
 use crate::shard::{Shard, shard_of};
+use quorate_authz::grant::Action;
 use quorate_core::types::ChatId;
 use quorate_http::home_api::{At, Caller};
 use serde::Serialize;
@@ -13,56 +15,51 @@ use serde::de::DeserializeOwned;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Something that is done by the leader of a shard, whichever node was asked for it.
+/// An operation that runs on a shard's leader, whichever node received it.
 ///
-/// Operations may be repeated: what got lost on the way to the leader is sent again.
+/// It must be idempotent, because it is retried when a request or reply is lost.
 pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// What it gives.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
     /// Whether it can have an effect, so that a lost answer leaves the outcome unknown.
     const WRITES: bool = false;
 
-    /// Whose leader does it.
-    fn place(&self) -> Place;
-    /// Does it. Gives the log index that the reply is true at: [`Leader::index`] after a read, the
-    /// committed one after a write, 0 when it had been written before.
-    fn run(self, leader: &Leader) -> impl Future<Output = Done<Self>> + Send;
+    fn shard(&self) -> ShardRef;
+    /// Returns the reply and the log index at which it is valid.
+    ///
+    /// That is [`Leader::index`] for a read, the commit index for a write, and 0 for a repeated write.
+    fn run(self, leader: &Leader) -> impl Future<Output = Outcome<Self>> + Send;
 }
 
 /// Log index and reply of an operation.
-pub type Done<O> = Result<(u64, <O as LeaderOperation>::Reply), Fail>;
+pub type Outcome<O> = Result<(u64, <O as LeaderOperation>::Reply)>;
 
 /// A shard, by its number or by one of its chats.
 #[derive(Clone, Copy, Debug)]
-pub enum Place {
-    /// The shard that has this chat.
+pub enum ShardRef {
     Chat(ChatId),
-    /// The shard with this number.
     Shard(u32),
 }
 
-impl Place {
-    /// The shard's number, of so many in all.
-    pub fn shard(self, shards: usize) -> u32 {
+impl ShardRef {
+    pub fn number(self, shards: u32) -> u32 {
         match self {
-            Place::Chat(chat) => shard_of(&chat, u32::try_from(shards).unwrap_or(u32::MAX)),
-            Place::Shard(number) => number,
+            ShardRef::Chat(chat) => shard_of(&chat, shards),
+            ShardRef::Shard(number) => number,
         }
     }
 }
 
+/// Chats whose entry in [`Parts::chains`] is kept while not in use.
+const CHAINS_MAX: usize = 4_096;
+
 /// The parts of a node that operations work with.
 pub struct Parts {
-    pub(crate) keys: Arc<DataKeys>,
-    pub(crate) objects: Arc<Objects>,
-    pub(crate) writers: Arc<Writers>,
-    pub(crate) chains: Chains,
-}
-
-impl Parts {
-    pub(crate) fn new(keys: Arc<DataKeys>, objects: Arc<Objects>) -> Self {
-        Self { keys, objects, writers: Arc::default(), chains: Chains::default() }
-    }
+    pub keys: Arc<DataKeys>,
+    pub objects: Arc<Objects>,
+    pub writers: Arc<Writers>,
+    /// Serialises each chat's statements. Holds the number of the newest one that a custodian
+    /// accepted, which can no longer be undone.
+    pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
 }
 
 impl Deref for Parts {
@@ -72,14 +69,13 @@ impl Deref for Parts {
     }
 }
 
-/// A shard's leader doing one operation.
+/// The context of one operation on a shard's leader.
 pub struct Leader {
     parts: Arc<Parts>,
-    pub(crate) shard: Shard,
-    /// Who asks; nobody, where other parts of this home do.
-    pub(crate) caller: Caller,
-    /// Before a read: everything committed up to this index is applied here.
-    pub(crate) index: u64,
+    pub shard: Shard,
+    pub caller: Caller,
+    /// For a read, the result of ReadIndex.
+    pub index: u64,
 }
 
 impl Deref for Leader {
@@ -89,22 +85,31 @@ impl Deref for Leader {
     }
 }
 
-/// Does an operation on this node.
-///
-/// # Errors
-/// [`Fail`]; [`Fail::NotLeader`] when this node does not lead the shard.
+impl Leader {
+    /// Admits the caller as a member who may read the chat.
+    pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
+        access::admit(self, &self.caller, Action::Read, Some(chat)).await
+    }
+
+    /// Admits the caller as a member who may write to the chat.
+    pub async fn writer(&self, chat: ChatId) -> Result<AuthorizedCaller> {
+        access::admit(self, &self.caller, Action::Write, Some(chat)).await
+    }
+}
+
+/// Runs an operation on this node, or fails with [`OperationError::NotLeader`].
 pub async fn perform<O: LeaderOperation>(
     parts: &Arc<Parts>,
     caller: Caller,
     operation: O,
-) -> Result<At<O::Reply>, Fail> {
-    let number = operation.place().shard(parts.shards.len());
+) -> Result<At<O::Reply>> {
+    let number = operation.shard().number(parts.shard_count());
     let shard = parts.shards.get(number as usize);
-    let shard = shard.ok_or_else(|| Fail::NotDone(format!("there is no shard {number}")))?.led()?;
+    let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
     let leader = Leader { parts: parts.clone(), shard, caller, index };
     let (index, value) = operation.run(&leader).await?;
-    // A repetition is true as of now.
+    // A repeated write committed nothing, so report the current index.
     let index = if index == 0 { leader.shard.read_index().await? } else { index };
     Ok(At { shard: number, index, value })
 }

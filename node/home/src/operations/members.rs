@@ -1,9 +1,7 @@
 //! Listing the members of a chat.
 
-use super::leader::{Done, Leader, LeaderOperation, Place};
-use crate::access;
-use crate::context::not_found;
-use quorate_authz::grant::Action;
+use crate::error::no_chat;
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::membership;
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
@@ -12,20 +10,18 @@ use quorate_protocol::api::{ListMembers, Member, Members};
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, after, limit) = (&self.chat, self.query.after, self.query.limit.0);
-        access::admit(leader, &leader.caller, Action::Read, Some(*chat)).await?;
+        leader.reader(*chat).await?;
         let (row, rows) = leader.shard.view(|kv| {
             let rows = read::members(kv, chat, after.as_ref(), limit)?;
             Ok((read::chat(kv, chat)?, rows))
         })?;
-        let head = row.ok_or_else(|| not_found(format!("chat {chat}")))?.head.head;
-        let next = (rows.len() == limit)
-            .then(|| rows.last().map(|(account, _)| account.to_string()))
-            .flatten();
+        let head = row.ok_or_else(|| no_chat(chat))?.head.head;
+        let next = rows.last().filter(|_| rows.len() == limit).map(|(id, _)| id.to_string());
         let member = |(account, row): (AccountId, membership::Member)| Member {
             account: account.to_string(),
             role: match row.role {
@@ -36,12 +32,7 @@ impl LeaderOperation for ListMembers {
             .to_owned(),
             from_epoch: row.from_epoch,
         };
-        let members = Members {
-            number: head.number,
-            hash: head.hash.to_string(),
-            members: rows.into_iter().map(member).collect(),
-            next,
-        };
-        Ok((leader.index, members))
+        let (hash, members) = (head.hash.to_string(), rows.into_iter().map(member).collect());
+        Ok((leader.index, Members { number: head.number, hash, members, next }))
     }
 }

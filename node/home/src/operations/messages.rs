@@ -1,10 +1,10 @@
 //! Appending, reading and editing messages.
 
-use super::leader::{Done, Leader, LeaderOperation, Place};
-use super::open_records;
-use super::write_records::{self, NewRecords, Replacement};
 use crate::access::{self, Author};
-use quorate_authz::grant::{Action, Grant};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::open_records;
+use crate::operations::write_records::{self, NewRecords};
+use quorate_authz::grant::Grant;
 use quorate_core::planted::planted;
 use quorate_home::read;
 use quorate_protocol::api::{
@@ -15,10 +15,10 @@ use std::sync::Arc;
 impl LeaderOperation for AppendMessages {
     type Reply = Appended;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let records = NewRecords {
             who: access::author(leader, &leader.shard, &leader.caller, self.chat).await?,
             profile: false,
@@ -32,35 +32,27 @@ impl LeaderOperation for AppendMessages {
 impl LeaderOperation for EditMessage {
     type Reply = Written;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let Self { chat, id, mut revision, body } = self;
+    async fn run(mut self, leader: &Leader) -> Outcome<Self> {
         if planted("revision-ignored") {
-            let row = leader.shard.view(|kv| read::record(kv, &chat, id))?;
-            revision = row.map_or(revision, |row| row.revision);
+            let row = leader.shard.view(|kv| read::record(kv, &self.chat, self.id))?;
+            self.revision = row.map_or(self.revision, |row| row.revision);
         }
-        let who = access::admit(leader, &leader.caller, Action::Write, Some(chat)).await?;
-        let replacement = Replacement {
-            who: Author::Person(who),
-            idempotency: body.idempotency_key,
-            message: id,
-            revision,
-            content: write_records::bytes(&body.content)?,
-        };
-        write_records::edit(leader, chat, &replacement).await
+        let who = Author::Person(leader.writer(self.chat).await?);
+        write_records::edit(leader, &who, self).await
     }
 }
 
 impl LeaderOperation for GetMessage {
     type Reply = Message;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let Self { chat, id } = self;
-        let ahead = |grant: &Arc<Grant>| open_records::ahead(leader, grant, chat, id, 1);
+        let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, id, 1);
         let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
         Ok((leader.index, open_records::message(leader, &who, chat, id).await?))
     }
@@ -68,12 +60,12 @@ impl LeaderOperation for GetMessage {
 
 impl LeaderOperation for ListMessages {
     type Reply = Page;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, from, limit) = (self.chat, self.query.from.unwrap_or(1), self.query.limit.0);
-        let ahead = |grant: &Arc<Grant>| open_records::ahead(leader, grant, chat, from, limit);
+        let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, from, limit);
         let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
         Ok((leader.index, open_records::page(leader, &who, chat, from, limit).await?))
     }

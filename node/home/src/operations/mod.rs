@@ -3,8 +3,10 @@
 //! What a client sends and gets is defined in `quorate_protocol::api`. An operation that is listed
 //! here has a route, an entry in the OpenAPI document, and is forwarded to the shard's leader.
 
+pub mod admin;
 pub mod chats;
 pub mod deletions;
+pub mod disclosure;
 pub mod drills;
 pub mod leader;
 pub mod members;
@@ -14,10 +16,10 @@ pub mod open_records;
 pub mod statements;
 pub mod write_records;
 
-use crate::admin::operators::{ChangeService, ListServices, ReadJournal};
-use crate::disclosure::DiscloseRecords;
-use crate::disclosure::register::{EnterDisclosure, ListDisclosures};
+use admin::{ChangeService, ListServices, ReadJournal};
 use chats::ListShardChats;
+use disclosure::DiscloseRecords;
+use disclosure::register::{EnterDisclosure, ListDisclosures};
 use leader::{LeaderOperation, Parts, perform};
 use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{Caller, HomeApi, Perform};
@@ -36,7 +38,7 @@ use std::sync::Arc;
 
 macro_rules! operations {
     (leader: $($client:ident),*; node: $($node:ident),*; internal: $($internal:ident),*;) => {
-        /// Any operation, on its way from the node that was asked to the shard's leader.
+        /// An operation in the form in which it is forwarded to the shard's leader.
         #[derive(Serialize, Deserialize)]
         pub enum AnyOperation {
             $($client($client),)*
@@ -51,8 +53,8 @@ macro_rules! operations {
         })*
 
         impl AnyOperation {
-            /// Does it here, for the node that was asked; the answer as that node reads it.
-            pub(crate) async fn answer(
+            /// Runs a forwarded operation and encodes its result.
+            pub async fn answer(
                 self,
                 parts: &Arc<Parts>,
                 caller: Caller,
@@ -75,14 +77,14 @@ macro_rules! operations {
 }
 
 operations! {
-    // Clients ask for these; the leader of the chat's shard does them.
+    // Client operations that run on the leader of the chat's shard.
     leader:
         AddChat, GetChat, GetChatHead, ListMembers, SubmitChatStatement,
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion, DrillChat,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
-    // Clients ask for these; the node that is asked does them (`client_plane.rs`).
+    // Client operations that run on the receiving node (`client_plane.rs`).
     node: ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus;
-    // Other parts of this home ask for these.
+    // Operations without a client route.
     internal:
         ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
         EnterDisclosure, ListDisclosures;
@@ -93,6 +95,6 @@ async fn answer<O: LeaderOperation>(
     caller: Caller,
     operation: O,
 ) -> serde_json::Result<Vec<u8>> {
-    // On the heap: each operation's future would make all others as large.
+    // Boxed, or the combined future would be as large as that of the largest operation.
     serde_json::to_vec(&Box::pin(perform(parts, caller, operation)).await)
 }

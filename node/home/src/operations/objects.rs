@@ -1,12 +1,10 @@
-//! Uploads and objects, but for their bytes.
+//! Operations on uploads and objects. Chunks take another path: `objects::service`.
 
-use super::leader::{Done, Leader, LeaderOperation, Place};
-use crate::access::{Admitted, admit};
-use crate::context::Fail;
-use crate::objects::{read, upload};
-use quorate_authz::grant::Action;
+use crate::objects::{download, no_object, upload};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
+use quorate_home::read;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, Object, ObjectList,
     StartUpload, Upload,
@@ -17,33 +15,25 @@ fn of(chat: ChatId, blob: BlobId) -> ObjectRef {
     ObjectRef { chat, blob }
 }
 
-async fn reader(leader: &Leader, chat: ChatId) -> Result<Admitted, Fail> {
-    admit(leader, &leader.caller, Action::Read, Some(chat)).await
-}
-
-async fn writer(leader: &Leader, chat: ChatId) -> Result<Admitted, Fail> {
-    admit(leader, &leader.caller, Action::Write, Some(chat)).await
-}
-
 impl LeaderOperation for StartUpload {
     type Reply = Upload;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = writer(leader, self.chat).await?;
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.writer(self.chat).await?;
         upload::begin(&leader.objects, &leader.shard, &who, self.chat, self.body).await
     }
 }
 
 impl LeaderOperation for GetUpload {
     type Reply = Upload;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = writer(leader, self.chat).await?;
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.writer(self.chat).await?;
         let upload = upload::show(&leader.shard, &who, &of(self.chat, self.object))?;
         Ok((leader.index, upload))
     }
@@ -52,51 +42,49 @@ impl LeaderOperation for GetUpload {
 impl LeaderOperation for CompleteUpload {
     type Reply = Object;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = writer(leader, self.chat).await?;
-        let of = of(self.chat, self.object);
-        upload::complete(&leader.objects, &leader.shard, &who, &of).await
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.writer(self.chat).await?;
+        upload::complete(&leader.objects, &leader.shard, &who, &of(self.chat, self.object)).await
     }
 }
 
 impl LeaderOperation for AbandonUpload {
     type Reply = Nothing;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = writer(leader, self.chat).await?;
-        let of = of(self.chat, self.object);
-        let index = upload::abandon(&leader.objects, &leader.shard, &who, &of).await?;
-        Ok((index, Nothing))
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.writer(self.chat).await?;
+        Ok((upload::abandon(&leader.shard, &who, &of(self.chat, self.object)).await?, Nothing))
     }
 }
 
 impl LeaderOperation for GetObject {
     type Reply = Object;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = reader(leader, self.chat).await?;
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.reader(self.chat).await?;
         let of = of(self.chat, self.object);
-        Ok((leader.index, read::object(&leader.objects, &leader.shard, &who, &of).await?))
+        let row = leader.shard.view(|kv| read::object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        Ok((leader.index, download::describe(&leader.objects, &who, &of, row).await?))
     }
 }
 
 impl LeaderOperation for ListObjects {
     type Reply = ObjectList;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    async fn run(self, leader: &Leader) -> Done<Self> {
-        let who = reader(leader, self.chat).await?;
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.reader(self.chat).await?;
         let (after, limit) = (self.query.after, self.query.limit.0);
-        let list = read::list(&leader.objects, &leader.shard, &who, &self.chat, after, limit);
+        let list = download::list(&leader.objects, &leader.shard, &who, &self.chat, after, limit);
         Ok((leader.index, list.await?))
     }
 }

@@ -1,14 +1,14 @@
-//! Reading records: from leases where there are some, else through a quorum.
+//! Loads and decrypts records, and fetches the keys that are not leased.
 //!
-//! Opening happens in batches off the async runtime; a page whose keys are all
-//! leased takes one hop there and back.
+//! Decryption runs outside the async runtime. A page whose keys are all leased needs one thread hop.
 
-use crate::access::Admitted;
-use crate::context::Fail;
+use crate::access::AuthorizedCaller;
+use crate::context::blocking;
+use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
-use crate::data_keys::leases::LeasedKey;
+use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use quorate_authz::grant::Grant;
-use quorate_core::crypto::message::{self, RecordBinding};
+use quorate_core::crypto::message;
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
 use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId};
@@ -19,108 +19,92 @@ use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{Content, Message, Page};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Sealed bytes in one page; a longer page ends early and says where to go on.
+/// Ciphertext in one page. A longer page ends early, with a cursor.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 /// Records read from the store at a time.
 const STEP: usize = 64;
 
 type Records = Vec<(MessageId, RecordRow)>;
-type Keys = BTreeMap<KeyId, LeasedKey>;
+type LeasedKeys = BTreeMap<KeyId, LeasedKey>;
+type MissingKeys = BTreeMap<KeyId, EpochNo>;
 
-/// Up to `limit` messages from `from` on. The caller has confirmed that the applied state is recent enough.
-pub(crate) async fn page(
-    core: &Arc<DataKeys>,
-    who: &Admitted,
+/// Returns up to `limit` messages, starting at `from`. The caller must have run ReadIndex.
+pub async fn page(
+    cx: &Arc<DataKeys>,
+    who: &AuthorizedCaller,
     chat: ChatId,
     from: MessageId,
     limit: usize,
-) -> Result<Page, Fail> {
-    let (work, allowed) = (core.clone(), who.clone());
-    let first = blocking(move || {
+) -> Result<Page> {
+    let (work, allowed) = (cx.clone(), who.clone());
+    let first = blocking(move || -> Result<_> {
         let (records, next) = load(&work, &chat, from, limit)?;
         let (keys, missing) = leased(&work, &allowed, &chat, &records)?;
         if !missing.is_empty() {
-            return Ok((None, Some((records, keys, missing)), next));
+            return Ok(ControlFlow::Continue((records, keys, missing, next)));
         }
-        Ok((Some(open_all(&work, &chat, records, &keys)?), None, next))
+        Ok(ControlFlow::Break(Page { messages: open_all(&work, &chat, records, &keys)?, next }))
     });
-    let (opened, unopened, next) = first.await?;
-    if let Some(messages) = opened {
-        return Ok(Page { messages, next });
-    }
-    let Some((records, mut keys, missing)) = unopened else {
-        return Err(Fail::NotDone("a page was neither opened nor missing keys".into()));
+    let (records, mut keys, missing, next) = match first.await?? {
+        ControlFlow::Break(page) => return Ok(page),
+        ControlFlow::Continue(loaded) => loaded,
     };
-    obtain(core, who, missing, &mut keys).await?;
-    let work = core.clone();
-    let messages = blocking(move || open_all(&work, &chat, records, &keys)).await?;
+    for (key_id, lease) in cx.keys(chat, missing, who).await {
+        keys.insert(key_id, lease?);
+    }
+    let work = cx.clone();
+    let messages = blocking(move || open_all(&work, &chat, records, &keys)).await??;
     Ok(Page { messages, next })
 }
 
-/// One message.
-pub(crate) async fn message(
-    core: &Arc<DataKeys>,
-    who: &Admitted,
+pub async fn message(
+    cx: &Arc<DataKeys>,
+    who: &AuthorizedCaller,
     chat: ChatId,
     id: MessageId,
-) -> Result<Message, Fail> {
-    let row = core.shard(&chat).view(|kv| read::record(kv, &chat, id))?;
-    let row = row.ok_or_else(|| {
-        let what = format!("message {id} of chat {chat}");
-        Fail::Home(HomeError::NotFound { what })
-    })?;
-    let records = vec![(id, row)];
-    let (mut keys, missing) = leased(core, who, &chat, &records)?;
-    obtain(core, who, missing, &mut keys).await?;
-    // One record: cheaper than the hop to another thread, unless it is large.
-    let opened = if records[0].1.sealed.len() < 16 << 10 {
-        open_all(core, &chat, records, &keys)?
-    } else {
-        let work = core.clone();
-        blocking(move || open_all(&work, &chat, records, &keys)).await?
-    };
-    let opened = opened.into_iter().next();
-    opened.ok_or_else(|| Fail::NotDone("one record gave no message".into()))
+) -> Result<Message> {
+    let row = cx.shard(&chat).view(|kv| read::record(kv, &chat, id))?;
+    let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
+    let lease = cx.key(KeyRef { chat, key_id: row.key_id }, row.epoch, Reason::Read, who).await?;
+    // Decrypting a small record is cheaper than a thread hop.
+    let (small, cx) = (row.sealed.len() < 16 << 10, cx.clone());
+    let work = move || open(&cx, &lease.subkeys(), &chat, id, row);
+    let message = if small { work()? } else { blocking(work).await?? };
+    metrics::counter!("quorate_home_records_read_total").increment(1);
+    Ok(message)
 }
 
-/// Asks for the keys of a page whose reader is still being let in. Whoever reads it then finds them
-/// leased, or waits for the same answers.
-pub(crate) fn ahead(
-    core: &Arc<DataKeys>,
+/// Starts fetching a page's keys while its reader is still being admitted.
+pub fn prefetch(
+    cx: &Arc<DataKeys>,
     grant: &Arc<Grant>,
     chat: ChatId,
     from: MessageId,
     limit: usize,
 ) {
-    let (core, grant) = (core.clone(), grant.clone());
-    // Not waited for: the reader asks again for whatever is missing.
+    let (cx, grant) = (cx.clone(), grant.clone());
+    // Best effort: the reader requests any key that is still missing.
     tokio::task::spawn_blocking(move || {
-        let Ok((records, _)) = load(&core, &chat, from, limit) else {
+        let Ok((records, _)) = load(&cx, &chat, from, limit) else {
             return;
         };
         let keys: BTreeMap<_, _> = records.iter().map(|(_, r)| (r.key_id, r.epoch)).collect();
         for (key_id, epoch) in keys {
-            core.ask_ahead(&grant, KeyRef { chat, key_id }, epoch);
+            cx.prefetch(&grant, KeyRef { chat, key_id }, epoch);
         }
     });
 }
 
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Fail> + Send + 'static,
-) -> Result<T, Fail> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| Err(Fail::NotDone(e.to_string())))
-}
-
-pub(crate) fn load(
-    core: &DataKeys,
+pub fn load(
+    cx: &DataKeys,
     chat: &ChatId,
     from: MessageId,
     limit: usize,
-) -> Result<(Records, Option<MessageId>), Fail> {
-    let loaded = core.shard(chat).view(|kv| {
+) -> Result<(Records, Option<MessageId>)> {
+    let loaded = cx.shard(chat).view(|kv| {
         let Some(row) = read::chat(kv, chat)?.filter(|r| r.next > 0) else {
             return Ok(None);
         };
@@ -147,66 +131,42 @@ pub(crate) fn load(
         }
         Ok(Some((records, (at < row.next).then_some(at))))
     })?;
-    loaded.ok_or_else(|| {
-        let what = format!("chat {chat}");
-        Fail::Home(HomeError::NotFound { what })
-    })
+    loaded.ok_or_else(|| no_chat(chat))
 }
 
-/// The keys that are leased, and those that are not. The grant covers all of them.
+/// Checks that the grant covers the records, and splits their keys into leased and missing ones.
 fn leased(
-    core: &DataKeys,
-    who: &Admitted,
+    cx: &DataKeys,
+    who: &AuthorizedCaller,
     chat: &ChatId,
     records: &[(MessageId, RecordRow)],
-) -> Result<(Keys, Vec<(KeyRef, EpochNo)>), Fail> {
-    let (mut keys, mut missing) = (Keys::new(), BTreeMap::new());
+) -> Result<(LeasedKeys, MissingKeys)> {
+    let (mut keys, mut missing) = (LeasedKeys::new(), BTreeMap::new());
     for (_, row) in records {
         if keys.contains_key(&row.key_id) || missing.contains_key(&row.key_id) {
             continue;
         }
         who.may(chat, row.epoch)?;
         let key = KeyRef { chat: *chat, key_id: row.key_id };
-        match core.leases.get(&key) {
+        match cx.leases.get(&key) {
             Some(lease) => drop(keys.insert(row.key_id, lease)),
-            None => drop(missing.insert(row.key_id, (key, row.epoch))),
+            None => drop(missing.insert(row.key_id, row.epoch)),
         }
     }
-    Ok((keys, missing.into_values().collect()))
-}
-
-async fn obtain(
-    core: &Arc<DataKeys>,
-    who: &Admitted,
-    missing: Vec<(KeyRef, EpochNo)>,
-    keys: &mut Keys,
-) -> Result<(), Fail> {
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let obtained = core.keys(&missing, Reason::Read, who).await;
-    for ((key, _), lease) in missing.into_iter().zip(obtained) {
-        keys.insert(key.key_id, lease?);
-    }
-    Ok(())
+    Ok((keys, missing))
 }
 
 fn open_all(
-    core: &DataKeys,
+    cx: &DataKeys,
     chat: &ChatId,
     records: Records,
-    keys: &Keys,
-) -> Result<Vec<Message>, Fail> {
-    let mut subkeys: BTreeMap<KeyId, Subkeys> = BTreeMap::new();
+    keys: &LeasedKeys,
+) -> Result<Vec<Message>> {
+    let subkeys: BTreeMap<_, _> = keys.iter().map(|(id, lease)| (id, lease.subkeys())).collect();
     let mut out = Vec::with_capacity(records.len());
     for (id, row) in records {
-        if let Entry::Vacant(vacant) = subkeys.entry(row.key_id) {
-            let Some(lease) = keys.get(&row.key_id) else {
-                return Err(Fail::NotDone("a key went away while reading".into()));
-            };
-            vacant.insert(lease.subkeys());
-        }
-        out.push(open(core, &subkeys[&row.key_id], chat, id, row)?);
+        let key = subkeys.get(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
+        out.push(open(cx, key, chat, id, row)?);
     }
     metrics::counter!("quorate_home_records_read_total").increment(out.len() as u64);
     if planted("page-reversed") && sometimes(10) {
@@ -221,35 +181,21 @@ fn open_all(
     Ok(out)
 }
 
-pub(crate) fn open(
-    core: &DataKeys,
+pub fn open(
+    cx: &DataKeys,
     keys: &Subkeys,
     chat: &ChatId,
     id: MessageId,
     row: RecordRow,
-) -> Result<Message, Fail> {
-    let place = RecordBinding {
-        deployment: core.config.deployment,
-        chat: *chat,
-        message: id,
-        revision: row.revision,
-        key_id: row.key_id,
-        kind: row.kind,
-    };
+) -> Result<Message> {
+    let place = row.binding(cx.config.deployment, *chat, id);
     let corrupt = |detail: String| {
-        tracing::error!(%chat, message = id, "a record does not open: {detail}");
+        tracing::error!(%chat, message = id, "cannot decrypt a record: {detail}");
         metrics::counter!("quorate_home_corrupt_records_total").increment(1);
-        Fail::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
+        OperationError::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
     };
     let plain = message::open(keys, &place, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
     let content: Content = serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
-    Ok(Message {
-        id,
-        revision: row.revision,
-        sent_ms: row.sent_ms,
-        edited_ms: row.edited_ms,
-        device: row.device,
-        epoch: row.epoch,
-        content,
-    })
+    let RecordRow { revision, sent_ms, edited_ms, device, epoch, .. } = row;
+    Ok(Message { id, revision, sent_ms, edited_ms, device, epoch, content })
 }

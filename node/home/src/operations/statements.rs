@@ -1,80 +1,48 @@
-//! Statements about chats and accounts, passed on to every custodian.
+//! Relays signed statements about chats and accounts to every custodian.
 //!
-//! A chat's statements are numbered by its shard first, so that an honest home never passes two
-//! of one number on. Beyond that the home is a messenger: what it passes on was signed by others, and what
-//! it brings back is signed by the custodians. The client counts.
+//! The shard commits a chat's statement first, so an honest home never relays two with the same
+//! number. The client need not trust the home: it counts the custodians' signed acknowledgements.
 
-use super::leader::{Done, Leader, LeaderOperation, Place};
-use crate::access::directory::Who;
+use crate::access::directory::Subject;
 use crate::access::{self, Access};
-use crate::context::{Fail, invalid, not_found};
-use crate::shard::Shard;
+use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Action;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey, StatementHash};
+use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey};
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
 use quorate_home::{Command, read};
-use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{AccountChain, StatementAck, StatementAcks, SubmitChatStatement};
 use quorate_protocol::peer::{
     ChainId, ChainRequest, ChainTold, CustodianReply, CustodianRequest, SignedHead,
     StatementRefused, StatementRequest, UNCONFIRMED,
 };
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// What a custodian says that lacks earlier statements.
+/// The refusal code of a custodian that lacks earlier statements.
 const BEHIND: &str = "behind";
-/// Chats whose statements are kept in order here at most, beside those in use.
-const CHAINS_MAX: usize = 4_096;
-/// Wait for those that are late when enough others took a statement, in milliseconds.
+/// Extra wait for slow custodians after enough others have accepted a statement.
 const LATE_MS: u64 = 400;
-/// Wait for a custodian to take a statement, in milliseconds.
+/// Timeout for one custodian.
 const STATEMENT_MS_MAX: u64 = 5_000;
-
-/// One statement of a chat at a time, and the newest that a custodian is known to have taken:
-/// that one will never be taken back.
-#[derive(Default)]
-pub struct Chains(Mutex<HashMap<ChatId, Arc<tokio::sync::Mutex<Option<u64>>>>>);
-
-impl Chains {
-    /// Forgets what custodians took: another leader may have taken it back since.
-    pub(crate) fn clear(&self) {
-        let mut chains = self.0.lock();
-        chains.clear();
-    }
-
-    /// Waits for its turn.
-    pub(crate) async fn lock(&self, chat: &ChatId) -> tokio::sync::OwnedMutexGuard<Option<u64>> {
-        let chain = {
-            let mut chains = self.0.lock();
-            if chains.len() >= CHAINS_MAX {
-                chains.retain(|_, chain| Arc::strong_count(chain) > 1);
-            }
-            chains.entry(*chat).or_default().clone()
-        };
-        chain.lock_owned().await
-    }
-}
 
 impl LeaderOperation for SubmitChatStatement {
     type Reply = StatementAcks;
     const WRITES: bool = true;
-    fn place(&self) -> Place {
-        Place::Chat(self.chat)
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
     }
-    /// Numbers a statement here, then passes it on.
-    async fn run(self, leader: &Leader) -> Done<Self> {
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = self.chat;
-        // A newcomer who joins is no member yet: the device is proven, the statement proves the rest.
+        // A joining account is not a member yet. Check its device; the statement proves the rest.
         access::admit(leader, &leader.caller, Action::Read, None).await?;
         let statement = Envelope::from(&self.body.statement);
         let s = match statement.read("chat statement") {
@@ -83,20 +51,19 @@ impl LeaderOperation for SubmitChatStatement {
                 return Err(invalid(format!("the statement is about chat {}", s.chat)));
             }
             Ok(ChatPayload::Genesis(_)) => {
-                return Err(invalid("a genesis comes with the chat, at /v1/chats"));
+                return Err(invalid("submit a genesis by creating the chat at /v1/chats"));
             }
-            Err(e) => return Err(invalid(format!("the statement: {e}"))),
+            Err(e) => return Err(invalid(format!("malformed statement: {e}"))),
         };
-        let mut settled = leader.chains.lock(&chat).await;
-        let head = leader.shard.view(|kv| read::chat(kv, &chat))?.map(|r| r.head.head);
-        let head = head.ok_or_else(|| not_found(format!("chat {chat}")))?;
-        // Only one statement at a time may turn out to stand nowhere.
+        let mut settled = leader.chains.get(chat).lock_owned().await;
+        let head = leader.shard.chat(&chat)?.head.head;
+        // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
-            settle(leader, &leader.shard, &chat, &mut settled).await?;
+            settle(leader, &chat, &mut settled).await?;
         }
-        // What custodians say of the signer now: a stale word would number what they then refuse.
+        // Bypass the cache, or the shard might commit a statement that custodians then refuse.
         leader.directory.forget(&ChainId::Account(s.account));
-        let signer = Who { account: s.account, device: s.device, chat: None };
+        let signer = Subject { account: s.account, device: s.device, chat: None };
         let signer = leader.directory.standing(leader, signer, &[]).await?;
         let command = Command::ChatStatement(ChatStatement {
             deployment: leader.config.deployment,
@@ -104,123 +71,103 @@ impl LeaderOperation for SubmitChatStatement {
             account: s.account,
             device: PublicKey(signer.public),
         });
-        let (index, reply) = leader.shard.propose(leader.clock.wall(), command).await?;
+        let (index, reply) = leader.shard.propose(command).await?;
         let (hash, repeated) = match reply {
             Reply::Chained { hash, repeated, .. } => (hash, repeated),
-            Reply::Refused(why) => return Err(refused(&why)),
-            Reply::NotFound => return Err(not_found(format!("chat {chat}"))),
-            other => {
-                return Err(Fail::NotDone(format!("the shard refused the statement: {other:?}")));
-            }
+            Reply::NotFound => return Err(no_chat(&chat)),
+            other => return Err(rejected("statement", other)),
         };
-        let said = tell(leader, ChainId::Chat(chat), &statement).await;
+        let replies = broadcast(leader, ChainId::Chat(chat), &statement).await;
         if !repeated || s.number == head.number {
-            conclude(leader, &leader.shard, &chat, s.number, hash, &said, &mut settled).await?;
+            conclude(
+                leader,
+                UndoStatement { chat, number: s.number, hash },
+                &replies,
+                &mut settled,
+            )
+            .await?;
         }
-        match said.refused_by_all() {
-            Some(why) => Err(refused(why)),
-            None => Ok((index, said.shown())),
+        match replies.refused_by_all() {
+            Some(why) => Err(why.clone().into()),
+            None => Ok((index, replies.to_api())),
         }
     }
 }
 
-/// That custodians or the shard do not take a statement.
-pub(crate) fn refused(why: &StatementRefused) -> Fail {
-    Fail::Home(HomeError::Statement { code: why.code.clone(), reason: why.reason.clone() })
-}
-
-/// Whether a chat's newest statement may be built on. One that every custodian refuses is taken
-/// back; one of which it is not known is an error, and may be tried again.
-pub(crate) async fn settle(
-    core: &Access,
-    shard: &Shard,
-    chat: &ChatId,
-    settled: &mut Option<u64>,
-) -> Result<(), Fail> {
-    let row = shard.view(|kv| read::chat(kv, chat))?;
-    let Some(head) = row.map(|r| r.head.head) else {
-        return Ok(());
-    };
-    // Custodians took the genesis before this home did.
+/// Ensures that a chat's newest statement is either accepted by a custodian or undone.
+async fn settle(leader: &Leader, chat: &ChatId, settled: &mut Option<u64>) -> Result<()> {
+    let head = leader.shard.chat(chat)?.head.head;
+    // The custodians accepted the genesis before this home did.
     if *settled == Some(head.number) || head.number == 0 {
         return Ok(());
     }
-    let newest = shard.view(|kv| read::statements(kv, chat, head.number))?;
-    let Some(newest) = newest.first() else {
-        return Err(Fail::NotDone("a chat's newest statement is not here".into()));
-    };
-    let said = tell(core, ChainId::Chat(*chat), newest).await;
-    conclude(core, shard, chat, head.number, head.hash, &said, settled).await?;
-    match (&settled, said.refused_by_all()) {
-        (Some(number), _) if *number == head.number => Ok(()),
-        (_, Some(_)) => Ok(()),
-        _ => Err(Fail::Home(core.too_few(said.took(), said.silent.clone()))),
+    let newest = leader.shard.view(|kv| read::statements(kv, chat, head.number))?;
+    let newest =
+        newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
+    let replies = broadcast(leader, ChainId::Chat(*chat), newest).await;
+    let undo = UndoStatement { chat: *chat, number: head.number, hash: head.hash };
+    conclude(leader, undo, &replies, settled).await?;
+    if *settled == Some(head.number) || replies.refused_by_all().is_some() {
+        return Ok(());
     }
+    Err(no_quorum(&leader.config.policy, replies.accepted(), replies.silent).into())
 }
 
-/// Notes what became of a chat's newest statement, and takes it back when it stands nowhere.
-pub(crate) async fn conclude(
-    core: &Access,
-    shard: &Shard,
-    chat: &ChatId,
-    number: u64,
-    hash: StatementHash,
-    said: &Said,
+/// Marks a chat's newest statement as settled, or undoes it if every custodian refused it.
+async fn conclude(
+    leader: &Leader,
+    undo: UndoStatement,
+    replies: &StatementReplies,
     settled: &mut Option<u64>,
-) -> Result<(), Fail> {
-    if said.stands_somewhere() {
+) -> Result<()> {
+    let UndoStatement { chat, number, .. } = undo;
+    if replies.is_stored_anywhere() {
         *settled = Some(number);
-    } else if let Some(why) = said.refused_by_all() {
-        tracing::info!(%chat, number, "every custodian refuses a statement; it is taken back: {why}");
-        let undo = UndoStatement { chat: *chat, number, hash };
-        let undo = Command::UndoStatement(undo);
-        let (_, reply) = shard.propose(core.clock.wall(), undo).await?;
+    } else if let Some(why) = replies.refused_by_all() {
+        tracing::info!(%chat, number, "undoing a statement that every custodian refused: {why}");
+        let (_, reply) = leader.shard.propose(Command::UndoStatement(undo)).await?;
         if reply != Reply::Done {
-            tracing::warn!(%chat, number, "it is not taken back: {reply:?}");
+            tracing::warn!(%chat, number, "could not undo the statement: {reply:?}");
         }
     }
     Ok(())
 }
 
-/// What the custodians said to one statement.
+/// The custodians' answers to one statement.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
-    /// Took it; the acknowledgement verifies.
+pub struct StatementReplies {
+    /// Verified acknowledgements.
     pub acks: BTreeMap<CustodianId, SignedHead>,
     pub refused: BTreeMap<CustodianId, StatementRefused>,
-    /// Did not answer in time, or with something that does not verify.
+    /// Custodians that timed out or sent an invalid answer.
     pub silent: BTreeSet<CustodianId>,
 }
 
-impl Said {
-    /// Who took it.
-    pub(crate) fn took(&self) -> BTreeSet<CustodianId> {
+impl StatementReplies {
+    pub fn accepted(&self) -> BTreeSet<CustodianId> {
         self.acks.keys().cloned().collect()
     }
 
-    /// No set that suffices is without someone who took it, and those who did suffice.
-    fn stands(&self, policy: &Policy) -> bool {
-        let mut others = policy.custodians();
-        others.retain(|c| !self.acks.contains_key(c));
-        policy.satisfied_by(&self.took()) && !policy.satisfied_by(&others)
+    /// Whether the accepting custodians both satisfy the policy and form a blocking set.
+    fn is_effective(&self, policy: &Policy) -> bool {
+        let others = &policy.custodians() - &self.accepted();
+        policy.satisfied_by(&self.accepted()) && !policy.satisfied_by(&others)
     }
 
-    /// Whether it stands at a custodian, signed for or not: it will never be taken back.
-    fn stands_somewhere(&self) -> bool {
+    /// Whether any custodian has stored the statement, even without signing for it.
+    fn is_stored_anywhere(&self) -> bool {
         !self.acks.is_empty() || self.refused.values().any(|why| why.code == UNCONFIRMED)
     }
 
-    /// Every custodian refused it for good: it stands nowhere. One that lacks earlier
-    /// statements may take it yet.
-    pub(crate) fn refused_by_all(&self) -> Option<&StatementRefused> {
+    /// Returns a refusal if every custodian refused permanently. One that is behind may still accept.
+    pub fn refused_by_all(&self) -> Option<&StatementRefused> {
         let refused = self.acks.is_empty() && self.silent.is_empty();
         let later = [BEHIND, UNCONFIRMED];
         let for_good = self.refused.values().all(|why| !later.contains(&&*why.code));
         self.refused.values().next().filter(|_| refused && for_good)
     }
 
-    /// As the client plane shows it.
-    pub(crate) fn shown(&self) -> StatementAcks {
+    pub fn to_api(&self) -> StatementAcks {
         let ack = |head: &SignedHead| StatementAck {
             custodian: head.custodian.to_string(),
             number: head.number,
@@ -240,88 +187,73 @@ impl Said {
     }
 }
 
-/// Tells every custodian of the policy. Waits for all of them, a slow one at most
-/// [`STATEMENT_MS_MAX`], and [`LATE_MS`] once the others are enough: it learns of the statement
-/// from them. What this home remembers of the chain is forgotten before and after.
-pub(crate) async fn tell(core: &Access, chain: ChainId, statement: &Envelope) -> Said {
-    core.directory.forget(&chain);
-    let policy = &core.config.policy;
-    let mut said = Said { silent: policy.custodians(), ..Said::default() };
-    let mut asked: FuturesUnordered<_> = policy
-        .custodians()
-        .into_iter()
-        .map(|custodian| async move {
-            let reply = tell_one(core, &custodian, &chain, statement).await;
-            (custodian, reply)
-        })
-        .collect();
+/// Sends a statement to every custodian, and invalidates the chain's cache before and after.
+///
+/// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
+pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
+    cx.directory.forget(&chain);
+    let policy = &cx.config.policy;
+    let mut replies =
+        StatementReplies { silent: policy.custodians(), ..StatementReplies::default() };
+    let submit =
+        |id: CustodianId| async move { (id.clone(), submit_to(cx, &id, &chain, statement).await) };
+    let mut asked: FuturesUnordered<_> = policy.custodians().into_iter().map(submit).collect();
     let mut late: Option<Instant> = None;
     loop {
         let next = match late {
             None => asked.next().await,
             Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
         };
-        let Some((custodian, word)) = next else { break };
-        if let Some(word) = word {
-            said.silent.remove(&custodian);
-            match word {
-                Ok(head) => drop(said.acks.insert(custodian, head)),
-                Err(why) => drop(said.refused.insert(custodian, why)),
+        let Some((custodian, reply)) = next else { break };
+        if let Some(reply) = reply {
+            replies.silent.remove(&custodian);
+            match reply {
+                Ok(head) => drop(replies.acks.insert(custodian, head)),
+                Err(why) => drop(replies.refused.insert(custodian, why)),
             }
         }
-        if late.is_none() && said.stands(policy) {
+        if late.is_none() && replies.is_effective(policy) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
-    core.directory.forget(&chain);
-    said
+    cx.directory.forget(&chain);
+    replies
 }
 
-/// An account's statements from number `from` on, as the custodian with the longest chain shows
-/// them, and every custodian's signed word about where its chain ends.
-pub(crate) async fn account_chain(
-    core: &Access,
-    account: AccountId,
-    from: u64,
-) -> Result<AccountChain, HomeError> {
+/// Returns the longest known chain of an account from number `from`, with each custodian's signed tip.
+pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result<AccountChain> {
     let chain = ChainId::Account(account);
     let request = CustodianRequest::AccountChain(ChainRequest {
-        home: core.config.home.clone(),
-        deployment: core.config.deployment,
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
         account,
         from,
     });
-    let request = &request;
-    let mut silent = core.config.policy.custodians();
-    let asked = silent.clone().into_iter().map(|custodian| async move {
-        let told = core.custodians.ask(&custodian, request, STATEMENT_MS_MAX);
-        let told = told.await;
-        (custodian, told)
-    });
-    let (mut said, mut longest) = (Said::default(), None::<ChainTold>);
-    for (custodian, told) in futures::future::join_all(asked).await {
-        let Ok(CustodianReply::AccountChain(told)) = told else {
+    let mut silent = cx.config.policy.custodians();
+    let (mut replies, mut longest) = (StatementReplies::default(), None::<ChainTold>);
+    for (custodian, reply) in join_all(cx.ask_all(&request, STATEMENT_MS_MAX)).await {
+        let Ok(CustodianReply::AccountChain(reply)) = reply else {
             continue;
         };
         silent.remove(&custodian);
-        let Some(told) = told else { continue };
-        if !holds(core, &custodian, &chain, &told.head) {
-            tracing::warn!(%custodian, "its word on an account's chain does not verify");
+        let Some(reply) = reply else { continue };
+        if !verify_tip(cx, &custodian, &chain, &reply.head) {
+            tracing::warn!(%custodian, "invalid signature on the tip of an account chain");
             continue;
         }
-        said.acks.insert(custodian, told.head.clone());
-        if longest.as_ref().is_none_or(|l| l.head.number < told.head.number) {
-            longest = Some(told);
+        replies.acks.insert(custodian, reply.head.clone());
+        if longest.as_ref().is_none_or(|l| l.head.number < reply.head.number) {
+            longest = Some(reply);
         }
     }
-    said.silent = silent;
+    replies.silent = silent;
     let Some(longest) = longest else {
-        return Err(match said.silent.is_empty() {
-            true => HomeError::NotFound { what: format!("account {account}") },
-            false => core.too_few(said.took(), said.silent),
+        return Err(match replies.silent.is_empty() {
+            true => not_found(format!("account {account}")),
+            false => no_quorum(&cx.config.policy, replies.accepted(), replies.silent).into(),
         });
     };
-    let shown = said.shown();
+    let shown = replies.to_api();
     Ok(AccountChain {
         number: longest.head.number,
         hash: hex::encode(longest.head.hash),
@@ -331,75 +263,73 @@ pub(crate) async fn account_chain(
     })
 }
 
-type Word = Result<SignedHead, StatementRefused>;
+type StatementReply = Result<SignedHead, StatementRefused>;
 
-/// One custodian's word. One that lacks earlier statements of a chat is sent those first.
-async fn tell_one(
-    core: &Access,
+/// Sends a statement to one custodian, preceded by any earlier chat statements that it lacks.
+async fn submit_to(
+    cx: &Access,
     custodian: &CustodianId,
     chain: &ChainId,
     statement: &Envelope,
-) -> Option<Word> {
-    let deadline = core.clock.mono() + STATEMENT_MS_MAX;
-    let mut word = send(core, custodian, chain, statement, deadline).await?;
+) -> Option<StatementReply> {
+    let deadline = cx.clock.mono() + STATEMENT_MS_MAX;
+    let mut reply = send(cx, custodian, chain, statement, deadline).await?;
     let ChainId::Chat(chat) = chain else {
-        return Some(word);
+        return Some(reply);
     };
-    // Each round begins further on, or the word is not `behind` again.
+    // The loop ends because each round must start at a higher number.
     let mut from = None;
-    while let Err(why) = &word
+    while let Err(why) = &reply
         && why.code == BEHIND
         && from < Some(why.have.map_or(0, |have| have + 1))
     {
         let next = why.have.map_or(0, |have| have + 1);
         from = Some(next);
-        let missing = core.shard(chat).view(|kv| read::statements(kv, chat, next));
+        let missing = cx.shard(chat).view(|kv| read::statements(kv, chat, next));
         for missing in missing.unwrap_or_default() {
-            word = send(core, custodian, chain, &missing, deadline).await?;
-            if word.is_err() {
+            reply = send(cx, custodian, chain, &missing, deadline).await?;
+            if reply.is_err() {
                 break;
             }
         }
     }
-    Some(word)
+    Some(reply)
 }
 
 async fn send(
-    core: &Access,
+    cx: &Access,
     custodian: &CustodianId,
     chain: &ChainId,
     statement: &Envelope,
     deadline: u64,
-) -> Option<Word> {
+) -> Option<StatementReply> {
     let body = StatementRequest {
-        home: core.config.home.clone(),
-        deployment: core.config.deployment,
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
         statement: statement.clone(),
     };
     let request = match chain {
         ChainId::Chat(_) => CustodianRequest::ChatStatement(body),
         ChainId::Account(_) => CustodianRequest::AccountStatement(body),
     };
-    let left = deadline.saturating_sub(core.clock.mono());
-    match core.custodians.ask(custodian, &request, left).await {
-        Ok(CustodianReply::Statement(Ok(head))) if holds(core, custodian, chain, &head) => {
+    let left = deadline.saturating_sub(cx.clock.mono());
+    match cx.custodians.ask(custodian, &request, left).await {
+        Ok(CustodianReply::Statement(Ok(head))) if verify_tip(cx, custodian, chain, &head) => {
             Some(Ok(head))
         }
         Ok(CustodianReply::Statement(Err(why))) => Some(Err(why)),
         Ok(_) => {
-            tracing::warn!(%custodian, "its word on a statement does not verify");
+            tracing::warn!(%custodian, "invalid acknowledgement of a statement");
             None
         }
         Err(e) => {
-            tracing::debug!("no word on a statement: {e}");
+            tracing::debug!("could not submit a statement: {e}");
             None
         }
     }
 }
 
-fn holds(core: &Access, custodian: &CustodianId, chain: &ChainId, head: &SignedHead) -> bool {
-    let known = core.custodians.get(custodian).ok();
-    let log_key = known.and_then(|(_, descriptor)| descriptor.log_key);
-    log_key
-        .is_some_and(|key| head.verify(&core.config.deployment, custodian, chain, &key.0).is_ok())
+fn verify_tip(cx: &Access, custodian: &CustodianId, chain: &ChainId, head: &SignedHead) -> bool {
+    let log_key = cx.custodians.log_key(custodian);
+    log_key.is_some_and(|key| head.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
 }

@@ -1,105 +1,99 @@
-//! One shard as the home's parts see it: propose, read, watch who leads.
-//!
-//! A trait, so that the home can be tested over a state machine in memory.
+//! Typed access to one shard's raft group, and the node's clocks.
 
 mod raft;
 
+use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, NodeId};
-use quorate_home::{Command, Proposal, Reply};
+use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
+use quorate_home::command::Reply;
+use quorate_home::rows::{ChatRow, EpochRow};
+use quorate_home::{Command, Proposal, read};
+use quorate_protocol::peer::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-/// Why a shard did not do, or not say, what was asked.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ShardError {
-    /// Nothing was done here; ask the leader, if one is known.
-    #[error("this node does not lead the shard")]
-    NotLeader(Option<NodeId>),
-    /// Nothing was done.
-    #[error("the shard is not available: {0}")]
-    NotDone(String),
-    /// It may be committed, now or later.
-    #[error("the outcome is not known: {0}")]
-    Unknown(String),
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leading {
-    /// The leader, if one is known.
     pub leader: Option<NodeId>,
     pub term: u64,
-    /// Whether it is this node.
+    /// Whether this node is the leader.
     pub here: bool,
 }
 
 /// The nodes of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Those whose majority decides.
     pub voters: BTreeSet<NodeId>,
-    /// Those that are brought up to date first.
     pub learners: BTreeSet<NodeId>,
 }
 
-/// A raft group that runs [`HomeMachine`](quorate_home::HomeMachine).
+/// A raft group that runs [`HomeMachine`](quorate_home::HomeMachine). Tests use one in memory.
 pub trait ShardGroup: Send + Sync + 'static {
-    /// Commits a command; the log index and the encoded reply.
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>), ShardError>>;
-    /// Confirms leadership and that everything committed before is applied; its index.
-    fn read_index(&self) -> BoxFuture<'_, Result<u64, ShardError>>;
+    /// Commits a command. Returns its log index and the encoded reply.
+    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>)>>;
+    /// Confirms leadership, waits until all committed entries are applied, and returns the index.
+    fn read_index(&self) -> BoxFuture<'_, Result<u64>>;
     /// Reads this node's applied state.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     fn view(&self, read: &mut dyn FnMut(&dyn KvRead)) -> Result<(), KvError>;
-    /// Who leads, as far as this node knows.
+    /// Returns this node's view of the leadership.
     fn leading(&self) -> Leading;
     /// Waits until [`ShardGroup::leading`] differs from `seen`.
     fn changed(&self, seen: Leading) -> BoxFuture<'_, ()>;
-    /// The last entry that this node applied, or one shortly before it.
+    /// Returns the last applied index. It may be slightly out of date.
     fn applied(&self) -> u64;
-    /// Entries that the most lagging other node is behind, at the leader, by node.
+    /// On the leader, returns how many entries each other node lags.
     fn lags(&self) -> Vec<(NodeId, Option<u64>)>;
-    /// Its nodes, as this one knows.
     fn members(&self) -> Members;
-    /// Nodes that lost what they had acknowledged, and how: they hold nothing and count for nothing.
+    /// Returns the rolled-back nodes, which are excluded, each with the reason.
     fn rewound(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
 }
 
-/// A shard with its number.
+/// A numbered [`ShardGroup`] with typed commands and replies.
 #[derive(Clone)]
 pub struct Shard {
     pub number: u32,
     group: Arc<dyn ShardGroup>,
 }
 
+impl Deref for Shard {
+    type Target = dyn ShardGroup;
+    fn deref(&self) -> &Self::Target {
+        &*self.group
+    }
+}
+
 impl Shard {
-    /// Numbers a group.
     pub fn new(number: u32, group: Arc<dyn ShardGroup>) -> Self {
         Self { number, group }
     }
 
-    /// Commits a command; the log index and the reply.
-    pub async fn propose(&self, now_ms: u64, command: Command) -> Result<(u64, Reply), ShardError> {
+    /// Commits a command with the current time. Returns its log index and the reply.
+    pub async fn propose(&self, command: Command) -> Result<(u64, Reply)> {
+        self.propose_at(Clock::default().wall(), command).await
+    }
+
+    pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
         let bytes = Proposal { now_ms, command }.encode();
         let proposed = self.group.propose(bytes).await;
         let (index, reply) = proposed.map_err(|e| match e {
-            ShardError::Unknown(why) if planted("timeout-as-failure") => ShardError::NotDone(why),
+            OperationError::Unknown(why) if planted("timeout-as-failure") => {
+                OperationError::NotDone(why)
+            }
             e => e,
         })?;
         let reply = Reply::decode(&reply)
-            .map_err(|e| ShardError::Unknown(format!("its reply cannot be read: {e}")))?;
+            .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
         Ok((index, reply))
     }
 
     /// See [`ShardGroup::read_index`].
-    pub async fn read_index(&self) -> Result<u64, ShardError> {
+    pub async fn read_index(&self) -> Result<u64> {
         if planted("stale-read") {
             return Ok(0);
         }
@@ -107,60 +101,45 @@ impl Shard {
     }
 
     /// Reads this node's applied state.
-    ///
-    /// # Errors
-    /// [`ShardError::NotDone`] when the store cannot be read.
-    pub fn view<T>(
-        &self,
-        mut read: impl FnMut(&dyn KvRead) -> Result<T, KvError>,
-    ) -> Result<T, ShardError> {
+    pub fn view<T>(&self, mut read: impl FnMut(&dyn KvRead) -> Result<T, KvError>) -> Result<T> {
         let mut out = None;
-        let viewed = self.group.view(&mut |kv| out = Some(read(kv)));
-        match (viewed, out) {
-            (Ok(()), Some(Ok(value))) => Ok(value),
-            (Err(e), _) | (_, Some(Err(e))) => Err(ShardError::NotDone(e.to_string())),
-            (Ok(()), None) => Err(ShardError::NotDone("the store gave no view".into())),
-        }
+        self.group.view(&mut |kv| out = Some(read(kv))).map_err(not_done)?;
+        out.ok_or_else(|| not_done("the store gave no view"))?.map_err(not_done)
     }
 
     /// The shard, if this node leads it.
-    pub fn led(&self) -> Result<Shard, ShardError> {
+    pub fn led(&self) -> Result<Shard> {
         let leading = self.leading();
-        if leading.here { Ok(self.clone()) } else { Err(ShardError::NotLeader(leading.leader)) }
+        if leading.here { Ok(self.clone()) } else { Err(OperationError::NotLeader(leading.leader)) }
     }
 
-    pub fn leading(&self) -> Leading {
-        self.group.leading()
+    /// Reads a chat's row, which must exist.
+    pub fn chat(&self, chat: &ChatId) -> Result<ChatRow> {
+        self.view(|kv| read::chat(kv, chat))?.ok_or_else(|| no_chat(chat))
     }
-    /// Waits until it differs from `seen`.
-    pub async fn changed(&self, seen: Leading) {
-        self.group.changed(seen).await;
+
+    /// Reads the epoch of a key, which must exist.
+    pub fn epoch_of(&self, key: &KeyRef) -> Result<(EpochNo, EpochRow)> {
+        let found = self.view(|kv| read::epoch_of(kv, key))?;
+        found.ok_or_else(|| not_done(format!("the epoch of key {} is not known here", key.key_id)))
     }
-    /// See [`ShardGroup::applied`].
-    pub fn applied(&self) -> u64 {
-        self.group.applied()
-    }
-    /// See [`ShardGroup::lags`].
-    pub fn lags(&self) -> Vec<(NodeId, Option<u64>)> {
-        self.group.lags()
-    }
-    /// See [`ShardGroup::members`].
-    pub fn members(&self) -> Members {
-        self.group.members()
-    }
-    /// See [`ShardGroup::rewound`].
-    pub fn rewound(&self) -> BTreeMap<NodeId, String> {
-        self.group.rewound()
+
+    pub fn is_member(&self, chat: &ChatId, account: &AccountId) -> Result<bool> {
+        Ok(self.view(|kv| read::member(kv, chat, account))?.is_some())
     }
 }
 
-/// The shard of a chat: equal ranges of ids, so that shards follow each other in order of id.
+/// Maps a chat to its shard. Shards hold equal, consecutive ranges of ids.
 pub fn shard_of(chat: &ChatId, shards: u32) -> u32 {
     let head = u32::from(u16::from_be_bytes([chat.0[0], chat.0[1]]));
     (head * shards.max(1)) >> 16
 }
 
-/// Both clocks: monotonic for timers and leases, wall for what is replicated.
+pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
+    tokio::time::sleep(std::time::Duration::from_millis(ms))
+}
+
+/// A monotonic clock for timers and leases, and a wall clock for replicated timestamps.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
 

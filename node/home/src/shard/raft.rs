@@ -1,6 +1,7 @@
 //! A raft [`Group`] as a shard.
 
-use crate::shard::{Leading, Members, ShardError, ShardGroup};
+use crate::error::{OperationError, Result, not_done};
+use crate::shard::{Leading, Members, ShardGroup};
 use futures::future::BoxFuture;
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -12,28 +13,24 @@ fn seen(l: Leadership) -> Leading {
 }
 
 impl ShardGroup for Group {
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>), ShardError>> {
+    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>)>> {
         Box::pin(async move {
             let proposed = Group::propose(self, command).await;
             proposed.map(|(at, reply)| (at.index, reply)).map_err(|e| match e {
-                ProposeError::NotLeader { leader } => ShardError::NotLeader(leader),
-                ProposeError::Busy | ProposeError::TooLarge(_) => {
-                    ShardError::NotDone(e.to_string())
-                }
+                ProposeError::NotLeader { leader } => OperationError::NotLeader(leader),
+                ProposeError::Busy | ProposeError::TooLarge(_) => not_done(e),
                 ProposeError::Unknown(_) | ProposeError::Stopped(_) => {
-                    ShardError::Unknown(e.to_string())
+                    OperationError::Unknown(e.to_string())
                 }
             })
         })
     }
 
-    fn read_index(&self) -> BoxFuture<'_, Result<u64, ShardError>> {
+    fn read_index(&self) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             Group::read_index(self).await.map_err(|e| match e {
-                ReadError::NotLeader { leader } => ShardError::NotLeader(leader),
-                ReadError::Unavailable(_) | ReadError::Stopped(_) => {
-                    ShardError::NotDone(e.to_string())
-                }
+                ReadError::NotLeader { leader } => OperationError::NotLeader(leader),
+                ReadError::Unavailable(_) | ReadError::Stopped(_) => not_done(e),
             })
         })
     }
@@ -49,7 +46,7 @@ impl ShardGroup for Group {
     fn changed(&self, before: Leading) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut watch = self.leadership();
-            // An ended watch means that the group stopped: nothing will change any more.
+            // The channel closes when the group stops, and then leadership never changes again.
             if watch.wait_for(|l| seen(*l) != before).await.is_err() {
                 std::future::pending::<()>().await;
             }

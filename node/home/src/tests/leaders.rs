@@ -88,7 +88,7 @@ async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
         assert_eq!(reply.is_ok(), good, "{reply:?}");
         if good {
             assert_eq!(reply, Ok(feed.clone()));
-            assert_eq!(custodians.standing(&ch).leader, Some(9));
+            assert_eq!(custodians.state(&ch).leader, Some(9));
         }
         // What the descriptor says goes before what a node says of another.
         let named = home.target("ch", 1).unwrap();

@@ -193,7 +193,7 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
     for name in ["ch", "is", "sg"] {
         w.net.get(&id(name)).freeze(FreezeScope::Chat(a));
     }
-    until("the lease of a is gone", 1_000, || w.home().parts.leases.figures().0 == 1).await;
+    until("the lease of a is gone", 1_000, || w.home().parts.leases.metrics().0 == 1).await;
     let e = w.home().message(caller(), a, 0).await.unwrap_err();
     let HomeError::Quorum { problem, .. } = &e else { panic!("{e:?}") };
     assert!(
@@ -212,11 +212,11 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
 async fn a_new_leader_completes_the_intent_it_finds() {
     let w = World::new();
     let chat = w.chat("a").await;
-    let core = &w.homes[0].parts;
-    let shard = core.shard(&chat).clone();
+    let parts = &w.homes[0].parts;
+    let shard = parts.shard(&chat).clone();
     let last = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().last.unwrap();
     // The old leader dies after the intent committed and before anything was sent.
-    let sessions = core.sessions.ensure(core, &shard, &policy()).await.unwrap();
+    let sessions = parts.sessions.ensure(parts, &shard, &policy()).await.unwrap();
     let prepared = {
         let cx = DealContext {
             deployment: world::DEPLOYMENT,
@@ -228,7 +228,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
         opening::prepare(&cx, &policy(), &sessions, &mut rand::rng()).unwrap()
     };
-    shard.propose(core.clock.wall(), prepared.command()).await.unwrap();
+    shard.propose_at(parts.clock.wall(), prepared.command()).await.unwrap();
     w.elect(2);
     let open = || shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().open.unwrap().key_id;
     until("it is open", 5_000, || open() == prepared.key().key_id).await;
@@ -311,9 +311,9 @@ async fn a_damaged_record_is_named_and_never_returned() {
 async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
     let w = World::new();
     w.chat("a").await;
-    assert_eq!(w.home().parts.leases.figures().0, 1);
+    assert_eq!(w.home().parts.leases.metrics().0, 1);
     w.home().shutdown().await;
-    assert_eq!(w.home().parts.leases.figures().0, 0);
-    let left = w.home().parts.shards[0].propose(1, Command::Sweep).await;
+    assert_eq!(w.home().parts.leases.metrics().0, 0);
+    let left = w.home().parts.shards[0].propose_at(1, Command::Sweep).await;
     assert!(left.is_ok(), "the groups are the caller's to stop");
 }

@@ -4,8 +4,8 @@
 pub use super::people::caller;
 use super::people::{ANNA, Registry};
 use crate::custodians::Transport;
-use crate::shard::{Leading, Members, ShardError, ShardGroup};
-use crate::{Home, HomeConfig};
+use crate::shard::{Leading, Members, ShardGroup};
+use crate::{Home, HomeConfig, OperationError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::chain::ChainId;
@@ -439,12 +439,12 @@ pub struct Group {
 pub struct MemShard(Arc<Group>, NodeId);
 
 impl ShardGroup for MemShard {
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>), ShardError>> {
+    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>), OperationError>> {
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             let (leader, term) = *self.0.leader.borrow();
             if leader != Some(self.1) {
-                return Err(ShardError::NotLeader(leader));
+                return Err(OperationError::NotLeader(leader));
             }
             self.0.proposals.fetch_add(1, Ordering::Relaxed);
             let mut held = self.0.kv.lock().unwrap();
@@ -456,16 +456,16 @@ impl ShardGroup for MemShard {
                 .lose
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
             if lose.is_ok() {
-                return Err(ShardError::Unknown("the reply was lost".into()));
+                return Err(OperationError::Unknown("the reply was lost".into()));
             }
             Ok((held.1, reply))
         })
     }
-    fn read_index(&self) -> BoxFuture<'_, Result<u64, ShardError>> {
+    fn read_index(&self) -> BoxFuture<'_, Result<u64, OperationError>> {
         Box::pin(async move {
             match *self.0.leader.borrow() {
                 (Some(leader), _) if leader == self.1 => Ok(self.0.kv.lock().unwrap().1),
-                (leader, _) => Err(ShardError::NotLeader(leader)),
+                (leader, _) => Err(OperationError::NotLeader(leader)),
             }
         })
     }

@@ -80,8 +80,8 @@ pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
         }
         Ok(())
     })?;
-    for id in ids(view, |first| first == table::DEALING)? {
-        let Some(dealing) = read::dealing(view, &id)? else {
+    for id in ids(view, |first| first == table::KEY_SPLIT)? {
+        let Some(dealing) = read::key_split(view, &id)? else {
             continue;
         };
         print(describe_key_split(view, id, &dealing, &unconfirmed)?)?;

@@ -14,7 +14,6 @@ const BATCH_MAX: usize = 256;
 pub struct ReceiptQueue(Mutex<BTreeMap<u32, Vec<Receipt>>>);
 
 impl ReceiptQueue {
-    /// Queues a receipt.
     pub fn add(&self, shard: u32, receipt: Receipt) {
         let mut waiting = self.0.lock();
         let waiting = waiting.entry(shard).or_default();

@@ -1,36 +1,34 @@
-//! Keys of services: who may append for others, as the home's operators say.
+//! Enrols and revokes service credentials.
 
-use super::command::{Reply, ServiceChange};
-use super::machine::Ctx;
-use super::rows::{self, ServiceRow, table};
-use super::{DEVICE_BYTES_MAX, SERVICES_MAX};
+use crate::apply::context::Context;
+use crate::command::{Reply, ServiceChange};
+use crate::limits::{DEVICE_BYTES_MAX, SERVICES_MAX};
+use crate::rows::{self, KvResult, ServiceRow, table};
 use quorate_authz::service::{ServiceKey, service_id};
-use quorate_core::types::kv::KvError;
 use quorate_protocol::api::services::ServiceView;
 
-pub(super) fn change(cx: &mut Ctx<'_>, change: ServiceChange) -> Result<Reply, KvError> {
+pub(super) fn change(cx: &mut Context<'_>, change: ServiceChange) -> KvResult<Reply> {
     match change {
         ServiceChange::Enrol { key, by } => enrol(cx, key, by),
         ServiceChange::End { service } => {
             let at = rows::service_key(&service);
-            let Some(row) = rows::get::<ServiceRow>(&*cx.kv, &at)? else {
+            let Some(row) = rows::get::<ServiceRow>(cx.kv, &at)? else {
                 return Ok(Reply::NotFound);
             };
             if row.ended_ms.is_none() {
-                let ended_ms = Some(cx.now);
-                rows::put(cx.kv, &at, &ServiceRow { ended_ms, ..row })?;
+                rows::put(cx.kv, &at, &ServiceRow { ended_ms: Some(cx.now), ..row })?;
             }
             Ok(Reply::Done)
         }
     }
 }
 
-fn enrol(cx: &mut Ctx<'_>, key: ServiceKey, by: String) -> Result<Reply, KvError> {
+fn enrol(cx: &mut Context<'_>, key: ServiceKey, by: String) -> KvResult<Reply> {
     let at = rows::service_key(&service_id(&key.public));
-    if let Some(row) = rows::get::<ServiceRow>(&*cx.kv, &at)? {
+    if let Some(row) = rows::get::<ServiceRow>(cx.kv, &at)? {
         return Ok(match row.key == key && row.ended_ms.is_none() {
             true => Reply::Done,
-            false => Reply::invalid("this key is enrolled otherwise or ended; make another one"),
+            false => Reply::invalid("this key is revoked or has other settings; create a new one"),
         });
     }
     if let Err(reason) = key.check(cx.now) {
@@ -41,8 +39,7 @@ fn enrol(cx: &mut Ctx<'_>, key: ServiceKey, by: String) -> Result<Reply, KvError
     }
     let (from, to) = ([table::SERVICE], [table::SERVICE + 1]);
     if cx.kv.scan(&from, &to, SERVICES_MAX, false)?.len() >= SERVICES_MAX {
-        let reason = format!("{SERVICES_MAX} keys were enrolled here, which is the most");
-        return Ok(Reply::invalid(reason));
+        return Ok(Reply::invalid(format!("a home can enrol at most {SERVICES_MAX} service keys")));
     }
     let row = ServiceRow { key, enrolled_ms: cx.now, by, ended_ms: None };
     rows::put(cx.kv, &at, &row)?;

@@ -1,20 +1,20 @@
-//! `apply` of uploads, and forgetting those that came to nothing.
+//! Applies upload steps and deletes expired uploads.
 
-use super::{
+use crate::apply::context::{Context, conflict};
+use crate::apply::messages;
+use crate::command::Reply;
+use crate::limits::BATCH_ITEMS_MAX;
+use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHead,
     ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_CHAT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply,
-    UploadRow, UploadStep, read,
+    UploadRow, UploadStep,
 };
-use crate::command::Reply;
-use crate::machine::{Ctx, conflict, text_ok};
-use crate::rows::{self, table};
-use crate::{BATCH_ITEMS_MAX, DEVICE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, messages};
+use crate::read;
+use crate::rows::{self, KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
-use quorate_core::types::kv::KvError;
 use quorate_core::types::{BlobId, ChatId, WallMs};
 
-/// Applies one step.
-pub(crate) fn step(cx: &mut Ctx<'_>, step: UploadStep) -> Result<Reply, KvError> {
+pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
     match step {
         UploadStep::Begin(c) => begin(cx, c),
         UploadStep::Stored(c) => stored(cx, &c),
@@ -23,39 +23,37 @@ pub(crate) fn step(cx: &mut Ctx<'_>, step: UploadStep) -> Result<Reply, KvError>
     }
 }
 
-/// The upload, unless its time is over: whether a sweep came by already must make no difference.
-fn live(cx: &Ctx<'_>, of: &ObjectRef) -> Result<Option<UploadRow>, KvError> {
-    Ok(read::upload(&*cx.kv, of)?.filter(|row| cx.now < row.expires_ms))
+/// Returns an upload that has not expired. The result must not depend on whether a sweep has run.
+fn live(cx: &Context<'_>, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
+    Ok(read::upload(cx.kv, of)?.filter(|row| cx.now < row.expires_ms))
 }
 
-fn begin(cx: &mut Ctx<'_>, c: BeginUpload) -> Result<Reply, KvError> {
-    if let Some(reason) = fault(&c) {
+fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
+    if let Some(reason) = validate(&c) {
         return Ok(Reply::invalid(reason));
     }
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
     let name = rows::upload_key(&c.key.chat, &c.device, &c.idempotency);
-    if let Some(blob) = rows::get::<BlobId>(&*cx.kv, &name)? {
-        let chat = c.key.chat;
-        let first = ObjectRef { chat, blob };
-        if read::object(&*cx.kv, &first)?.is_some() || live(cx, &first)?.is_some() {
-            let repeated = true;
-            return Ok(Reply::Upload(UploadReply::Begun { blob, repeated }));
+    if let Some(blob) = rows::get::<BlobId>(cx.kv, &name)? {
+        let first = ObjectRef { chat: c.key.chat, blob };
+        if read::object(cx.kv, &first)?.is_some() || live(cx, &first)?.is_some() {
+            return Ok(Reply::Upload(UploadReply::Begun { blob, repeated: true }));
         }
-        if let Some(over) = read::upload(&*cx.kv, &first)? {
+        if let Some(over) = read::upload(cx.kv, &first)? {
             end(cx, &first, &over)?;
         }
     }
     let (chat_id, blob) = (c.key.chat, c.blob);
     let of = ObjectRef { chat: chat_id, blob };
     if is_used(cx, &of)? {
-        return Ok(Reply::invalid("the object's id is used"));
+        return Ok(Reply::invalid("the object id is already in use"));
     }
     if !has_room(cx, &chat_id, &c.device)? {
         return Ok(Reply::Upload(UploadReply::TooMany));
     }
-    let epoch = match messages::usable(cx, &chat, &c.key.key_id, 1) {
+    let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
@@ -76,19 +74,15 @@ fn begin(cx: &mut Ctx<'_>, c: BeginUpload) -> Result<Reply, KvError> {
     rows::put(cx.kv, &name, &blob)?;
     rows::put(cx.kv, &rows::object_key(table::UPLOAD, &of), &row)?;
     cx.kv.put(&time_key(row.expires_ms, &of), &[])?;
-    messages::used(&mut chat, 1);
+    messages::count_records(&mut chat, 1);
     cx.put_chat(&chat_id, &chat)?;
-    let repeated = false;
-    Ok(Reply::Upload(UploadReply::Begun { blob, repeated }))
+    Ok(Reply::Upload(UploadReply::Begun { blob, repeated: false }))
 }
 
-/// Why an upload could never begin, whatever the state.
-fn fault(c: &BeginUpload) -> Option<&'static str> {
-    if !text_ok(&c.device, DEVICE_BYTES_MAX) {
-        return Some("the device name is empty or too long");
-    }
-    if !text_ok(&c.idempotency, IDEMPOTENCY_KEY_BYTES_MAX) {
-        return Some("the idempotency key is empty or too long");
+/// Returns why an upload is invalid regardless of the state.
+fn validate(c: &BeginUpload) -> Option<&'static str> {
+    if let Some(reason) = messages::check_writer(&c.device, &c.idempotency) {
+        return Some(reason);
     }
     if c.wrapped_key.len() != WRAPPED_KEY_LEN {
         return Some("the wrapped key has the wrong length");
@@ -96,39 +90,36 @@ fn fault(c: &BeginUpload) -> Option<&'static str> {
     (c.about.len() > ABOUT_BYTES_MAX).then_some("the description is too long")
 }
 
-/// Ids are random; one that comes again would mix two objects' chunks.
-fn is_used(cx: &Ctx<'_>, of: &ObjectRef) -> Result<bool, KvError> {
-    Ok(read::upload(&*cx.kv, of)?.is_some()
-        || read::object(&*cx.kv, of)?.is_some()
-        || !read::chunks(&*cx.kv, of, 0, 1)?.is_empty())
+/// Reusing an id would mix the chunks of two objects.
+fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
+    Ok(read::upload(cx.kv, of)?.is_some()
+        || read::object(cx.kv, of)?.is_some()
+        || !read::chunks(cx.kv, of, 0, 1)?.is_empty())
 }
 
-fn has_room(cx: &Ctx<'_>, chat: &ChatId, device: &str) -> Result<bool, KvError> {
+fn has_room(cx: &Context<'_>, chat: &ChatId, device: &str) -> KvResult<bool> {
     let prefix = rows::key(table::UPLOAD, &[&chat.0]);
-    let end = rows::prefix_end(&prefix);
-    let found = cx.kv.scan(&prefix, &end, UPLOADS_OF_CHAT_MAX, false)?;
-    let mut own = 0;
-    for (key, value) in &found {
-        let row: UploadRow = rows::decode(key, value)?;
-        own += usize::from(row.head.device == device);
-    }
+    let found: Vec<UploadRow> =
+        rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, rows::decode)?;
+    let own = found.iter().filter(|row| row.head.device == device).count();
     Ok(found.len() < UPLOADS_OF_CHAT_MAX && own < UPLOADS_OF_DEVICE_MAX)
 }
 
-fn stored(cx: &mut Ctx<'_>, c: &ChunksStored) -> Result<Reply, KvError> {
+fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {
     if c.chunks.is_empty() || c.chunks.len() > BATCH_ITEMS_MAX {
         return Ok(Reply::invalid("no chunks, or too many, in one command"));
     }
     let Some(mut row) = live(cx, &c.upload)? else {
-        let complete = read::object(&*cx.kv, &c.upload)?.is_some();
-        return Ok(match complete {
-            true => Reply::Upload(UploadReply::AlreadyComplete),
-            false => Reply::NotFound,
+        let complete = read::object(cx.kv, &c.upload)?.is_some();
+        return Ok(if complete {
+            Reply::Upload(UploadReply::AlreadyComplete)
+        } else {
+            Reply::NotFound
         });
     };
     let chunks = row.head.layout.chunks();
     if c.chunks.iter().any(|(index, _)| *index >= chunks) {
-        return Ok(Reply::invalid("a chunk behind the last"));
+        return Ok(Reply::invalid("a chunk index is out of range"));
     }
     if cx.now > c.sealed_ms.saturating_add(CHUNK_RECORD_MS_MAX) {
         return Ok(Reply::Upload(UploadReply::Late));
@@ -147,8 +138,8 @@ fn stored(cx: &mut Ctx<'_>, c: &ChunksStored) -> Result<Reply, KvError> {
     Ok(Reply::Done)
 }
 
-fn complete(cx: &mut Ctx<'_>, c: &CompleteUpload) -> Result<Reply, KvError> {
-    if read::object(&*cx.kv, &c.upload)?.is_some() {
+fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
+    if read::object(cx.kv, &c.upload)?.is_some() {
         return Ok(Reply::Upload(UploadReply::Complete));
     }
     let Some(row) = live(cx, &c.upload)? else {
@@ -171,18 +162,18 @@ fn complete(cx: &mut Ctx<'_>, c: &CompleteUpload) -> Result<Reply, KvError> {
     Ok(Reply::Upload(UploadReply::Complete))
 }
 
-fn abandon(cx: &mut Ctx<'_>, upload: &ObjectRef) -> Result<Reply, KvError> {
-    if read::object(&*cx.kv, upload)?.is_some() {
+fn abandon(cx: &mut Context<'_>, upload: &ObjectRef) -> KvResult<Reply> {
+    if read::object(cx.kv, upload)?.is_some() {
         return Ok(Reply::Upload(UploadReply::AlreadyComplete));
     }
-    if let Some(row) = read::upload(&*cx.kv, upload)? {
+    if let Some(row) = read::upload(cx.kv, upload)? {
         end(cx, upload, &row)?;
     }
     Ok(Reply::Done)
 }
 
-/// Ends an upload now. Its chunks are forgotten by the next sweeps.
-fn end(cx: &mut Ctx<'_>, of: &ObjectRef, row: &UploadRow) -> Result<(), KvError> {
+/// Ends an upload. Later sweeps delete its chunk rows.
+fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
     let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
     cx.kv.delete(&name)?;
     cx.kv.delete(&rows::object_key(table::UPLOAD, of))?;
@@ -195,22 +186,20 @@ fn time_key(expires_ms: WallMs, of: &ObjectRef) -> Vec<u8> {
     rows::key(table::UPLOAD_TIME, &[&time, &of.chat.0, &of.blob.0])
 }
 
-/// Forgets uploads whose time is over, and up to `limit` chunks of those that ended.
-pub(crate) fn sweep(cx: &mut Ctx<'_>, limit: usize) -> Result<(), KvError> {
-    let until = cx.now.saturating_add(1).to_be_bytes();
-    let (from, to) = ([table::UPLOAD_TIME], rows::key(table::UPLOAD_TIME, &[&until]));
+/// Ends expired uploads, and deletes up to `limit` chunk rows of ended ones.
+pub(crate) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let mut left = limit;
-    for (key, _) in cx.kv.scan(&from, &to, limit, false)? {
+    for (key, _) in cx.older_than(table::UPLOAD_TIME, cx.now.saturating_add(1), limit)? {
         let of = read::object_ref(&key, 9)?;
-        let upload = read::upload(&*cx.kv, &of)?;
+        let upload = read::upload(cx.kv, &of)?;
         if let Some(over) = upload.as_ref().filter(|row| row.expires_ms <= cx.now) {
             end(cx, &of, over)?;
-        } else if upload.is_some() || read::object(&*cx.kv, &of)?.is_some() {
-            // An id that was used again: its chunks are not those that ended.
+        } else if upload.is_some() || read::object(cx.kv, &of)?.is_some() {
+            // The id was reused, so the chunks belong to the newer upload.
             cx.kv.delete(&key)?;
             continue;
         }
-        for (index, _) in read::chunks(&*cx.kv, &of, 0, left + 1)? {
+        for (index, _) in read::chunks(cx.kv, &of, 0, left + 1)? {
             if left == 0 {
                 return Ok(());
             }

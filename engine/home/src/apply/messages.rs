@@ -1,36 +1,31 @@
-//! `apply` of records: appending, editing, and what repetition means.
+//! Applies appends and edits of records.
 //!
-//! The idempotency table is looked up first, before any comparison with the
-//! chat's state: a repetition gets the first result even after the state has moved on.
+//! The idempotency check comes first, so a retry gets its original result even if the chat has
+//! changed since.
 
-use super::command::{
+use crate::apply::context::{Context, conflict};
+use crate::command::{
     ConflictWhy, EditMessage, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
 };
-use super::events::{self, EditRow};
-use super::machine::{Ctx, conflict, text_ok};
-use super::rows::{self, ChatRow, IdempotencyRow, KeyList, OpenEpoch, RecordRow, table};
-use super::{
+use crate::events::{self, EditRow};
+use crate::limits::{
     DEVICE_BYTES_MAX, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
     IDEMPOTENCY_MS_MAX, SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
 };
-use quorate_core::crypto::message::RecordKind;
+use crate::rows::{self, ChatRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, table};
 use quorate_core::planted::forgotten;
-use quorate_core::types::kv::KvError;
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::KeyId;
 use std::collections::BTreeSet;
 
-pub(super) fn write(cx: &mut Ctx<'_>, c: WriteMessages) -> Result<Reply, KvError> {
-    if let Some(reason) = fault(&c.records, c.first) {
+pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
+    if let Some(reason) = validate(&c.records, c.first) {
         return Ok(Reply::invalid(reason));
     }
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let keys: Vec<Vec<u8>> = c
-        .records
-        .iter()
-        .map(|r| rows::idempotency_key(&c.key.chat, &r.device, &r.idempotency))
-        .collect();
+    let key_of = |r: &NewRecord| rows::idempotency_key(&c.key.chat, &r.device, &r.idempotency);
+    let keys: Vec<_> = c.records.iter().map(key_of).collect();
     let mut found = Vec::new();
     for (key, record) in keys.iter().zip(&c.records) {
         found.extend(repeat(cx, key, record, &c.key.key_id)?);
@@ -42,7 +37,7 @@ pub(super) fn write(cx: &mut Ctx<'_>, c: WriteMessages) -> Result<Reply, KvError
         return Ok(conflict(&chat, ConflictWhy::Repeats));
     }
     let count = u32::try_from(c.records.len()).unwrap_or(u32::MAX);
-    let epoch = match usable(cx, &chat, &c.key.key_id, count) {
+    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, count) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
@@ -51,7 +46,7 @@ pub(super) fn write(cx: &mut Ctx<'_>, c: WriteMessages) -> Result<Reply, KvError
     }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {
-        remember(cx, key, &record, &c.key.key_id, id, 0)?;
+        results.push(remember(cx, key, record.digest, c.key.key_id, id, 0)?);
         let row = RecordRow {
             kind: record.kind,
             revision: 0,
@@ -63,19 +58,18 @@ pub(super) fn write(cx: &mut Ctx<'_>, c: WriteMessages) -> Result<Reply, KvError
             sealed: record.sealed,
         };
         rows::put(cx.kv, &rows::record_key(&c.key.chat, id), &row)?;
-        results.push(first(cx, id, 0));
     }
     remember_time(cx, keys)?;
     chat.next = c.first + u64::from(count);
     cx.meta.records += u64::from(count);
-    used(&mut chat, count);
+    count_records(&mut chat, count);
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(results))
 }
 
-pub(super) fn edit(cx: &mut Ctx<'_>, c: EditMessage) -> Result<Reply, KvError> {
+pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
     let records = std::slice::from_ref(&c.record);
-    if let Some(reason) = fault(records, c.message) {
+    if let Some(reason) = validate(records, c.message) {
         return Ok(Reply::invalid(reason));
     }
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
@@ -86,7 +80,7 @@ pub(super) fn edit(cx: &mut Ctx<'_>, c: EditMessage) -> Result<Reply, KvError> {
         return Ok(Reply::Written(vec![result]));
     }
     let record_key = rows::record_key(&c.key.chat, c.message);
-    let Some(old) = rows::get::<RecordRow>(&*cx.kv, &record_key)? else {
+    let Some(old) = rows::get::<RecordRow>(cx.kv, &record_key)? else {
         return Ok(Reply::NotFound);
     };
     if old.revision != c.revision {
@@ -95,11 +89,11 @@ pub(super) fn edit(cx: &mut Ctx<'_>, c: EditMessage) -> Result<Reply, KvError> {
     let Some(revision) = c.revision.checked_add(1) else {
         return Ok(Reply::invalid("the record has used up its revisions"));
     };
-    let epoch = match usable(cx, &chat, &c.key.key_id, 1) {
+    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, 1) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
-    remember(cx, &key, &c.record, &c.key.key_id, c.message, revision)?;
+    let result = remember(cx, &key, c.record.digest, c.key.key_id, c.message, revision)?;
     remember_time(cx, vec![key])?;
     let row = RecordRow {
         revision,
@@ -110,35 +104,29 @@ pub(super) fn edit(cx: &mut Ctx<'_>, c: EditMessage) -> Result<Reply, KvError> {
         ..old
     };
     rows::put(cx.kv, &record_key, &row)?;
-    let edit = EditRow { message: c.message, revision };
-    events::edited(cx, &c.key.chat, edit)?;
-    used(&mut chat, 1);
+    events::record_edit(cx.kv, &c.key.chat, EditRow { message: c.message, revision })?;
+    count_records(&mut chat, 1);
     cx.put_chat(&c.key.chat, &chat)?;
-    Ok(Reply::Written(vec![first(cx, c.message, revision)]))
+    Ok(Reply::Written(vec![result]))
 }
 
-/// Why these records could never be written, whatever the state.
-fn fault(records: &[NewRecord], first: u64) -> Option<String> {
+/// Returns why these records are invalid regardless of the state.
+fn validate(records: &[NewRecord], first: u64) -> Option<String> {
     if records.is_empty() || records.len() > WRITE_RECORDS_MAX {
-        return Some(format!(
-            "{} records in one write, 1 to {WRITE_RECORDS_MAX} are allowed",
-            records.len()
-        ));
+        let count = records.len();
+        return Some(format!("{count} records in one write, 1 to {WRITE_RECORDS_MAX} are allowed"));
     }
     if first.checked_add(records.len() as u64).is_none() {
         return Some("message ids are used up".into());
     }
     for (id, r) in (first..).zip(records) {
-        if !text_ok(&r.device, DEVICE_BYTES_MAX) {
-            return Some("a device name is empty or too long".into());
-        }
-        if !text_ok(&r.idempotency, IDEMPOTENCY_KEY_BYTES_MAX) {
-            return Some("an idempotency key is empty or too long".into());
+        if let Some(reason) = check_writer(&r.device, &r.idempotency) {
+            return Some(reason.into());
         }
         if r.sealed.len() > SEALED_BYTES_MAX {
             return Some(format!("record {id} is {} bytes, too long", r.sealed.len()));
         }
-        let kind = if id == 0 { RecordKind::Profile } else { RecordKind::Message };
+        let kind = rows::record_kind(id);
         if r.kind != kind {
             return Some(format!("record {id} must be a {kind:?}"));
         }
@@ -146,9 +134,18 @@ fn fault(records: &[NewRecord], first: u64) -> Option<String> {
     None
 }
 
-/// The open epoch, if these records may be written under it.
-pub(super) fn usable<'c>(
-    cx: &Ctx<'_>,
+/// Returns why a device name or idempotency key cannot be part of a row's key.
+pub(super) fn check_writer(device: &str, idempotency: &str) -> Option<&'static str> {
+    if !(1..=DEVICE_BYTES_MAX).contains(&device.len()) {
+        return Some("the device name is empty or too long");
+    }
+    let fits = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&idempotency.len());
+    (!fits).then_some("the idempotency key is empty or too long")
+}
+
+/// Returns the open epoch if it has this key and accepts `count` more records.
+pub(super) fn writable_epoch<'c>(
+    cx: &Context<'_>,
     chat: &'c ChatRow,
     key_id: &KeyId,
     count: u32,
@@ -164,25 +161,21 @@ pub(super) fn usable<'c>(
     Ok(open)
 }
 
-/// Counts what was sealed under the open epoch.
-pub(super) fn used(chat: &mut ChatRow, count: u32) {
+/// Counts records against the open epoch's limit.
+pub(super) fn count_records(chat: &mut ChatRow, count: u32) {
     if let Some(open) = chat.open.as_mut() {
         open.records = open.records.saturating_add(count);
     }
 }
 
-fn first(cx: &Ctx<'_>, id: u64, revision: u32) -> WriteResult {
-    WriteResult { id, revision, at_ms: cx.now, repeat: Repeat::First }
-}
-
-/// The first result under this key, if there is one that has not expired.
+/// Returns the original result for an idempotency key that has not expired.
 fn repeat(
-    cx: &Ctx<'_>,
+    cx: &Context<'_>,
     key: &[u8],
     record: &NewRecord,
     key_id: &KeyId,
-) -> Result<Option<WriteResult>, KvError> {
-    let Some(row) = rows::get::<IdempotencyRow>(&*cx.kv, key)? else {
+) -> KvResult<Option<WriteResult>> {
+    let Some(row) = rows::get::<IdempotencyRow>(cx.kv, key)? else {
         return Ok(None);
     };
     if cx.now.saturating_sub(row.at_ms) >= IDEMPOTENCY_MS_MAX || forgotten(row.at_ms) {
@@ -199,27 +192,21 @@ fn repeat(
 }
 
 fn remember(
-    cx: &mut Ctx<'_>,
+    cx: &mut Context<'_>,
     key: &[u8],
-    record: &NewRecord,
-    key_id: &KeyId,
+    digest: [u8; 32],
+    key_id: KeyId,
     id: u64,
     revision: u32,
-) -> Result<(), KvError> {
-    let row =
-        IdempotencyRow { digest: record.digest, key_id: *key_id, id, revision, at_ms: cx.now };
-    rows::put(cx.kv, key, &row)
+) -> KvResult<WriteResult> {
+    rows::put(cx.kv, key, &IdempotencyRow { digest, key_id, id, revision, at_ms: cx.now })?;
+    Ok(WriteResult { id, revision, at_ms: cx.now, repeat: Repeat::First })
 }
 
-/// One row per command, not per record: expiry walks them in order of entry time.
-fn remember_time(cx: &mut Ctx<'_>, keys: Vec<Vec<u8>>) -> Result<(), KvError> {
+/// Indexes a command's idempotency keys by entry time, in one row, for expiry.
+fn remember_time(cx: &mut Context<'_>, keys: Vec<Vec<u8>>) -> KvResult<()> {
     let at =
         rows::key(table::IDEMPOTENCY_TIME, &[&cx.now.to_be_bytes(), &cx.at.index.to_be_bytes()]);
     let list = KeyList(keys.into_iter().map(serde_bytes::ByteBuf::from).collect());
     rows::put(cx.kv, &at, &list)
-}
-
-/// Key of a chat's record under an idempotency key, for readers.
-pub(super) fn lookup_key(chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
-    rows::idempotency_key(chat, device, idempotency)
 }

@@ -1,0 +1,301 @@
+//! Applies the life cycle of an epoch: intent, acknowledgements, opening, abandoning, closing.
+//!
+//! A key id is never reused: `table::KEY_SPLIT` keeps all of them, including abandoned ones. A second
+//! leader that opens the same epoch with another key gets a conflict, so shares of two key splits
+//! are never mixed under one id.
+
+use crate::apply::context::{Context, conflict};
+use crate::command::{ConflictWhy, DealingState, DealtLeaf, EpochAck, EpochIntent, Reply};
+use crate::limits::BATCH_ITEMS_MAX;
+use crate::read;
+use crate::rows::{
+    self, DealingRow, EpochRow, KvResult, LeafRow, LeafState, OpenEpoch, OutboxRow, missing, table,
+};
+use quorate_core::crypto::labels;
+use quorate_core::planted::planted;
+use quorate_core::types::{CustodianId, EpochNo, KeyId, codec};
+use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeSet;
+
+const SEALED_SHARE_BYTES_MAX: usize = 256;
+
+pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Reply> {
+    let key = KeyRef { chat: intent.chat, key_id: intent.key_id };
+    let Some(mut chat) = cx.chat(&intent.chat)? else {
+        return Ok(Reply::NotFound);
+    };
+    let hash = blake3::derive_key(labels::EPOCH_INTENT, &codec::encode(rows::ROW_VERSION, &intent));
+    if read::key_split(cx.kv, &intent.key_id)?.is_some() {
+        let same = read::epoch_of(cx.kv, &key)?.is_some_and(|(_, row)| row.intent == hash);
+        return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictWhy::Intent) });
+    }
+    let Some(next) = chat.last.map_or(Some(0), |(epoch, _)| epoch.checked_add(1)) else {
+        return Ok(Reply::invalid("the chat has used up its epoch numbers"));
+    };
+    if chat.intent.is_some()
+        || chat.last.map(|(_, key)| key) != intent.previous
+        || intent.epoch != next
+    {
+        return Ok(conflict(&chat, ConflictWhy::Intent));
+    }
+    if let Some(reason) = validate(cx, &intent)? {
+        return Ok(Reply::invalid(reason));
+    }
+    let mut leaves = Vec::with_capacity(intent.leaves.len());
+    for leaf in intent.leaves {
+        let session = leaf.sealed.as_ref().map(|s| s.session);
+        if let Some(sealed) = leaf.sealed {
+            let row = OutboxRow {
+                chat: intent.chat,
+                epoch: intent.epoch,
+                policy: intent.policy,
+                commitment: leaf.commitment,
+                sealed: sealed.bytes,
+                expires_ms: intent.expires_ms,
+            };
+            let key = rows::outbox_key(&leaf.custodian, &sealed.session, &intent.key_id);
+            rows::put(cx.kv, &key, &row)?;
+            cx.meta.outbox += 1;
+        }
+        let state = if session.is_some() { LeafState::Pending } else { LeafState::Expired };
+        let DealtLeaf { custodian, commitment, .. } = leaf;
+        leaves.push(LeafRow { custodian, commitment, session, state });
+    }
+    let row = EpochRow {
+        key_id: intent.key_id,
+        policy: intent.policy,
+        check: intent.check,
+        intent: hash,
+        leaves,
+        expires_ms: intent.expires_ms,
+        intent_ms: cx.now,
+        opened_ms: None,
+        closed_ms: None,
+        under_replicated: false,
+    };
+    rows::put(cx.kv, &rows::epoch_key(&intent.chat, intent.epoch), &row)?;
+    let key_split = DealingRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
+    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
+    cx.kv.put(&rows::key(table::INTENT, &[&intent.chat.0]), &[])?;
+    chat.intent = Some((intent.epoch, intent.key_id));
+    cx.put_chat(&intent.chat, &chat)?;
+    Ok(Reply::Intent(key))
+}
+
+/// Returns why an intent is invalid regardless of the chat's state.
+fn validate(cx: &Context<'_>, intent: &EpochIntent) -> KvResult<Option<String>> {
+    let Some((policy, _)) = read::policy(cx.kv, &intent.policy)? else {
+        return Ok(Some(format!("policy {} was never set here", intent.policy)));
+    };
+    let dealt: Vec<&CustodianId> = intent.leaves.iter().map(|l| &l.custodian).collect();
+    if dealt != policy.structure().leaves() {
+        return Ok(Some("the key split's leaves are not the policy's".into()));
+    }
+    let mut sealed_to = BTreeSet::new();
+    for leaf in &intent.leaves {
+        let Some(sealed) = &leaf.sealed else { continue };
+        if sealed.bytes.len() > SEALED_SHARE_BYTES_MAX {
+            return Ok(Some(format!("the share for {} is too long", leaf.custodian)));
+        }
+        let session = read::session(cx.kv, &sealed.session)?;
+        if !session.is_some_and(|s| s.custodian == leaf.custodian && s.expires_ms > cx.now) {
+            return Ok(Some(format!("the share for {} has no live seal session", leaf.custodian)));
+        }
+        sealed_to.insert(leaf.custodian.clone());
+    }
+    if !policy.satisfied_by(&sealed_to) {
+        return Ok(Some("the sealed shares do not satisfy the policy".into()));
+    }
+    Ok(None)
+}
+
+pub(super) fn acks(cx: &mut Context<'_>, acks: Vec<EpochAck>) -> KvResult<Reply> {
+    if acks.len() > BATCH_ITEMS_MAX {
+        return Ok(Reply::invalid("too many key splits in one command"));
+    }
+    acks.iter().map(|ack| apply_ack(cx, ack)).collect::<KvResult<_>>().map(Reply::Acks)
+}
+
+fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<DealingState> {
+    let Some((epoch, mut row)) = read::epoch_of(cx.kv, &ack.key)? else {
+        let abandoned = is_known(cx, &ack.key)?;
+        return Ok(if abandoned { DealingState::Abandoned } else { DealingState::Unknown });
+    };
+    let (chat_id, key_id) = (ack.key.chat, ack.key.key_id);
+    let before = row.clone();
+    for custodian in &ack.acked {
+        settle(cx, &mut row, custodian, LeafState::Acked, &key_id)?;
+    }
+    for (custodian, outcome) in &ack.lost {
+        settle(cx, &mut row, custodian, (*outcome).into(), &key_id)?;
+    }
+    let (policy, margins) =
+        read::policy(cx.kv, &row.policy)?.ok_or_else(|| missing("policy", &chat_id))?;
+    let tolerance = policy.margin_of(&row.acked());
+    let full = tolerance.is_some_and(|t| t >= usize::from(margins.write_margin));
+    let acceptable = full || (tolerance.is_some() && ack.waited && !margins.require_margin);
+    if row.opened_ms.is_none() && acceptable {
+        row.opened_ms = Some(cx.now);
+        row.under_replicated = !full;
+        open(cx, &ack.key, epoch, !full)?;
+    } else if row.under_replicated && full {
+        row.under_replicated = false;
+        mark_replicated(cx, &ack.key, epoch)?;
+    }
+    if row != before {
+        rows::put(cx.kv, &rows::epoch_key(&chat_id, epoch), &row)?;
+    }
+    Ok(match (row.opened_ms, row.closed_ms) {
+        (None, _) => DealingState::Intent,
+        (Some(_), None) => DealingState::Open { under_replicated: row.under_replicated },
+        (Some(_), Some(_)) => DealingState::Closed,
+    })
+}
+
+fn open(
+    cx: &mut Context<'_>,
+    key: &KeyRef,
+    epoch: EpochNo,
+    under_replicated: bool,
+) -> KvResult<()> {
+    let mut chat = cx.chat(&key.chat)?.ok_or_else(|| missing("row", &key.chat))?;
+    if let Some(open) = chat.open.take() {
+        close_row(cx, key, &open)?;
+    }
+    cx.meta.epochs += 1;
+    if under_replicated {
+        cx.meta.under_replicated += 1;
+        cx.kv.put(&under_replicated_key(key, epoch), &[])?;
+    }
+    let key_id = key.key_id;
+    chat.intent = None;
+    chat.last = Some((epoch, key_id));
+    chat.open = Some(OpenEpoch { epoch, key_id, opened_ms: cx.now, records: 0, under_replicated });
+    cx.put_chat(&key.chat, &chat)?;
+    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))
+}
+
+/// Moves a pending leaf to its final state.
+///
+/// An acknowledgement counts even after the outbox gave up, because the custodian has the share.
+fn settle(
+    cx: &mut Context<'_>,
+    row: &mut EpochRow,
+    custodian: &CustodianId,
+    to: LeafState,
+    key_id: &KeyId,
+) -> KvResult<()> {
+    let Some(leaf) = row.leaves.iter_mut().find(|l| &l.custodian == custodian) else {
+        return Ok(());
+    };
+    match (leaf.state, to) {
+        (LeafState::Pending, _) => {
+            if let Some(session) = leaf.session
+                && !planted("outbox-kept")
+            {
+                cx.kv.delete(&rows::outbox_key(custodian, &session, key_id))?;
+                cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
+            }
+            if to != LeafState::Acked {
+                cx.meta.lost += 1;
+            }
+        }
+        (LeafState::Expired | LeafState::Refused(_), LeafState::Acked)
+            if leaf.session.is_some() => {}
+        _ => return Ok(()),
+    }
+    leaf.state = to;
+    Ok(())
+}
+
+/// Marks a leaf whose seal session expired before its share was delivered.
+pub(super) fn expire_leaf(
+    cx: &mut Context<'_>,
+    key: &KeyRef,
+    custodian: &CustodianId,
+) -> KvResult<()> {
+    let Some((epoch, mut row)) = read::epoch_of(cx.kv, key)? else { return Ok(()) };
+    settle(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
+    rows::put(cx.kv, &rows::epoch_key(&key.chat, epoch), &row)
+}
+
+pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
+    let Some(mut chat) = cx.chat(&key.chat)? else {
+        return Ok(Reply::NotFound);
+    };
+    let Some((epoch, row)) = read::epoch_of(cx.kv, &key)? else {
+        return Ok(if is_known(cx, &key)? { Reply::Done } else { Reply::NotFound });
+    };
+    if chat.intent != Some((epoch, key.key_id)) {
+        return Ok(conflict(&chat, ConflictWhy::AlreadyOpen));
+    }
+    for leaf in &row.leaves {
+        let Some(session) = leaf.session else {
+            continue;
+        };
+        if leaf.state == LeafState::Pending {
+            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &key.key_id))?;
+            cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
+        }
+        // Notify custodians that have not acknowledged too: their share may be in flight.
+        cx.kv.put(&rows::abandoned_key(&leaf.custodian, &key.key_id), &key.chat.0)?;
+    }
+    cx.kv.delete(&rows::epoch_key(&key.chat, epoch))?;
+    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
+    let tombstone = DealingRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
+    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&key.key_id.0]), &tombstone)?;
+    chat.intent = None;
+    cx.put_chat(&key.chat, &chat)?;
+    Ok(Reply::Done)
+}
+
+pub(super) fn abandon_acks(cx: &mut Context<'_>, acks: &[(CustodianId, KeyId)]) -> KvResult<Reply> {
+    if acks.len() > BATCH_ITEMS_MAX {
+        return Ok(Reply::invalid("too many key splits in one command"));
+    }
+    for (custodian, key_id) in acks {
+        cx.kv.delete(&rows::abandoned_key(custodian, key_id))?;
+    }
+    Ok(Reply::Done)
+}
+
+pub(super) fn close(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
+    let Some(mut chat) = cx.chat(&key.chat)? else {
+        return Ok(Reply::NotFound);
+    };
+    if let Some(open) = chat.open.take_if(|open| open.key_id == key.key_id) {
+        close_row(cx, &key, &open)?;
+        cx.put_chat(&key.chat, &chat)?;
+    } else if read::epoch_of(cx.kv, &key)?.is_none_or(|(_, row)| row.closed_ms.is_none()) {
+        return Ok(conflict(&chat, ConflictWhy::NotOpen));
+    }
+    Ok(Reply::Done)
+}
+
+fn close_row(cx: &mut Context<'_>, key: &KeyRef, open: &OpenEpoch) -> KvResult<()> {
+    let epoch_key = rows::epoch_key(&key.chat, open.epoch);
+    let mut row: EpochRow =
+        rows::get(cx.kv, &epoch_key)?.ok_or_else(|| missing("open epoch", &key.chat))?;
+    row.closed_ms = Some(cx.now);
+    rows::put(cx.kv, &epoch_key, &row)
+}
+
+/// Whether this chat ever used the key id, even for an abandoned intent.
+fn is_known(cx: &Context<'_>, key: &KeyRef) -> KvResult<bool> {
+    Ok(read::key_split(cx.kv, &key.key_id)?.is_some_and(|split| split.chat == key.chat))
+}
+
+fn under_replicated_key(key: &KeyRef, epoch: u32) -> Vec<u8> {
+    rows::key(table::UNDER_REPLICATED, &[&key.chat.0, &epoch.to_be_bytes()])
+}
+
+fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
+    cx.meta.under_replicated = cx.meta.under_replicated.saturating_sub(1);
+    cx.kv.delete(&under_replicated_key(key, epoch))?;
+    let Some(mut chat) = cx.chat(&key.chat)? else { return Ok(()) };
+    if let Some(open) = chat.open.as_mut().filter(|o| o.key_id == key.key_id) {
+        open.under_replicated = false;
+        cx.put_chat(&key.chat, &chat)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! A home shard's replicated state machine.
+//!
+//! `apply` is deterministic. It makes every check before its first write, so a command is atomic.
+//! A refusal is a [`Reply`], because the command is committed and every node must answer it in the
+//! same way. `Err` means that the store failed or is damaged.
+//!
+//! *Entry time* is the greater of the previous entry time and the proposing leader's clock, so it
+//! never runs backwards when the leader changes.
+
+mod context;
+mod deletions;
+mod epochs;
+mod members;
+mod messages;
+mod objects;
+mod receipts;
+mod register;
+mod services;
+mod sweep;
+
+use crate::command::{Command, Proposal, Reply, SetPolicy};
+use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
+use crate::read;
+use crate::rows::{self, KvResult, Meta, PolicyRow, table};
+use context::Context;
+use quorate_core::policy::Policy;
+use quorate_core::types::kv::{Kv, Machine, Position};
+use quorate_protocol::peer::SealSession;
+
+/// An X-Wing encapsulation has 1,120 bytes.
+const ENCAPSULATED_BYTES_MAX: usize = 4096;
+/// At this interval of log indexes, any command also deletes some expired rows.
+const SWEEP_EVERY: u64 = 16;
+/// Rows of each kind that such a command deletes.
+const SWEEP_PER_COMMAND: usize = 32;
+/// Rows of each kind that [`Command::Sweep`] deletes.
+const SWEEP_PER_SWEEP: usize = 512;
+
+/// The state machine of one shard. All its state is in the `Kv`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HomeMachine;
+
+impl Machine for HomeMachine {
+    fn apply(&self, kv: &mut dyn Kv, at: Position, command: &[u8]) -> KvResult<Vec<u8>> {
+        let proposal = match Proposal::decode(command) {
+            Ok(proposal) => proposal,
+            Err(e) => return Ok(Reply::invalid(e.to_string()).encode()),
+        };
+        Ok(apply(kv, at, proposal)?.encode())
+    }
+}
+
+/// Applies one decoded proposal.
+pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Reply> {
+    let before = read::meta(kv)?;
+    let now = before.time_ms.max(proposal.now_ms);
+    let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
+    let reply = match proposal.command {
+        Command::SetPolicy(c) => set_policy(&mut cx, c)?,
+        Command::CreateChat(c) => members::create_chat(&mut cx, &c)?,
+        Command::ChatStatement(c) => members::advance(&mut cx, &c)?,
+        Command::UndoStatement(c) => members::undo(&mut cx, &c)?,
+        Command::SealSessions(c) => seal_sessions(&mut cx, c)?,
+        Command::EpochIntent(c) => epochs::intent(&mut cx, c)?,
+        Command::EpochAcks(c) => epochs::acks(&mut cx, c)?,
+        Command::Abandon(c) => epochs::abandon(&mut cx, c)?,
+        Command::AbandonAcks(c) => epochs::abandon_acks(&mut cx, &c)?,
+        Command::CloseEpoch(c) => epochs::close(&mut cx, c)?,
+        Command::WriteMessages(c) => messages::write(&mut cx, c)?,
+        Command::EditMessage(c) => messages::edit(&mut cx, c)?,
+        Command::RecordDeletion(c) => deletions::record(&mut cx, &c)?,
+        Command::Journal(c) => receipts::journal(&mut cx, &c)?,
+        Command::Sweep => {
+            sweep::sweep(&mut cx, SWEEP_PER_SWEEP)?;
+            Reply::Done
+        }
+        Command::Service(c) => services::change(&mut cx, c)?,
+        Command::Upload(c) => objects::step(&mut cx, c)?,
+        Command::Prove(c) => receipts::prove(&mut cx, c)?,
+        Command::Register(c) => register::step(&mut cx, c)?,
+    };
+    if at.index.is_multiple_of(SWEEP_EVERY) {
+        sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;
+    }
+    if cx.meta != before {
+        rows::put(cx.kv, &[table::META], &cx.meta)?;
+    }
+    Ok(reply)
+}
+
+fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {
+    if c.canonical.len() > POLICY_BYTES_MAX {
+        return Ok(Reply::invalid("the policy is too large"));
+    }
+    let policy = match Policy::from_canonical(&c.canonical) {
+        Ok(policy) => policy,
+        Err(e) => return Ok(Reply::invalid(format!("the policy is refused: {e}"))),
+    };
+    let id = policy.id();
+    let row = PolicyRow { canonical: c.canonical, margins: c.margins };
+    rows::put(cx.kv, &rows::key(table::POLICY, &[&id.0]), &row)?;
+    cx.meta.policy = Some(id);
+    Ok(Reply::Done)
+}
+
+fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<Reply> {
+    if sessions.len() > BATCH_ITEMS_MAX {
+        return Ok(Reply::invalid("too many sessions in one command"));
+    }
+    let mut fresh = Vec::new();
+    for session in sessions {
+        if session.encapsulated.len() > ENCAPSULATED_BYTES_MAX {
+            return Ok(Reply::invalid("an encapsulation is too long"));
+        }
+        if session.expires_ms <= cx.now {
+            return Ok(Reply::invalid(format!("{}'s sealing key has expired", session.custodian)));
+        }
+        let key = rows::key(table::SESSION, &[&session.id.0]);
+        match rows::get::<SealSession>(cx.kv, &key)? {
+            Some(there) if there == session => {}
+            Some(_) => return Ok(Reply::invalid("the session id is used for another session")),
+            None => fresh.push((key, session)),
+        }
+    }
+    for (key, session) in fresh {
+        rows::put(cx.kv, &key, &session)?;
+        let time =
+            rows::key(table::SESSION_TIME, &[&session.expires_ms.to_be_bytes(), &session.id.0]);
+        cx.kv.put(&time, &[])?;
+    }
+    Ok(Reply::Done)
+}

@@ -1,0 +1,39 @@
+//! Limits and timeouts of a home.
+
+/// Records that one epoch's key may encrypt, including edits.
+pub const EPOCH_RECORDS_MAX: u32 = 4096;
+/// How long an epoch accepts writes.
+pub const EPOCH_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
+/// How long an idempotency key is remembered, in entry time.
+pub const IDEMPOTENCY_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
+/// How long receipts stay in the journal.
+pub const RECEIPT_MS_MAX: u64 = 90 * 24 * 3600 * 1000;
+/// Records in one `WriteMessages`.
+pub const WRITE_RECORDS_MAX: usize = 1024;
+/// An encrypted record: 1 MiB of content, plus nonce, tag and envelope.
+pub const SEALED_BYTES_MAX: usize = (1 << 20) + 4096;
+/// 64 characters and an internal prefix.
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64 * 4 + 16;
+/// A device id in hex.
+pub const DEVICE_BYTES_MAX: usize = 64;
+/// Statements read at once. A read always returns at least one.
+pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
+/// Items in one batched command, such as `EpochAcks` or `Journal`.
+pub const BATCH_ITEMS_MAX: usize = 1024;
+/// Service credentials of one home, including revoked ones.
+pub const SERVICES_MAX: usize = 1024;
+/// Pending deletion statements of one chat.
+pub const DELETIONS_MAX: u32 = 1024;
+pub const POLICY_BYTES_MAX: usize = 64 << 10;
+/// How long the leader waits for the write margin before it opens an under-replicated epoch.
+pub const MARGIN_WAIT_MS: u64 = 3_000;
+/// How long the leader tries to open an epoch before it abandons it.
+pub const OPENING_MS_MAX: u64 = 10_000;
+/// First delay before a share is sent again. It doubles with each attempt.
+pub const RESEND_MS_MIN: u64 = 250;
+/// How long the leader uses one seal session.
+pub const SESSION_MS_MAX: u64 = 600_000;
+/// How long a custodian's feed may be silent before the custodian counts as unusable.
+pub const FEED_GRACE_MS: u64 = 30_000;
+/// Upper bound for the configured lease time.
+pub const LEASE_MS_MAX: u64 = 600_000;

@@ -1,0 +1,121 @@
+//! Leased keys in locked memory, behind the engine's lease table.
+
+use crate::error::{Result, not_done};
+use crate::shard::Clock;
+use parking_lot::Mutex;
+use quorate_core::crypto::subkeys::Subkeys;
+use quorate_core::types::{ChatId, CustodianId, DataKey};
+use quorate_home::lease::{Grantee, LeaseLimits, LeaseTable, Refused};
+use quorate_net::locked::{LockedKey, LockedSlab};
+use quorate_protocol::peer::{Feed, FreezeScope, KeyRef};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Extra slots for keys that left the table but are still in use.
+const SPARE_SLOTS: usize = 1024;
+
+/// A leased key. Dropping the last clone wipes it.
+#[derive(Clone, Debug)]
+pub struct LeasedKey {
+    key: Arc<LockedKey>,
+    /// This node generated the key, so no custodian released it.
+    pub generated: bool,
+}
+
+impl LeasedKey {
+    /// Derives the subkeys. They are not in locked memory, so drop them soon.
+    pub fn subkeys(&self) -> Subkeys {
+        Subkeys::derive(&self.key.key())
+    }
+}
+
+/// The leases of this node.
+pub struct Leases {
+    slab: Arc<LockedSlab>,
+    table: Mutex<LeaseTable<LeasedKey>>,
+    clock: Clock,
+}
+
+impl Leases {
+    pub fn new(limits: LeaseLimits, clock: Clock) -> std::io::Result<Self> {
+        let slab = LockedSlab::new(limits.max + SPARE_SLOTS)?;
+        if !slab.is_locked() {
+            tracing::warn!(
+                "key memory is not locked: raise RLIMIT_MEMLOCK (`ulimit -l`, LimitMEMLOCK=)"
+            );
+        }
+        Ok(Self { slab, table: Mutex::new(LeaseTable::new(limits)), clock })
+    }
+
+    pub fn is_locked(&self) -> bool {
+        self.slab.is_locked()
+    }
+
+    pub fn get(&self, key: &KeyRef) -> Option<LeasedKey> {
+        let now = self.clock.mono();
+        self.table.lock().get(now, key).map(|(holder, _)| holder.clone())
+    }
+
+    /// Fails with the outer error if locked memory is full, and the inner if the table refuses.
+    pub fn insert(&self, lease: Grantee<DataKey>) -> Result<Result<LeasedKey, Refused>> {
+        let Grantee { key, epoch, policy, releases, asked, holder } = lease;
+        let locked = self.slab.store(holder).ok_or_else(|| not_done("all key slots are in use"))?;
+        let leased = LeasedKey { key: Arc::new(locked), generated: releases.is_empty() };
+        let lease = Grantee { key, epoch, policy, releases, asked, holder: leased.clone() };
+        let inserted = self.table.lock().insert(self.clock.mono(), lease);
+        Ok(inserted.map(|_evicted| leased).map_err(|(refused, _)| refused))
+    }
+
+    pub fn on_feed(&self, custodian: &CustodianId, feed: &Feed) {
+        let gone = self.table.lock().on_feed(self.clock.mono(), custodian, feed);
+        count_dropped("freeze", gone.len());
+    }
+
+    /// Drops expired leases and updates the gauges.
+    pub fn sweep(&self) {
+        let now = self.clock.mono();
+        let mut table = self.table.lock();
+        let gone = table.sweep(now);
+        let (live, oldest) = (table.len(), table.oldest_ms(now));
+        drop(table);
+        count_dropped("age", gone.len());
+        metrics::gauge!("quorate_home_leases_live").set(live as f64);
+        metrics::gauge!("quorate_home_leases_oldest_seconds").set(oldest as f64 / 1000.0);
+    }
+
+    pub fn remove_if(&self, which: impl FnMut(&KeyRef) -> bool) {
+        let gone = self.table.lock().remove_if(which);
+        count_dropped("leadership", gone.len());
+    }
+
+    /// Returns the number of leases, the age of the oldest in milliseconds, and the limits.
+    pub fn metrics(&self) -> (usize, u64, LeaseLimits) {
+        let table = self.table.lock();
+        (table.len(), table.oldest_ms(self.clock.mono()), table.limits())
+    }
+
+    /// Custodians that are live and have not frozen this chat.
+    pub fn usable(&self, chat: &ChatId) -> BTreeSet<CustodianId> {
+        self.table.lock().view().usable(self.clock.mono(), chat)
+    }
+
+    pub fn frozen(&self, custodian: &CustodianId, chat: &ChatId) -> bool {
+        self.table.lock().view().frozen(custodian, chat)
+    }
+
+    /// Whether a custodian's feed arrived within the grace period.
+    pub fn heard(&self, custodian: &CustodianId) -> bool {
+        self.table.lock().view().live(self.clock.mono(), custodian)
+    }
+
+    pub fn freezes(&self, custodian: &CustodianId) -> Vec<FreezeScope> {
+        self.table.lock().view().freezes(custodian)
+    }
+}
+
+fn count_dropped(why: &'static str, count: usize) {
+    if count > 0 {
+        metrics::counter!("quorate_home_leases_dropped_total", "why" => why)
+            .increment(count as u64);
+    }
+}

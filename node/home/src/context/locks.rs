@@ -1,0 +1,32 @@
+//! A bounded map of async mutexes.
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+pub type Lock<V> = Arc<tokio::sync::Mutex<V>>;
+
+/// One mutex for each key. At `MAX` keys, all mutexes that are not in use are dropped.
+pub struct LockMap<K, V, const MAX: usize>(Mutex<HashMap<K, Lock<V>>>);
+
+impl<K, V, const MAX: usize> Default for LockMap<K, V, MAX> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash, V: Default, const MAX: usize> LockMap<K, V, MAX> {
+    pub fn get(&self, key: K) -> Lock<V> {
+        let mut locks = self.0.lock();
+        if locks.len() >= MAX {
+            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        }
+        locks.entry(key).or_default().clone()
+    }
+
+    /// Drops the other entries, even those in use: later callers get a fresh value.
+    pub fn retain(&self, keep: impl Fn(&K) -> bool) {
+        self.0.lock().retain(|key, _| keep(key));
+    }
+}

@@ -1,0 +1,205 @@
+//! What every part of a home node needs: configuration, clocks, shards, custodians and leases.
+//!
+//! The parts form layers. Each dereferences to the one below and does not know those above:
+//!
+//! ```text
+//!  Context ◀─ Access ◀─ DataKeys ◀─ Objects, Parts ◀─ Leader
+//!               ▲
+//!               └─ Events
+//! ```
+
+pub mod leases;
+pub mod locks;
+mod receipts;
+
+use crate::custodians::{AskError, Custodians, Transport};
+use crate::error::{Result, no_quorum, not_done};
+use crate::shard::{Clock, Shard, shard_of, sleep_ms};
+use leases::LeasedKey;
+use leases::Leases;
+use parking_lot::Mutex;
+use quorate_core::policy::{Margins, Policy};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, HomeId, NodeId, PolicyId};
+use quorate_home::lease::{Grantee, LeaseLimits};
+use quorate_home::quorum::NoQuorum;
+use quorate_home::read;
+use quorate_home::rows::Meta;
+use quorate_net::config::ClusterRole;
+use quorate_net::peer::PeerTarget;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest, KeyRef, Receipt, Refusal};
+use receipts::ReceiptQueue;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// How long a request waits for custodians' first feeds before the chat counts as unavailable.
+const FIRST_FEED_MS_MAX: u64 = 2_000;
+const FIRST_FEED_STEP_MS: u64 = 25;
+
+#[derive(Clone, Debug)]
+pub struct HomeConfig {
+    pub deployment: DeploymentId,
+    pub home: HomeId,
+    pub node: NodeId,
+    /// All nodes of this home.
+    pub nodes: Vec<NodeId>,
+    /// The policy for new epochs.
+    pub policy: Policy,
+    /// The policy as the status shows it.
+    pub policy_text: String,
+    pub margins: Margins,
+    pub leases: LeaseLimits,
+    /// How long an opening waits for the write margin.
+    pub thin_wait_ms: u64,
+    /// The directory for chunks of large objects.
+    pub objects_dir: PathBuf,
+}
+
+pub struct Context {
+    pub config: HomeConfig,
+    pub clock: Clock,
+    pub shards: Vec<Shard>,
+    pub transport: Arc<dyn Transport>,
+    pub custodians: Custodians,
+    pub leases: Leases,
+    pub receipts: ReceiptQueue,
+    pub poll_feeds: Notify,
+    pub stop: CancellationToken,
+    policies: Mutex<BTreeMap<PolicyId, Arc<Policy>>>,
+}
+
+impl Context {
+    pub fn new(
+        config: HomeConfig,
+        shards: Vec<Shard>,
+        transport: Arc<dyn Transport>,
+    ) -> std::io::Result<Self> {
+        let clock = Clock::default();
+        Ok(Self {
+            leases: Leases::new(config.leases, clock)?,
+            custodians: Custodians::new(config.deployment, transport.clone(), clock),
+            transport,
+            receipts: ReceiptQueue::default(),
+            poll_feeds: Notify::new(),
+            stop: CancellationToken::new(),
+            policies: Mutex::default(),
+            config,
+            clock,
+            shards,
+        })
+    }
+
+    pub fn shard(&self, chat: &ChatId) -> &Shard {
+        &self.shards[shard_of(chat, self.shard_count()) as usize]
+    }
+
+    pub fn shard_count(&self) -> u32 {
+        u32::try_from(self.shards.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Addresses another node of this home.
+    pub fn peer(&self, node: NodeId) -> PeerTarget {
+        PeerTarget { role: ClusterRole::Home, cluster: self.config.home.to_string(), node }
+    }
+
+    /// Sleeps. Returns false, early, if the node is stopping.
+    pub async fn pause(&self, ms: u64) -> bool {
+        self.stop.run_until_cancelled(sleep_ms(ms)).await.is_some()
+    }
+
+    /// Returns one pending call for each custodian of the policy.
+    pub fn ask_all(
+        &self,
+        request: &CustodianRequest,
+        wait_ms: u64,
+    ) -> Vec<impl Future<Output = (CustodianId, Result<CustodianReply, AskError>)> + Send> {
+        let ask = |id: CustodianId| async move {
+            (id.clone(), self.custodians.ask(&id, request, wait_ms).await)
+        };
+        self.config.policy.custodians().into_iter().map(ask).collect()
+    }
+
+    /// Sums the shards' counters of under-replicated epochs, undelivered shares and lost shares.
+    pub fn totals(&self, warnings: &mut Vec<String>) -> Meta {
+        let mut sum = Meta::default();
+        for shard in &self.shards {
+            match shard.view(read::meta) {
+                Ok(meta) => {
+                    sum.under_replicated += meta.under_replicated;
+                    sum.outbox += meta.outbox;
+                    sum.lost += meta.lost;
+                }
+                Err(e) => warnings.push(format!("shard {} cannot be read: {e}", shard.number)),
+            }
+        }
+        sum
+    }
+
+    /// A parsed policy by id, from memory or from the shard's state.
+    pub fn policy(&self, kv: &dyn KvRead, id: &PolicyId) -> Result<Option<Arc<Policy>>, KvError> {
+        let mut known = self.policies.lock();
+        if let Some(policy) = known.get(id) {
+            return Ok(Some(policy.clone()));
+        }
+        let Some((policy, _)) = read::policy(kv, id)? else {
+            return Ok(None);
+        };
+        let policy = Arc::new(policy);
+        known.insert(*id, policy.clone());
+        Ok(Some(policy))
+    }
+
+    /// Queues a receipt for the journal of each shard that has one of the keys.
+    pub fn record_receipt(&self, keys: &[KeyRef], receipt: &Receipt) {
+        let shards: BTreeSet<u32> = keys.iter().map(|k| self.shard(&k.chat).number).collect();
+        for shard in shards {
+            self.receipts.add(shard, receipt.clone());
+        }
+    }
+
+    /// Checks that enough custodians are live and unfrozen to hold this chat's keys.
+    pub async fn wait_usable(&self, policy: &Policy, chat: &ChatId) -> Result<(), NoQuorum> {
+        let deadline = self.clock.mono() + FIRST_FEED_MS_MAX;
+        loop {
+            if policy.satisfied_by(&self.leases.usable(chat)) {
+                return Ok(());
+            }
+            // Waiting helps only if feeds are missing, as after a start. It cannot end a freeze.
+            let leaves = policy.custodians();
+            let silent = leaves.iter().any(|c| !self.leases.heard(c));
+            let hopeful: BTreeSet<CustodianId> =
+                leaves.iter().filter(|c| !self.leases.frozen(c, chat)).cloned().collect();
+            if !silent || !policy.satisfied_by(&hopeful) || self.clock.mono() >= deadline {
+                return Err(self.why_unavailable(policy, chat));
+            }
+            self.poll_feeds.notify_waiters();
+            sleep_ms(FIRST_FEED_STEP_MS).await;
+        }
+    }
+
+    /// Lists the frozen and silent custodians that make this chat unavailable.
+    pub fn why_unavailable(&self, policy: &Policy, chat: &ChatId) -> NoQuorum {
+        let usable = self.leases.usable(chat);
+        let others = (&policy.custodians() - &usable).into_iter();
+        let (frozen, silent): (BTreeSet<_>, _) = others.partition(|c| self.leases.frozen(c, chat));
+        let refused = frozen.into_iter().map(|c| (c, Refusal::Frozen)).collect();
+        NoQuorum { refused, ..no_quorum(policy, usable, silent) }
+    }
+
+    /// Moves a key into locked memory and leases it. On failure the key is wiped.
+    pub fn lease(&self, lease: Grantee<DataKey>) -> Result<LeasedKey> {
+        let (key, policy) = (lease.key, lease.policy.clone());
+        self.leases.insert(lease)?.map_err(|why| {
+            tracing::info!(key = %key.key_id, "key not leased: {why}");
+            self.why_unavailable(&policy, &key.chat).into()
+        })
+    }
+}
+
+/// Runs file I/O or heavy cryptography outside the async runtime.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(not_done)
+}

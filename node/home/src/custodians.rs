@@ -1,0 +1,344 @@
+//! The client for custodians: finds their leaders, retries, and tracks latency and misbehaviour.
+//!
+//! Every [`CustodianRequest`] is safe to retry: a key id is stored only once, and a repeated release
+//! is logged again under the same request id. So a lost call goes to another node until its deadline.
+
+use crate::shard::{Clock, sleep_ms};
+use futures::future::{BoxFuture, join_all};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
+use quorate_home::quorum::Hint;
+use quorate_net::config::ClusterRole;
+use quorate_net::peer::{CallError, PeerClient, PeerTarget, ServiceId, services};
+use quorate_net::pki::Descriptor;
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement,
+};
+use quorate_protocol::program::StartedRow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest wait for one node before another is asked.
+const ATTEMPT_MS_MAX: u64 = 2_000;
+/// Wait before asking again when no leader is known.
+const NO_LEADER_MS: u64 = 60;
+/// Longest wait a busy custodian may ask for.
+const BUSY_MS_MAX: u64 = 500;
+/// How long a custodian is asked last after it failed.
+const BAD_MS: u64 = 5_000;
+/// How long a custodian is asked last after it sent a false share.
+const LIED_MS: u64 = 600_000;
+/// A custodian counts as unavailable if its leader has been silent for this long.
+const ANSWERS_MS: u64 = 3_500;
+/// How long a sealing key statement is cached.
+const STATEMENT_MS_MAX: u64 = 600_000;
+/// Delay after a failed fetch of a sealing key statement.
+const STATEMENT_RETRY_MS: u64 = 1_000;
+/// Timeout for a sealing key statement.
+const STATEMENT_WAIT_MS: u64 = 1_500;
+
+/// Carries requests to peers. Tests replace [`PeerClient`] with an in-memory transport.
+pub trait Transport: Send + Sync + 'static {
+    /// See [`PeerClient::call`].
+    fn call<'a>(
+        &'a self,
+        to: &'a PeerTarget,
+        service: ServiceId,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, CallError>>;
+    /// Returns the descriptors of the trusted custodians.
+    fn custodians(&self) -> BTreeMap<CustodianId, Arc<Descriptor>>;
+    fn own_descriptor(&self) -> Option<Arc<Descriptor>>;
+    /// See [`PeerClient::learn_address`].
+    fn learn_address(&self, _to: &PeerTarget, _address: &str) -> bool {
+        false
+    }
+    /// Returns the expiry of the last certificate that a peer presented, in Unix milliseconds.
+    fn certificate_ends_ms(&self, _peer: &PeerTarget) -> Option<u64> {
+        None
+    }
+}
+
+impl Transport for PeerClient {
+    fn call<'a>(
+        &'a self,
+        to: &'a PeerTarget,
+        service: ServiceId,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
+        Box::pin(PeerClient::call(self, to, service, body, timeout))
+    }
+    fn custodians(&self) -> BTreeMap<CustodianId, Arc<Descriptor>> {
+        self.trust().custodians()
+    }
+    fn own_descriptor(&self) -> Option<Arc<Descriptor>> {
+        Some(self.trust().own().clone())
+    }
+    fn learn_address(&self, to: &PeerTarget, address: &str) -> bool {
+        PeerClient::learn_address(self, to, address)
+    }
+    fn certificate_ends_ms(&self, peer: &PeerTarget) -> Option<u64> {
+        let ends = self.certificate_ends(peer)?;
+        let since = ends.duration_since(std::time::UNIX_EPOCH).ok()?;
+        u64::try_from(since.as_millis()).ok()
+    }
+}
+
+/// Why a custodian gave no usable answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AskError {
+    #[error("custodian {0} is not known here; import its descriptor with `trust add`")]
+    Unknown(CustodianId),
+    #[error("custodian {custodian} did not answer: {last}")]
+    Unreachable { custodian: CustodianId, last: String },
+    #[error("custodian {custodian} refuses the request: {reason}")]
+    Invalid { custodian: CustodianId, reason: String },
+}
+
+/// What this node has observed of one custodian. Times are on the monotonic clock.
+#[derive(Clone, Default)]
+pub(crate) struct CustodianState {
+    pub leader: Option<NodeId>,
+    /// A leader that another node named, and that the descriptor does not list yet.
+    new: Option<NodeId>,
+    next: usize,
+    /// Smoothed round-trip time.
+    pub latency_ms: Option<f64>,
+    bad_until: u64,
+    /// When it last sent a false share.
+    pub lied_at: Option<u64>,
+    answered_at: Option<u64>,
+    /// Whether each node answered its last request.
+    pub up: BTreeMap<NodeId, bool>,
+    /// The program that each node claims to run.
+    pub programs: BTreeMap<NodeId, StartedRow>,
+    statement: Option<(SealingKeyStatement, u64)>,
+    statement_retry: u64,
+}
+
+/// A client for all custodians that this node trusts.
+pub struct Custodians {
+    deployment: DeploymentId,
+    transport: Arc<dyn Transport>,
+    clock: Clock,
+    states: Mutex<BTreeMap<CustodianId, CustodianState>>,
+}
+
+pub(crate) fn custodian_node(id: &CustodianId, node: NodeId) -> PeerTarget {
+    PeerTarget { role: ClusterRole::Custodian, cluster: id.to_string(), node }
+}
+
+impl Custodians {
+    pub fn new(deployment: DeploymentId, transport: Arc<dyn Transport>, clock: Clock) -> Self {
+        Self { deployment, transport, clock, states: Mutex::default() }
+    }
+
+    pub fn descriptor(&self, id: &CustodianId) -> Result<Arc<Descriptor>, AskError> {
+        self.transport.custodians().remove(id).ok_or_else(|| AskError::Unknown(id.clone()))
+    }
+
+    /// Returns the key that signs a custodian's receipts and acknowledgements.
+    pub fn log_key(&self, id: &CustodianId) -> Option<[u8; 32]> {
+        Some(self.descriptor(id).ok()?.log_key?.0)
+    }
+
+    pub(crate) fn state(&self, id: &CustodianId) -> MappedMutexGuard<'_, CustodianState> {
+        MutexGuard::map(self.states.lock(), |states| states.entry(id.clone()).or_default())
+    }
+
+    /// Returns the hint and the latency in milliseconds by which the collector orders custodians.
+    pub fn hint(&self, id: &CustodianId) -> (Hint, Option<u64>) {
+        if self.descriptor(id).is_err() {
+            return (Hint::Bad, None);
+        }
+        let state = self.state(id);
+        let hint = match (state.bad_until > self.clock.mono(), state.latency_ms) {
+            (true, _) => Hint::Bad,
+            (false, None) => Hint::Unknown,
+            (false, Some(_)) => Hint::Good,
+        };
+        (hint, state.latency_ms.map(|ms| ms.ceil() as u64))
+    }
+
+    /// Checks which followers are up, and asks the leader which programs the nodes run.
+    pub async fn probe(&self, id: &CustodianId, wait_ms: u64) {
+        let Ok(descriptor) = self.descriptor(id) else { return };
+        let leader = self.state(id).leader;
+        let ping = CustodianRequest::Feed { since: 0 };
+        let followers = descriptor.endpoints.keys().filter(|node| Some(**node) != leader);
+        join_all(followers.map(|node| self.attempt(id, *node, &ping, wait_ms))).await;
+        let Some(leader) = leader else { return };
+        let reply = self.attempt(id, leader, &CustodianRequest::Programs, wait_ms).await;
+        if let Ok(CustodianReply::Programs(all)) = reply {
+            self.state(id).programs = all.into_iter().collect();
+        }
+    }
+
+    /// Whether the custodian's leader answered recently. Feed polling keeps this current.
+    pub fn answers(&self, id: &CustodianId) -> bool {
+        let at = self.descriptor(id).ok().and_then(|_| self.state(id).answered_at);
+        at.is_some_and(|at| self.clock.mono().saturating_sub(at) < ANSWERS_MS)
+    }
+
+    /// Reports a custodian that sent a false share, and asks it last for a while.
+    pub fn blame(&self, id: &CustodianId) {
+        tracing::warn!(custodian = %id, "gave a share that does not match its commitment");
+        metrics::counter!("quorate_home_false_shares_total", "custodian" => id.to_string())
+            .increment(1);
+        let now = self.clock.mono();
+        let mut state = self.state(id);
+        state.bad_until = now + LIED_MS;
+        state.lied_at = Some(now);
+    }
+
+    /// Asks a custodian's leader and waits at most `wait_ms`.
+    pub async fn ask(
+        &self,
+        id: &CustodianId,
+        request: &CustodianRequest,
+        wait_ms: u64,
+    ) -> Result<CustodianReply, AskError> {
+        let descriptor = self.descriptor(id)?;
+        let deadline = self.clock.mono() + wait_ms;
+        let nodes: Vec<NodeId> = descriptor.endpoints.keys().copied().collect();
+        let mut last = "it has no endpoints".to_owned();
+        // The loop cannot spin: each turn returns, sleeps or takes a round trip.
+        while !nodes.is_empty() && self.clock.mono() < deadline {
+            let node = pick(&mut self.state(id), &nodes);
+            let left = deadline.saturating_sub(self.clock.mono()).max(1);
+            let sent = self.clock.mono();
+            match self.attempt(id, node, request, left.min(ATTEMPT_MS_MAX)).await {
+                Ok(CustodianReply::NotLeader { leader, address }) => {
+                    last = format!("node {node} does not lead");
+                    let known = leader.filter(|l| {
+                        let learn = |at| self.transport.learn_address(&custodian_node(id, *l), at);
+                        *l != node && (nodes.contains(l) || address.as_deref().is_some_and(learn))
+                    });
+                    self.state(id).new = known.filter(|l| !nodes.contains(l));
+                    self.state(id).leader = known;
+                    if known.is_none() {
+                        self.pause(NO_LEADER_MS, deadline).await;
+                    }
+                }
+                Ok(CustodianReply::Busy { reason, retry_ms }) => {
+                    last = format!("busy: {reason}");
+                    self.pause(retry_ms.min(BUSY_MS_MAX), deadline).await;
+                }
+                Ok(CustodianReply::Unknown { reason }) => {
+                    last = reason;
+                    self.state(id).leader = None;
+                    self.pause(NO_LEADER_MS, deadline).await;
+                }
+                Ok(CustodianReply::Invalid { reason }) => {
+                    return Err(AskError::Invalid { custodian: id.clone(), reason });
+                }
+                Ok(reply) => {
+                    // A long poll says nothing about latency.
+                    let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
+                    self.answered(id, node, (!held).then_some(sent));
+                    return Ok(reply);
+                }
+                Err(reason) => {
+                    last = reason;
+                    self.state(id).leader.take_if(|leader| *leader == node);
+                    self.pause(NO_LEADER_MS / 2, deadline).await;
+                }
+            }
+        }
+        let mut state = self.state(id);
+        state.bad_until = state.bad_until.max(self.clock.mono() + BAD_MS);
+        Err(AskError::Unreachable { custodian: id.clone(), last })
+    }
+
+    /// Sends a request to one node, and records whether the node is up.
+    async fn attempt(
+        &self,
+        id: &CustodianId,
+        node: NodeId,
+        request: &CustodianRequest,
+        wait_ms: u64,
+    ) -> Result<CustodianReply, String> {
+        let (target, body) = (custodian_node(id, node), codec::encode(PROTOCOL_VERSION, request));
+        let wait = Duration::from_millis(wait_ms);
+        let answer = self.transport.call(&target, services::CUSTODIAN, body, wait).await;
+        let up = !matches!(answer, Err(CallError::NotSent(_) | CallError::Unknown(_)));
+        self.state(id).up.insert(node, up);
+        let bytes = answer.map_err(|e| format!("node {node}: {e}"))?;
+        codec::decode("custodian reply", PROTOCOL_VERSION, &bytes)
+            .map_err(|e| format!("node {node}: {e}"))
+    }
+
+    fn answered(&self, id: &CustodianId, node: NodeId, sent: Option<u64>) {
+        let mut state = self.state(id);
+        state.leader = Some(node);
+        state.answered_at = Some(self.clock.mono());
+        if state.lied_at.is_none() {
+            state.bad_until = 0;
+        }
+        let Some(sent) = sent else { return };
+        let elapsed_ms = self.clock.mono().saturating_sub(sent) as f64;
+        state.latency_ms =
+            Some(state.latency_ms.map_or(elapsed_ms, |old| old + (elapsed_ms - old) / 8.0));
+    }
+
+    async fn pause(&self, ms: u64, deadline: u64) {
+        let left = deadline.saturating_sub(self.clock.mono());
+        sleep_ms(ms.min(left).max(1)).await;
+    }
+
+    /// Returns a custodian's verified sealing key. If a refresh fails, an unexpired key is reused.
+    pub async fn sealing_key(&self, id: &CustodianId) -> Result<SealingKeyStatement, AskError> {
+        let log_key = self.descriptor(id)?.log_key.map_or([0; 32], |key| key.0);
+        let now = self.clock.mono();
+        let (cached, retry_at) = {
+            let state = self.state(id);
+            (state.statement.clone(), state.statement_retry)
+        };
+        let cached_or = |last: String| match &cached {
+            Some((statement, _)) if statement.expires_ms > self.clock.wall() => {
+                Ok(statement.clone())
+            }
+            _ => Err(AskError::Unreachable { custodian: id.clone(), last }),
+        };
+        let recent = cached.as_ref().is_some_and(|(statement, at)| {
+            now.saturating_sub(*at) < STATEMENT_MS_MAX && statement.expires_ms > self.clock.wall()
+        });
+        if recent || retry_at > now {
+            return cached_or("the previous request has just failed".into());
+        }
+        let reply = self.ask(id, &CustodianRequest::SealingKey, STATEMENT_WAIT_MS).await;
+        let fresh = match reply {
+            Ok(CustodianReply::SealingKey(statement)) => statement
+                .verify(&self.deployment, id, &log_key, self.clock.wall())
+                .map(|()| statement)
+                .map_err(|e| e.to_string()),
+            Ok(_) => Err("unexpected reply".to_owned()),
+            Err(e) => Err(e.to_string()),
+        };
+        match &fresh {
+            Ok(statement) => {
+                self.state(id).statement = Some((statement.clone(), self.clock.mono()))
+            }
+            Err(_) => self.state(id).statement_retry = self.clock.mono() + STATEMENT_RETRY_MS,
+        }
+        fresh.or_else(cached_or)
+    }
+
+    pub fn forget_sealing_key(&self, id: &CustodianId) {
+        self.state(id).statement = None;
+    }
+}
+
+/// Picks the leader if it is known, and otherwise the nodes in turn.
+fn pick(state: &mut CustodianState, nodes: &[NodeId]) -> NodeId {
+    if let Some(leader) = state.leader
+        && (nodes.contains(&leader) || state.new == Some(leader))
+    {
+        return leader;
+    }
+    state.next = (state.next + 1) % nodes.len();
+    nodes[state.next]
+}

@@ -1,0 +1,274 @@
+//! Collects shares from custodians and combines them. The engine's [`Collector`] picks whom to ask.
+
+use crate::context::{Context, blocking};
+use crate::error::{Result, not_done};
+use crate::shard::sleep_ms;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::Grant;
+use quorate_core::crypto::seal::{
+    Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
+};
+use quorate_core::crypto::subkeys;
+use quorate_core::policy::Policy;
+use quorate_core::sharing;
+use quorate_core::types::{CustodianId, DataKey, EpochNo, KeyId, OrderId, PolicyId, RequestId};
+use quorate_home::quorum::{
+    Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum, Wanted,
+};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, KeyRef, MandateReleaseRequest, OrderReleaseRequest, Reason,
+    ReleaseReply, ReleaseRequest, ShareResult,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// From this many shares on, they are unsealed outside the async runtime.
+const BLOCKING_SHARES_MIN: usize = 8;
+
+/// A key to collect.
+pub struct KeySplit {
+    pub key: KeyRef,
+    pub epoch: EpochNo,
+    pub policy: Arc<Policy>,
+    /// A custodian without a commitment is never asked.
+    pub commitments: BTreeMap<CustodianId, [u8; 32]>,
+    /// The log entry of each custodian's answer. [`gather`] fills it in.
+    pub entries: BTreeMap<CustodianId, u64>,
+    check: [u8; 32],
+}
+
+/// A data key that is not leased. Dropping it wipes it.
+pub struct UnleasedKey {
+    pub epoch: EpochNo,
+    pub data_key: DataKey,
+    /// Custodian and log entry of each share.
+    pub releases: Vec<(CustodianId, u64)>,
+}
+
+impl KeySplit {
+    pub fn load(cx: &Context, key: KeyRef) -> Result<Self> {
+        let shard = cx.shard(&key.chat);
+        let (epoch, row) = shard.epoch_of(&key)?;
+        let policy = shard.view(|kv| cx.policy(kv, &row.policy))?;
+        let policy = policy.ok_or_else(|| not_done("the key's policy is not known here"))?;
+        let commitments = row.leaves.into_iter().map(|l| (l.custodian, l.commitment)).collect();
+        Ok(Self { key, epoch, policy, commitments, entries: BTreeMap::new(), check: row.check })
+    }
+
+    /// Combines the shares and checks the resulting key.
+    pub async fn combine(&self, cx: &Context, quorum: &Quorum) -> Result<UnleasedKey> {
+        let shares: Vec<_> = quorum.shares.iter().map(|(c, s)| (c.clone(), s)).collect();
+        let data_key = sharing::combine(self.policy.structure(), &shares)
+            .map_err(|e| not_done(format!("the shares do not combine: {e}")))?;
+        if !subkeys::key_check_holds(&data_key, &self.check) {
+            let id = self.key.key_id;
+            return Err(not_done(format!("key {id} fails its check: the home's state is damaged")));
+        }
+        // A freeze that arrived meanwhile overrides any grant, order or mandate.
+        cx.wait_usable(&self.policy, &self.key.chat).await?;
+        let releases = shares.iter().filter_map(|(c, _)| Some((c.clone(), *self.entries.get(c)?)));
+        Ok(UnleasedKey { epoch: self.epoch, data_key, releases: releases.collect() })
+    }
+}
+
+/// Generates a key pair for custodians to seal shares to. Keys that are not leased get their own.
+pub fn new_lease_key() -> Arc<RecipientKey> {
+    Arc::new(RecipientKey::generate(&mut rand::rng()))
+}
+
+/// The permission for a release.
+#[derive(Clone)]
+pub enum Authority {
+    Grant(Arc<Grant>, Reason),
+    Order(OrderId),
+    /// A deletion statement's mandate.
+    Mandate(Arc<Envelope>),
+}
+
+impl Authority {
+    /// Returns the hash that sealed shares are bound to.
+    fn hash(&self) -> [u8; 32] {
+        match self {
+            Authority::Grant(grant, _) => grant.hash().0,
+            Authority::Order(id) => id.0,
+            Authority::Mandate(statement) => statement.hash(),
+        }
+    }
+}
+
+struct Collection {
+    cx: Arc<Context>,
+    lease_key: Arc<RecipientKey>,
+    authority: Authority,
+    policies: BTreeMap<KeyId, PolicyId>,
+}
+
+/// Collects the shares of up to [`KEYS_MAX`](quorate_home::quorum::KEYS_MAX) keys.
+pub async fn gather(
+    cx: &Arc<Context>,
+    lease_key: Arc<RecipientKey>,
+    authority: Authority,
+    mut splits: Vec<KeySplit>,
+) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
+    if splits.is_empty() {
+        return Vec::new();
+    }
+    let asked = cx.clock.mono();
+    let want = |d: &KeySplit| Wanted {
+        key: d.key,
+        policy: d.policy.clone(),
+        commitments: d.commitments.clone(),
+    };
+    let wanted = splits.iter().map(want).collect();
+    let policies = splits.iter().map(|d| (d.key.key_id, d.policy.id())).collect();
+    let collection = Arc::new(Collection { lease_key, cx: cx.clone(), authority, policies });
+    let mut collector =
+        Collector::new(asked, CollectorConfig::default(), wanted, hints(cx, &splits));
+    let mut calls = FuturesUnordered::new();
+    loop {
+        for ask in collector.take_asks() {
+            let collection = collection.clone();
+            calls.push(async move { (ask.clone(), collection.ask(ask).await) });
+        }
+        if collector.is_over() {
+            break;
+        }
+        let timeout = collector.next_timeout().unwrap_or(asked);
+        let wait = timeout.saturating_sub(cx.clock.mono());
+        tokio::select! {
+            Some((ask, answer)) = calls.next(), if !calls.is_empty() => match answer {
+                Ok((answers, entry)) => {
+                    let keys: BTreeSet<_> = ask.keys.iter().collect();
+                    for split in splits.iter_mut().filter(|split| keys.contains(&split.key)) {
+                        split.entries.extend(entry.map(|entry| (ask.custodian.clone(), entry)));
+                    }
+                    collector.on_answer(cx.clock.mono(), ask.id, answers);
+                }
+                Err(e) => {
+                    tracing::debug!(custodian = %ask.custodian, "release request failed: {e}");
+                    collector.on_unreachable(cx.clock.mono(), ask.id);
+                }
+            },
+            () = sleep_ms(wait.max(1)) => {
+                collector.on_timeout(cx.clock.mono());
+            }
+        }
+    }
+    if !calls.is_empty() {
+        // Custodians that are no longer needed still log a release, so wait for their receipts.
+        tokio::spawn(async move { while calls.next().await.is_some() {} });
+    }
+    let elapsed_ms = cx.clock.mono().saturating_sub(asked);
+    metrics::histogram!("quorate_home_quorum_seconds").record(elapsed_ms as f64 / 1000.0);
+    for custodian in &collector.liars() {
+        cx.custodians.blame(custodian);
+    }
+    // Only keys beyond the limit have no result.
+    let results = (0..).map(|n| collector.take(n).unwrap_or_else(|| Err(NoQuorum::default())));
+    splits.into_iter().zip(results).collect()
+}
+
+fn hints(cx: &Context, splits: &[KeySplit]) -> BTreeMap<CustodianId, (Hint, Option<u64>)> {
+    let custodians: BTreeSet<CustodianId> =
+        splits.iter().flat_map(|d| d.policy.custodians()).collect();
+    let mut out = BTreeMap::new();
+    for custodian in custodians {
+        let (mut hint, latency) = cx.custodians.hint(&custodian);
+        if splits.iter().all(|d| cx.leases.frozen(&custodian, &d.key.chat)) {
+            hint = Hint::Bad;
+        }
+        out.insert(custodian, (hint, latency));
+    }
+    out
+}
+
+/// A custodian's answer for each key, and the log entry that its receipt names.
+type Release = (Vec<Answer>, Option<u64>);
+
+impl Collection {
+    async fn ask(self: Arc<Self>, ask: Ask) -> Result<Release> {
+        let request = RequestId(rand::random());
+        let config = &self.cx.config;
+        let (home, deployment) = (config.home.clone(), config.deployment);
+        let (node, lease_key) = (config.node, self.lease_key.public());
+        let keys = ask.keys.clone();
+        let body = match &self.authority {
+            Authority::Grant(grant, reason) => CustodianRequest::Release(ReleaseRequest {
+                request,
+                home,
+                node,
+                deployment,
+                lease_key,
+                reason: *reason,
+                keys,
+                grant: grant.compact().to_owned(),
+            }),
+            Authority::Order(order) => CustodianRequest::OrderRelease(OrderReleaseRequest {
+                request,
+                home,
+                node,
+                deployment,
+                lease_key,
+                order: *order,
+                keys,
+            }),
+            Authority::Mandate(statement) => {
+                CustodianRequest::MandateRelease(MandateReleaseRequest {
+                    request,
+                    home,
+                    node,
+                    deployment,
+                    lease_key,
+                    statement: (**statement).clone(),
+                    keys,
+                })
+            }
+        };
+        let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
+        let reply = self.cx.custodians.ask(&ask.custodian, &body, wait).await.map_err(not_done)?;
+        let CustodianReply::Release(reply) = reply else {
+            return Err(not_done("unexpected reply"));
+        };
+        if ask.keys.len() < BLOCKING_SHARES_MIN {
+            return Ok(self.open(&ask, request, reply));
+        }
+        blocking(move || self.open(&ask, request, reply)).await
+    }
+
+    /// Journals the receipt and unseals the shares. Shares without a valid receipt count as false.
+    fn open(&self, ask: &Ask, request: RequestId, reply: ReleaseReply) -> Release {
+        let config = &self.cx.config;
+        let verify = |key| reply.receipt.verify(&config.deployment, &ask.custodian, &request, &key);
+        if !matches!(self.cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(()))) {
+            tracing::warn!(custodian = %ask.custodian, "a release has no valid receipt");
+            return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
+        }
+        self.cx.record_receipt(&ask.keys, &reply.receipt);
+        let info = release_info(&config.deployment, &ask.custodian);
+        let receiver = Receiver::new(&self.lease_key, &reply.encapsulated, &info).ok();
+        let binding = ReleaseBinding {
+            authority: self.authority.hash(),
+            node: config.node,
+            lease_key: self.lease_key.public().hash(),
+        };
+        let answers = ask.keys.iter().zip(reply.shares).map(|(key, share)| match share {
+            ShareResult::Refused(why) => Answer::Refused(why),
+            ShareResult::Share { sealed } => {
+                let policy = self.policies.get(&key.key_id).copied().unwrap_or_default();
+                let place = ShareBinding {
+                    deployment: config.deployment,
+                    custodian: ask.custodian.clone(),
+                    chat: key.chat,
+                    key_id: key.key_id,
+                    policy,
+                };
+                let share =
+                    receiver.as_ref().and_then(|r| r.open(&place, Some(&binding), &sealed).ok());
+                share.map_or(Answer::Garbled, Answer::Share)
+            }
+        });
+        (answers.collect(), Some(reply.receipt.entry))
+    }
+}

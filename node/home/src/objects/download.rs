@@ -1,0 +1,99 @@
+//! Reads objects on the shard's leader.
+
+use crate::access::AuthorizedCaller;
+use crate::error::{Result, not_found};
+use crate::objects::about::{self, Description};
+use crate::objects::holders::{self, ChunkCheck};
+use crate::objects::{Objects, damaged, no_object};
+use crate::shard::Shard;
+use bytes::Bytes;
+use quorate_core::crypto::blob::{BlobError, BlobKey, Manifest};
+use quorate_core::types::{BlobId, ChatId};
+use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
+use quorate_home::read;
+use quorate_protocol::api::objects::{Object, ObjectList};
+use quorate_protocol::peer::Reason;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Returns an object's metadata with its decrypted description.
+pub async fn describe(
+    cx: &Arc<Objects>,
+    who: &AuthorizedCaller,
+    of: &ObjectRef,
+    row: ObjectRow,
+) -> Result<Object> {
+    let key = about::fetch_key(cx, who, of, &row.head, Reason::Read).await?;
+    to_api(of, &row, Some(key))
+}
+
+fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Object> {
+    let head = &row.head;
+    let about = key.map(|key| Description::open(&key, of, &head.about));
+    let about = about.transpose().map_err(|e| damaged(of, &e))?;
+    let opened = about.is_some();
+    let about = about.unwrap_or_default();
+    Ok(Object {
+        id: of.blob.to_string(),
+        length: head.layout.length(),
+        chunk_bytes: head.layout.chunk_bytes(),
+        device: head.device.clone(),
+        epoch: head.epoch,
+        at_ms: row.at_ms,
+        opened,
+        name: about.name,
+        media_type: about.media_type,
+    })
+}
+
+/// Lists objects in order of id. An object has a description only if its key can be obtained.
+pub async fn list(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    who: &AuthorizedCaller,
+    chat: &ChatId,
+    after: Option<BlobId>,
+    limit: usize,
+) -> Result<ObjectList> {
+    let rows = shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
+    let epochs = rows.iter().map(|(_, row)| (row.head.key_id, row.head.epoch)).collect();
+    let leases = BTreeMap::from_iter(cx.keys(*chat, epochs, who).await);
+    let next = rows.last().filter(|_| rows.len() == limit).map(|(blob, _)| blob.to_string());
+    let objects = rows.iter().map(|(blob, row)| {
+        let of = ObjectRef { chat: *chat, blob: *blob };
+        let lease = leases.get(&row.head.key_id).and_then(|lease| lease.as_ref().ok());
+        to_api(&of, row, lease.map(|l| about::unwrap_key(cx, &of, &row.head, l)).transpose()?)
+    });
+    Ok(ObjectList { objects: objects.collect::<Result<_>>()?, next })
+}
+
+/// Decrypts one chunk. A missing or damaged local copy is repaired from another node.
+pub async fn chunk(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    who: &AuthorizedCaller,
+    (of, index): (ObjectRef, u32),
+) -> Result<Bytes> {
+    let _permit = cx.permits.acquire().await;
+    let found = shard.view(|kv| Ok(read::object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
+    let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
+    let key = about::fetch_key(cx, who, &of, &row.head, Reason::Read).await?;
+    let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;
+    let Some(tag) = manifest.tag(index) else {
+        return Err(not_found(format!("chunk {index} of object {}", of.blob)));
+    };
+    let chunk = ChunkRef { of, index, tag };
+    let open: ChunkCheck<Bytes> = Arc::new(move |sealed| {
+        let opened = manifest.open_chunk(&key, &of.blob, index, sealed);
+        // The plaintext goes to the client, so it is moved out instead of wiped.
+        Some(Bytes::from(std::mem::take(&mut *opened.ok()?)))
+    });
+    metrics::counter!("quorate_home_chunks_read_total").increment(1);
+    if let Some(plain) = holders::read_local(cx, chunk, &open).await {
+        return Ok(plain);
+    }
+    let found = holders::fetch(cx, shard, chunk, &open).await?;
+    let (plain, sealed) = found.ok_or_else(|| damaged(&of, &BlobError::Chunk { index }))?;
+    super::repair::restore(cx, chunk, sealed, "read").await;
+    Ok(plain)
+}

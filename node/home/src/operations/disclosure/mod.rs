@@ -1,0 +1,218 @@
+//! Executes disclosure orders: decrypts the records in scope and seals them to the recipient.
+//!
+//! ```text
+//!  records in the order's dates ─▶ their epochs ─▶ custodians (each decides alone)
+//!     manifest, sealed records ◀─ opened, sealed to the recipient ◀─┘ or nothing at all
+//! ```
+//!
+//! Data keys are neither disclosed nor leased. Each custodian checks the order's chats, dates and
+//! approval itself. From chats that an order does not name, only its accounts' records are disclosed.
+
+mod keys;
+mod objects;
+pub mod register;
+mod scope;
+
+use crate::context::{Context, blocking};
+use crate::error::{Result, invalid, unavailable};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::shard::Shard;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keys::{OrderKeys, list_opened, obtain_keys};
+use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
+use quorate_core::crypto::message;
+use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::crypto::subkeys::Subkeys;
+use quorate_core::types::{ChatId, KeyId, MessageId, WallMs};
+use quorate_home::read;
+use quorate_home::rows::RecordRow;
+use quorate_http::home_api::HomeError;
+use quorate_log::HexBytes;
+use quorate_protocol::api::Content;
+use quorate_protocol::api::disclosure::{
+    Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
+    PART_RECORDS_MAX, Part,
+};
+use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Records read from the store at a time.
+const STEP: usize = 256;
+
+/// The candidate records for one part.
+struct ScannedRecords {
+    /// Whether the chat exists.
+    held: bool,
+    next: Option<MessageId>,
+    records: Vec<(MessageId, RecordRow)>,
+    /// The epoch that is being written.
+    open: Option<KeyId>,
+}
+
+/// Returns when the record's current content was written.
+fn written_ms(row: &RecordRow) -> WallMs {
+    row.edited_ms.unwrap_or(row.sent_ms)
+}
+
+/// Builds one unsigned part of an order's result. It needs no grant: the custodians check the order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DiscloseRecords(pub ExecuteOrder);
+
+impl LeaderOperation for DiscloseRecords {
+    type Reply = Part;
+    fn shard(&self) -> ShardRef {
+        self.0.chat.map_or(ShardRef::Shard(0), ShardRef::Chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (request, shard) = (self.0, &leader.shard);
+        let part = match (request.chat, &request.objects) {
+            (Some(chat), None) => part(leader, shard, &request, chat).await?,
+            (Some(chat), Some(of)) => {
+                objects::disclose(&leader.objects, shard, &request, chat, of).await?
+            }
+            (None, _) => listing(leader, &request).await?,
+        };
+        Ok((leader.index, part))
+    }
+}
+
+async fn part(
+    cx: &Arc<Context>,
+    shard: &Shard,
+    request: &ExecuteOrder,
+    chat: ChatId,
+) -> Result<Part> {
+    let scope = resolve_scope(cx, request, &chat).await?;
+    let from = request.from;
+    let scanned = scan(shard, &chat, from, &scope)?;
+    let under = scanned.records.iter().map(|(_, r)| (r.key_id, r.epoch));
+    let (opened, withheld) = obtain_keys(cx, scope.id, chat, scanned.open, under.collect()).await?;
+    let place = scope.binding(cx, chat, from);
+    let manifest = Manifest {
+        deployment: place.deployment,
+        home: place.home.clone(),
+        order: scope.id,
+        chat,
+        records_of: scope.records_of(),
+        held: scanned.held,
+        from,
+        next: scanned.next,
+        made_ms: scope.made_ms,
+        encapsulated: HexBytes([0; 32]),
+        opened: list_opened(&opened),
+        withheld,
+        records: Vec::new(),
+    };
+    let (id, count) = (scope.id, scanned.records.len());
+    let work = move || seal_part(place, manifest, scanned.records, opened, &scope.recipient);
+    let part = blocking(work).await.map_err(unavailable)??;
+    tracing::warn!(order = %id, looked_at = count, records = part.records.len(), "records were disclosed under an order");
+    Ok(part)
+}
+
+/// Builds the part that lists the chats of the order's accounts.
+async fn listing(cx: &Context, request: &ExecuteOrder) -> Result<Part> {
+    let OrderScope { id, order, made_ms, .. } = in_force(cx, request)?;
+    if order.scope.accounts.is_empty() {
+        return Err(invalid(format!("order {id} names no account; name one of its chats")));
+    }
+    let Accounts { chats, told, .. } = resolve_accounts(cx, &id, &order).await?;
+    let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
+    let listing = Listing { deployment, home, order: id, made_ms, chats, told };
+    let manifest = serde_json::to_string(&listing).map_err(unavailable)?;
+    Ok(Part { manifest, encapsulated: String::new(), records: Vec::new() })
+}
+
+/// The records in scope from `from` on, as many as one part holds.
+fn scan(
+    shard: &Shard,
+    chat: &ChatId,
+    from: MessageId,
+    scope: &OrderScope,
+) -> Result<ScannedRecords> {
+    shard.view(|kv| {
+        let row = read::chat(kv, chat)?;
+        let end = row.as_ref().map_or(0, |r| r.next);
+        let mut out = ScannedRecords {
+            held: row.is_some(),
+            next: None,
+            records: Vec::new(),
+            open: row.and_then(|r| r.last).map(|(_, key)| key),
+        };
+        let (mut at, mut looked_at, mut bytes) = (from, 0, 0);
+        while at < end {
+            let more = read::page(kv, chat, at, STEP)?;
+            if more.is_empty() {
+                return Ok(out);
+            }
+            for (id, record) in more {
+                let full = out.records.len() >= PART_RECORDS_MAX || bytes >= PART_BYTES_MAX;
+                if full || looked_at >= PART_LOOKED_AT_MAX {
+                    out.next = Some(id);
+                    return Ok(out);
+                }
+                looked_at += 1;
+                at = id.saturating_add(1);
+                if scope.contains(&record.device, written_ms(&record)) {
+                    bytes += record.sealed.len();
+                    out.records.push((id, record));
+                }
+            }
+        }
+        Ok(out)
+    })
+}
+
+/// Decrypts the records whose keys were obtained, and seals them to the recipient.
+fn seal_part(
+    place: PartBinding,
+    mut manifest: Manifest,
+    records: Vec<(MessageId, RecordRow)>,
+    opened: OrderKeys,
+    recipient: &RecipientPublic,
+) -> Result<Part> {
+    let mut rng = rand::rng();
+    let (sender, encapsulated) =
+        PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
+    let subkeys: BTreeMap<&KeyId, Subkeys> =
+        opened.iter().map(|(id, o)| (id, Subkeys::derive(&o.data_key))).collect();
+    let mut sealed_records = Vec::new();
+    for (id, row) in records {
+        let Some(keys) = subkeys.get(&row.key_id) else {
+            continue;
+        };
+        let at = row.binding(place.deployment, place.chat, id);
+        let corrupt = |detail| HomeError::Corrupt { chat: place.chat, message: id, detail };
+        let plain = message::open(keys, &at, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
+        let content: Content =
+            serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
+        let written_ms = written_ms(&row);
+        let record = Disclosed {
+            chat: place.chat,
+            message: id,
+            revision: row.revision,
+            sent_ms: row.sent_ms,
+            edited_ms: row.edited_ms,
+            device: row.device,
+            content,
+        };
+        let record = serde_json::to_vec(&record).map_err(|e| corrupt(e.to_string()))?;
+        let record = zeroize::Zeroizing::new(record);
+        let sealed = sender.seal(id, row.revision, rand::random(), &record);
+        manifest.records.push(Listed {
+            message: id,
+            revision: row.revision,
+            epoch: row.epoch,
+            written_ms,
+            sealed: HexBytes(hash(&sealed)),
+            bytes: Some(record.len() as u64),
+        });
+        sealed_records.push(STANDARD.encode(sealed));
+    }
+    manifest.encapsulated = HexBytes(hash(&encapsulated));
+    let manifest = serde_json::to_string(&manifest).map_err(unavailable)?;
+    Ok(Part { manifest, encapsulated: STANDARD.encode(encapsulated), records: sealed_records })
+}

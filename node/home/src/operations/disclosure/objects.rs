@@ -1,0 +1,187 @@
+//! Large objects under a disclosure order.
+//!
+//! The recipient gets each object's own key, which opens nothing else, and its encrypted chunks.
+
+use crate::context::blocking;
+use crate::error::{Result, unavailable};
+use crate::objects::about::{self, Description};
+use crate::objects::{Objects, damaged, holders, no_object};
+use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys};
+use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope};
+use crate::shard::Shard;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorate_core::crypto::blob::{self, Manifest};
+use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
+use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::crypto::subkeys::Subkeys;
+use quorate_core::types::{BlobId, ChatId, KeyId};
+use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
+use quorate_home::read;
+use quorate_log::HexBytes;
+use quorate_protocol::api::disclosure::objects::{
+    DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, PART_OBJECTS_MAX,
+};
+use quorate_protocol::api::disclosure::{ExecuteOrder, PART_BYTES_MAX, Part};
+use quorate_protocol::api::keys::SecretText;
+use std::sync::Arc;
+
+/// An object in scope, with its sealed list of chunks.
+type ObjectInScope = (BlobId, ObjectRow, Vec<u8>);
+
+/// Builds a part with either the keys of a chat's objects or one chunk.
+pub async fn disclose(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    request: &ExecuteOrder,
+    chat: ChatId,
+    of: &ObjectsOf,
+) -> Result<Part> {
+    match *of {
+        ObjectsOf::After(after) => {
+            let scope = resolve_scope(cx, request, &chat).await?;
+            part(cx, shard, scope, chat, after).await
+        }
+        ObjectsOf::Chunk { object, index } => {
+            in_force(cx, request)?;
+            chunk(cx, shard, ObjectRef { chat, blob: object }, index).await
+        }
+    }
+}
+
+async fn part(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    scope: OrderScope,
+    chat: ChatId,
+    after: Option<BlobId>,
+) -> Result<Part> {
+    let (found, open, next) = scan(shard, &scope, &chat, after)?;
+    let under = found.iter().map(|(_, r, _)| (r.head.key_id, r.head.epoch));
+    let (opened, withheld) = obtain_keys(cx, scope.id, chat, open, under.collect()).await?;
+    let place = scope.binding(cx, chat, 0);
+    let manifest = ObjectsManifest {
+        deployment: place.deployment,
+        home: place.home.clone(),
+        order: scope.id,
+        chat,
+        records_of: scope.records_of(),
+        after,
+        next,
+        made_ms: scope.made_ms,
+        encapsulated: HexBytes([0; 32]),
+        opened: list_opened(&opened),
+        withheld,
+        objects: Vec::new(),
+    };
+    let id = scope.id;
+    let sealed = blocking(move || seal(place, manifest, found, &opened, &scope.recipient));
+    let part = sealed.await??;
+    tracing::warn!(order = %id, objects = part.records.len(), "large objects were disclosed under an order");
+    Ok(part)
+}
+
+/// Returns one part's objects, the key id of the chat's newest epoch, and the next part's cursor.
+fn scan(
+    shard: &Shard,
+    scope: &OrderScope,
+    chat: &ChatId,
+    after: Option<BlobId>,
+) -> Result<(Vec<ObjectInScope>, Option<KeyId>, Option<BlobId>)> {
+    shard.view(|kv| {
+        let last = read::chat(kv, chat)?.and_then(|row| row.last);
+        let open = last.map(|(_, key)| key);
+        let rows = read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
+        let full = rows.len() == PART_OBJECTS_MAX;
+        let mut next = rows.last().map(|(blob, _)| *blob).filter(|_| full);
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (blob, row) in rows {
+            if !scope.contains(&row.head.device, row.at_ms) {
+                continue;
+            }
+            let of = ObjectRef { chat: *chat, blob };
+            let manifest = read::manifest(kv, &of)?.unwrap_or_default();
+            bytes += manifest.len();
+            found.push((blob, row, manifest));
+            if bytes >= PART_BYTES_MAX {
+                next = Some(blob);
+                break;
+            }
+        }
+        Ok((found, open, next))
+    })
+}
+
+/// Seals the keys of the objects whose epochs were opened to the recipient.
+fn seal(
+    place: PartBinding,
+    mut manifest: ObjectsManifest,
+    found: Vec<ObjectInScope>,
+    opened: &OrderKeys,
+    recipient: &RecipientPublic,
+) -> Result<Part> {
+    let mut rng = rand::rng();
+    let (sender, encapsulated) =
+        PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
+    let mut records = Vec::new();
+    for (blob, row, chunks) in found {
+        let head = &row.head;
+        let Some(epoch) = opened.get(&head.key_id) else {
+            continue;
+        };
+        let of = ObjectRef { chat: place.chat, blob };
+        let binding = about::binding(place.deployment, &of, head.key_id);
+        let broken = |e| damaged(&of, &e);
+        let subkeys = Subkeys::derive(&epoch.data_key);
+        let key = blob::unwrap_key(&subkeys, &binding, &head.wrapped_key).map_err(broken)?;
+        // Detect damage here, not at the recipient.
+        Manifest::open(&key, &blob, &chunks).map_err(broken)?;
+        let about = Description::open(&key, &of, &head.about).map_err(broken)?;
+        let value = DisclosedObject {
+            chat: place.chat,
+            object: blob,
+            at_ms: row.at_ms,
+            device: head.device.clone(),
+            name: about.name,
+            media_type: about.media_type,
+            key: SecretText(hex::encode(key.0.expose())),
+            manifest: STANDARD.encode(&chunks),
+        };
+        let value = serde_json::to_vec(&value).map(zeroize::Zeroizing::new);
+        let value = value.map_err(unavailable)?;
+        let sealed = sender.seal_object(&blob, rand::random(), &value);
+        manifest.objects.push(ListedObject {
+            object: blob,
+            epoch: head.epoch,
+            at_ms: row.at_ms,
+            length: head.layout.length(),
+            chunk_bytes: head.layout.chunk_bytes(),
+            sealed: HexBytes(hash(&sealed)),
+        });
+        records.push(STANDARD.encode(sealed));
+    }
+    manifest.encapsulated = HexBytes(hash(&encapsulated));
+    let manifest = serde_json::to_string(&manifest).map_err(unavailable)?;
+    Ok(Part { manifest, encapsulated: STANDARD.encode(encapsulated), records })
+}
+
+/// Returns an encrypted chunk. No scope check is needed, since operators can read the file anyway.
+async fn chunk(cx: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
+    let tag = shard.view(|kv| match read::object(kv, &of)? {
+        Some(_) => read::tag(kv, &of, index),
+        None => Ok(None),
+    })?;
+    let tag = tag.ok_or_else(|| no_object(&of))?;
+    let chunk = ChunkRef { of, index, tag };
+    let right: holders::ChunkCheck<Vec<u8>> =
+        Arc::new(move |sealed| (blob::chunk_tag(sealed) == Some(tag)).then(|| sealed.to_vec()));
+    let sealed = match holders::read_local(cx, chunk, &right).await {
+        Some(sealed) => sealed,
+        None => {
+            let found = holders::fetch(cx, shard, chunk, &right).await.map_err(unavailable)?;
+            found.ok_or_else(|| damaged(&of, &blob::BlobError::Chunk { index }))?.0
+        }
+    };
+    let records = vec![STANDARD.encode(sealed)];
+    Ok(Part { manifest: String::new(), encapsulated: String::new(), records })
+}

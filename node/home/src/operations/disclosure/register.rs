@@ -1,0 +1,133 @@
+//! The register of metadata disclosures. Shard 0 stores it, and every custodian logs its hashes.
+
+use crate::context::Context;
+use crate::error::{Result, invalid, not_done, rejected};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::shard::Shard;
+use futures::future::join_all;
+use quorate_core::types::CustodianId;
+use quorate_home::Command;
+use quorate_home::command::{RegisterStep, Reply};
+use quorate_home::register::{disclosure_head, disclosures, register_seen, register_tip};
+use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, DisclosureHead, DisclosureRequest, DisclosureSeen,
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Retry interval for custodians that lack an entry.
+const SYNC_EVERY_MS: u64 = 10_000;
+/// Timeout for one custodian's answer.
+const SYNC_MS_MAX: u64 = 3_000;
+/// Entries sent to one custodian in one round.
+const ENTRIES_PER_ROUND_MAX: usize = 256;
+
+/// Adds an entry and sends it to the custodians.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EnterDisclosure(pub SignedDisclosure);
+
+impl LeaderOperation for EnterDisclosure {
+    type Reply = ();
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(0)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let command = Command::Register(RegisterStep::Enter(self.0));
+        let (index, reply) = leader.shard.propose(command).await?;
+        match reply {
+            Reply::Chained { .. } => {}
+            Reply::Invalid { reason } => return Err(invalid(reason)),
+            other => return Err(rejected("disclosure", other)),
+        }
+        sync_all(leader, &leader.shard).await;
+        Ok((index, ()))
+    }
+}
+
+/// Lists the entries after this number.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListDisclosures(pub u64);
+
+impl LeaderOperation for ListDisclosures {
+    type Reply = RegisterPage;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(0)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let page = leader.shard.view(|kv| {
+            let (number, hash) = register_tip(kv)?;
+            let (disclosures, seen) = (disclosures(kv, self.0)?, register_seen(kv)?);
+            Ok(RegisterPage { number, hash, disclosures, seen })
+        })?;
+        Ok((leader.index, page))
+    }
+}
+
+/// Sends missing entries to custodians until the node stops.
+pub async fn run(cx: Arc<Context>) {
+    loop {
+        if let Some(shard) = cx.shards.first().filter(|s| s.leading().here) {
+            sync_all(&cx, shard).await;
+        }
+        if !cx.pause(SYNC_EVERY_MS).await {
+            return;
+        }
+    }
+}
+
+async fn sync_all(cx: &Context, shard: &Shard) {
+    let state = shard.view(|kv| Ok((register_tip(kv)?.0, register_seen(kv)?)));
+    let Ok((number, seen)) = state else { return };
+    let all = cx.transport.custodians().into_keys();
+    let lacking = all.filter(|c| seen.get(c).map_or(0, |s| s.number) < number);
+    let told = lacking.map(|c| async move {
+        if let Err(why) = sync_one(cx, shard, &c, number).await {
+            tracing::warn!(custodian = %c, "could not send the register of metadata disclosures: {why}");
+        }
+    });
+    join_all(told).await;
+}
+
+/// Sends entries one by one, because each must extend the custodian's newest.
+async fn sync_one(cx: &Context, shard: &Shard, custodian: &CustodianId, newest: u64) -> Result<()> {
+    let mut seen = ask(cx, custodian, None).await?;
+    for _ in 0..ENTRIES_PER_ROUND_MAX {
+        let have = seen.map_or(0, |s| s.number);
+        if have >= newest {
+            break;
+        }
+        let head = shard.view(|kv| disclosure_head(kv, have + 1))?;
+        let now = ask(cx, custodian, head).await?;
+        if now.map_or(0, |s| s.number) <= have {
+            return Err(not_done(format!("its entry {have} differs: the register was changed")));
+        }
+        seen = now;
+    }
+    let (number, hash) = shard.view(register_tip)?;
+    let same = |s: &DisclosureSeen| s.number < number || (s.number, s.hash) == (number, hash.0);
+    if !seen.iter().all(same) {
+        return Err(not_done("it has entries that this home lacks: the register was changed"));
+    }
+    if let Some(seen) = seen {
+        shard.propose(Command::Register(RegisterStep::Witnessed(custodian.clone(), seen))).await?;
+    }
+    Ok(())
+}
+
+async fn ask(
+    cx: &Context,
+    custodian: &CustodianId,
+    head: Option<DisclosureHead>,
+) -> Result<Option<DisclosureSeen>> {
+    let request = CustodianRequest::Disclosure(DisclosureRequest {
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
+        head,
+    });
+    match cx.custodians.ask(custodian, &request, SYNC_MS_MAX).await.map_err(not_done)? {
+        CustodianReply::Disclosure(seen) => Ok(seen),
+        _ => Err(not_done("unexpected reply")),
+    }
+}

@@ -1,0 +1,135 @@
+//! Determines which chats, devices and dates a disclosure order covers.
+//!
+//! Custodians resolve an order's accounts from their own membership records, and release keys by
+//! those. So an extra chat in an answer opens nothing, and a missing chat is their responsibility.
+
+use crate::context::Context;
+use crate::error::{Result, invalid};
+use crate::operations::disclosure::keys::too_few_releases;
+use futures::future::join_all;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::orders::Order;
+use quorate_core::crypto::disclosure::PartBinding;
+use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::types::{ChatId, CustodianId, MessageId, OrderId, WallMs};
+use quorate_home::quorum::NoQuorum;
+use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, OrderAccountsRequest, OrderTold, Refusal,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Timeout for custodians' answers.
+const ORDER_MS_MAX: u64 = 4_000;
+
+/// The chats and devices of an order's accounts.
+pub struct Accounts {
+    /// Chats that at least one custodian releases under the order.
+    pub chats: BTreeSet<ChatId>,
+    /// Devices that a quorum confirms, in the form used by records.
+    pub devices: BTreeSet<String>,
+    /// The custodians that answered.
+    pub told: BTreeSet<CustodianId>,
+}
+
+/// Asks every custodian about an order's accounts. Fails unless a quorum has approved the order.
+pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Result<Accounts> {
+    let request = CustodianRequest::OrderAccounts(OrderAccountsRequest {
+        home: cx.config.home.clone(),
+        deployment: cx.config.deployment,
+        order: *id,
+    });
+    let policy = &cx.config.policy;
+    let (mut told, mut refused) = (BTreeMap::<CustodianId, OrderTold>::new(), Vec::new());
+    let mut unreachable = BTreeSet::new();
+    for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
+        match value {
+            Ok(CustodianReply::OrderAccounts(Some(value))) => drop(told.insert(custodian, value)),
+            Ok(CustodianReply::OrderAccounts(None)) => refused.push((custodian, Refusal::Order)),
+            Ok(_) => drop(unreachable.insert(custodian)),
+            Err(e) => {
+                tracing::debug!(%custodian, "could not resolve an order's accounts: {e}");
+                unreachable.insert(custodian);
+            }
+        }
+    }
+    let answered: BTreeSet<CustodianId> = told.keys().cloned().collect();
+    if !policy.satisfied_by(&answered) {
+        let none = NoQuorum { answered, refused, unreachable, ..NoQuorum::default() };
+        return Err(too_few_releases(id, policy, &none));
+    }
+    let devices: BTreeSet<_> = told.values().flat_map(|t| &t.devices).copied().collect();
+    let believed = devices.into_iter().filter(|device| {
+        let say = told.iter().filter(|(_, t)| t.devices.contains(device));
+        policy.satisfied_by(&say.map(|(c, _)| c.clone()).collect())
+    });
+    let devices = believed.map(|d| d.to_string()).collect();
+    let found: BTreeSet<ChatId> = told.values().flat_map(|t| &t.chats).copied().collect();
+    let chats: BTreeSet<_> = found.difference(&order.scope.chats).copied().collect();
+    // Each custodian has a limit, so more chats than this mean a dishonest answer.
+    let most = policy.custodians().len() * quorate_custody::ORDER_CHATS_MAX;
+    if chats.len() > most {
+        return Err(invalid(format!(
+            "order {id} covers {} chats; the limit is {most}",
+            chats.len()
+        )));
+    }
+    Ok(Accounts { chats, devices, told: answered })
+}
+
+/// An order in force, and its scope within one chat.
+pub struct OrderScope {
+    pub id: OrderId,
+    pub order: Order,
+    pub recipient: RecipientPublic,
+    pub made_ms: WallMs,
+    /// Limits the scope to these writers. `None` if the order names the whole chat.
+    pub devices: Option<BTreeSet<String>>,
+}
+
+impl OrderScope {
+    pub fn records_of(&self) -> RecordsOf {
+        if self.devices.is_some() { RecordsOf::Accounts } else { RecordsOf::Everybody }
+    }
+
+    pub fn binding(&self, cx: &Context, chat: ChatId, from: MessageId) -> PartBinding {
+        let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
+        PartBinding { deployment, home, order: self.id, chat, from }
+    }
+
+    pub fn contains(&self, device: &str, written_ms: WallMs) -> bool {
+        let theirs = self.devices.as_ref().is_none_or(|d| d.contains(device));
+        theirs && (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
+    }
+}
+
+/// Returns the order's scope within a chat, or fails if it does not cover the chat.
+pub async fn resolve_scope(
+    cx: &Context,
+    request: &ExecuteOrder,
+    chat: &ChatId,
+) -> Result<OrderScope> {
+    let scope = in_force(cx, request)?;
+    let OrderScope { id, order, .. } = &scope;
+    if order.scope.chats.contains(chat) {
+        return Ok(scope);
+    }
+    if !order.scope.accounts.is_empty() {
+        let accounts = resolve_accounts(cx, id, order).await?;
+        if accounts.chats.contains(chat) {
+            return Ok(OrderScope { devices: Some(accounts.devices), ..scope });
+        }
+    }
+    Err(invalid(format!("order {id} does not name chat {chat} or any of its known members")))
+}
+
+/// Parses an order and checks that it has not expired.
+pub fn in_force(cx: &Context, request: &ExecuteOrder) -> Result<OrderScope> {
+    let statement = Envelope::from(&request.statement);
+    let (id, order, recipient) = read_order(&statement, &cx.config.deployment).map_err(invalid)?;
+    let made_ms = cx.clock.wall();
+    if made_ms >= order.expires_ms {
+        return Err(invalid(format!("order {id} has expired")));
+    }
+    Ok(OrderScope { id, order, recipient, made_ms, devices: None })
+}
