@@ -26,8 +26,11 @@ pub(crate) fn create(
 ) -> Result<(), Failure> {
     let (owner, public, seed) = (owner.to_owned(), hex::encode(public), hex::encode(seed.expose()));
     let text = serde_json::to_vec_pretty(&KeyFile { owner, public, seed: SecretText(seed) });
-    let text = text.map_err(|e| Failure::usage(e.to_string(), "report it"))?;
-    private_file::create(path, &Zeroizing::new(text), "write the key to")
+    private_file::create(
+        path,
+        &Zeroizing::new(text.map_err(Failure::internal)?),
+        "write the key to",
+    )
 }
 
 /// Reads a key of `owner`. `make` turns the seed into the key and its public half.
@@ -39,12 +42,10 @@ pub(crate) fn read<K>(
     let bytes = private_file::read(path, "read the key")?;
     let wrong = |why: &dyn std::fmt::Display| {
         let what = format!("{} is not a key file of the {owner}: {why}", path.display());
-        Failure::usage(what, "name the file that the command for making such a key wrote")
+        Failure::usage(what, format!("name the key file that was created for the {owner}"))
     };
     let file: KeyFile = serde_json::from_slice(&bytes).map_err(|e| wrong(&e))?;
-    let seed = hex::decode(&file.seed.0).map(Zeroizing::new).ok();
-    let seed = seed.and_then(|seed| Secret::<32>::from_slice(&seed));
-    let (key, public) = make(&seed.ok_or_else(|| wrong(&"its seed is not 64 hex characters"))?);
+    let (key, public) = make(&private_file::parse_seed(&file.seed.0).map_err(|e| wrong(&e))?);
     match file.owner == owner && file.public == hex::encode(public) {
         true => Ok(key),
         false => Err(wrong(&"its fields do not belong together")),

@@ -5,31 +5,22 @@
 //!                                   ├─▶ client (crate quorate-client) ─HTTPS/JSON─▶ home and custodians
 //!                                   ├─▶ audit: published logs, fetched and checked
 //!                                   ├─▶ telegram: imports and exports
-//!                                   └─▶ demo, drill, bench: whole deployments on this machine
+//!                                   └─▶ local: demo, attacks and drill on this machine
 //! ```
 //!
 //! Decisions about keys, shares and policies are in the crates below `engine/`. A command returns an
 //! [`exit::Exit`] or an [`exit::Failure`]; only [`main`] prints failures and ends the process.
 
 // Modules are public only for this workspace's tests. The library for other programs is `quorate-client`.
-#[doc(hidden)]
 pub mod audit;
 mod bench;
-#[doc(hidden)]
 pub mod commands;
-#[cfg(feature = "embedded")]
-#[doc(hidden)]
-pub mod demo;
-#[cfg(feature = "embedded")]
-mod drill;
-#[cfg(feature = "embedded")]
-mod home_node;
 mod key_file;
+#[cfg(feature = "embedded")]
+pub mod local;
 mod output;
 mod progress;
-#[doc(hidden)]
 pub mod sample;
-#[doc(hidden)]
 pub mod telegram;
 
 use clap::Parser;
@@ -43,29 +34,20 @@ pub fn main() -> ExitCode {
     let cli = Cli::parse();
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
-    // A second subscriber (in tests) is no reason to stop.
+    // Tests may have installed a subscriber already.
     let _ =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let json = cli.global.json;
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(e) => {
-            let _ = writeln!(std::io::stderr(), "error: cannot start: {e}");
-            return ExitCode::from(exit::Exit::Failed as u8);
-        }
-    };
-    let result = runtime.block_on(cli.command.run(&Context::new(cli.global)));
-    runtime.shutdown_background();
-    match result {
-        Ok(exit) => ExitCode::from(exit as u8),
-        Err(failure) => {
-            let mut stderr = std::io::stderr().lock();
-            // Nothing is left to do when stderr itself is gone.
-            let _ = match json {
-                true => writeln!(stderr, "{}", failure.to_json()),
-                false => writeln!(stderr, "{}", output::plain(&failure.to_string())),
-            };
-            ExitCode::from(failure.exit as u8)
-        }
-    }
+    let result =
+        tokio::runtime::Runtime::new().map_err(exit::Failure::internal).and_then(|runtime| {
+            let result = runtime.block_on(cli.command.run(&Context::new(cli.global)));
+            runtime.shutdown_background();
+            result
+        });
+    let exit = result.unwrap_or_else(|e| {
+        let text = if json { e.to_json().to_string() } else { output::plain(&e.to_string()) };
+        let _ = writeln!(std::io::stderr(), "{text}");
+        e.exit
+    });
+    ExitCode::from(exit as u8)
 }

@@ -1,7 +1,5 @@
-//! `quorate`, for people. Everything is in the library.
+//! The program `quorate`. Its code is in the library, so that tests can use it.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
+fn main() -> std::process::ExitCode {
     quorate_cli::main()
 }

@@ -8,18 +8,13 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::{format_description, time};
 
-/// Where results go.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
-    /// JSON instead of text.
     pub json: bool,
 }
 
 impl Output {
     /// Prints `value` as JSON, or `text` for people.
-    ///
-    /// # Errors
-    /// If standard output cannot be written. A reader that went away is no error.
     pub fn show<T: Serialize>(
         &self,
         value: &T,
@@ -28,17 +23,10 @@ impl Output {
         if !self.json {
             return self.line(&plain(&text()));
         }
-        let json = serde_json::to_string(value).map_err(|e| {
-            let what = format!("a result is not JSON: {e}");
-            Failure::new(Exit::Failed, "internal", what, "report it")
-        })?;
-        self.line(&json)
+        self.line(&serde_json::to_string(value).map_err(Failure::internal)?)
     }
 
-    /// Prints a line as it is.
-    ///
-    /// # Errors
-    /// As [`Self::show`].
+    /// Prints a line unchanged. A closed pipe is not an error.
     pub fn line(&self, text: &dyn Display) -> Result<(), Failure> {
         let mut out = std::io::stdout().lock();
         match writeln!(out, "{text}").and_then(|()| out.flush()) {
@@ -53,7 +41,7 @@ impl Output {
 
 /// Prints a remark for people to standard error.
 pub fn remark(text: impl Display) {
-    // A remark that nobody can see is no failure.
+    // A closed standard error must not fail the command.
     let _ = writeln!(std::io::stderr().lock(), "{}", plain(&text.to_string()));
 }
 
@@ -75,7 +63,7 @@ pub fn table<const N: usize>(
     table.to_string()
 }
 
-/// Below a table that was cut: how to see the rest.
+/// Tells the user how to see the rest of a truncated table.
 pub fn more(next: Option<&str>) -> String {
     next.map_or_else(String::new, |next| format!("\nmore with --after {next}"))
 }
@@ -89,9 +77,6 @@ pub fn time(ms: u64) -> String {
 }
 
 /// Reads a date: `2026-11-21`, `2026-11-21T02:15:00Z` or Unix milliseconds.
-///
-/// # Errors
-/// A sentence with these forms.
 pub fn moment(text: &str) -> Result<u64, String> {
     if text.len() > 10 && text.bytes().all(|b| b.is_ascii_digit()) {
         return text.parse().map_err(|e| format!("{e}"));

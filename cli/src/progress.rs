@@ -1,12 +1,10 @@
 //! Progress of long work: a bar on a terminal, lines elsewhere, events with `--json`.
 
 use crate::output::{Output, remark};
-use crate::telegram::import::Observer;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use parking_lot::Mutex;
 use serde_json::json;
-use std::io::IsTerminal;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Least time between two lines or events.
@@ -14,152 +12,108 @@ const EVERY: Duration = Duration::from_secs(2);
 /// The same for the first pass of an import, which is quick.
 const EVERY_READ: Duration = Duration::from_millis(500);
 
-enum Face {
-    Bar,
-    Lines,
-    Events(Output),
-    Nothing,
-}
-
-/// Progress of one job, counted in `unit`.
 pub struct Progress {
-    face: Face,
-    /// Counts, and is drawn on a terminal only.
-    bar: ProgressBar,
+    job: &'static str,
     unit: &'static str,
-    what: &'static str,
+    /// `None` shows nothing.
+    output: Option<Output>,
+    /// Always counts, but is drawn only on a terminal.
+    bar: ProgressBar,
     bytes: AtomicU64,
-    total_bytes: AtomicU64,
-    started: Instant,
-    told: Mutex<Instant>,
+    bytes_total: AtomicU64,
+    reported: Mutex<Instant>,
 }
 
 impl Progress {
-    /// For a job called `what` (`import`, `export`); `quiet` shows nothing.
-    pub fn new(what: &'static str, output: Output, quiet: bool) -> Self {
-        Self::counting("messages", what, output, quiet)
+    /// Counts messages.
+    pub fn new(job: &'static str, output: Output, quiet: bool) -> Self {
+        Self::counting(job, "messages", output, quiet)
     }
 
-    /// For a job of which only bytes are known.
-    pub fn of_bytes(what: &'static str, output: Output, quiet: bool) -> Self {
-        Self::counting("bytes", what, output, quiet)
+    pub fn of_bytes(job: &'static str, output: Output, quiet: bool) -> Self {
+        Self::counting(job, "bytes", output, quiet)
     }
 
-    /// For a job that goes through `total` of something, called `name` in the plural.
-    pub fn of(what: &'static str, name: &'static str, total: u64, quiet: bool) -> Self {
-        // There are no events for it: with `--json` nothing but the result is printed.
-        let out = Self::counting(name, what, Output { json: false }, quiet);
+    /// Counts up to `total` of `unit`, a plural noun. It never prints JSON events.
+    pub fn of(job: &'static str, unit: &'static str, total: u64, quiet: bool) -> Self {
+        let out = Self::counting(job, unit, Output { json: false }, quiet);
         out.begin(total, total);
         out
     }
 
-    fn counting(unit: &'static str, what: &'static str, output: Output, quiet: bool) -> Self {
-        let face = match (quiet, output.json, std::io::stderr().is_terminal()) {
-            (true, ..) => Face::Nothing,
-            (_, true, _) => Face::Events(output),
-            (_, _, true) => Face::Bar,
-            _ => Face::Lines,
-        };
-        let target = match face {
-            Face::Bar => ProgressDrawTarget::stderr_with_hz(5),
-            _ => ProgressDrawTarget::hidden(),
-        };
+    fn counting(job: &'static str, unit: &'static str, output: Output, quiet: bool) -> Self {
+        let bar = ProgressBar::hidden().with_message(job);
         let counts = match unit {
             "bytes" => "{bytes}/{total_bytes}, {bytes_per_sec}".to_owned(),
             _ => format!("{{human_pos}}/{{human_len}} {unit}, {{per_sec}}"),
         };
-        let style =
-            ProgressStyle::with_template(&format!("{{msg}} {{wide_bar}} {counts}, {{eta}} left"));
-        let bar = ProgressBar::with_draw_target(None, target)
-            .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-            .with_message(what);
-        Self {
-            face,
-            bar,
-            unit,
-            what,
-            bytes: AtomicU64::new(0),
-            total_bytes: AtomicU64::new(0),
-            started: Instant::now(),
-            told: Mutex::new(Instant::now()),
+        let template = format!("{{msg}} {{wide_bar}} {counts}, {{eta}} left");
+        bar.set_style(ProgressStyle::with_template(&template).expect("the template is valid"));
+        if !quiet && !output.json {
+            bar.set_draw_target(ProgressDrawTarget::stderr_with_hz(5));
         }
+        let (output, reported) = ((!quiet).then_some(output), Mutex::new(Instant::now()));
+        Self { job, unit, output, bar, bytes: 0.into(), bytes_total: 0.into(), reported }
     }
 
-    fn due(&self, every: Duration) -> bool {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = told.elapsed() >= every;
-        if due {
-            *told = Instant::now();
-        }
-        due
+    /// Returns the output if the last report is older than `every`.
+    fn due(&self, every: Duration) -> Option<Output> {
+        let mut reported = self.reported.lock();
+        self.output.filter(|_| reported.elapsed() >= every).inspect(|_| *reported = Instant::now())
     }
 
-    fn tell(&self) {
-        let (done, total) = (self.bar.position(), self.bar.length().unwrap_or(0));
-        let bytes = self.bytes.load(Ordering::Relaxed);
-        let total_bytes = self.total_bytes.load(Ordering::Relaxed);
-        let seconds = self.started.elapsed().as_secs_f64().max(0.001);
+    fn report(&self, every: Duration) {
+        let Self { job, unit, bar, .. } = self;
+        let Some(output) = self.due(every).filter(|_| bar.is_hidden()) else { return };
+        let (done, total) = (bar.position(), bar.length().unwrap_or(0));
+        let seconds = bar.elapsed().as_secs_f64().max(0.001);
         let rate = done as f64 / seconds;
         let left = total.saturating_sub(done) as f64 / rate.max(0.001);
-        let mb = |n: u64| n as f64 / 1e6;
-        match &self.face {
-            Face::Lines => remark(&match self.unit {
-                "bytes" => format!(
-                    "{}: {:.1} of {:.1} MB, {:.1} MB/s",
-                    self.what,
-                    mb(done),
-                    mb(total),
-                    mb(done) / seconds
-                ),
-                unit => format!("{}: {done} of {total} {unit}, {left:.0} s left", self.what),
-            }),
-            Face::Events(output) => {
-                let mut event = json!({
-                    "event": "progress", "job": self.what, "seconds": seconds,
-                    "bytes": bytes, "bytes_total": total_bytes,
-                });
-                if self.unit != "bytes" {
-                    event["messages"] = done.into();
-                    event["messages_total"] = total.into();
-                    event["messages_per_second"] = rate.into();
-                    event["seconds_left"] = left.into();
-                }
-                // A reader of events that went away does not stop the work.
-                let _ = output.line(&event);
+        if output.json {
+            let mut event = json!({
+                "event": "progress", "job": job, "seconds": seconds,
+                "bytes": self.bytes.load(Relaxed), "bytes_total": self.bytes_total.load(Relaxed),
+            });
+            if *unit != "bytes" {
+                event["messages"] = done.into();
+                event["messages_total"] = total.into();
+                event["messages_per_second"] = rate.into();
+                event["seconds_left"] = left.into();
             }
-            Face::Bar | Face::Nothing => {}
+            // A closed output must not stop the work.
+            let _ = output.line(&event);
+        } else if *unit == "bytes" {
+            let [done, total, rate] = [done as f64, total as f64, rate].map(|n| n / 1e6);
+            remark(format!("{job}: {done:.1} of {total:.1} MB, {rate:.1} MB/s"));
+        } else {
+            remark(format!("{job}: {done} of {total} {unit}, {left:.0} s left"));
         }
     }
-}
 
-impl Observer for Progress {
-    fn reading(&self, bytes: u64, of: u64) {
-        match &self.face {
-            Face::Bar if self.due(EVERY_READ) => {
-                self.bar.set_message(format!("reading {}%", bytes * 100 / of.max(1)));
-            }
-            Face::Events(output) if self.due(EVERY_READ) => {
-                let _ = output.line(&json!({"event": "reading", "job": self.what, "bytes": bytes, "bytes_total": of}));
-            }
-            _ => {}
-        }
+    /// Reports the first pass of an import.
+    pub fn reading(&self, bytes: u64, of: u64) {
+        let Some(output) = self.due(EVERY_READ) else { return };
+        self.bar.set_message(format!("reading {}%", bytes * 100 / of.max(1)));
+        let event = json!({"event": "reading", "job": self.job, "bytes": bytes, "bytes_total": of});
+        let _ = output.json.then(|| output.line(&event));
     }
-    fn begin(&self, messages: u64, bytes: u64) {
-        self.total_bytes.store(bytes, Ordering::Relaxed);
-        self.bar.set_message(self.what);
-        self.bar.set_length(if self.unit == "bytes" { bytes } else { messages });
+
+    pub fn begin(&self, items: u64, bytes: u64) {
+        self.bytes_total.store(bytes, Relaxed);
+        self.bar.set_message(self.job);
+        self.bar.set_length(if self.unit == "bytes" { bytes } else { items });
         self.bar.reset_eta();
     }
-    fn advance(&self, messages: u64, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.bar.inc(if self.unit == "bytes" { bytes } else { messages });
-        if self.due(EVERY) {
-            self.tell();
-        }
+
+    pub fn advance(&self, items: u64, bytes: u64) {
+        self.bytes.fetch_add(bytes, Relaxed);
+        self.bar.inc(if self.unit == "bytes" { bytes } else { items });
+        self.report(EVERY);
     }
-    fn end(&self) {
-        // In this order: a finished bar counts as complete.
-        self.tell();
+
+    pub fn end(&self) {
+        // Report first: a finished bar counts as complete.
+        self.report(Duration::ZERO);
         self.bar.finish_and_clear();
     }
 }

@@ -1,10 +1,7 @@
-//! The chats `quorate demo` makes for itself when it is given no file: the
-//! layout of a Telegram export, so that they take the same way as real ones.
-//!
-//! Every message carries a random token. The demo looks for the tokens on the
-//! disks of home and custodians, and must not find them there.
+//! Generated chats for the demo, drills and audits.
 
-use rand::RngExt;
+use quorate_client::api::{Content, NewMessage};
+use quorate_client::{Client, Failure, NewChat, idempotency_key};
 use serde_json::{Value, json};
 
 /// Messages in [`sample_export`], over all its chats.
@@ -21,20 +18,27 @@ const TEXTS: [&str; 8] = [
     "",
 ];
 
-/// A full export of three chats with texts, entities, replies, forwards,
-/// service actions, reactions and media metadata; fresh tokens at every call.
+/// Creates a chat with one message, and returns its id.
+pub async fn new_chat(client: &Client, title: &str, text: &str) -> Result<String, Failure> {
+    let content = |text: &str| Content::from_iter([("text".to_owned(), text.into())]);
+    let chat = client.create_chat(&NewChat::new(idempotency_key(), content(title))).await?;
+    let message = NewMessage { idempotency_key: idempotency_key(), content: content(text) };
+    client.append(&chat.id, vec![message]).await?;
+    Ok(chat.id)
+}
+
+/// Generates a Telegram export of three chats, with replies, forwards, reactions and media metadata.
+/// Every text has a random token, so that a search of the disks cannot find it by chance.
 pub fn sample_export() -> Value {
-    let mut rng = rand::rng();
-    let chats: Vec<Value> =
-        [("Night shift", "private_group"), ("Ana", "personal_chat"), ("Notices", "public_channel")]
-            .iter()
-            .enumerate()
-            .map(|(i, (name, kind))| {
-                let messages: Vec<Value> =
-                    (1..=SAMPLE_MESSAGES / 3).map(|n| message(i, n, rng.random())).collect();
-                json!({ "name": name, "type": kind, "id": 7_000_000 + i, "messages": messages })
-            })
-            .collect();
+    let chats = [
+        (0, "Night shift", "private_group"),
+        (1, "Ana", "personal_chat"),
+        (2, "Notices", "public_channel"),
+    ];
+    let chats = chats.map(|(i, name, kind)| {
+        let messages: Value = (1..=SAMPLE_MESSAGES / 3).map(|n| message(i, n)).collect();
+        json!({ "name": name, "type": kind, "id": 7_000_000 + i, "messages": messages })
+    });
     json!({
         "about": "Chats that quorate demo made for itself.",
         "personal_information": { "user_id": 1, "first_name": "Demo", "last_name": "", "phone_number": "" },
@@ -42,7 +46,7 @@ pub fn sample_export() -> Value {
     })
 }
 
-fn message(chat: usize, n: usize, token: u128) -> Value {
+fn message(chat: usize, n: usize) -> Value {
     let at = 1_760_000_000 + (chat * 1_000 + n) as u64 * 60;
     let (date, unix) = ("2025-10-09T08:53:20", at.to_string());
     if n == 1 {
@@ -51,7 +55,7 @@ fn message(chat: usize, n: usize, token: u128) -> Value {
             "action": "create_group", "title": "Night shift", "members": ["Ana", "Bao", "Chidi"],
         });
     }
-    let text = format!("{} [{token:032x}]", TEXTS[n % TEXTS.len()]);
+    let text = format!("{} [{:032x}]", TEXTS[n % TEXTS.len()], rand::random::<u128>());
     let mut m = json!({
         "id": n, "type": "message", "date": date, "date_unixtime": unix,
         "from": (["Ana", "Bao", "Chidi"][n % 3]), "from_id": format!("user{}", 11 + n % 3),

@@ -131,13 +131,13 @@ fn chats_and_messages_from_the_beginning() {
     assert_eq!(s.ok(&["chat", "create", "tea", "--key", "k1"]), chat, "one key, one chat");
     assert_eq!(
         s.ok(&["message", "send", &chat, "green or black?"]),
-        "message 1 revision 0 at 2023-11-14 22:13:20Z"
+        "Sent message 1 revision 0 at 2023-11-14 22:13:20Z"
     );
     let content = r#"{"type":"service","actor":"Mo","action":"grew_wings","newer":{"deep":[1]}}"#;
     s.ok(&["message", "send", &chat, "--content", content, "--key", "k2"]);
     assert_eq!(
         s.ok(&["message", "send", &chat, "--content", content, "--key", "k2"]),
-        "message 2 revision 0 at 2023-11-14 22:13:20Z (it was there already)"
+        "Sent message 2 revision 0 at 2023-11-14 22:13:20Z (it was there already)"
     );
     s.ok(&["message", "send", &chat, "black", "--reply-to", "1"]);
     s.ok(&["message", "edit", &chat, "3", "green"]);

@@ -232,9 +232,14 @@ fn unreadable_messages_are_named_kept_and_counted() {
     let out = b.run(&["import", "telegram", file.to_str().unwrap()]);
     assert_eq!(out.status.code(), Some(6));
     let text = String::from_utf8(out.stdout).unwrap();
-    assert!(text.contains("imported 4 messages of 1 chats"), "{text}");
-    assert!(text.contains("could not read 2 parts of the file:\n  messages[1] at byte 33: an escape that JSON does not have"), "{text}");
-    assert!(text.contains("messages[2] at byte 54: half of a surrogate pair"), "{text}");
+    assert!(text.contains("Imported 4 messages of 1 chats"), "{text}");
+    assert!(
+        text.contains(
+            "Could not read 2 parts of the file:\n  messages[1] at byte 33: invalid escape"
+        ),
+        "{text}"
+    );
+    assert!(text.contains("messages[2] at byte 54: unexpected end of hex escape"), "{text}");
     let archive = text.split("archive ").nth(1).unwrap().split_whitespace().next().unwrap();
     let exported = value(&b.export(archive, "out.json", &[]));
     assert_eq!(exported["messages"].as_array().unwrap().len(), 4);

@@ -3,12 +3,15 @@
 //! A deployment directory holds `client.toml`, or `layout.toml` if the whole deployment runs on this machine. Its
 //! folder `client/` keeps what this client must remember: a secret, and journals of imports.
 
+use crate::accounts::keystore::Keystore;
 use crate::accounts::service::ServiceFile;
-use crate::accounts::signer::GRANT_LIFE_S;
-use crate::accounts::{Keystore, Signer, TrustedCustodians, trust};
+use crate::accounts::signer::{GRANT_LIFE_S, Signer};
+use crate::accounts::trust::{self, TrustedCustodians};
+use crate::client::transport::tls_config;
 use crate::client::{Client, ClientOptions, Identity};
 use crate::exit::{Exit, Failure};
 use crate::private_file;
+pub use crate::small_file::read_limited;
 use quorate_core::types::{AccountId, HomeId, Secret};
 use quorate_net::layout::{ClusterLayout, Layout};
 use quorate_net::pki::TrustStore;
@@ -19,9 +22,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
-
-/// Largest `client.toml` or certificate file read.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// `client.toml`. Paths are relative to its directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ pub struct OperatorFile {
 }
 
 impl ClientFile {
-    /// Makes the file of an embedded deployment, where this user operates every cluster.
+    /// Makes the file of a local deployment, where this user operates every cluster.
     pub fn from_layout(layout: &Layout) -> Self {
         let https = |address: &SocketAddr| format!("https://{address}");
         let operator = |c: &ClusterLayout| {
@@ -76,8 +76,7 @@ impl ClientFile {
             (c.name.clone(), file)
         };
         let audit = |c: &ClusterLayout| {
-            let at: Vec<_> = c.nodes.iter().filter_map(|n| n.audit.as_ref()).collect();
-            let at: Vec<_> = at.into_iter().map(https).collect();
+            let at: Vec<_> = c.nodes.iter().filter_map(|n| n.audit.as_ref().map(https)).collect();
             (!at.is_empty()).then(|| (c.name.clone(), at))
         };
         Self {
@@ -111,128 +110,78 @@ pub struct Deployment {
 
 /// The directory of `quorate dev`, unless the user names another.
 pub fn default_dir() -> Option<PathBuf> {
-    let absolute =
-        |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
-    let state = absolute("XDG_STATE_HOME");
-    let state = state.or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
-    Some(state.join("quorate/dev"))
+    Some(xdg_dir("XDG_STATE_HOME", ".local/state")?.join("quorate/dev"))
 }
 
-fn wrong(path: &Path, e: &dyn std::fmt::Display) -> Failure {
-    Failure::usage(
-        format!("{} is not as it should be: {e}", path.display()),
-        "correct it, or make the deployment anew; docs/cli.md shows its keys",
-    )
-}
-
-/// Takes `layout.toml` where there is no `client.toml`.
-fn laid_out(dir: &Path, start: &str) -> Result<ClientFile, Failure> {
-    if !dir.join("layout.toml").exists() {
-        return Err(Failure::usage(
-            format!(
-                "no deployment at {}: it has neither client.toml nor layout.toml",
-                dir.display()
-            ),
-            start,
-        ));
-    }
-    let layout = Layout::load(dir).map_err(|e| wrong(&dir.join("layout.toml"), &e))?;
-    Ok(ClientFile::from_layout(&layout))
+/// The XDG base directory in `variable`, or `fallback` below the user's home directory.
+pub(crate) fn xdg_dir(variable: &str, fallback: &str) -> Option<PathBuf> {
+    let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
+    absolute(variable).or_else(|| Some(absolute("HOME")?.join(fallback)))
 }
 
 impl Deployment {
     /// Reads the deployment in `given`, or in the directory of `quorate dev`.
     pub fn find(given: Option<&Path>) -> Result<Self, Failure> {
-        let start = "start one with `quorate dev` in another terminal, or name its directory with --deployment DIR or QUORATE_DEPLOYMENT";
-        let dir = match given {
-            Some(dir) => dir.to_owned(),
-            None => default_dir().ok_or_else(|| {
-                Failure::usage(
-                    "no deployment given, and neither XDG_STATE_HOME nor HOME is set",
-                    start,
-                )
-            })?,
-        };
+        let next = "start one with `quorate dev` in another terminal, or name its directory with --deployment DIR or QUORATE_DEPLOYMENT";
+        let missing = |why: &str| Failure::usage(format!("no deployment {why}"), next);
+        let dir = given.map(Path::to_owned).or_else(default_dir);
+        let dir =
+            dir.ok_or_else(|| missing("given, and neither XDG_STATE_HOME nor HOME is set"))?;
         let path = dir.join("client.toml");
-        let bytes = match read_limited(&path) {
-            Ok(bytes) => bytes,
+        let why = format!("at {}: it has neither client.toml nor layout.toml", dir.display());
+        let mut this = Self { dir, file: ClientFile::default(), grant_life_s: GRANT_LIFE_S };
+        this.file = match read_limited(&path) {
+            Ok(bytes) => toml::from_slice(&bytes).map_err(|e| this.invalid("client.toml", e))?,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                let file = laid_out(&dir, start)?;
-                return Ok(Self::of(dir, file));
+                ClientFile::from_layout(&this.layout()?.ok_or_else(|| missing(&why))?)
             }
             Err(e) => return Err(Failure::file("read", &path, &e)),
         };
-        let file: ClientFile = String::from_utf8(bytes)
-            .map_err(|e| e.to_string())
-            .and_then(|text| toml::from_str(&text).map_err(|e| e.to_string()))
-            .map_err(|e| wrong(&path, &e))?;
-        Ok(Self::of(dir, file))
+        Ok(this)
     }
 
-    fn of(dir: PathBuf, file: ClientFile) -> Self {
-        Self { dir, file, grant_life_s: GRANT_LIFE_S }
+    fn invalid(&self, file: &str, why: impl std::fmt::Display) -> Failure {
+        let what = format!("{} is invalid: {why}", self.dir.join(file).display());
+        Failure::usage(what, "correct it (see docs/cli.md), or create the deployment again")
     }
 
-    /// The same deployment with grants that expire after so many seconds.
-    #[must_use]
-    pub fn with_grant_life(mut self, seconds: u64) -> Self {
-        self.grant_life_s = seconds;
-        self
+    fn read(&self, what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+        let path = self.dir.join(path);
+        read_limited(&path).map_err(|e| Failure::file(&format!("read {what}"), &path, &e))
     }
 
     /// Connects to a cluster's operator plane, with the operator's certificate.
     pub fn operator(&self, cluster: &str) -> Result<Client, Failure> {
-        let file = self.operator_file(cluster)?;
-        self.operator_client(cluster, file, &file.endpoints)
+        self.operator_at(cluster, &self.operator_file(cluster)?.endpoints)
     }
 
-    /// Connects to the operator plane of each node of a cluster, to ask every one of them.
+    /// Connects to the operator plane of each node of a cluster separately.
     pub fn operator_of_each(&self, cluster: &str) -> Result<Vec<Client>, Failure> {
-        let file = self.operator_file(cluster)?;
-        let one = |at: &String| self.operator_client(cluster, file, std::slice::from_ref(at));
-        file.endpoints.iter().map(one).collect()
+        let endpoints = &self.operator_file(cluster)?.endpoints;
+        endpoints.chunks(1).map(|one| self.operator_at(cluster, one)).collect()
     }
 
     fn operator_file(&self, cluster: &str) -> Result<&OperatorFile, Failure> {
-        self.file.operator.get(cluster).ok_or_else(|| {
-            let known: Vec<_> = self.file.operator.keys().map(String::as_str).collect();
-            Failure::usage(
-                format!("no operator certificate for cluster {cluster} is known here"),
-                format!("the clusters operated from here are: {}", known.join(", ")),
-            )
-        })
+        let names: Vec<_> = self.file.operator.keys().map(String::as_str).collect();
+        let what = format!("no operator certificate for cluster {cluster} is known here");
+        let next = format!("choose one of these clusters: {}", names.join(", "));
+        self.file.operator.get(cluster).ok_or_else(|| Failure::usage(what, next))
     }
 
-    fn operator_client(
-        &self,
-        cluster: &str,
-        operator: &OperatorFile,
-        endpoints: &[String],
-    ) -> Result<Client, Failure> {
-        let read = |what: &str, path: &Path| {
-            let path = self.dir.join(path);
-            read_limited(&path).map_err(|e| Failure::file(what, &path, &e))
-        };
-        let ca = read("read the CA file", &operator.ca)?;
-        let certificate = read("read the operator's certificate", &operator.certificate)?;
-        let key = Zeroizing::new(read("read the operator's key", &operator.key)?);
-        let identity = Identity { certificate_pem: &certificate, key_pem: &key };
-        let options = ClientOptions::default();
-        Client::operator(endpoints, &ca, identity, options).map_err(|e| {
-            Failure::usage(
-                format!("operator plane of {cluster}: {e}"),
-                "correct its entry in client.toml, or make the deployment anew",
-            )
-        })
+    fn operator_at(&self, cluster: &str, endpoints: &[String]) -> Result<Client, Failure> {
+        let file = self.operator_file(cluster)?;
+        let ca = self.read("the CA file", &file.ca)?;
+        let certificate = self.read("the operator's certificate", &file.certificate)?;
+        let key = Zeroizing::new(self.read("the operator's key", &file.key)?);
+        tls_config(&ca, Some(Identity { certificate_pem: &certificate, key_pem: &key }))
+            .and_then(|tls| Client::with_tls(endpoints, tls, ClientOptions::default()))
+            .map_err(|e| self.invalid("client.toml", format!("operator plane of {cluster}: {e}")))
     }
 
     /// Reads `layout.toml`, if the whole deployment runs on this machine.
     pub fn layout(&self) -> Result<Option<Layout>, Failure> {
-        let path = self.dir.join("layout.toml");
-        if !path.exists() {
-            return Ok(None);
-        }
-        Layout::load(&self.dir).map(Some).map_err(|e| wrong(&path, &e))
+        let layout = self.dir.join("layout.toml").exists().then(|| Layout::load(&self.dir));
+        layout.transpose().map_err(|e| self.invalid("layout.toml", e))
     }
 
     /// The directory with everybody's descriptors: `given`, else the one that `client.toml` names.
@@ -270,26 +219,16 @@ impl Deployment {
 
     /// Signs for the keystore's device at this deployment's home. Fails while a login is not finished.
     pub fn signer(&self, keystore: &Keystore) -> Result<Arc<Signer>, Failure> {
-        let path = self.dir.join("client.toml");
-        let home = HomeId::new(&self.file.home).map_err(|e| wrong(&path, &format!("home: {e}")))?;
-        if self.file.deployment != keystore.deployment.to_string() {
-            return Err(Failure::usage(
-                format!(
-                    "the keystore in {} is for deployment {}, this is {:?}",
-                    keystore.dir.display(),
-                    keystore.deployment,
-                    self.file.deployment
-                ),
-                "name the keystore for this deployment with --keystore DIR, or log in to it",
-            ));
+        let home = HomeId::new(&self.file.home).map_err(|e| self.invalid("client.toml", e))?;
+        let (dir, its, this) = (keystore.dir.display(), keystore.deployment, &self.file.deployment);
+        if *this != its.to_string() {
+            let what = format!("the keystore in {dir} is for deployment {its}, not \"{this}\"");
+            return Err(Failure::usage(what, "name another one with --keystore DIR, or log in"));
         }
         if !keystore.enrolled {
-            return Err(Failure::new(
-                Exit::Usage,
-                "not_enrolled",
-                format!("the login of {} is not finished", keystore.name),
-                "run `quorate login` again, with --complete FILE where an identity authority sent one back",
-            ));
+            let what = format!("the login of {} is not finished", keystore.name);
+            let next = "run `quorate login` again, with --complete FILE if an identity authority returned one";
+            return Err(Failure::new(Exit::Usage, "not_enrolled", what, next));
         }
         Ok(keystore.signer(home)?.with_grant_life(self.grant_life_s))
     }
@@ -300,51 +239,36 @@ impl Deployment {
         file: ServiceFile,
         account: AccountId,
     ) -> Result<Client, Failure> {
-        let here = (self.file.deployment.as_str(), self.file.home.as_str());
-        let there = (file.deployment.to_string(), file.home.to_string());
-        if here != (there.0.as_str(), there.1.as_str()) {
-            let what = format!(
-                "the service credential is for home {} of deployment {}, this is {} of {:?}",
-                there.1, there.0, here.1, here.0
-            );
-            return Err(Failure::usage(what, "name its deployment with --deployment DIR"));
+        let (deployment, home) = (file.content.deployment, file.content.home.as_str());
+        if deployment.to_string() != self.file.deployment || home != self.file.home {
+            let what = format!("the service credential is for home {home} of {deployment}");
+            return Err(Failure::usage(what, "name that deployment with --deployment DIR"));
         }
-        let service = Arc::new(file.at_work(account));
-        Ok(self.client(None)?.with_service(service))
+        Ok(self.client(None)?.with_service(Arc::new(file.at_work(account))))
     }
 
     /// Connects to the home. Without a `signer` the client can only ask for the status.
     pub fn client(&self, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
-        let path = self.dir.join(&self.file.ca);
-        let ca = read_limited(&path).map_err(|e| Failure::file("read the CA file", &path, &e))?;
-        let options = ClientOptions::default();
-        Client::new(&self.file.endpoints, &ca, signer, options).map_err(|e| {
-            Failure::usage(
-                format!("{}: {e}", self.dir.join("client.toml").display()),
-                "correct the endpoints and ca there, or make the deployment anew",
-            )
-        })
+        let ca = self.read("the CA file", &self.file.ca)?;
+        let client = Client::new(&self.file.endpoints, &ca, signer, ClientOptions::default());
+        client.map_err(|e| self.invalid("client.toml", e))
     }
 
-    /// The directory for what this client must remember; made with mode 0700.
-    pub fn state_dir(&self) -> Result<PathBuf, Failure> {
+    /// Creates the directory for this client's state, with mode 0700.
+    fn state_dir(&self) -> Result<PathBuf, Failure> {
         let dir = self.dir.join("client");
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&dir)
-            .map_err(|e| Failure::file("make", &dir, &e))?;
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        created.map_err(|e| Failure::file("create", &dir, &e))?;
         Ok(dir)
     }
 
     /// The directory for journals of an account's imports.
     pub fn imports_dir(&self, account: &AccountId) -> Result<PathBuf, Failure> {
-        let all = self.state_dir()?.join("imports");
-        Ok(all.join(account.to_string()))
+        Ok(self.state_dir()?.join("imports").join(account.to_string()))
     }
 
-    /// A random secret of this client, made at first use. It keys digests of content: without a key, anyone could
-    /// test what a digest is of.
+    /// Returns this client's random secret, and creates it at first use.
+    /// It keys digests of content: with an unkeyed digest, anyone could confirm a guess.
     pub fn secret(&self) -> Result<Secret<32>, Failure> {
         let path = self.state_dir()?.join("secret");
         if !path.exists() {
@@ -358,25 +282,11 @@ impl Deployment {
         }
         let bytes = private_file::read(&path, "read")?;
         Secret::from_slice(&bytes).ok_or_else(|| {
-            Failure::new(
-                Exit::Failed,
-                "client_secret",
-                format!("{} must hold 32 bytes, it has {}", path.display(), bytes.len()),
-                "delete it; an import that was interrupted will then begin anew",
-            )
+            let what = format!("{} must hold 32 bytes, it has {}", path.display(), bytes.len());
+            let next = "delete it; interrupted imports then start from the beginning";
+            Failure::new(Exit::Failed, "client_secret", what, next)
         })
     }
-}
-
-/// Reads a file of at most 1 MiB.
-pub fn read_limited(path: &Path) -> std::io::Result<Vec<u8>> {
-    use std::io::Read;
-    let mut out = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut out)?;
-    if out.len() as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other("the file is over 1 MiB"));
-    }
-    Ok(out)
 }
 
 #[cfg(test)]

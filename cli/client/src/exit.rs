@@ -3,8 +3,9 @@
 //! Scripts depend on exit codes, so their meaning never changes (`docs/cli.md`). A [`Failure`] says what failed
 //! and what to do next.
 
+use quorate_net::pki::files::FileError;
 use serde_json::{Value, json};
-use std::fmt;
+use std::fmt::{self, Display};
 
 /// Exit codes of `quorate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,37 +54,52 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Makes an error of all its parts.
-    pub fn new(exit: Exit, code: &str, what: impl Into<String>, next: impl Into<String>) -> Self {
-        Self { exit, code: code.to_owned(), what: what.into(), next: next.into() }
+    /// Makes an error with any exit code.
+    pub fn new(exit: Exit, code: &str, what: impl Display, next: impl Into<String>) -> Self {
+        Self { exit, code: code.to_owned(), what: what.to_string(), next: next.into() }
     }
     /// Makes an error about a wrong argument, file or configuration.
-    pub fn usage(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub fn usage(what: impl Display, next: impl Into<String>) -> Self {
         Self::new(Exit::Usage, "usage", what, next)
+    }
+    /// Makes an error about a bug in this program.
+    pub fn internal(what: impl Display) -> Self {
+        Self::new(Exit::Failed, "internal", what, "run the command again, and report this bug")
+    }
+    /// Makes an error about a reply that this client cannot use.
+    pub fn bad_answer(what: impl Display) -> Self {
+        let next = "check that client and home have the same version";
+        Self::new(Exit::Failed, "bad_answer", what, next)
+    }
+    pub(crate) fn no_keystore(what: impl Display) -> Self {
+        let next = "log in with `quorate login --name NAME`, or name a keystore with --keystore DIR or QUORATE_KEYSTORE";
+        Self::new(Exit::Usage, "no_keystore", what, next)
     }
     /// Makes an error about a local file; `doing` is a verb, such as `read`.
     pub fn file(doing: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
         let next = match error.kind() {
             std::io::ErrorKind::NotFound => "check the path",
-            std::io::ErrorKind::PermissionDenied => "check who may use this file",
+            std::io::ErrorKind::PermissionDenied => "check the file's permissions",
             std::io::ErrorKind::StorageFull => "make room on that disk and run the command again",
             _ => "check the file and the disk it is on",
         };
         let what = format!("cannot {doing} {}: {error}", path.display());
         Self::new(Exit::Failed, "file", what, next)
     }
-    /// As a JSON object, for `--json`.
+    /// Returns the JSON object that `--json` prints.
     pub fn to_json(&self) -> Value {
-        json!({"error": {
-            "code": self.code,
-            "exit": self.exit as u8,
-            "detail": self.what,
-            "next_step": self.next,
-        }})
+        let Self { exit, code, what, next } = self;
+        json!({"error": {"code": code, "exit": *exit as u8, "detail": what, "next_step": next}})
     }
 }
 
-impl fmt::Display for Failure {
+impl From<FileError> for Failure {
+    fn from(e: FileError) -> Self {
+        Self::new(Exit::Failed, "file", e, "check the file and the disk it is on")
+    }
+}
+
+impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.what)?;
         if !self.next.is_empty() {

@@ -38,6 +38,7 @@ pub mod deployment;
 pub mod exit;
 pub mod objects;
 pub mod private_file;
+pub mod small_file;
 
 pub use accounts::location::{self, KeystoreChoice};
 pub use accounts::{Keystore, Signer, now_ms};

@@ -1,7 +1,7 @@
 //! Uploads files as large objects, and downloads them. Both continue after an interruption.
 //!
-//! An upload sends only chunks that the home lacks. A download is written to a file beside its place, which gets
-//! its name when it is complete.
+//! An upload sends only chunks that the home lacks. A download goes to a `.partial` file, which is renamed
+//! when it is complete.
 
 use crate::client::Client;
 use crate::exit::{Exit, Failure};
@@ -10,15 +10,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_core::types::Secret;
 use quorate_protocol::api::objects::{BeginUpload, Object};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-/// Chunks that are uploaded at once.
 const CHUNKS_AT_ONCE: usize = 4;
-/// Ranges that are downloaded at once.
 const RANGES_AT_ONCE: usize = 3;
 /// Smallest range that is downloaded, in bytes; always whole chunks.
 const RANGE_BYTES_MIN: u64 = 4 << 20;
@@ -50,13 +48,13 @@ impl Source {
             Ok((full, about.len(), changed.unwrap_or_default().as_nanos()))
         };
         let (full, length, changed) = seen().map_err(|e| Failure::file("read", path, &e))?;
+        Ok(Self::with_key(path, key(secret, &format!("{length} {changed} {}", full.display()))))
+    }
+
+    /// Uploads a file under its own name, with the given idempotency key.
+    pub fn with_key(path: &Path, key: String) -> Self {
         let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
-        Ok(Self {
-            path: path.to_owned(),
-            key: key(secret, &format!("{length} {changed} {}", full.display())),
-            name,
-            media_type: media_type(path).map(str::to_owned),
-        })
+        Self { path: path.to_owned(), key, name, media_type: media_type(path).map(str::to_owned) }
     }
 }
 
@@ -67,7 +65,7 @@ pub fn key(secret: &Secret<32>, what: &str) -> String {
 }
 
 /// Guesses the media type from a file's name.
-pub fn media_type(path: &Path) -> Option<&'static str> {
+fn media_type(path: &Path) -> Option<&'static str> {
     let end = path.extension()?.to_str()?.to_ascii_lowercase();
     Some(match end.as_str() {
         "jpg" | "jpeg" => "image/jpeg",
@@ -116,18 +114,14 @@ pub async fn put(
         let there = |i: &u32| upload.has(*i);
         let length = |i: u32| chunk.min(upload.length - u64::from(i) * chunk);
         progress((0..upload.chunks).filter(there).map(length).sum());
-        let missing: Vec<u32> = (0..upload.chunks).filter(|i| !there(i)).collect();
-        let send = |index: u32| {
-            let (file, id, length) = (file.clone(), &upload.id, length(index));
-            async move {
-                let bytes = read_at(file, u64::from(index) * chunk, length).await;
-                let bytes = bytes.map_err(unreadable)?;
-                client.put_chunk(chat, id, index, bytes).await?;
-                progress(length);
-                Ok::<_, Failure>(())
-            }
+        let (file, id, length) = (&file, &upload.id, &length);
+        let send = |index: u32| async move {
+            let bytes = read_at(file.clone(), u64::from(index) * chunk, length(index)).await;
+            client.put_chunk(chat, id, index, bytes.map_err(unreadable)?).await?;
+            progress(length(index));
+            Ok::<_, Failure>(())
         };
-        let sends: Vec<_> = missing.into_iter().map(send).collect();
+        let sends: Vec<_> = (0..upload.chunks).filter(|i| !there(i)).map(send).collect();
         stream::iter(sends).buffer_unordered(CHUNKS_AT_ONCE).try_collect::<()>().await?;
     }
     Ok(client.complete_upload(chat, &upload.id).await?)
@@ -140,8 +134,7 @@ async fn read_at(file: Arc<File>, at: u64, length: u64) -> io::Result<Bytes> {
         file.read_exact_at(&mut bytes, at)?;
         Ok(Bytes::from(bytes))
     };
-    let read = tokio::task::spawn_blocking(read).await;
-    read.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(read).await?
 }
 
 /// Downloads an object to `out`, and continues an earlier download. Replaces a different file only with `force`.
@@ -154,13 +147,10 @@ pub async fn get(
     force: bool,
     progress: Progress<'_>,
 ) -> Result<(), Failure> {
-    let name = out.file_name().map(|n| n.to_string_lossy().into_owned());
-    let part = format!("{}.{}.partial", name.unwrap_or_default(), object.id);
-    let part = out.with_file_name(part);
+    let name = out.file_name().unwrap_or_default().display();
+    let part = out.with_file_name(format!("{name}.{}.partial", object.id));
     let unwritable = |e: io::Error| Failure::file("write", &part, &e);
-    let mut options = File::options();
-    let file = options.create(true).append(true).open(&part);
-    let mut file = file.map_err(unwritable)?;
+    let mut file = File::options().create(true).append(true).open(&part).map_err(unwritable)?;
     let mut have = file.metadata().map_err(unwritable)?.len();
     if have > object.length {
         file.set_len(0).map_err(unwritable)?;
@@ -173,17 +163,11 @@ pub async fn get(
     if out.exists() && !force {
         let same = equal(out, &part).map_err(|e| Failure::file("read", out, &e))?;
         std::fs::remove_file(&part).map_err(unwritable)?;
-        return match same {
-            true => Ok(()),
-            false => Err(Failure::new(
-                Exit::Conflict,
-                "file_exists",
-                format!("{} exists already and is another file", out.display()),
-                "give another name, or --force to replace it",
-            )),
-        };
+        let what = format!("{} exists already, with other content", out.display());
+        let next = "give another name, or --force to replace it";
+        return same.then_some(()).ok_or(Failure::new(Exit::Conflict, "file_exists", what, next));
     }
-    std::fs::rename(&part, out).map_err(|e| Failure::file("name", out, &e))
+    std::fs::rename(&part, out).map_err(|e| Failure::file("create", out, &e))
 }
 
 /// Downloads an object's bytes from offset `from` on, in order.
@@ -197,15 +181,13 @@ pub async fn write_rest(
 ) -> Result<(), Failure> {
     let chunk = u64::from(object.chunk_bytes.max(1));
     let step = RANGE_BYTES_MIN.next_multiple_of(chunk);
-    let mut spans = Vec::new();
+    let mut fetches = Vec::new();
     let mut at = from;
     while at < object.length {
         let to = (at / step + 1).saturating_mul(step).min(object.length);
-        spans.push((at, to));
+        fetches.push(client.object_bytes(chat, &object.id, (at, to)));
         at = to;
     }
-    let fetch = |span| client.object_bytes(chat, &object.id, span);
-    let fetches: Vec<_> = spans.into_iter().map(fetch).collect();
     let mut pieces = stream::iter(fetches).buffered(RANGES_AT_ONCE);
     while let Some(piece) = pieces.try_next().await.map_err(Failure::from)? {
         out.write_all(&piece).map_err(|e| {
@@ -218,21 +200,8 @@ pub async fn write_rest(
 }
 
 fn equal(a: &Path, b: &Path) -> io::Result<bool> {
-    if a.metadata()?.len() != b.metadata()?.len() {
-        return Ok(false);
-    }
-    let (mut a, mut b) = (File::open(a)?, File::open(b)?);
-    let (mut of_a, mut of_b) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-    loop {
-        let n = a.read(&mut of_a)?;
-        if n == 0 {
-            return Ok(true);
-        }
-        b.read_exact(&mut of_b[..n])?;
-        if of_a[..n] != of_b[..n] {
-            return Ok(false);
-        }
-    }
+    let hash = |path| blake3::Hasher::new().update_reader(File::open(path)?).map(|h| h.finalize());
+    Ok(a.metadata()?.len() == b.metadata()?.len() && hash(a)? == hash(b)?)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Files that only their owner may read: keys, shares, results of disclosure orders.
 
 use crate::exit::{Exit, Failure};
+use quorate_core::types::Secret;
 use quorate_net::pki::files::{self, Access, FileError};
 use std::path::Path;
 use zeroize::Zeroizing;
@@ -15,25 +16,26 @@ pub fn read(path: &Path, doing: &str) -> Result<Zeroizing<Vec<u8>>, Failure> {
     files::read_secret(path).map_err(|e| failure(&e, doing, path))
 }
 
+/// Parses a secret key from 64 hex characters, without leaving copies in memory.
+pub fn parse_seed(text: &str) -> Result<Secret<32>, &'static str> {
+    let mut seed = Zeroizing::new([0u8; 32]);
+    hex::decode_to_slice(text, seed.as_mut()).map_err(|_| "the key is not 64 hex characters")?;
+    Ok(Secret::take(&mut seed))
+}
+
 fn failure(e: &FileError, doing: &str, path: &Path) -> Failure {
+    let name = path.display();
     match e {
         FileError::Io { source, .. } => Failure::file(doing, path, source),
         FileError::Mode { .. } => Failure::usage(
-            format!("{}: others may read this file", path.display()),
-            format!(
-                "run chmod 600 {}; if anybody could have read it, replace what is in it",
-                path.display()
-            ),
+            format!("{name}: others may read this file"),
+            format!("run chmod 600 {name}; if anybody could have read it, replace the secret"),
         ),
-        FileError::Exists { .. } => Failure::new(
-            Exit::Failed,
-            "file",
-            format!("cannot {doing} {}: it exists", path.display()),
-            "nothing is overwritten: name another file, or move that one away",
-        ),
-        FileError::Content { what, .. } => {
-            Failure::usage(format!("{}: {what}", path.display()), "check the file")
+        FileError::Exists { .. } => {
+            let next = "name another file, or move that one away";
+            Failure::new(Exit::Failed, "file", format!("cannot {doing} {name}: it exists"), next)
         }
+        FileError::Content { .. } => Failure::usage(e, "check the file"),
     }
 }
 

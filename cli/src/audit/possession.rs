@@ -9,7 +9,6 @@ use super::files::Dir;
 use super::key::AuditorKey;
 use super::logs::Logs;
 use crate::progress::Progress;
-use crate::telegram::import::Observer;
 use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::{Exit, Failure};

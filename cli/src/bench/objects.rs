@@ -1,115 +1,58 @@
-//! Large objects: written whole, durable at a majority of nodes, and read whole.
+//! Benchmarks of uploads and downloads. Their items are bytes.
 
-use super::{Case, Done, spread};
+use super::{Handled, spread};
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate_client::client::{Client, ClientError};
-use quorate_protocol::api::objects::{BeginUpload, Object};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use quorate_client::{Client, idempotency_key};
+use quorate_protocol::api::objects::BeginUpload;
+use std::sync::Arc;
 
-/// Chunks or ranges of one object in flight, as `object put` and `get` have them.
+/// Chunks or ranges of one object in flight.
 const AT_ONCE: usize = 4;
-/// Bytes read at once.
 const RANGE_BYTES: u64 = 4 << 20;
 
-/// A chat and the objects that were put into it.
-pub struct Shelf {
+pub struct ObjectBench {
     client: Client,
     chat: String,
     bytes: Bytes,
-    run: String,
-    written: Mutex<Vec<Object>>,
+    written: Mutex<Vec<String>>,
 }
 
-impl Shelf {
-    /// Objects of `length` random bytes in `chat`.
+impl ObjectBench {
+    /// Prepares objects of `length` random bytes.
     pub fn new(client: Client, chat: String, length: usize) -> Arc<Self> {
         let mut bytes = vec![0; length];
         rand::fill(&mut bytes[..]);
-        Arc::new(Self {
-            client,
-            chat,
-            bytes: Bytes::from(bytes),
-            run: hex::encode(rand::random::<[u8; 8]>()),
-            written: Mutex::default(),
-        })
+        Arc::new(Self { client, chat, bytes: bytes.into(), written: Mutex::default() })
     }
 
-    fn written(&self) -> std::sync::MutexGuard<'_, Vec<Object>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    pub async fn write(self: Arc<Self>, _client: usize, _n: usize) -> Handled {
+        let Self { client, chat, bytes, .. } = &*self;
+        let (idempotency_key, length) = (idempotency_key(), bytes.len() as u64);
+        let (chunk_bytes, name, media_type) = (None, None, None);
+        let request = BeginUpload { idempotency_key, length, chunk_bytes, name, media_type };
+        let upload = client.begin_upload(chat, &request).await?;
+        let send =
+            |(index, chunk)| client.put_chunk(chat, &upload.id, index, bytes.slice_ref(chunk));
+        let sends: Vec<_> =
+            (0..).zip(bytes.chunks(upload.chunk_bytes as usize)).map(send).collect();
+        stream::iter(sends).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        let object = client.complete_upload(chat, &upload.id).await?;
+        self.written.lock().push(object.id);
+        Ok(Some(bytes.len()))
     }
 
-    async fn write(&self, name: &str) -> Result<Object, ClientError> {
-        let request = BeginUpload {
-            idempotency_key: format!("b-{}-{name}", self.run),
-            length: self.bytes.len() as u64,
-            chunk_bytes: None,
-            name: None,
-            media_type: None,
+    /// Downloads one of the objects that [`Self::write`] uploaded.
+    pub async fn read(self: Arc<Self>, client: usize, n: usize) -> Handled {
+        let Some(at) = spread(client, n).checked_rem(self.written.lock().len()) else {
+            return Ok(None);
         };
-        let upload = self.client.begin_upload(&self.chat, &request).await?;
-        let chunk = upload.chunk_bytes as usize;
-        let send = |index: u32| {
-            let from = index as usize * chunk;
-            let bytes = self.bytes.slice(from..self.bytes.len().min(from + chunk));
-            self.client.put_chunk(&self.chat, &upload.id, index, bytes)
-        };
-        let sends: Vec<_> = (0..upload.chunks).map(send).collect();
-        let sent = stream::iter(sends).buffer_unordered(AT_ONCE);
-        sent.try_collect::<()>().await?;
-        self.client.complete_upload(&self.chat, &upload.id).await
-    }
-
-    async fn read(&self, object: &Object) -> Result<u64, ClientError> {
-        let spans = (0..object.length).step_by(RANGE_BYTES as usize);
-        let fetch = |from: u64| {
-            let span = (from, object.length.min(from + RANGE_BYTES));
-            self.client.object_bytes(&self.chat, &object.id, span)
-        };
-        let fetches: Vec<_> = spans.map(fetch).collect();
-        let pieces = stream::iter(fetches).buffered(AT_ONCE);
-        pieces.try_fold(0, async |sum, piece| Ok(sum + piece.len() as u64)).await
-    }
-}
-
-/// Uploads, each of a new object. Items are bytes.
-pub struct ObjectWrites(pub Arc<Shelf>);
-
-impl Case for ObjectWrites {
-    fn name(&self) -> &'static str {
-        "object writes"
-    }
-    fn operation(&self, client: usize, n: usize) -> BoxFuture<'_, Result<Done, ClientError>> {
-        Box::pin(async move {
-            let object = self.0.write(&format!("{client}-{n}")).await?;
-            let items = object.length;
-            self.0.written().push(object);
-            Ok(Done { items, last: false })
-        })
-    }
-}
-
-/// Reads of objects that were written before. Items are bytes.
-pub struct ObjectReads(pub Arc<Shelf>);
-
-impl Case for ObjectReads {
-    fn name(&self) -> &'static str {
-        "object reads"
-    }
-    fn operation(&self, client: usize, n: usize) -> BoxFuture<'_, Result<Done, ClientError>> {
-        Box::pin(async move {
-            let object = {
-                let written = self.0.written();
-                let at = spread(client, n) % written.len().max(1) as u64;
-                written.get(at as usize).cloned()
-            };
-            let Some(object) = object else {
-                let (items, last) = (0, true);
-                return Ok(Done { items, last });
-            };
-            let items = self.0.read(&object).await?;
-            Ok(Done { items, last: false })
-        })
+        let (id, length) = (self.written.lock()[at].clone(), self.bytes.len() as u64);
+        let fetch =
+            |at| self.client.object_bytes(&self.chat, &id, (at, length.min(at + RANGE_BYTES)));
+        let fetches: Vec<_> = (0..length).step_by(RANGE_BYTES as usize).map(fetch).collect();
+        stream::iter(fetches).buffered(AT_ONCE).map_ok(drop).try_collect::<()>().await?;
+        Ok(Some(self.bytes.len()))
     }
 }

@@ -1,58 +1,55 @@
 //! `quorate bench`: the command line of [`crate::bench`].
 
 use super::Context;
-#[cfg(feature = "embedded")]
-use crate::bench::custodian::{Releases, ShareStores, Target};
-use crate::bench::objects::{ObjectReads, ObjectWrites, Shelf};
-use crate::bench::{
-    CLIENTS_MAX, Case, ColdReads, Ground, Load, Measured, Pages, Reads, Writes, run as drive,
-};
+use crate::bench::messages::{FILLED, MessageBench};
+use crate::bench::objects::ObjectBench;
+use crate::bench::{self, BenchResult, Load};
 use crate::output::remark;
+use clap::builder::RangedU64ValueParser;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, MESSAGES_PER_CALL_MAX};
-use std::sync::Arc;
 use std::time::Duration;
 
-/// Messages written to each chat before it is read.
-const FILLED: u64 = 512;
-/// Largest object: it is held in memory.
-const OBJECT_BYTES_MAX: u64 = 1 << 30;
-/// Most chats of the cold case.
-const COLD_CHATS_MAX: u64 = 100_000;
+/// Largest object. The benchmark holds it in memory.
+const OBJECT_BYTES_MAX: usize = 1 << 30;
+
+fn up_to(max: usize) -> RangedU64ValueParser<usize> {
+    (1..=max as u64).into()
+}
 
 #[derive(Debug, clap::Args)]
 pub struct BenchArgs {
-    /// What to measure [default: writes reads pages]
-    #[arg(value_enum)]
-    kinds: Vec<Kind>,
+    /// What to measure
+    #[arg(value_enum, default_values = ["writes", "reads", "pages"])]
+    kinds: Vec<BenchCase>,
     /// Number of clients; each waits for its answer before it asks again
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX as u64))]
-    clients: u64,
+    #[arg(long, default_value_t = 16, value_parser = up_to(1024))]
+    clients: usize,
     /// Bytes of text in a message
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=(CONTENT_BYTES_MAX as u64 - 4096)))]
-    size: u64,
+    #[arg(long, default_value_t = 100, value_parser = up_to(CONTENT_BYTES_MAX - 4096))]
+    size: usize,
     /// Bytes of a large object
-    #[arg(long, default_value_t = 64 << 20, value_parser = clap::value_parser!(u64).range(1..=OBJECT_BYTES_MAX))]
-    object_size: u64,
+    #[arg(long, default_value_t = 64 << 20, value_parser = up_to(OBJECT_BYTES_MAX))]
+    object_size: usize,
     /// Messages per write, or keys per share store or release (at most 256)
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=MESSAGES_PER_CALL_MAX as u64))]
-    batch: u64,
+    #[arg(long, default_value_t = 1, value_parser = up_to(MESSAGES_PER_CALL_MAX))]
+    batch: usize,
     /// Messages per page
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=MESSAGES_PER_CALL_MAX as u64))]
-    page: u64,
+    #[arg(long, default_value_t = 50, value_parser = up_to(MESSAGES_PER_CALL_MAX))]
+    page: usize,
     /// Seconds for each measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     time: u64,
     /// Number of chats
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    chats: u64,
+    #[arg(long, default_value_t = 16, value_parser = up_to(10_000))]
+    chats: usize,
     /// Number of chats for cold reads
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=COLD_CHATS_MAX))]
-    cold_chats: u64,
+    #[arg(long, default_value_t = 200, value_parser = up_to(100_000))]
+    cold_chats: usize,
     /// Chats in one grant of a cold read, as if somebody opened several at once
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=GRANT_CHATS_MAX as u64))]
-    together: u64,
+    #[arg(long, default_value_t = 1, value_parser = up_to(GRANT_CHATS_MAX))]
+    together: usize,
     /// Seconds to wait before cold reads, so that leases expire
     #[arg(long, default_value_t = 0)]
     settle: u64,
@@ -62,7 +59,7 @@ pub struct BenchArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Kind {
+pub enum BenchCase {
     /// Durable message writes
     Writes,
     /// Reads of single messages whose key is leased
@@ -81,23 +78,11 @@ pub enum Kind {
 
 /// Fails if operations failed, after the results were shown.
 pub async fn run(args: BenchArgs, context: &Context) -> CommandResult {
-    let kinds = match args.kinds.is_empty() {
-        true => vec![Kind::Writes, Kind::Reads, Kind::Pages],
-        false => args.kinds.clone(),
-    };
-    let load = Load {
-        clients: args.clients as usize,
-        size: args.size as usize,
-        batch: args.batch as usize,
-        seconds: args.time,
-        chats: args.chats as usize,
-    };
-    let mut failed = 0;
-    let mut first = true;
-    for kind in kinds {
-        for measured in measure(kind, &args, load, context).await? {
-            failed += measured.failed;
-            context.show(&measured, || line(&measured, std::mem::take(&mut first)))?;
+    let (mut failed, mut first) = (0, true);
+    for kind in &args.kinds {
+        for result in measure(*kind, &args, context).await? {
+            failed += result.failed;
+            context.show(&result, || line(&result, std::mem::take(&mut first)))?;
         }
     }
     if failed > 0 {
@@ -108,106 +93,75 @@ pub async fn run(args: BenchArgs, context: &Context) -> CommandResult {
     Ok(Exit::Ok)
 }
 
-/// Large objects, written for the time given, then read for as long.
-async fn objects(
-    args: &BenchArgs,
-    load: Load,
-    context: &Context,
-) -> Result<Vec<Measured>, Failure> {
-    let client = context.client()?;
-    let one = Load { chats: 1, ..load };
-    let ground = Ground::prepare(client.clone(), one, 0).await?;
-    let length = usize::try_from(args.object_size).unwrap_or(usize::MAX);
-    let shelf = Shelf::new(client, ground.chats()[0].clone(), length);
-    let writes = drive(Arc::new(ObjectWrites(shelf.clone())), load).await;
-    let reads = drive(Arc::new(ObjectReads(shelf)), load).await;
-    for m in [&writes, &reads] {
-        remark(format!("{}: {:.1} MB/s", m.case, m.items_per_second / 1e6));
-    }
-    Ok(vec![writes, reads])
-}
-
 async fn measure(
-    kind: Kind,
+    kind: BenchCase,
     args: &BenchArgs,
-    load: Load,
     context: &Context,
-) -> Result<Vec<Measured>, Failure> {
-    let prepare = async |load: Load, filled| Ground::prepare(context.client()?, load, filled).await;
-    let paged = Load { batch: args.page as usize, ..load };
-    let case: Arc<dyn Case> = match kind {
-        Kind::Writes => Arc::new(Writes(prepare(load, 0).await?)),
-        Kind::Reads => Arc::new(Reads(prepare(load, FILLED).await?)),
-        Kind::Pages => Arc::new(Pages(prepare(paged, FILLED).await?)),
-        Kind::Cold => return Ok(vec![cold(args, load, context).await?]),
+) -> Result<Vec<BenchResult>, Failure> {
+    let BenchArgs { clients, size, batch, time: seconds, chats, .. } = *args;
+    let load = Load { clients, size, batch, seconds, chats };
+    let prepare = async |load, filled| MessageBench::prepare(context.client()?, load, filled).await;
+    let result = match kind {
+        BenchCase::Writes => {
+            bench::run("message writes", load, prepare(load, 0).await?, MessageBench::write).await
+        }
+        BenchCase::Reads => {
+            let state = prepare(load, FILLED).await?;
+            bench::run("warm single reads", load, state, MessageBench::read).await
+        }
+        BenchCase::Pages => {
+            let state = prepare(Load { batch: args.page, ..load }, FILLED).await?;
+            bench::run("warm page reads", load, state, MessageBench::page).await
+        }
+        BenchCase::Cold => {
+            let many = Load { chats: args.cold_chats, batch: args.together, ..load };
+            let state = prepare(many, 0).await?;
+            tokio::time::sleep(Duration::from_secs(args.settle)).await;
+            let before = state.client.status().await?.leases.live;
+            let result = bench::run("cold reads", load, state.clone(), MessageBench::cold).await;
+            let leases = state.client.status().await?.leases;
+            let (after, life_s) = (leases.live, leases.age_ms_max / 1000);
+            remark(format!(
+                "cold reads: {before} keys leased before, {after} after, on the asked node (leases last at most {life_s} s)"
+            ));
+            result
+        }
+        BenchCase::Objects => {
+            let one = prepare(Load { chats: 1, ..load }, 0).await?;
+            let state = ObjectBench::new(one.client.clone(), one.chat(0).into(), args.object_size);
+            let writes = bench::run("object writes", load, state.clone(), ObjectBench::write).await;
+            let reads = bench::run("object reads", load, state, ObjectBench::read).await;
+            for m in [&writes, &reads] {
+                remark(format!("{}: {:.1} MB/s", m.case, m.items_per_second / 1e6));
+            }
+            return Ok(vec![writes, reads]);
+        }
         #[cfg(feature = "embedded")]
-        Kind::ShareStores => Arc::new(ShareStores(target(args, context).await?)),
-        Kind::Objects => return objects(args, load, context).await,
-        #[cfg(feature = "embedded")]
-        Kind::Releases => {
-            Arc::new(Releases::prepare(target(args, context).await?, load.seconds).await?)
+        BenchCase::ShareStores | BenchCase::Releases => {
+            use crate::bench::custodian::CustodianBench;
+            let dir = context.deployment()?.dir;
+            let state = CustodianBench::of(&dir, args.custodian.as_deref(), batch).await?;
+            remark(format!("note: unused shares and accounts will stay at {}", state.custodian));
+            if kind == BenchCase::Releases {
+                let state = state.with_accounts(seconds).await?;
+                bench::run("releases", load, state.into(), CustodianBench::release).await
+            } else {
+                bench::run("share stores", load, state.into(), CustodianBench::store).await
+            }
         }
         #[cfg(not(feature = "embedded"))]
-        Kind::ShareStores | Kind::Releases => {
-            let what = "this build of quorate cannot ask a custodian as a home does";
-            let next = "build it with the Cargo feature `embedded`, which is on by default";
-            return Err(Failure::usage(what, next));
-        }
+        BenchCase::ShareStores | BenchCase::Releases => return Err(super::local::unavailable()),
     };
-    Ok(vec![drive(case, load).await])
+    Ok(vec![result])
 }
 
-#[cfg(feature = "embedded")]
-async fn target(args: &BenchArgs, context: &Context) -> Result<Arc<Target>, Failure> {
-    const MAX: usize = quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
-    if args.batch > MAX as u64 {
-        let what = format!("a request to a custodian names at most {MAX} keys");
-        return Err(Failure::usage(what, "give a smaller --batch"));
-    }
-    let dir = context.deployment()?.dir;
-    let target = Target::of(&dir, args.custodian.as_deref(), args.batch as usize).await?;
-    remark(target.warning());
-    Ok(target)
-}
-
-async fn cold(args: &BenchArgs, load: Load, context: &Context) -> Result<Measured, Failure> {
-    let client = context.client()?;
-    let many = Load { chats: args.cold_chats as usize, ..load };
-    let ground = Ground::prepare(client.clone(), many, 0).await?;
-    tokio::time::sleep(Duration::from_secs(args.settle)).await;
-    let before = client.status().await?.leases;
-    let case = ColdReads::new(client.clone(), ground.chats().to_vec(), args.together as usize);
-    let measured = drive(Arc::new(case), load).await;
-    let after = client.status().await?.leases;
-    remark(format!(
-        "cold reads: {} keys leased before, {} after, on the asked node (leases last at most {} s)",
-        before.live,
-        after.live,
-        before.age_ms_max / 1000
-    ));
-    Ok(measured)
-}
-
-fn line(m: &Measured, header: bool) -> String {
-    let mut out = String::new();
-    if header {
-        out = format!(
-            "{:<18} {:>7} {:>10} {:>10} {:>9} {:>9} {:>9} {:>9} {:>7}\n",
-            "case", "clients", "ops/s", "items/s", "p50 ms", "p90 ms", "p99 ms", "max ms", "failed"
-        );
-    }
-    out += &format!(
-        "{:<18} {:>7} {:>10.0} {:>10.0} {:>9.2} {:>9.2} {:>9.2} {:>9.2} {:>7}",
-        m.case,
-        m.clients,
-        m.operations_per_second,
-        m.items_per_second,
-        m.p50_ms,
-        m.p90_ms,
-        m.p99_ms,
-        m.max_ms,
-        m.failed
-    );
+fn line(m: &BenchResult, header: bool) -> String {
+    const HEADER: &str = "case               clients      ops/s    items/s    p50 ms    p90 ms    p99 ms    max ms  failed\n";
+    let BenchResult { case, clients, p50_ms, p90_ms, p99_ms, max_ms, failed, .. } = m;
+    let (operations, items) = (m.operations_per_second, m.items_per_second);
+    let mut out = if header { HEADER } else { "" }.to_owned();
+    out += &format!("{case:<18} {clients:>7} {operations:>10.0} {items:>10.0} ");
+    out += &format!("{p50_ms:>9.2} {p90_ms:>9.2} {p99_ms:>9.2} {max_ms:>9.2} {failed:>7}");
     if let Some(error) = &m.first_error {
         out += &format!("\n  first error: {error}");
     }

@@ -9,46 +9,41 @@ mod args;
 mod audit;
 mod bench;
 mod chats;
-mod completions;
 mod custodian;
 mod entity;
 mod home;
+#[cfg_attr(not(feature = "embedded"), path = "local/unavailable.rs")]
 mod local;
 mod officers;
 mod operator;
 mod transfer;
 
 use crate::output::Output;
-#[cfg(feature = "embedded")]
-pub(crate) use local::deploy::make as make_deployment;
+pub(crate) use crate::sample::new_chat;
 pub use officers::statements::{decide_locally, local_keyring};
-use quorate_client::accounts::Keystore;
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;
-use quorate_client::client::{Client, NewChat};
+use quorate_client::accounts::{Keystore, TrustedCustodians};
+use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
-use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Failure};
+use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 
 use accounts::{device, login, recover, secrets};
 use admin::{cluster, identity, policy, status, trust};
 use audit::{log, receipt};
 use chats::{chat, message};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use officers::{decide, officer, order};
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, NewMessage};
 use serde::Serialize;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use transfer::{export, import, object};
 
 /// Cloud chats whose keys are split among independent custodians.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, after_help = EXIT_CODES_HELP, propagate_version = true, disable_help_subcommand = true)]
 pub struct Cli {
-    /// Options of every command.
     #[command(flatten)]
     pub global: Global,
-    /// The command.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -57,25 +52,14 @@ pub struct Cli {
 #[derive(Clone, Debug, Args)]
 pub struct Global {
     /// Directory of the deployment, which has client.toml [default: the one of `quorate dev`]
-    #[arg(
-        long,
-        global = true,
-        env = "QUORATE_DEPLOYMENT",
-        value_name = "DIR",
-        hide_env_values = true
-    )]
+    #[arg(long, global = true, value_name = "DIR")]
+    #[arg(env = "QUORATE_DEPLOYMENT", hide_env_values = true)]
     pub deployment: Option<PathBuf>,
-    /// Directory of the keystore to act with
-    #[arg(
-        long,
-        alias = "wallet",
-        global = true,
-        env = "QUORATE_KEYSTORE",
-        value_name = "DIR",
-        hide_env_values = true
-    )]
+    /// Directory of the keystore to use
+    #[arg(long, alias = "wallet", global = true, value_name = "DIR")]
+    #[arg(env = "QUORATE_KEYSTORE", hide_env_values = true)]
     pub keystore: Option<PathBuf>,
-    /// Who acts, if several people are logged in to a local deployment
+    /// User to act as, if several are logged in to a local deployment
     #[arg(long, alias = "as", global = true, value_name = "NAME", conflicts_with = "keystore")]
     pub identity: Option<String>,
     /// Read the keystore's passphrase from this file descriptor instead of the terminal
@@ -93,10 +77,8 @@ pub struct Global {
     pub json: bool,
 }
 
-/// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Whole deployments on this machine.
     #[command(flatten)]
     Local(local::LocalCommand),
     /// Create a keystore and an account, and enrol the account
@@ -181,10 +163,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the command.
-    ///
-    /// # Errors
-    /// [`Failure`] with its exit code.
     pub async fn run(self, context: &Context) -> CommandResult {
         match self {
             Self::Local(command) => local::run(command, context).await,
@@ -210,7 +188,11 @@ impl Command {
             Self::Cluster(command) => cluster::run(command, context).await,
             Self::Policy(command) => policy::run(&command, context),
             Self::Bench(args) => bench::run(args, context).await,
-            Self::Completions { shell } => completions::run(shell),
+            Self::Completions { shell } => {
+                let mut text = Vec::new();
+                clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut text);
+                context.output.line(&String::from_utf8_lossy(&text).trim_end()).map(|()| Exit::Ok)
+            }
         }
     }
 }
@@ -218,26 +200,29 @@ impl Command {
 /// Options and output of the running command.
 #[derive(Clone, Debug)]
 pub struct Context {
-    /// Options of every command.
     pub global: Global,
-    /// Where results go.
     pub output: Output,
 }
 
 impl Context {
-    /// From the options.
     pub fn new(global: Global) -> Self {
-        let output = Output { json: global.json };
-        Self { global, output }
+        Self { output: Output { json: global.json }, global }
     }
 
     fn deployment(&self) -> Result<Deployment, Failure> {
         let found = Deployment::find(self.global.deployment.as_deref())?;
-        Ok(found.with_grant_life(self.global.grant_life))
+        Ok(Deployment { grant_life_s: self.global.grant_life, ..found })
     }
 
-    /// Which keystore the command line names.
-    fn asked(&self) -> KeystoreChoice {
+    /// Loads the custodians' keys and policies from `--trust`, or else from the deployment.
+    fn trusted(&self, at: Option<&Deployment>) -> Result<Option<TrustedCustodians>, Failure> {
+        match &self.global.trust {
+            Some(dir) => TrustedCustodians::of_dir(dir).map(Some),
+            None => at.map_or(Ok(None), |deployment| deployment.known(None)),
+        }
+    }
+
+    fn choice(&self) -> KeystoreChoice {
         let Global { keystore, identity, .. } = self.global.clone();
         let old = || std::env::var_os("QUORATE_WALLET").filter(|_| identity.is_none());
         KeystoreChoice { dir: keystore.or_else(|| old().map(PathBuf::from)), name: identity }
@@ -245,7 +230,7 @@ impl Context {
 
     /// The keystore in use. Asks for its passphrase if it has one.
     fn keystore(&self, deployment: &Deployment) -> Result<Keystore, Failure> {
-        let mut keystore = Keystore::load(&location::find(&self.asked(), Some(deployment))?)?;
+        let mut keystore = Keystore::load(&location::find(&self.choice(), Some(deployment))?)?;
         if keystore.is_sealed() {
             let fd = self.global.keystore_passphrase_fd;
             keystore.open(&secrets::keystore_passphrase(fd, false)?)?;
@@ -266,52 +251,12 @@ impl Context {
 
     /// Prints the result of a command that succeeded.
     fn done<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> CommandResult {
-        self.output.show(value, text)?;
-        Ok(quorate_client::exit::Exit::Ok)
+        self.output.show(value, text).map(|()| Exit::Ok)
     }
 }
 
-/// A new idempotency key, unless one was given.
-pub(crate) fn idempotency_key(given: Option<String>) -> String {
-    given.unwrap_or_else(|| hex::encode(rand::random::<[u8; 16]>()))
-}
-
-/// Creates a chat with one message, for measurements and checks. Returns its id.
-pub(crate) async fn new_chat(client: &Client, title: &str, text: &str) -> Result<String, Failure> {
-    let content = |text: &str| Content::from_iter([("text".to_owned(), text.into())]);
-    let chat = client.create_chat(&NewChat::new(idempotency_key(None), content(title))).await?;
-    let message = NewMessage { idempotency_key: idempotency_key(None), content: content(text) };
-    client.append(&chat.id, vec![message]).await?;
-    Ok(chat.id)
-}
-
-/// A directory that is deleted at the end.
+/// Creates a directory that is deleted when it is dropped.
 fn temporary_dir(prefix: &str) -> Result<tempfile::TempDir, Failure> {
     let made = tempfile::Builder::new().prefix(prefix).tempdir();
     made.map_err(|e| Failure::file("create", &std::env::temp_dir(), &e))
-}
-
-/// Content given on the command line: JSON itself, `@FILE`, or `-` for standard input.
-fn content(given: &str) -> Result<Content, Failure> {
-    let text = match given.strip_prefix('@') {
-        Some(path) => read(std::fs::File::open(path), Path::new(path))?,
-        None if given == "-" => read(Ok(std::io::stdin()), Path::new("standard input"))?,
-        None => given.as_bytes().to_vec(),
-    };
-    serde_json::from_slice(&text).map_err(|e| {
-        let next = "give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input";
-        Failure::usage(format!("the content is not a JSON object: {e}"), next)
-    })
-}
-
-fn read<R: Read>(source: std::io::Result<R>, path: &Path) -> Result<Vec<u8>, Failure> {
-    let limit = CONTENT_BYTES_MAX as u64;
-    let mut out = Vec::new();
-    let got = source.and_then(|s| s.take(limit + 1).read_to_end(&mut out));
-    got.map_err(|e| Failure::file("read", path, &e))?;
-    if out.len() as u64 > limit {
-        let what = format!("{} is over the limit of 1 MiB for one message", path.display());
-        return Err(Failure::usage(what, "split it over several messages"));
-    }
-    Ok(out)
 }

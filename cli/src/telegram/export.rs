@@ -1,369 +1,229 @@
 //! Streams an archive, or one chat, back as the JSON it came from.
 //!
-//! Pages of one chat are fetched a few ahead and written in order; nothing
-//! larger than that is held. Media files go beside it. The text is indented by one space a level, as
-//! Telegram Desktop writes it.
+//! The export fetches a few pages ahead and holds nothing larger in memory.
 
 use super::files;
-use super::import::{ARCHIVE, CHAT, COMPLETE};
+use super::import::{ARCHIVE, CHAT, COMPLETE, MAPPING_VERSION};
 use super::records::Joiner;
 use super::survey::CHATS;
-use super::value;
-use futures::{StreamExt, TryStreamExt, stream};
-use quorate_client::client::{Client, ClientError};
+use super::value::{JsonWriter, VALUE};
+use futures::stream::{self, LocalBoxStream};
+use futures::{StreamExt, TryStreamExt};
+use quorate_client::client::Client;
 use quorate_client::exit::{Exit, Failure};
 use quorate_protocol::api::{Content, Message};
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// Messages asked for at once.
 const PAGE_MESSAGES: u64 = 256;
-/// Pages fetched ahead of the one being written.
 const PAGES_AHEAD: usize = 3;
-/// Bytes gathered before they are written.
-const WRITE_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Summary {
+pub struct ExportSummary {
     pub chats: u64,
     pub messages: u64,
     pub bytes: u64,
     pub files: u64,
-    /// The import of this archive was finished.
+    /// Whether the import of this archive was finished.
     pub complete: bool,
 }
 
-/// Writes the JSON of `chat`, an archive or a chat, to `out`.
-pub async fn export<W: Write>(
+/// Writes the JSON of an archive or a chat to `out`. Calls `progress` with numbers of written messages.
+pub async fn export(
     client: &Client,
     chat: &str,
     partial: bool,
-    out: W,
-    files: Option<files::Writer>,
-    told: &(dyn Fn(u64) + Send + Sync),
-) -> Result<Summary, Failure> {
-    let profile = client.message(chat, 0).await.map_err(Failure::from)?.content;
-    let mut e = Exporter {
-        client,
-        out,
-        buffer: Vec::with_capacity(2 * WRITE_BYTES),
-        summary: Summary::default(),
-        files,
-        told,
-    };
+    out: &mut dyn Write,
+    files: Option<files::MediaWriter>,
+    progress: &dyn Fn(u64),
+) -> Result<ExportSummary, Failure> {
+    let profile = client.message(chat, 0).await?.content;
+    let (json, summary) = Default::default();
+    let mut exporter = Exporter { client, out, json, summary, files, progress };
     if profile.contains_key(ARCHIVE) {
-        e.archive(chat, profile, partial).await?;
+        exporter.archive(chat, profile, partial).await?;
     } else {
-        e.summary.complete = true;
-        e.chat(chat, Some(profile), 0).await?;
+        exporter.summary.complete = true;
+        exporter.chat(chat).await?;
     }
-    e.buffer.push(b'\n');
-    e.write(true)?;
-    e.summary.files = e.files.as_ref().map_or(0, files::Writer::count);
-    Ok(e.summary)
+    exporter.json.text.push(b'\n');
+    exporter.flush_above(0)?;
+    Ok(ExportSummary {
+        files: exporter.files.map_or(0, |f| f.written.len() as u64),
+        ..exporter.summary
+    })
 }
 
-struct Exporter<'a, W> {
+struct Exporter<'a> {
     client: &'a Client,
-    out: W,
-    buffer: Vec<u8>,
-    summary: Summary,
-    files: Option<files::Writer>,
-    told: &'a (dyn Fn(u64) + Send + Sync),
+    out: &'a mut dyn Write,
+    json: JsonWriter,
+    summary: ExportSummary,
+    files: Option<files::MediaWriter>,
+    progress: &'a dyn Fn(u64),
 }
 
-fn damaged(chat: &str, what: &dyn std::fmt::Display) -> Failure {
-    Failure::new(
-        Exit::Failed,
-        "archive_damaged",
-        format!("chat {chat} is not as an import leaves it: {what}"),
-        "if it was edited by hand, undo that; else import the file anew",
-    )
+fn damaged(chat: &str, why: impl std::fmt::Display) -> Failure {
+    let next = "if it was edited by hand, undo that; else import the file again";
+    Failure::new(Exit::Failed, "archive_damaged", format!("chat {chat} is damaged: {why}"), next)
 }
 
-impl<W: Write> Exporter<'_, W> {
-    fn write(&mut self, all: bool) -> Result<(), Failure> {
-        if !all && self.buffer.len() < WRITE_BYTES {
-            return Ok(());
+impl Exporter<'_> {
+    fn flush_above(&mut self, bytes: usize) -> Result<(), Failure> {
+        if self.json.text.len() > bytes {
+            let written = self.out.write_all(&self.json.text).and_then(|()| self.out.flush());
+            written.map_err(|e| Failure::file("write", "the export".as_ref(), &e))?;
+            self.summary.bytes += self.json.text.len() as u64;
+            self.json.text.clear();
         }
-        let written = self.out.write_all(&self.buffer);
-        let written = written.and_then(|()| if all { self.out.flush() } else { Ok(()) });
-        written.map_err(|e| {
-            Failure::new(
-                Exit::Failed,
-                "file",
-                format!("cannot write the export: {e}"),
-                "make room, and run the command again",
-            )
-        })?;
-        self.summary.bytes += self.buffer.len() as u64;
-        self.buffer.clear();
         Ok(())
     }
 
-    /// The fields that a profile stands for: inside it, or in its first `records` messages.
-    async fn fields(
-        &self,
-        chat: &str,
-        mark: &Value,
-        inside: Content,
-    ) -> Result<(Content, u64), Failure> {
-        let Some(records) = mark.get("profile_records").and_then(Value::as_u64) else {
-            return Ok((inside, 0));
-        };
+    /// Reads fields that were too long for the profile. Returns them and the number of their records.
+    async fn overflow(&self, chat: &str, mark: &Value) -> Result<Option<(Content, u64)>, Failure> {
+        let Some(records) = mark["profile_records"].as_u64() else { return Ok(None) };
         let mut joiner = Joiner::default();
-        let mut pages = pages(self.client, chat, 1, records);
-        while let Some(messages) = pages.try_next().await.map_err(Failure::from)? {
-            for m in messages {
-                if let Some(Value::Object(fields)) =
-                    joiner.push(m.id, m.content).map_err(|e| damaged(chat, &e))?
-                {
-                    return Ok((fields, records));
-                }
+        for m in range(self.client, chat, 1, records).await? {
+            let joined = joiner.push(m.id, m.content).map_err(|e| damaged(chat, e))?;
+            if let Some(Value::Object(fields)) = joined {
+                return Ok(Some((fields, records)));
             }
         }
-        Err(damaged(chat, &"the records of its profile are missing"))
+        Err(damaged(chat, "the records of its profile are missing"))
     }
 
-    async fn archive(
-        &mut self,
-        archive: &str,
-        mut profile: Content,
-        partial: bool,
-    ) -> Result<(), Failure> {
-        let mark = profile.remove(ARCHIVE).unwrap_or_default();
-        if mark["version"].as_u64() != Some(super::import::MAPPING_VERSION) {
-            return Err(damaged(
-                archive,
-                &format!("its mapping version is {}, this build reads 1", mark["version"]),
-            ));
+    async fn archive(&mut self, id: &str, profile: Content, partial: bool) -> Result<(), Failure> {
+        let (mark, version) = (&profile[ARCHIVE], &profile[ARCHIVE]["version"]);
+        if *version != MAPPING_VERSION {
+            return Err(damaged(id, format!("this release cannot read mapping version {version}")));
         }
-        let inside = match profile.remove("root") {
-            Some(Value::Object(root)) => root,
-            _ => Content::new(),
-        };
-        let (root, used) = self.fields(archive, &mark, inside).await?;
+        let inline = profile.get("root").and_then(Value::as_object).cloned().unwrap_or_default();
+        let (root, used) = self.overflow(id, mark).await?.unwrap_or((inline, 0));
         let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let total = self.client.chat(archive, false).await.map_err(Failure::from)?.messages;
-        let mut pages = pages(self.client, archive, used + 1, total);
-        while let Some(messages) = pages.try_next().await.map_err(Failure::from)? {
-            for m in messages {
-                self.summary.complete |= m.content.contains_key(COMPLETE);
-                let Some(entry) = m.content.get(CHAT) else {
-                    continue;
-                };
-                let (Some(list), Some(index), Some(chat)) =
-                    (entry["list"].as_str(), entry["index"].as_u64(), entry["chat"].as_str())
-                else {
-                    return Err(damaged(archive, &format!("record {} names no chat", m.id)));
-                };
-                let list = lists.entry(list.to_owned()).or_default();
-                if index != list.len() as u64 {
-                    return Err(damaged(archive, &format!("record {} is out of order", m.id)));
+        let mut pages = pages(self.client, id, used + 1).await?;
+        while let Some(page) = pages.try_next().await? {
+            self.summary.complete |= page.iter().any(|m| m.content.contains_key(COMPLETE));
+            for (record, entry) in page.iter().filter_map(|m| Some((m.id, m.content.get(CHAT)?))) {
+                let invalid = || damaged(id, format!("record {record} is invalid or out of order"));
+                let field = |key| entry[key].as_str().map(str::to_owned).ok_or_else(invalid);
+                let list = lists.entry(field("list")?).or_default();
+                if entry["index"] != list.len() {
+                    return Err(invalid());
                 }
-                list.push(chat.to_owned());
+                list.push(field("chat")?);
             }
         }
         if !self.summary.complete && !partial {
-            return Err(Failure::new(
-                Exit::Conflict,
-                "import_unfinished",
-                format!("the import into archive {archive} was not finished"),
-                "run the same import again to finish it, or export what is there with --partial",
-            ));
+            let what = format!("the import into archive {id} was not finished");
+            let next = "run the same import again to finish it, or export with --partial";
+            return Err(Failure::new(Exit::Conflict, "import_unfinished", what, next));
         }
         if mark["layout"] == "single" {
-            return match lists.get("root").and_then(|l| l.first()) {
-                Some(chat) => self.chat(&chat.clone(), None, 0).await,
-                None => Err(damaged(archive, &"its chat is missing")),
-            };
+            let chat = lists.get("root").and_then(|list| list.first());
+            return self.chat(chat.ok_or_else(|| damaged(id, "its chat is missing"))?).await;
         }
-        self.root(&root, &lists).await
-    }
-
-    async fn root(
-        &mut self,
-        root: &Content,
-        lists: &BTreeMap<String, Vec<String>>,
-    ) -> Result<(), Failure> {
-        let mut first = true;
-        self.buffer.push(b'{');
-        for (key, value) in root {
-            match value {
-                Value::Object(inner)
-                    if inner.get("list").is_some_and(|l| l.get(CHATS).is_some()) =>
-                {
-                    value::write_key(&mut self.buffer, key, &mut first, 1);
-                    self.list(key, inner, lists).await?;
-                }
-                _ => value::write_member(&mut self.buffer, root, key, value, &mut first, 1),
+        self.json.open(b'{');
+        for (key, value) in &root {
+            match value.as_object().filter(|_| value["list"].get(CHATS).is_some()) {
+                Some(fields) => self.list(key, fields, lists.get(key).map_or(&[], |l| l)).await?,
+                None => self.json.member(&root, key, value),
             }
-            self.write(false)?;
         }
-        value::new_line(&mut self.buffer, 0);
-        self.buffer.push(b'}');
+        self.json.close(b'}');
         Ok(())
     }
 
-    async fn list(
-        &mut self,
-        name: &str,
-        inner: &Map<String, Value>,
-        lists: &BTreeMap<String, Vec<String>>,
-    ) -> Result<(), Failure> {
-        let mut first = true;
-        self.buffer.push(b'{');
-        for (key, value) in inner {
+    async fn list(&mut self, key: &str, fields: &Content, chats: &[String]) -> Result<(), Failure> {
+        self.json.key(key).open(b'{');
+        for (key, value) in fields {
             if key != "list" {
-                value::write_member(&mut self.buffer, inner, key, value, &mut first, 2);
+                self.json.member(fields, key, value);
                 continue;
             }
-            value::write_key(&mut self.buffer, key, &mut first, 2);
-            self.buffer.push(b'[');
-            let chats = lists.get(name).map_or(&[][..], |l| l);
-            for (i, chat) in chats.iter().enumerate() {
-                value::separate(&mut self.buffer, i == 0, 3);
-                self.chat(chat, None, 3).await?;
+            self.json.key(key).open(b'[');
+            for chat in chats {
+                self.json.item();
+                self.chat(chat).await?;
             }
-            if !chats.is_empty() {
-                value::new_line(&mut self.buffer, 2);
-            }
-            self.buffer.push(b']');
+            self.json.close(b']');
         }
-        value::new_line(&mut self.buffer, 1);
-        self.buffer.push(b'}');
+        self.json.close(b'}');
         Ok(())
     }
 
-    /// One chat. `profile` is given when it was read already.
-    async fn chat(
-        &mut self,
-        chat: &str,
-        profile: Option<Content>,
-        indent: usize,
-    ) -> Result<(), Failure> {
-        let mut profile = match profile {
-            Some(profile) => profile,
-            None => self.client.message(chat, 0).await.map_err(Failure::from)?.content,
-        };
-        // A chat that no import made has its messages behind its profile.
-        let imported = profile.shift_remove(CHAT);
-        let mark = imported.clone().unwrap_or_default();
-        let (fields, used) = self.fields(chat, &mark, profile).await?;
+    async fn chat(&mut self, chat: &str) -> Result<(), Failure> {
+        let mut profile = self.client.message(chat, 0).await?.content;
+        // In a chat that was not imported, the messages follow all other fields.
+        let mark = profile.shift_remove(CHAT).unwrap_or(json!({"messages_at": u32::MAX}));
+        let (fields, used) = self.overflow(chat, &mark).await?.unwrap_or((profile, 0));
         self.summary.chats += 1;
-        let position = match imported {
-            Some(mark) => mark.get("messages_at").and_then(Value::as_u64).map(|p| p as usize),
-            None => Some(fields.len()),
-        };
-        if let (1, Some(bare)) = (fields.len(), fields.get(super::records::VALUE)) {
-            value::write(&mut self.buffer, bare, indent);
+        if let (1, Some(bare)) = (fields.len(), fields.get(VALUE)) {
+            self.json.value(bare);
             return Ok(());
         }
-        let mut first = true;
-        self.buffer.push(b'{');
-        for (i, (key, value)) in fields.iter().enumerate() {
-            if position == Some(i) {
-                self.messages(chat, used, &mut first, indent + 1).await?;
-            }
-            value::write_member(&mut self.buffer, &fields, key, value, &mut first, indent + 1);
+        self.json.open(b'{');
+        let mut members = fields.iter();
+        if let Some(position) = mark["messages_at"].as_u64() {
+            let before = members.by_ref().take(position as usize);
+            before.for_each(|(key, value)| self.json.member(&fields, key, value));
+            self.messages(chat, used + 1).await?;
         }
-        if position.is_some_and(|p| p >= fields.len()) {
-            self.messages(chat, used, &mut first, indent + 1).await?;
-        }
-        if !first {
-            value::new_line(&mut self.buffer, indent);
-        }
-        self.buffer.push(b'}');
-        self.write(false)
+        members.for_each(|(key, value)| self.json.member(&fields, key, value));
+        self.json.close(b'}');
+        self.flush_above(BUFFER_BYTES)
     }
 
-    async fn messages(
-        &mut self,
-        chat: &str,
-        used: u64,
-        first: &mut bool,
-        indent: usize,
-    ) -> Result<(), Failure> {
-        value::write_key(&mut self.buffer, "messages", first, indent);
-        self.buffer.push(b'[');
-        let total = self.client.chat(chat, false).await.map_err(Failure::from)?.messages;
+    async fn messages(&mut self, chat: &str, from: u64) -> Result<(), Failure> {
+        self.json.key("messages").open(b'[');
         let mut joiner = Joiner::default();
-        let mut none = true;
-        let mut pages = pages(self.client, chat, used + 1, total);
-        while let Some(messages) = pages.try_next().await.map_err(Failure::from)? {
+        let mut pages = pages(self.client, chat, from).await?;
+        while let Some(page) = pages.try_next().await? {
             let before = self.summary.messages;
-            for m in messages {
-                let Some(mut message) =
-                    joiner.push(m.id, m.content).map_err(|e| damaged(chat, &e))?
-                else {
-                    continue;
-                };
-                if let (Some(ids), Some(files)) = (files::take(&mut message), &mut self.files)
-                    && let Value::Object(message) = &message
-                {
-                    files.write(self.client, chat, message, &ids).await?;
+            for m in page {
+                let joined = joiner.push(m.id, m.content).map_err(|e| damaged(chat, e))?;
+                let Some(mut message) = joined else { continue };
+                if let (Some(ids), Some(files)) = (files::take(&mut message), &mut self.files) {
+                    files.write(self.client, chat, &message, &ids).await?;
                 }
-                value::separate(&mut self.buffer, none, indent + 1);
-                value::write(&mut self.buffer, &message, indent + 1);
-                none = false;
+                self.json.item().value(&message);
                 self.summary.messages += 1;
-                self.write(false)?;
+                self.flush_above(BUFFER_BYTES)?;
             }
-            (self.told)(self.summary.messages - before);
+            (self.progress)(self.summary.messages - before);
         }
         if joiner.is_open() {
-            return Err(damaged(
-                chat,
-                &"the last parts of a long message are missing; finish the import",
-            ));
+            return Err(damaged(chat, "the end of a long message is missing; finish the import"));
         }
-        if !none {
-            value::new_line(&mut self.buffer, indent);
-        }
-        self.buffer.push(b']');
+        self.json.close(b']');
         Ok(())
     }
 }
 
-/// Messages `from..=to`, in order, some pages ahead.
-fn pages<'a>(
-    client: &'a Client,
-    chat: &'a str,
-    from: u64,
-    to: u64,
-) -> impl futures::Stream<Item = Result<Vec<Message>, ClientError>> + Unpin + 'a {
+type Pages<'a> = LocalBoxStream<'a, Result<Vec<Message>, Failure>>;
+
+/// Streams a chat's messages from number `from` on, in order.
+async fn pages<'a>(client: &'a Client, chat: &'a str, from: u64) -> Result<Pages<'a>, Failure> {
+    let to = client.chat(chat, false).await?.messages;
     let starts = (from..=to).step_by(PAGE_MESSAGES as usize);
     let fetch = move |start: u64| range(client, chat, start, to.min(start + PAGE_MESSAGES - 1));
-    Box::pin(stream::iter(starts).map(fetch).buffered(PAGES_AHEAD))
+    Ok(stream::iter(starts).map(fetch).buffered(PAGES_AHEAD).boxed_local())
 }
 
-/// Messages `from..=to`, however many pages the home makes of them.
-async fn range(
-    client: &Client,
-    chat: &str,
-    from: u64,
-    to: u64,
-) -> Result<Vec<Message>, ClientError> {
-    let mut out: Vec<Message> = Vec::new();
-    let mut next = from;
+/// Fetches messages `from..=to`, also if the home answers with shorter pages.
+async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Vec<Message>, Failure> {
+    let (mut out, mut next) = (Vec::new(), from);
     while next <= to {
-        let page = client.page(chat, next, (to - next + 1) as usize).await?;
-        let wrong = |detail: String| ClientError::Malformed {
-            path: format!("messages {next} to {to} of chat {chat}"),
-            detail,
-        };
-        if page.messages.is_empty() {
-            return Err(wrong("a message is missing".to_owned()));
+        let limit = PAGE_MESSAGES.min(to - next + 1) as usize;
+        let page = client.page(chat, next, limit).await?.messages;
+        if page.is_empty() || page.iter().zip(next..).any(|(message, id)| message.id != id) {
+            let what = format!("messages {next} to {to} of {chat} are missing or out of order");
+            return Err(Failure::bad_answer(what));
         }
-        for m in page.messages {
-            if m.id != from + out.len() as u64 {
-                return Err(wrong(format!("message {} came out of order", m.id)));
-            }
-            out.push(m);
-        }
-        next = from + out.len() as u64;
+        next += page.len() as u64;
+        out.extend(page);
     }
     Ok(out)
 }

@@ -1,152 +1,61 @@
-//! Media files of an export: they lie beside its JSON, on the way in and on the way out.
+//! Media files, which are stored next to an export's JSON.
 //!
-//! A message names a file by its path, in a field of its own. The file becomes an
-//! object of the message's chat, and `quorate:files` in the message says which:
-//! `{"photo": OBJECT}`. An export writes the file to its path and leaves the key
-//! out, so that the message is what it was. Notices in place of a path stay.
+//! A message names a file by its relative path. The import uploads the file as an object and adds
+//! `"quorate:files": {"photo": OBJECT}` to the message. The export writes the file back and removes the key.
 
-use quorate_client::client::Client;
-use quorate_client::exit::Failure;
-use quorate_client::objects::{self, Source};
-use quorate_core::types::Secret;
+use quorate_client::{Client, Failure, objects};
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
-use tokio::runtime::Handle;
 
-/// Names the objects of a message's files, by the field that has the path.
-pub const FILES: &str = "quorate:files";
+const FILES: &str = "quorate:files";
 /// Fields that hold paths.
 const FIELDS: [&str; 4] = ["photo", "file", "thumbnail", "contact_vcard"];
-/// Stands for an object's id where only the length of a record matters.
-const SOME_ID: &str = "00000000000000000000000000000000";
 
-/// The path below the export that `text` is: never one that leads elsewhere. A notice is none.
+/// Accepts only paths below the export's directory, and no notices such as "(File not included.)".
 fn path_in(text: &str) -> Option<PathBuf> {
-    let path = Path::new(text);
-    let inside = path.components().all(|c| matches!(c, Component::Normal(_)));
-    (inside && !text.is_empty() && !text.starts_with('(')).then(|| path.to_owned())
+    let inside = Path::new(text).components().all(|c| matches!(c, Component::Normal(_)));
+    (inside && !text.is_empty() && !text.starts_with('(')).then(|| text.into())
 }
 
 /// The files that a message names, with their fields.
-fn named(message: &Map<String, Value>) -> Vec<(&'static str, PathBuf)> {
-    let path = |field: &&'static str| {
-        let text = message.get(*field)?.as_str()?;
-        Some((*field, path_in(text)?))
-    };
-    FIELDS.iter().filter_map(path).collect()
+pub(super) fn named(message: &Map<String, Value>) -> Vec<(&'static str, PathBuf)> {
+    let path = |field| Some((field, path_in(message.get(field)?.as_str()?)?));
+    FIELDS.into_iter().filter_map(path).collect()
 }
 
-/// What became of the files of one chat.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    pub named: u64,
-    pub stored: u64,
-    /// Files among them that are not beside the export.
-    pub missing: u64,
+/// Adds the object ids of `files`, which [`named`] found in `message`.
+pub(super) fn attach(
+    mut message: Value,
+    files: &[(&str, PathBuf)],
+    mut object_id: impl FnMut(&Path) -> Result<String, Failure>,
+) -> Result<Value, Failure> {
+    for (field, path) in files {
+        message[FILES][field] = object_id(path)?.into();
+    }
+    Ok(message)
 }
 
-/// Uploads the files of one chat's messages.
-pub struct Uploader {
-    pub client: Client,
-    pub chat: String,
-    /// Where the export's JSON is.
+/// Downloads media files into an export's directory.
+pub struct MediaWriter {
     pub dir: PathBuf,
-    /// Keys of uploads follow from it and the import: repeating one finds its object.
-    pub secret: Secret<32>,
-    pub import: String,
-    pub runtime: Handle,
-    /// Objects of files that were met before: stickers come again and again.
-    pub known: BTreeMap<PathBuf, String>,
-    pub counts: Counts,
+    /// Whether to replace existing files with other content.
+    pub force: bool,
+    pub written: BTreeSet<PathBuf>,
 }
 
-impl Uploader {
-    /// Uploads the files that `message` names and notes their objects in it. Runs on a thread of its own.
-    pub fn attach(&mut self, message: &mut Value) -> Result<(), Failure> {
-        self.note(message, |this, path, full| {
-            if let Some(id) = this.known.get(path) {
-                return Ok(id.clone());
-            }
-            let source = Source {
-                path: full.to_owned(),
-                key: objects::key(&this.secret, &format!("{} {}", this.import, path.display())),
-                name: path.file_name().map(|n| n.to_string_lossy().into_owned()),
-                media_type: objects::media_type(path).map(str::to_owned),
-            };
-            let put = objects::put(&this.client, &this.chat, &source, &|_| {});
-            let object = this.runtime.block_on(put).map_err(|e| Failure {
-                what: format!("{} is not stored: {}", full.display(), e.what),
-                next: format!("run the same import again, it goes on from there; {}", e.next),
-                ..e
-            })?;
-            this.known.insert(path.to_owned(), object.id.clone());
-            Ok(object.id)
-        })
-    }
-
-    /// As long as [`Uploader::attach`] makes it, without uploading: for messages that were stored before.
-    pub fn lengthen(&mut self, message: &mut Value) {
-        let same = self.note(message, |_, _, _| Ok(SOME_ID.to_owned()));
-        debug_assert!(same.is_ok(), "nothing is asked of anybody");
-    }
-
-    fn note(
-        &mut self,
-        message: &mut Value,
-        mut id: impl FnMut(&mut Self, &Path, &Path) -> Result<String, Failure>,
-    ) -> Result<(), Failure> {
-        let Value::Object(message) = message else {
-            return Ok(());
-        };
-        let mut ids = Map::new();
-        for (field, path) in named(message) {
-            self.counts.named += 1;
-            let full = self.dir.join(&path);
-            if !full.is_file() {
-                self.counts.missing += 1;
-                continue;
-            }
-            ids.insert(field.to_owned(), json!(id(self, &path, &full)?));
-            self.counts.stored += 1;
-        }
-        if !ids.is_empty() {
-            message.insert(FILES.to_owned(), Value::Object(ids));
-        }
-        Ok(())
-    }
-}
-
-/// Writes files back beside an export.
-pub struct Writer {
-    dir: PathBuf,
-    force: bool,
-    done: BTreeSet<PathBuf>,
-}
-
-impl Writer {
-    /// Below `dir`; other files that are there already are replaced only with `force`.
-    pub fn new(dir: PathBuf, force: bool) -> Self {
-        Self { dir, force, done: BTreeSet::new() }
-    }
-
-    pub fn count(&self) -> u64 {
-        self.done.len() as u64
-    }
-
-    /// Writes the files of a message of `chat` whose objects `ids` names.
+impl MediaWriter {
+    /// Downloads the objects in `ids` to the paths that `message` names.
     pub(super) async fn write(
         &mut self,
         client: &Client,
         chat: &str,
-        message: &Map<String, Value>,
+        message: &Value,
         ids: &Value,
     ) -> Result<(), Failure> {
-        for (field, path) in named(message) {
-            let Some(id) = ids.get(field).and_then(Value::as_str) else {
-                continue;
-            };
-            if !self.done.insert(path.clone()) {
+        for (field, path) in message.as_object().into_iter().flat_map(named) {
+            let Some(id) = ids[field].as_str() else { continue };
+            if !self.written.insert(path.clone()) {
                 continue;
             }
             let full = self.dir.join(path);
@@ -159,31 +68,23 @@ impl Writer {
     }
 }
 
-/// Takes the objects of a message's files out of it.
+/// Removes and returns the object ids that [`attach`] added.
 pub(super) fn take(message: &mut Value) -> Option<Value> {
     message.as_object_mut()?.shift_remove(FILES)
 }
 
-/// What a message says of a file that was stored for it as an object.
+/// Makes the fields with which a new message refers to an uploaded object.
 pub fn describe(object: &quorate_protocol::api::objects::Object) -> Map<String, Value> {
-    let name = object.name.clone().unwrap_or_else(|| "file".to_owned());
-    let kind = object.media_type.clone().unwrap_or_default();
-    let picture = kind.starts_with("image/");
-    let (field, dir) = if picture { ("photo", "photos") } else { ("file", "files") };
-    let mut out = Map::new();
-    // Two files of one name keep apart by the object's id.
-    let path = format!("{dir}/{}/{name}", &object.id[..object.id.len().min(8)]);
-    out.insert(field.to_owned(), json!(path));
-    let size = if picture { "photo_file_size" } else { "file_size" };
-    out.insert(size.to_owned(), json!(object.length));
-    if !picture {
-        out.insert("file_name".to_owned(), json!(name));
-    }
-    if !picture && !kind.is_empty() {
-        out.insert("mime_type".to_owned(), json!(kind));
-    }
-    out.insert(FILES.to_owned(), json!({field: object.id}));
-    out
+    let (id, size, name) = (&object.id, object.length, object.name.as_deref().unwrap_or("file"));
+    // The id in the path keeps two files with the same name apart.
+    let (photo, file) = (format!("photos/{id:.8}/{name}"), format!("files/{id:.8}/{name}"));
+    let media_type = object.media_type.as_deref().filter(|t| !t.is_empty());
+    let fields = if media_type.is_some_and(|t| t.starts_with("image/")) {
+        json!({"photo": photo, "photo_file_size": size, FILES: {"photo": id}})
+    } else {
+        json!({"file": file, "file_size": size, "file_name": name, "mime_type": media_type, FILES: {"file": id}})
+    };
+    fields.as_object().cloned().into_iter().flatten().filter(|(_, v)| !v.is_null()).collect()
 }
 
 #[cfg(test)]

@@ -1,105 +1,64 @@
-//! Which import a file is: the first pass, hashed while it is read.
+//! Computes an import's id during the first pass.
 //!
-//! The id is a keyed hash of the whole file (DESIGN 5: no unkeyed digest of
-//! content leaves the client). It is also taken at the lengths where files of
-//! earlier imports were cut short, so that the whole file goes on with them.
+//! The id is a keyed hash of the file. The home sees it in idempotency keys, and could confirm guesses
+//! of the content with an unkeyed one. The hash is also compared at the lengths of earlier truncated
+//! files, so that the complete file continues their import.
 
-use super::import::{Observer, Plan};
-use super::survey::{self, Survey, SurveyError};
+use super::survey::{Survey, SurveyError, survey};
+use crate::progress::Progress;
 use quorate_client::exit::Failure;
 use quorate_core::types::Secret;
+use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-/// Hashes while reading, also at the lengths where earlier files were cut.
-struct Hashing<'a, R> {
-    inner: R,
-    hash: blake3::Hasher,
-    at: u64,
-    of: u64,
-    marks: &'a [(String, u64)],
-    found: Option<String>,
-    copy: u32,
-    observer: &'a dyn Observer,
-}
-
-/// Import ids are this many hex characters, so that idempotency keys stay under 64.
+/// Length of an id in hex, short enough for idempotency keys of 64 characters.
 const ID_CHARS: usize = 24;
 
-fn id_of(hash: &blake3::Hasher, copy: u32) -> String {
-    let hash = &hash.finalize().to_hex()[..ID_CHARS];
-    match copy {
-        0 => hash.to_owned(),
-        copy => format!("{hash}-{copy}"),
-    }
-}
+/// A reader that shows every chunk to a function.
+struct Inspect<F>(File, F);
 
-impl<R: Read> Read for Hashing<'_, R> {
+impl<F: FnMut(&[u8])> Read for Inspect<F> {
     fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
-        let n = self.inner.read(out)?;
-        let mut rest = &out[..n];
-        while let Some((id, mark)) =
-            self.marks.first().filter(|(_, m)| *m <= self.at + rest.len() as u64)
-        {
-            let (before, after) = rest.split_at((mark - self.at.min(*mark)) as usize);
-            self.hash.update(before);
-            self.at += before.len() as u64;
-            if *id == id_of(&self.hash, self.copy) {
-                self.found = Some(id.clone());
-            }
-            self.marks = &self.marks[1..];
-            rest = after;
-        }
-        self.hash.update(rest);
-        self.at += rest.len() as u64;
-        self.observer.reading(self.at, self.of);
-        Ok(n)
+        self.0.read(out).inspect(|&n| (self.1)(&out[..n]))
     }
 }
 
-/// Reads the file once: what is in it, the import's id, and the file's length. `cut` has
-/// the ids and lengths of files that were cut short, shortest first.
+/// Reads the file once. Returns its survey, the import's id, and the number of bytes hashed.
+/// `truncated` has the ids and lengths of earlier truncated files, shortest first.
 pub fn survey_file(
-    plan: &Plan,
+    path: &Path,
+    copy: u32,
     secret: &Secret<32>,
-    cut: &[(String, u64)],
-    observer: &dyn Observer,
+    truncated: &[(String, u64)],
+    progress: &Progress,
 ) -> Result<(Survey, String, u64), Failure> {
-    let file =
-        std::fs::File::open(&plan.file).map_err(|e| Failure::file("open", &plan.file, &e))?;
-    let meta = file.metadata().map_err(|e| Failure::file("read", &plan.file, &e))?;
+    let file = File::open(path).map_err(|e| Failure::file("open", path, &e))?;
+    let meta = file.metadata().map_err(|e| Failure::file("read", path, &e))?;
     if !meta.is_file() {
-        return Err(Failure::usage(
-            format!("{} is not a regular file", plan.file.display()),
-            "give the result.json of an export; it is read twice, so a pipe will not do",
-        ));
+        let next = "give the result.json of an export; it is read twice, so a pipe does not work";
+        return Err(Failure::usage(format!("{} is not a regular file", path.display()), next));
     }
-    let hashing = Hashing {
-        inner: file,
-        hash: blake3::Hasher::new_keyed(&blake3::derive_key(
-            "quorate 2026 import id",
-            secret.expose(),
-        )),
-        at: 0,
-        of: meta.len(),
-        marks: cut,
-        found: None,
-        copy: plan.copy,
-        observer,
-    };
-    let (survey, hashing) = survey::survey(hashing).map_err(|e| refuse(&plan.file, &e))?;
-    let whole = id_of(&hashing.hash, plan.copy);
-    let id = hashing.found.unwrap_or(whole);
-    Ok((survey, id, hashing.at))
-}
-
-fn refuse(file: &Path, e: &SurveyError) -> Failure {
-    let next = match e {
-        SurveyError::Unreadable(_) => "check the disk the file is on",
-        SurveyError::TooLarge(_) => "export fewer chats at a time",
-        _ => {
-            "give the result.json that Telegram Desktop wrote in the format \"Machine-readable JSON\""
+    let suffix = if copy == 0 { String::new() } else { format!("-{copy}") };
+    let id_of = |hash: &blake3::Hasher| hash.finalize().to_hex()[..ID_CHARS].to_owned() + &suffix;
+    let key = blake3::derive_key("quorate 2026 import id", secret.expose());
+    let (mut hash, mut continued) = (blake3::Hasher::new_keyed(&key), None);
+    let reader = Inspect(file, |chunk: &[u8]| {
+        for (id, length) in truncated {
+            let rest = length.checked_sub(hash.count()).and_then(|n| chunk.get(..n as usize));
+            if rest.is_some_and(|rest| *id == id_of(hash.clone().update(rest))) {
+                continued = Some(id.clone());
+            }
         }
-    };
-    Failure::usage(format!("cannot import {}: {e}", file.display()), next)
+        progress.reading(hash.update(chunk).count(), meta.len());
+    });
+    let survey = survey(reader).map_err(|e| {
+        let next = match e {
+            SurveyError::Unreadable(_) => "check the disk the file is on",
+            SurveyError::TooLarge(_) => "export fewer chats at a time",
+            _ => "give the result.json of Telegram Desktop's format \"Machine-readable JSON\"",
+        };
+        Failure::usage(format!("cannot import {}: {e}", path.display()), next)
+    })?;
+    Ok((survey, continued.unwrap_or_else(|| id_of(&hash)), hash.count()))
 }

@@ -1,533 +1,413 @@
 //! Sends a surveyed export to the home.
 //!
-//! Chats are made first, in order; then several chats' messages are sent at
-//! once, each chat's strictly one batch after another. Every request's
-//! idempotency key follows from (import, chat, record) alone, so whatever was
-//! interrupted is repeated without doubling anything.
+//! The import creates all chats first. Then it sends several chats at once, each one batch after
+//! another. Idempotency keys depend only on the import, the chat and the record's number, so repeating
+//! an interrupted import stores nothing twice.
 
-use super::batch::{Batch, Builder, Reader};
-use super::files::{Counts, Uploader};
+use super::batch::{Batch, Batcher};
+use super::files;
 use super::identify::survey_file;
-use super::journal::{self, ChatDone, Journal};
-use super::records;
-use super::survey::{Ending, NAMED_MAX, Source, Survey, Unread};
+use super::journal::{self, ChatProgress, Journal};
+use super::records::{self, Messages, records};
+use super::survey::{Ending, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
+use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
+use quorate_client::objects::{self, Source};
 use quorate_core::types::Secret;
 use quorate_protocol::api::Content;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 
-/// Chats whose messages are sent at once.
 const CHATS_AT_ONCE: usize = 4;
-/// Batches read ahead for each chat.
+/// Batches that are read ahead for each chat.
 const BATCHES_AHEAD: usize = 2;
-/// Key of an archive's own mark in its profile.
+/// Marks the profile of an archive.
 pub const ARCHIVE: &str = "quorate:archive";
-/// Key of an imported chat's mark in its profile, and of a chat's record in the archive.
+/// Marks the profile of an imported chat, and the chat's record in the archive.
 pub const CHAT: &str = "quorate:chat";
-/// Key of the archive's last record.
+/// Marks the archive's last record.
 pub const COMPLETE: &str = "quorate:complete";
-/// Version of the mapping.
 pub const MAPPING_VERSION: u64 = 1;
 
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct ImportPlan {
     pub file: PathBuf,
     pub journals: PathBuf,
-    /// Import a file that was imported before a second time; 0 otherwise.
+    /// Distinguishes repeated imports of one file; 0 for the first.
     pub copy: u32,
-    pub part: Part,
-    /// With the media files that lie beside it.
+    pub part: Phase,
+    /// Whether to upload the media files next to `file`.
     pub files: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum Phase {
     All,
-    /// Chats are made, which takes somebody's device; no message is sent.
+    /// Only create the chats, which needs a user's device.
     Chats,
-    /// Messages are sent to chats that were made before.
+    /// Only send the messages, which a service credential can do.
     Messages,
 }
 
-/// What is told while it goes on.
-pub trait Observer: Send + Sync {
-    /// The first pass has read so many bytes.
-    fn reading(&self, bytes: u64, of: u64);
-    /// The second pass begins.
-    fn begin(&self, messages: u64, bytes: u64);
-    /// So many more messages and bytes of the file were acknowledged.
-    fn advance(&self, messages: u64, bytes: u64);
-    /// All of it, or as far as it came.
-    fn end(&self);
-}
-
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Summary {
-    /// The archive chat; `export telegram` takes it.
+pub struct ImportSummary {
+    /// The archive chat, for `export telegram`.
     pub archive: String,
     pub import: String,
     pub chats: u64,
     pub messages: u64,
-    /// Messages that an earlier run had already stored.
+    /// Messages that an earlier run had stored.
     pub already: u64,
     pub complete: bool,
-    /// What was unusual, and kept.
     pub notes: Notes,
-    /// Media files that messages name, as far as this run read them.
+    /// Media files that messages name: stored or missing.
     pub media_files: u64,
     pub files_stored: u64,
-    /// Files among them that are not beside the export.
     pub files_missing: u64,
-    /// Parts that could not be read, by name (the first 1,000).
+    /// The first 1,000 parts that could not be read.
     pub unread: Vec<Unread>,
     pub unread_total: u64,
     pub warnings: Vec<String>,
 }
 
-impl Summary {
-    pub fn exit(&self) -> Exit {
-        match self.complete && self.unread_total == 0 {
-            true => Exit::Ok,
-            false => Exit::Partial,
-        }
-    }
-}
-
-/// Imports `plan.file`.
 pub async fn import(
     client: &Client,
     secret: &Secret<32>,
-    plan: &Plan,
-    observer: Arc<dyn Observer>,
-) -> Result<Summary, Failure> {
-    let cut = journal::cut_imports(&plan.journals)?;
-    let (survey, id, bytes) = {
-        let (plan, secret, observer) = (plan.clone(), secret.duplicate(), observer.clone());
-        let job = move || survey_file(&plan, &secret, &cut, observer.as_ref());
-        tokio::task::spawn_blocking(job).await.map_err(|e| bug(&e))??
-    };
-    let journal = Journal::open(&plan.journals, &id, bytes)?;
-    if journal.state.complete {
-        let archive = journal.state.archive.map(|a| a.chat).unwrap_or_default();
-        return Err(Failure::new(
-            Exit::Conflict,
-            "already_imported",
-            format!("this file is imported already, as archive {archive}"),
-            format!(
-                "use `quorate export telegram {archive}`, or import a second copy with --copy {}",
-                plan.copy + 1
-            ),
-        ));
-    }
-    let state = &journal.state;
-    let made = state.archive.is_some() && state.chats.len() == survey.chats.len();
-    if plan.part == Part::Messages && !made {
-        return Err(Failure::new(
-            Exit::Conflict,
-            "import_not_prepared",
-            "the chats of this file are not made yet, and a service credential makes none",
-            "have somebody run the same import with --prepare first, from this client directory",
-        ));
-    }
-    let mut summary = Summary {
-        import: id.clone(),
-        chats: survey.chats.len() as u64,
-        notes: survey.notes,
-        unread_total: survey.unread.len() as u64,
-        unread: survey.unread.clone(),
-        ..Summary::default()
-    };
-    note_ending(&survey.ending, &mut summary);
-    let run = Run {
-        client: client.clone(),
-        id,
-        file: plan.file.clone(),
-        survey: Arc::new(survey),
-        journal: Mutex::new(journal),
-        summary: Mutex::new(summary),
-        observer,
-        part: plan.part,
-        secret: secret.duplicate(),
-        files: plan.files && plan.part == Part::All,
-    };
-    let result = run.all().await;
-    run.observer.end();
-    let saved = run.journal().save(true);
-    result?;
-    saved?;
-    Ok(run.summary.into_inner().unwrap_or_else(PoisonError::into_inner))
+    plan: &ImportPlan,
+    progress: Arc<Progress>,
+) -> Result<ImportSummary, Failure> {
+    let (client, secret, plan) = (client.clone(), secret.duplicate(), plan.clone());
+    let importer = spawn_blocking(move || Importer::open(client, secret, plan, progress)).await;
+    let importer = Arc::new(importer.map_err(Failure::internal)??);
+    let result = importer.run().await;
+    importer.progress.end();
+    result.and(importer.journal.lock().save(true))?;
+    Ok(importer.summary.lock().clone())
 }
 
-fn bug(e: &dyn std::fmt::Display) -> Failure {
-    Failure::new(
-        Exit::Failed,
-        "internal",
-        format!("a part of the import stopped: {e}"),
-        "run the command again, and report it",
-    )
-}
-
-fn note_ending(ending: &Ending, summary: &mut Summary) {
-    let (path, offset, reason) = match ending {
-        Ending::Whole => return,
-        Ending::Cut { offset, path } => {
-            (path.clone(), *offset, "the file ends here, in the middle of a value".to_owned())
-        }
-        Ending::Damaged { offset, reason } => {
-            ("the rest of the file".to_owned(), *offset, reason.clone())
-        }
+/// Makes the summary of the first pass.
+fn summarise(survey: &Survey, id: &str) -> ImportSummary {
+    let (import, chats, unread) = (id.to_owned(), survey.chats.len() as u64, survey.unread.clone());
+    let mut summary =
+        ImportSummary { import, chats, unread, notes: survey.notes, ..ImportSummary::default() };
+    summary.unread_total = survey.unread.len() as u64;
+    let (path, offset, reason) = match survey.ending.clone() {
+        Ending::Whole => return summary,
+        Ending::Cut { offset, path } => (path, offset, "the file ends inside a value".into()),
+        Ending::Damaged { offset, reason } => ("the rest of the file".into(), offset, reason),
     };
     summary.unread_total += 1;
     summary.unread.push(Unread { path, offset, reason, kept: false });
-    summary.warnings.push(
-        "the file is not whole: what stands before the break is imported. With the whole file, run the import again: it goes on from here".to_owned(),
-    );
+    let warning = "the file is incomplete, so only its beginning was imported. Import the complete file to continue from there";
+    summary.warnings.push(warning.to_owned());
+    summary
 }
 
-struct Run {
-    client: Client,
-    id: String,
-    file: PathBuf,
-    survey: Arc<Survey>,
-    journal: Mutex<Journal>,
-    summary: Mutex<Summary>,
-    observer: Arc<dyn Observer>,
-    part: Part,
-    secret: Secret<32>,
-    files: bool,
-}
+/// A chat's profile, and the records that hold its fields if they are too long for it.
+type Profile = (Content, Vec<String>);
 
-/// A profile, and the records that hold its fields when they are too long for it.
-struct Profile {
-    profile: Content,
-    pieces: Vec<String>,
-}
-
-fn profile(mut fields: Content, mark: &str, mut about: Value) -> Profile {
-    let length = Value::Object(fields.clone()).to_string().len();
-    let mut pieces = Vec::new();
-    if length > records::RECORD_BYTES_MAX - 4096 {
-        let title =
-            fields.get("name").filter(|n| n.as_str().is_some_and(|n| n.len() < 1024)).cloned();
-        pieces = records::pieces(Value::Object(std::mem::take(&mut fields)).to_string());
-        about["profile_records"] = json!(pieces.len());
-        fields.extend(title.map(|t| ("name".to_owned(), t)));
+fn archive_profile(survey: &Survey, file: &Path) -> Profile {
+    let name = format!("Telegram export {}", file.file_name().unwrap_or_default().display());
+    let mut fields = Content::from_iter([("name".to_owned(), name.into())]);
+    let layout = if survey.single { "single" } else { "full" };
+    let mut mark = json!({"version": MAPPING_VERSION, "source": "telegram", "layout": layout});
+    let root = Value::Object(survey.root.clone());
+    let (text, mut pieces) = (root.to_string(), Vec::new());
+    if text.len() > records::PART_BYTES_MAX {
+        pieces = records::pieces(text);
+        mark["profile_records"] = json!(pieces.len());
+    } else {
+        fields.insert("root".into(), root);
     }
-    fields.insert(mark.to_owned(), about);
-    Profile { profile: fields, pieces }
+    fields.insert(ARCHIVE.into(), mark);
+    (fields, pieces)
 }
 
-fn records_of(profile: &Content) -> Option<&Value> {
+fn chat_profile(source: &SourceChat, archive: &str) -> Profile {
+    let mut mark = json!({"archive": archive, "list": source.list, "index": source.index});
+    if let Some(span) = source.messages {
+        mark["messages_at"] = json!(span.position);
+    }
+    let mut fields = source.fields.clone();
+    let (text, mut pieces) = (Value::Object(fields.clone()).to_string(), Vec::new());
+    if text.len() > records::RECORD_BYTES_MAX - 4096 {
+        pieces = records::pieces(text);
+        mark["profile_records"] = json!(pieces.len());
+        fields.retain(|key, name| key == "name" && name.as_str().is_some_and(|n| n.len() < 1024));
+    }
+    fields.insert(CHAT.into(), mark);
+    (fields, pieces)
+}
+
+fn profile_records(profile: &Content) -> Option<&Value> {
     [ARCHIVE, CHAT].iter().find_map(|mark| profile.get(*mark)?.get("profile_records"))
 }
 
-impl Run {
-    fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-    fn summary(&self) -> std::sync::MutexGuard<'_, Summary> {
-        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-    fn key(&self, chat: &str, record: &dyn std::fmt::Display) -> String {
-        format!("imp-{}-{chat}-{record}", self.id)
-    }
-    fn stopped(&self, e: ClientError) -> Failure {
-        let (done, failure) = (self.summary().messages, Failure::from(e));
-        Failure {
-            what: format!("the import stopped after {done} messages: {}", failure.what),
-            next: format!("run the same command again, it goes on from there; {}", failure.next),
-            ..failure
+fn not_resumable(code: &str, what: &str) -> Failure {
+    Failure::new(Exit::Conflict, code, what, "import the file again with --copy 1")
+}
+
+/// A running import. In its methods, `index` is a chat's position in the file; `None` is the archive.
+struct Importer {
+    client: Client,
+    secret: Secret<32>,
+    plan: ImportPlan,
+    progress: Arc<Progress>,
+    id: String,
+    survey: Survey,
+    journal: Mutex<Journal>,
+    summary: Mutex<ImportSummary>,
+}
+
+impl Importer {
+    /// Runs the first pass and locks the journal. Blocks the thread.
+    fn open(
+        client: Client,
+        secret: Secret<32>,
+        plan: ImportPlan,
+        progress: Arc<Progress>,
+    ) -> Result<Self, Failure> {
+        let cut = journal::cut_imports(&plan.journals)?;
+        let (survey, id, bytes) = survey_file(&plan.file, plan.copy, &secret, &cut, &progress)?;
+        let journal = Journal::open(&plan.journals, &id, bytes)?;
+        let state = &journal.state;
+        if let (true, Some(ChatProgress { chat, .. })) = (state.complete, &state.archive) {
+            let what = format!("this file is imported already, as archive {chat}");
+            let next = format!("use that archive, or import a copy with --copy {}", plan.copy + 1);
+            return Err(Failure::new(Exit::Conflict, "already_imported", what, next));
         }
+        let prepared = state.archive.is_some() && state.chats.len() == survey.chats.len();
+        if plan.part == Phase::Messages && !prepared {
+            let what = "this file's chats do not exist yet, and a service cannot create them";
+            let next = "run the same import with --prepare first, from this client directory";
+            return Err(Failure::new(Exit::Conflict, "import_not_prepared", what, next));
+        }
+        let (journal, summary) = (Mutex::new(journal), Mutex::new(summarise(&survey, &id)));
+        Ok(Self { client, secret, plan, progress, id, survey, journal, summary })
     }
 
-    async fn all(&self) -> Result<(), Failure> {
-        let size = std::fs::metadata(&self.file).map_or(0, |m| m.len());
-        self.observer.begin(self.survey.messages(), size);
-        let (archive, pieces) = self.make_archive().await?;
-        self.summary().archive.clone_from(&archive);
-        let chats = self.make_chats(&archive).await?;
-        if self.part == Part::Chats {
+    /// The prefix of a chat's idempotency keys.
+    fn prefix(&self, index: Option<usize>) -> String {
+        format!("imp-{}-{}", self.id, index.map_or("archive".into(), |index| format!("c{index}")))
+    }
+
+    fn batcher(&self, index: Option<usize>) -> Batcher {
+        Batcher::new(self.prefix(index), self.journal.lock().chat(index).map_or(0, |c| c.records))
+    }
+
+    fn stopped(&self, e: impl Into<Failure>) -> Failure {
+        let (done, e) = (self.summary.lock().messages, e.into());
+        let what = format!("the import stopped after {done} messages: {}", e.what);
+        Failure { what, next: format!("run the same command again to continue; {}", e.next), ..e }
+    }
+
+    async fn run(self: &Arc<Self>) -> Result<(), Failure> {
+        let Self { plan, survey, journal, .. } = &**self;
+        self.progress.begin(survey.messages(), plan.file.metadata().map_or(0, |m| m.len()));
+        let (archive, mut records) = self.create(None, archive_profile(survey, &plan.file)).await?;
+        journal.lock().created(None, &archive)?;
+        self.summary.lock().archive.clone_from(&archive);
+
+        let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
+        let mut creating = stream::iter(0..survey.chats.len()).map(create).buffered(CHATS_AT_ONCE);
+        let mut transfers = Vec::new();
+        while let Some((chat, pieces)) = creating.try_next().await? {
+            let position = transfers.len();
+            journal.lock().created(Some(position), &chat)?;
+            let SourceChat { list, index, .. } = survey.chats[position];
+            records.push(json!({CHAT: {"list": list, "index": index, "chat": chat}}).to_string());
+            transfers.push((position, chat, pieces));
+        }
+        journal.lock().save(true)?;
+        if plan.part == Phase::Chats {
             return Ok(());
         }
-        let mut records = pieces;
-        for (source, (chat, _)) in self.survey.chats.iter().zip(&chats) {
-            records.push(
-                json!({CHAT: {"list": source.list, "index": source.index, "chat": chat}})
-                    .to_string(),
-            );
+
+        self.send_archive(&archive, &records).await?;
+        let send = |(index, chat, pieces)| self.send_chat(index, chat, pieces);
+        stream::iter(transfers).map(Ok).try_for_each_concurrent(CHATS_AT_ONCE, send).await?;
+        if survey.ending != Ending::Whole {
+            journal.lock().state.cut = true;
+            return Ok(());
         }
-        self.send_archive(&archive, &records, 0).await?;
-        stream::iter(chats.iter().enumerate().map(Ok))
-            .try_for_each_concurrent(CHATS_AT_ONCE, |(index, (chat, pieces))| {
-                self.send_chat(index, chat, pieces)
-            })
-            .await?;
-        if self.survey.ending != Ending::Whole {
-            self.journal().state.cut = true;
-            return self.journal().save(true);
-        }
-        let done = json!({COMPLETE: {"chats": chats.len(), "messages": self.survey.messages()}});
-        self.send_archive(&archive, &[done.to_string()], records.len() as u64).await?;
-        self.summary().complete = true;
-        self.journal().state.complete = true;
-        self.journal().save(true)
+        let totals = json!({"chats": survey.chats.len(), "messages": survey.messages()});
+        records.push(json!({COMPLETE: totals}).to_string());
+        self.send_archive(&archive, &records).await?;
+        self.summary.lock().complete = true;
+        journal.lock().state.complete = true;
+        Ok(())
     }
 
-    async fn make_archive(&self) -> Result<(String, Vec<String>), Failure> {
-        let name =
-            self.file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-        let layout = if self.survey.single { "single" } else { "full" };
-        let mut fields = Content::new();
-        fields.insert("name".into(), json!(format!("Telegram export {name}")));
-        let mut about = json!({"version": MAPPING_VERSION, "source": "telegram", "layout": layout});
-        let root = Value::Object(self.survey.root.clone());
-        let mut pieces = Vec::new();
-        let text = root.to_string();
-        if text.len() > records::PART_BYTES_MAX {
-            pieces = records::pieces(text);
-            about["profile_records"] = json!(pieces.len());
-        } else {
-            fields.insert("root".into(), root);
+    /// Creates a chat unless the journal has it. Returns its id and the records of its profile.
+    async fn create(
+        &self,
+        index: Option<usize>,
+        (profile, pieces): Profile,
+    ) -> Result<(String, Vec<String>), Failure> {
+        let (prefix, stopped) = (self.prefix(index), |e: ClientError| self.stopped(e));
+        let existing = self.journal.lock().chat(index).map(|c| c.chat.clone());
+        let Some(chat) = existing else {
+            let new = NewChat { keep: true, ..NewChat::new(format!("{prefix}-new"), profile) };
+            return Ok((self.client.create_chat(&new).await.map_err(stopped)?.id, pieces));
+        };
+        if !self.journal.lock().state.cut {
+            return Ok((chat, pieces));
         }
-        fields.insert(ARCHIVE.into(), about);
-        let known = self.journal().state.archive.clone();
-        let wanted = Profile { profile: fields, pieces: pieces.clone() };
-        let chat = self.make_chat("archive", known.map(|k| k.chat), wanted).await?;
-        let mut journal = self.journal();
-        if journal.state.archive.is_none() {
-            journal.state.archive = Some(ChatDone { chat: chat.clone(), records: 0 });
+        // The chat was created from a truncated file, so its profile may lack later fields.
+        let count = self.client.chat(&chat, false).await.map_err(stopped)?.messages;
+        let parsed = pieces.iter().map(|piece| serde_json::from_str(piece));
+        for (id, content) in (0..=count).zip(std::iter::once(Ok(profile)).chain(parsed)) {
+            let content = content.map_err(Failure::internal)?;
+            let old = self.client.message(&chat, id).await.map_err(stopped)?;
+            if old.content == content {
+                continue;
+            }
+            let fits = id == 0 && profile_records(&old.content) == profile_records(&content);
+            if !fits && ![&old.content, &content].iter().all(|c| c.contains_key(records::PART)) {
+                let what = format!("the longer file's fields do not fit into chat {chat}");
+                return Err(not_resumable("import_not_resumable", &what));
+            }
+            let key = format!("{prefix}-fix-{id}-{}", old.revision);
+            self.client.edit(&chat, id, old.revision, key, content).await.map_err(stopped)?;
         }
-        journal.save(true)?;
         Ok((chat, pieces))
     }
 
-    /// Makes a chat; on a resumed import of what is now a longer file, corrects its profile.
-    async fn make_chat(
-        &self,
-        key: &str,
-        known: Option<String>,
-        wanted: Profile,
-    ) -> Result<String, Failure> {
-        let Some(chat) = known else {
-            let request = NewChat {
-                idempotency_key: self.key(key, &"new"),
-                profile: wanted.profile,
-                public: false,
-                keep: true,
-            };
-            return Ok(self.client.create_chat(&request).await.map_err(|e| self.stopped(e))?.id);
-        };
-        if self.journal().state.cut {
-            self.correct(key, &chat, wanted).await?;
-        }
-        Ok(chat)
-    }
-
-    /// The file was cut when `chat` was made: later fields of it may be known only now.
-    async fn correct(&self, key: &str, chat: &str, wanted: Profile) -> Result<(), Failure> {
-        let there = self.client.chat(chat, false).await.map_err(|e| self.stopped(e))?.messages;
-        let pieces = wanted.pieces.iter().map(|p| serde_json::from_str(p));
-        let pieces = pieces.collect::<Result<Vec<Content>, _>>().map_err(|e| bug(&e))?;
-        for (id, content) in (0u64..=there).zip(std::iter::once(wanted.profile).chain(pieces)) {
-            let now = self.client.message(chat, id).await.map_err(|e| self.stopped(e))?;
-            let is_profile = id == 0 && records_of(&now.content) == records_of(&content);
-            if now.content == content {
-                continue;
-            }
-            if !(is_profile
-                || now.content.contains_key(records::PART) && content.contains_key(records::PART))
-            {
-                return Err(Failure::new(
-                    Exit::Conflict,
-                    "import_not_resumable",
-                    format!(
-                        "the longer file has so many more fields outside of messages that chat {chat} cannot be continued"
-                    ),
-                    "import it anew with --copy 1",
-                ));
-            }
-            let key = self.key(key, &format!("fix-{id}-{}", now.revision));
-            let edit = self.client.edit(chat, id, now.revision, key, content).await;
-            edit.map_err(|e| self.stopped(e))?;
+    /// Appends those of `records` that the archive does not have yet.
+    async fn send_archive(&self, archive: &str, records: &[String]) -> Result<(), Failure> {
+        let mut batcher = self.batcher(None);
+        let batches: Vec<_> = records.iter().filter_map(|record| batcher.push(record)).collect();
+        for batch in batches.into_iter().chain(batcher.flush()) {
+            self.send(archive, None, batch).await?;
         }
         Ok(())
     }
 
-    async fn make_chats(&self, archive: &str) -> Result<Vec<(String, Vec<String>)>, Failure> {
-        let known = self.journal().state.chats.clone();
-        let make = |(index, source): (usize, &Source)| {
-            let known = known.get(index).map(|k| k.chat.clone());
-            let wanted = chat_profile(source, archive);
-            let pieces = wanted.pieces.clone();
-            async move {
-                Ok::<_, Failure>((
-                    self.make_chat(&format!("c{index}"), known, wanted).await?,
-                    pieces,
-                ))
-            }
-        };
-        let mut made = Vec::new();
-        // Collected first: a borrowing closure inside a stream adaptor is not general enough for `Send`.
-        let jobs: Vec<_> = self.survey.chats.iter().enumerate().map(make).collect();
-        let mut jobs = stream::iter(jobs).buffered(CHATS_AT_ONCE);
-        while let Some(chat) = jobs.try_next().await? {
-            let mut journal = self.journal();
-            if journal.state.chats.len() == made.len() {
-                journal.state.chats.push(ChatDone { chat: chat.0.clone(), records: 0 });
-                journal.save(false)?;
-            }
-            made.push(chat);
-        }
-        self.journal().save(true)?;
-        Ok(made)
-    }
-
-    /// Appends `records`, the first of which is number `from`, to the archive, as far as it lacks them.
-    async fn send_archive(
-        &self,
-        archive: &str,
-        records: &[String],
-        from: u64,
+    async fn send_chat(
+        self: &Arc<Self>,
+        index: usize,
+        chat: String,
+        pieces: Vec<String>,
     ) -> Result<(), Failure> {
-        let done = self.journal().state.archive.as_ref().map_or(0, |a| a.records);
-        let mut builder = Builder::new(self.id.clone(), "archive".into(), from.max(done));
-        let mut batches = Vec::new();
-        for record in records.iter().skip(done.saturating_sub(from) as usize) {
-            batches.extend(builder.push(record));
-        }
-        batches.extend(builder.flush());
-        for batch in batches {
-            self.send(archive, None, &batch).await?;
-        }
-        Ok(())
-    }
-
-    async fn send_chat(&self, index: usize, chat: &str, pieces: &[String]) -> Result<(), Failure> {
-        let done = self.journal().state.chats.get(index).map_or(0, |c| c.records);
-        self.check_resume(chat, done).await?;
-        let (to_send, mut batches) = mpsc::channel(BATCHES_AHEAD);
-        let reader = Reader {
-            survey: self.survey.clone(),
-            file: self.file.clone(),
-            index,
-            skip: done,
-            builder: Builder::new(self.id.clone(), format!("c{index}"), done),
-            to_send,
-            pieces: pieces.to_vec(),
-            files: self.files.then(|| self.uploader(chat)),
-        };
-        let reading = tokio::task::spawn_blocking(move || reader.run());
-        let mut sent = Ok(());
-        while let Some(batch) = batches.recv().await {
-            sent = self.send(chat, Some(index), &batch).await;
-            if sent.is_err() {
-                break;
+        // Once the home has forgotten the idempotency keys, unacknowledged records must not be sent again.
+        if !self.journal.lock().repeatable() {
+            let there = self.client.chat(&chat, false).await.map_err(|e| self.stopped(e))?.messages;
+            if there != self.batcher(Some(index)).skip {
+                let what = format!(
+                    "this import stopped more than six days ago; continuing could duplicate messages of chat {chat}"
+                );
+                return Err(not_resumable("import_too_old", &what));
             }
         }
-        drop(batches);
-        let read = reading.await.map_err(|e| bug(&e))?;
-        sent?;
-        let read = read?;
-        let mut summary = self.summary();
-        summary.notes.add(read.notes);
-        summary.media_files += read.files.named;
-        summary.files_stored += read.files.stored;
-        summary.files_missing += read.files.missing;
-        summary.already += read.skipped;
-        summary.messages += read.skipped;
-        summary.unread_total += read.unread_total;
-        let room = NAMED_MAX.saturating_sub(summary.unread.len());
-        summary.unread.extend(read.unread.into_iter().take(room));
-        Ok(())
+        let (sender, mut batches) = mpsc::channel(BATCHES_AHEAD);
+        let (this, id) = (self.clone(), chat.clone());
+        let reading = spawn_blocking(move || this.read_chat(index, &id, &pieces, &sender));
+        while let Some(batch) = batches.recv().await {
+            self.send(&chat, Some(index), batch).await?;
+        }
+        reading.await.map_err(Failure::internal)?
     }
 
-    fn uploader(&self, chat: &str) -> Uploader {
-        Uploader {
-            client: self.client.clone(),
-            chat: chat.to_owned(),
-            dir: self.file.parent().map_or_else(PathBuf::new, PathBuf::from),
-            secret: self.secret.duplicate(),
-            import: self.id.clone(),
-            runtime: Handle::current(),
-            known: BTreeMap::new(),
-            counts: Counts::default(),
-        }
-    }
-
-    /// Old imports: what was sent without an answer must not be sent again once the home has forgotten it.
-    async fn check_resume(&self, chat: &str, done: u64) -> Result<(), Failure> {
-        if self.journal().repeatable() {
-            return Ok(());
-        }
-        let there = self.client.chat(chat, false).await.map_err(|e| self.stopped(e))?.messages;
-        if there == done {
-            return Ok(());
-        }
-        Err(Failure::new(
-            Exit::Conflict,
-            "import_too_old",
-            format!(
-                "this import was interrupted more than six days ago, and chat {chat} has {there} records where {done} were acknowledged; going on could double some"
-            ),
-            "import the file anew with --copy 1",
-        ))
-    }
-
-    async fn send(&self, chat: &str, index: Option<usize>, batch: &Batch) -> Result<(), Failure> {
-        let answer =
-            self.client.append_raw(chat, batch.body.clone()).await.map_err(|e| self.stopped(e))?;
-        if answer.messages.len() as u64 != batch.records {
-            return Err(Failure::new(
-                Exit::Failed,
-                "bad_answer",
-                format!(
-                    "the home acknowledged {} records of {} sent to chat {chat}",
-                    answer.messages.len(),
-                    batch.records
-                ),
-                "check that client and home are of the same version, then run the command again",
-            ));
-        }
-        let mut journal = self.journal();
-        let done = match index {
-            Some(index) => journal.state.chats.get_mut(index),
-            None => journal.state.archive.as_mut(),
+    /// Reads one chat into batches and uploads its files. Blocks until the end, or until the channel closes.
+    fn read_chat(
+        &self,
+        index: usize,
+        chat: &str,
+        pieces: &[String],
+        to: &mpsc::Sender<Batch>,
+    ) -> Result<(), Failure> {
+        let (file, source) = (&self.plan.file, &self.survey.chats[index]);
+        let send = |batch| to.blocking_send(batch).map_err(Failure::internal);
+        let mut batcher = self.batcher(Some(index));
+        pieces.iter().filter_map(|piece| batcher.push(piece)).try_for_each(send)?;
+        let path = match source.list {
+            "root" => "messages".to_owned(),
+            list => format!("{list}.list[{}].messages", source.index),
         };
-        let expected = done.map_or(0, |done| {
-            done.records += batch.records;
-            done.records - batch.records + 1
-        });
-        journal.save(false)?;
-        drop(journal);
-        let mut summary = self.summary();
-        if answer.messages[0].id != expected {
-            summary.warnings.push(format!(
-                "chat {chat} holds messages that are not from this file; an export of it will have them too"
-            ));
+        let messages = Messages::open(file, source.messages.unwrap_or_default(), path);
+        let mut messages = messages.map_err(|e| Failure::file("open", file, &e))?;
+        let changed = |e| {
+            let what = format!("{} changed during the import: {e}", file.display());
+            Failure::new(Exit::Failed, "file_changed", what, "stop writing to it, and try again")
+        };
+        // Stickers occur in many messages, and are uploaded once.
+        let mut uploaded = BTreeMap::new();
+        while let Some(item) = messages.next_item().map_err(changed)? {
+            let media = self.inspect(&item.message, item.unread);
+            if batcher.skip > 0 {
+                // Only the number of records matters here, so any id of the right length works.
+                let stored = files::attach(item.message.clone(), &media, |_| Ok("0".repeat(32)))?;
+                if let Some(left) = batcher.skip.checked_sub(records(stored).len() as u64) {
+                    batcher.skip = left;
+                    self.summary.lock().already += 1;
+                    self.summary.lock().messages += 1;
+                    continue;
+                }
+            }
+            let message = files::attach(item.message, &media, |path| {
+                let id = uploaded.get(path).cloned().map_or_else(|| self.upload(chat, path), Ok)?;
+                Ok(uploaded.entry(path.to_owned()).or_insert(id).clone())
+            })?;
+            records(message).iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
+            batcher.open.messages += 1;
+            batcher.open.bytes += item.bytes;
         }
-        if answer.messages.iter().all(|m| m.repeated) {
+        self.summary.lock().notes.add(messages.notes);
+        batcher.flush().map_or(Ok(()), send)
+    }
+
+    /// Adds a message's problems and media files to the summary. Returns the files to upload.
+    fn inspect(&self, message: &Value, unread: Option<Unread>) -> Vec<(&'static str, PathBuf)> {
+        let wanted = self.plan.files && self.plan.part == Phase::All;
+        let mut media = message.as_object().filter(|_| wanted).map_or(Vec::new(), files::named);
+        let named = media.len() as u64;
+        media.retain(|(_, path)| self.plan.file.with_file_name(path).is_file());
+        let summary = &mut *self.summary.lock();
+        summary.media_files += named;
+        summary.files_stored += media.len() as u64;
+        summary.files_missing = summary.media_files - summary.files_stored;
+        summary.unread_total += u64::from(unread.is_some());
+        summary.unread.extend(unread.filter(|_| summary.unread_total <= NAMED_MAX as u64));
+        media
+    }
+
+    /// Uploads a media file, or finds the object of an earlier run. Blocks the thread.
+    fn upload(&self, chat: &str, path: &Path) -> Result<String, Failure> {
+        let key = objects::key(&self.secret, &format!("{} {}", self.id, path.display()));
+        let source = Source::with_key(&self.plan.file.with_file_name(path), key);
+        let object = Handle::current().block_on(objects::put(&self.client, chat, &source, &|_| {}));
+        let named = |e: Failure| Failure { what: format!("{}: {}", path.display(), e.what), ..e };
+        Ok(object.map_err(|e| self.stopped(named(e)))?.id)
+    }
+
+    async fn send(&self, chat: &str, index: Option<usize>, batch: Batch) -> Result<(), Failure> {
+        let answer = self.client.append_raw(chat, batch.body.into()).await;
+        let written = answer.map_err(|e| self.stopped(e))?.messages;
+        if written.len() as u64 != batch.records {
+            let count = format!("{} of {} records", written.len(), batch.records);
+            return Err(Failure::bad_answer(format!("chat {chat}: the home acknowledged {count}")));
+        }
+        let before = self.journal.lock().acknowledged(index, batch.records)?;
+        self.progress.advance(batch.messages, batch.bytes);
+        let mut summary = self.summary.lock();
+        if written[0].id != before + 1 {
+            let warning = "has messages that are not from this file; an export includes them";
+            summary.warnings.push(format!("chat {chat} {warning}"));
+        }
+        if written.iter().all(|m| m.repeated) {
             summary.already += batch.messages;
         }
         summary.messages += batch.messages;
-        drop(summary);
-        self.observer.advance(batch.messages, batch.bytes);
         Ok(())
     }
-}
-
-fn chat_profile(source: &Source, archive: &str) -> Profile {
-    let mut about = json!({"archive": archive, "list": source.list, "index": source.index});
-    if let Some(span) = source.messages {
-        about["messages_at"] = json!(span.position);
-    }
-    profile(source.fields.clone(), CHAT, about)
 }

@@ -1,160 +1,122 @@
-//! What an import has done so far, so that it goes on where it stopped.
+//! Records an import's progress, so that it can continue after an interruption.
 //!
-//! The home alone makes repeating safe, by idempotency keys, for seven days.
-//! The journal makes it quick, and safe after that. It lies beside the
-//! client's secret in `client/imports/ID.json` and is replaced as a whole.
-//! The id is a keyed hash of the file: an unkeyed one would confirm guesses of
-//! content to whoever sees it (DESIGN 5), and idempotency keys are seen by the home.
+//! Idempotency keys make repeating an import safe for seven days. The journal makes it fast, and safe
+//! after that. Its file is `client/imports/ACCOUNT/ID.json`.
 
 use quorate_client::exit::{Exit, Failure};
+use quorate_client::now_ms;
+use quorate_net::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
 
-/// Least time between two writes of the journal.
 const WRITE_EVERY_MS: u64 = 500;
-/// Repeating is safe by the home's own memory for seven days; one is kept as margin.
+/// One day less than the home remembers idempotency keys.
 const REPEATABLE_MS: u64 = 6 * 24 * 3600 * 1000;
-/// Largest journal read.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ChatDone {
+pub struct ChatProgress {
     pub chat: String,
-    /// Records that were acknowledged.
+    /// Records that the home has acknowledged.
     pub records: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct State {
-    pub import: String,
-    /// Bytes of the file that the id is the keyed hash of.
-    pub bytes: u64,
-    /// The archive chat, once it was made.
-    pub archive: Option<ChatDone>,
-    /// Chats in the file's order, as far as they were made.
-    pub chats: Vec<ChatDone>,
+pub struct JournalState {
+    import: String,
+    /// How many bytes of the file the id covers.
+    bytes: u64,
+    pub archive: Option<ChatProgress>,
+    /// The chats created so far, in the file's order.
+    pub chats: Vec<ChatProgress>,
     pub complete: bool,
-    /// The file was cut short or damaged: a longer one that begins the same goes on from here.
+    /// The file was truncated or damaged. A longer file with the same beginning continues this import.
     pub cut: bool,
-    /// When it was last written, Unix milliseconds.
-    pub updated_ms: u64,
+    updated_ms: u64,
 }
 
-/// A journal, held by one process at a time.
+/// A journal that this process has locked.
 pub struct Journal {
-    pub state: State,
+    pub state: JournalState,
     path: PathBuf,
-    written: Option<Instant>,
-    /// Held open for its lock.
     _lock: File,
 }
 
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
-}
-
 impl Journal {
-    /// Takes the journal of `import`, made empty when there is none.
+    /// Locks and reads the journal of `import`, or starts an empty one.
     pub fn open(dir: &Path, import: &str, bytes: u64) -> Result<Self, Failure> {
-        make(dir)?;
-        let lock_path = dir.join(format!("{import}.lock"));
-        let lock = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .mode(0o600)
-            .open(&lock_path)
-            .map_err(|e| Failure::file("open", &lock_path, &e))?;
+        files::make_dir(dir)?;
+        let [lock, path] = ["lock", "json"].map(|end| dir.join(format!("{import}.{end}")));
+        let lock = File::create(&lock).map_err(|e| Failure::file("create", &lock, &e))?;
         if lock.try_lock().is_err() {
-            return Err(Failure::new(
-                Exit::Conflict,
-                "import_running",
-                "this file is being imported by another process",
-                "wait for it, or stop it and run the command again",
-            ));
+            let what = "another process is importing this file";
+            return Err(Failure::new(Exit::Conflict, "import_running", what, "wait, or stop it"));
         }
-        let path = dir.join(format!("{import}.json"));
-        let mut state = read(&path)?.unwrap_or_default();
-        if state.import.is_empty() {
-            import.clone_into(&mut state.import);
-            state.bytes = bytes;
-        }
-        Ok(Self { state, path, written: None, _lock: lock })
+        let empty = JournalState { import: import.to_owned(), bytes, ..JournalState::default() };
+        Ok(Self { state: if path.exists() { read(&path)? } else { empty }, path, _lock: lock })
     }
 
-    /// Whether what was sent but not acknowledged may be sent again without doubling it.
+    /// Whether the home still recognises unacknowledged records if they are sent again.
     pub fn repeatable(&self) -> bool {
         self.state.updated_ms == 0 || now_ms().saturating_sub(self.state.updated_ms) < REPEATABLE_MS
     }
 
-    /// Writes it, unless it was written a moment ago and `now` is false.
-    pub fn save(&mut self, now: bool) -> Result<(), Failure> {
-        let every = Duration::from_millis(WRITE_EVERY_MS);
-        if !now && self.written.is_some_and(|w| w.elapsed() < every) {
-            return Ok(());
+    /// The chat at `index` in the file, or the archive for `None`.
+    pub fn chat(&mut self, index: Option<usize>) -> Option<&mut ChatProgress> {
+        index.map_or(self.state.archive.as_mut(), |index| self.state.chats.get_mut(index))
+    }
+
+    /// Records that a chat exists. Call it in the file's order.
+    pub fn created(&mut self, index: Option<usize>, chat: &str) -> Result<(), Failure> {
+        let new = ChatProgress { chat: chat.to_owned(), records: 0 };
+        match (self.chat(index), index) {
+            (Some(_), _) => {}
+            (None, Some(_)) => self.state.chats.push(new),
+            (None, None) => self.state.archive = Some(new),
         }
-        self.state.updated_ms = now_ms();
-        let write = || -> std::io::Result<()> {
-            let text = serde_json::to_vec(&self.state).map_err(std::io::Error::other)?;
-            let fresh = self.path.with_extension("new");
-            let mut file =
-                File::options().create(true).truncate(true).write(true).mode(0o600).open(&fresh)?;
-            file.write_all(&text)?;
-            file.sync_data()?;
-            std::fs::rename(&fresh, &self.path)
-        };
-        write().map_err(|e| Failure::file("write the import journal", &self.path, &e))?;
-        self.written = Some(Instant::now());
+        self.save(index.is_none())
+    }
+
+    /// Adds acknowledged records to a chat's count, and returns the previous count.
+    pub fn acknowledged(&mut self, index: Option<usize>, records: u64) -> Result<u64, Failure> {
+        let chat = self.chat(index).expect("a chat is created before its records are sent");
+        let before = chat.records;
+        chat.records += records;
+        self.save(false).map(|()| before)
+    }
+
+    /// Writes the journal atomically. Without `force`, it does so at most twice a second.
+    pub fn save(&mut self, force: bool) -> Result<(), Failure> {
+        if force || now_ms().abs_diff(self.state.updated_ms) >= WRITE_EVERY_MS {
+            self.state.updated_ms = now_ms();
+            let text = serde_json::to_vec(&self.state).map_err(Failure::internal)?;
+            files::replace(&self.path, &text, Access::Secret)?;
+        }
         Ok(())
     }
 }
 
-/// Journals of imports whose file was cut short: their ids and lengths.
+/// Lists the ids and lengths of imports whose file was truncated, shortest first.
 pub fn cut_imports(dir: &Path) -> Result<Vec<(String, u64)>, Failure> {
-    make(dir)?;
+    files::make_dir(dir)?;
     let entries = std::fs::read_dir(dir).map_err(|e| Failure::file("read", dir, &e))?;
-    let mut out = Vec::new();
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.extension().is_some_and(|e| e == "json")
-            && let Ok(Some(state)) = read(&path)
-            && state.cut
-        {
-            out.push((state.import, state.bytes));
-        }
-    }
+    let paths = entries.flatten().map(|entry| entry.path());
+    let states = paths.filter(|p| p.extension() == Some("json".as_ref())).flat_map(|p| read(&p));
+    let mut out: Vec<_> = states.filter(|s| s.cut).map(|s| (s.import, s.bytes)).collect();
     out.sort_by_key(|(_, bytes)| *bytes);
     Ok(out)
 }
 
-fn make(dir: &Path) -> Result<(), Failure> {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|e| Failure::file("make", dir, &e))
-}
-
-fn read(path: &Path) -> Result<Option<State>, Failure> {
-    let file = match File::open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(Failure::file("read the import journal", path, &e)),
-    };
-    let mut bytes = Vec::new();
-    let got = file.take(JOURNAL_BYTES_MAX).read_to_end(&mut bytes);
-    got.map_err(|e| Failure::file("read the import journal", path, &e))?;
-    serde_json::from_slice(&bytes).map(Some).map_err(|e| {
-        Failure::new(
-            Exit::Failed,
-            "import_journal",
-            format!("the import journal {} cannot be understood: {e}", path.display()),
-            "delete it; what was imported within seven days is then recognised and not doubled",
-        )
+fn read(path: &Path) -> Result<JournalState, Failure> {
+    let file = File::open(path).map_err(|e| Failure::file("read the import journal", path, &e))?;
+    serde_json::from_reader(BufReader::new(file.take(JOURNAL_BYTES_MAX))).map_err(|e| {
+        let what = format!("cannot read the import journal {}: {e}", path.display());
+        let next = "delete it; the home recognises messages imported in the last seven days";
+        Failure::new(Exit::Failed, "import_journal", what, next)
     })
 }
 

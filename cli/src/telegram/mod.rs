@@ -1,15 +1,14 @@
-//! Telegram Desktop's JSON export: in and out again, nothing lost.
+//! Lossless import and export of Telegram Desktop's JSON format.
 //!
 //! ```text
 //!  FILE ── survey (pass 1: hash, root, chats, where each chat's messages begin)
 //!    │
 //!    ├── one archive chat: the root without its chats, then the chats in order
 //!    └── per chat (pass 2, several at once): scan ▸ value ▸ records ▸ batches ─▶ home
-//!  home ── archive chat ▸ chats in order ▸ pages ▸ value::write ─▶ FILE
+//!  home ── archive chat ▸ chats in order ▸ pages ▸ JsonWriter ─▶ FILE
 //! ```
 //!
-//! The mapping and its reserved keys are in `docs/import.md`. Media files that
-//! lie beside FILE become objects of their chat, and files again ([`files`]).
+//! `docs/import.md` describes the mapping and its reserved keys.
 
 mod batch;
 pub mod export;

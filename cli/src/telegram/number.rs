@@ -1,9 +1,6 @@
-//! Numbers that no machine type holds.
+//! Detects numbers that lose digits as a `u64`, `i64` or `f64`.
 //!
-//! JSON has no limit on a number's digits (RFC 8259 section 6), and exporters
-//! do write `document_id` past 2^64. A number survives here if printing it
-//! again gives the same decimal; else its text is kept under
-//! [`super::value::NUMBER`], digit for digit.
+//! JSON does not limit a number's digits (RFC 8259 section 6), and exporters write `document_id` above 2^64.
 
 use serde_json::Number;
 use serde_json::value::RawValue;
@@ -14,7 +11,7 @@ const EXPONENT_MAX: i64 = 1 << 40;
 /// The machine number that prints as the same decimal as `text`, if there is one.
 /// `text` must satisfy [`is_number`].
 pub fn exact(text: &str) -> Option<Number> {
-    // The same parser that the home uses: what survives here survives there.
+    // The home uses the same parser, so it keeps the number exactly as well.
     let number: Number = serde_json::from_str(text).ok()?;
     let printed = number.to_string();
     (printed == text || (decimal(&printed).is_some() && decimal(&printed) == decimal(text)))
@@ -29,24 +26,15 @@ pub fn is_number(text: &str) -> bool {
 
 /// Sign, significant digits, and power of ten of the last digit.
 fn decimal(text: &str) -> Option<(bool, String, i64)> {
-    let (negative, rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text),
-    };
+    let (negative, rest) = (text.starts_with('-'), text.trim_start_matches('-'));
     let (mantissa, exponent) = rest.split_once(['e', 'E']).unwrap_or((rest, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let exponent: i64 = exponent.strip_prefix('+').unwrap_or(exponent).parse().ok()?;
-    if exponent.abs() > EXPONENT_MAX {
-        return None;
-    }
+    let exponent = exponent.parse().ok().filter(|e| (-EXPONENT_MAX..=EXPONENT_MAX).contains(e))?;
     let digits = format!("{whole}{fraction}");
     let trimmed = digits.trim_end_matches('0');
     let power = exponent - fraction.len() as i64 + (digits.len() - trimmed.len()) as i64;
     let significant = trimmed.trim_start_matches('0');
-    if significant.is_empty() {
-        return Some((negative, String::new(), 0));
-    }
-    Some((negative, significant.to_owned(), power))
+    Some((negative, significant.to_owned(), if significant.is_empty() { 0 } else { power }))
 }
 
 #[cfg(test)]

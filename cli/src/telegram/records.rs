@@ -1,4 +1,4 @@
-//! Second pass: one chat's messages as records, and records back as messages.
+//! Second pass: turns one chat's messages into records, and records back into messages.
 //!
 //! A record is what one append stores: a JSON object of at most 1 MiB. A
 //! message that is an object is its own record, verbatim. Others are wrapped:
@@ -8,39 +8,32 @@
 //! | not an object | `{"quorate:value": …}` |
 //! | longer than [`RECORD_BYTES_MAX`] | several `{"quorate:part": {part, parts, json}}` |
 //!
-//! The same message always becomes the same records, so that a record's number
-//! names it over an interruption.
+//! A message always becomes the same records, so their numbers are stable across runs.
 
-use super::scan::{Kept, ScanError, Scanner};
-use super::survey::{ELEMENT_BYTES_MAX, Span, Unread, too_long};
-use super::value::{self, Notes};
+use super::scan::{ScanError, Scanner};
+use super::survey::{Item, Span, read_item};
+use super::value::{Notes, VALUE};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::path::Path;
 
-/// Wraps what is not an object.
-pub const VALUE: &str = "quorate:value";
 /// One piece of a record that is too long for one message.
 pub const PART: &str = "quorate:part";
-/// Longest record sent whole, in bytes. Below the home's limit, for what wraps it.
+/// Longest unsplit record. It leaves room below the home's limit for the request around it.
 pub const RECORD_BYTES_MAX: usize = CONTENT_BYTES_MAX - (64 << 10);
 /// Longest piece in bytes of JSON text; escaping it may double it.
 pub const PART_BYTES_MAX: usize = 256 << 10;
 
 const _: () = assert!(2 * PART_BYTES_MAX < RECORD_BYTES_MAX);
 
-/// The JSON texts of the records that `value` becomes, one at least.
+/// Returns the JSON texts of a message's records: at least one.
 pub fn records(value: Value) -> Vec<String> {
-    let whole = match value {
-        Value::Object(_) => value.to_string(),
-        other => json!({VALUE: other}).to_string(),
-    };
-    pieces(whole)
+    pieces(if value.is_object() { value } else { json!({VALUE: value}) }.to_string())
 }
 
-/// `text`, the JSON of an object, as one record or as several parts.
+/// Splits the JSON of an object into parts if it is too long for one record.
 pub fn pieces(text: String) -> Vec<String> {
     if text.len() <= RECORD_BYTES_MAX {
         return vec![text];
@@ -53,10 +46,8 @@ pub fn pieces(text: String) -> Vec<String> {
         rest = after;
     }
     let parts = cuts.len();
-    let wrap = |(part, json): (usize, &str)| {
-        json!({PART: {"part": part, "parts": parts, "json": json}}).to_string()
-    };
-    cuts.into_iter().enumerate().map(wrap).collect()
+    let wrap = |(part, json)| json!({PART: {"part": part, "parts": parts, "json": json}});
+    cuts.into_iter().enumerate().map(|cut| wrap(cut).to_string()).collect()
 }
 
 /// Puts records back together.
@@ -67,28 +58,19 @@ pub struct Joiner {
     next: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("record {record}: {reason}")]
-pub struct JoinError {
-    pub record: u64,
-    pub reason: String,
-}
-
 impl Joiner {
-    /// The message that `content` completes, if it does.
-    pub fn push(&mut self, record: u64, content: Content) -> Result<Option<Value>, JoinError> {
-        let fail = |reason: &str| Err(JoinError { record, reason: reason.to_owned() });
+    /// Takes the next record. Returns a message if this record completes one.
+    pub fn push(&mut self, record: u64, content: Content) -> Result<Option<Value>, String> {
+        let fail = |reason: &str| Err(format!("record {record}: {reason}"));
         let Some(piece) = content.get(PART).filter(|_| content.len() == 1) else {
             if self.parts != 0 {
-                return fail("the parts of a long message before it are not complete");
+                return fail("the long message before it is incomplete");
             }
             return Ok(Some(unwrap(content)));
         };
-        let number = |key: &str| piece.get(key).and_then(Value::as_u64);
-        let (Some(part), Some(parts), Some(text)) =
-            (number("part"), number("parts"), piece.get("json").and_then(Value::as_str))
-        else {
-            return fail("not a part of a long message as an import writes it");
+        let numbers = piece["part"].as_u64().zip(piece["parts"].as_u64());
+        let (Some((part, parts)), Some(text)) = (numbers, piece["json"].as_str()) else {
+            return fail("invalid part of a long message");
         };
         if self.parts == 0 {
             self.parts = parts;
@@ -101,8 +83,7 @@ impl Joiner {
         if self.next < self.parts {
             return Ok(None);
         }
-        let whole = std::mem::take(self);
-        match serde_json::from_str::<Content>(&whole.text) {
+        match serde_json::from_str(&std::mem::take(self).text) {
             Ok(content) => Ok(Some(unwrap(content))),
             Err(e) => fail(&format!("the parts of a long message do not fit together: {e}")),
         }
@@ -115,28 +96,16 @@ impl Joiner {
 }
 
 /// The value that [`records`] wrapped.
-pub fn unwrap(mut content: Content) -> Value {
-    match content.len() {
-        1 if content.contains_key(VALUE) => content.remove(VALUE).unwrap_or(Value::Null),
-        _ => Value::Object(content),
-    }
+fn unwrap(mut content: Content) -> Value {
+    let wrapped = if content.len() == 1 { content.remove(VALUE) } else { None };
+    wrapped.unwrap_or(Value::Object(content))
 }
 
-#[derive(Debug)]
-pub struct Item {
-    /// The message; [`records`] makes what is appended of it.
-    pub message: Value,
-    /// Set when the message could not be read.
-    pub unread: Option<Unread>,
-}
-
+/// Reads one chat's messages from the file.
 pub struct Messages {
     scan: Scanner<File>,
     path: String,
-    left: u64,
-    done: u64,
-    raw: Vec<u8>,
-    /// What was unusual but kept.
+    indices: std::ops::Range<u64>,
     pub notes: Notes,
 }
 
@@ -145,56 +114,14 @@ impl Messages {
     pub fn open(file: &Path, span: Span, path: String) -> std::io::Result<Self> {
         let mut file = File::open(file)?;
         file.seek(SeekFrom::Start(span.offset))?;
-        Ok(Self {
-            scan: Scanner::new(file, span.offset),
-            path,
-            left: span.count,
-            done: 0,
-            raw: Vec::new(),
-            notes: Notes::default(),
-        })
+        let scan = Scanner::new(file, span.offset);
+        Ok(Self { scan, path, indices: 0..span.count, notes: Notes::default() })
     }
 
-    pub fn offset(&self) -> u64 {
-        self.scan.offset()
-    }
-
-    /// The next message.
     pub fn next_item(&mut self) -> Result<Option<Item>, ScanError> {
-        if self.left == 0 {
-            return Ok(None);
-        }
-        let mut first = self.done == 0;
-        self.scan.more(&mut first, b']')?;
-        self.scan.peek_token()?;
-        let offset = self.scan.offset();
-        self.raw.clear();
-        self.raw.shrink_to(1 << 20);
-        let kept = self.scan.element(Some(&mut self.raw), ELEMENT_BYTES_MAX)?;
-        let index = self.done;
-        self.done += 1;
-        self.left -= 1;
-        let reason = match kept {
-            Kept::Cut { bytes } => too_long(bytes),
-            Kept::Whole => match value::parse(&self.raw, &mut self.notes) {
-                Ok(message) => {
-                    let unread = None;
-                    return Ok(Some(Item { message, unread }));
-                }
-                Err(e) => e.to_string(),
-            },
-        };
-        let whole = kept == Kept::Whole;
-        let bytes = if whole { &self.raw[..] } else { &self.raw[..1024] };
-        Ok(Some(Item {
-            message: value::unreadable(bytes, &reason, offset),
-            unread: Some(Unread {
-                path: format!("{}[{index}]", self.path),
-                offset,
-                reason,
-                kept: whole,
-            }),
-        }))
+        let Some(index) = self.indices.next() else { return Ok(None) };
+        self.scan.more(b']')?;
+        read_item(&mut self.scan, &mut self.notes, || format!("{}[{index}]", self.path)).map(Some)
     }
 }
 

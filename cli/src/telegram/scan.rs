@@ -1,271 +1,131 @@
-//! A lexical scanner over a JSON file of any size.
+//! Finds where the values of a JSON file begin and end, in bounded memory.
 //!
-//! Exporters write files that are almost JSON (`\xNN` in strings, numbers past
-//! any machine type), so a strict parser over the whole file would lose
-//! everything to one bad byte. This scanner knows only strings, brackets and
-//! commas (RFC 8259 section 2): it finds where each element begins and ends in
-//! bounded memory, and leaves judging the element to [`super::value`].
+//! Exporters write invalid JSON, such as `\xNN` in strings. Streaming parsers like `struson` cannot
+//! continue after an error, so one bad byte would lose the rest of the file. This scanner knows only
+//! strings, brackets and commas (RFC 8259 section 2); `serde_json` then parses each value separately.
 
-use std::io::Read;
+use std::io::{self, BufRead, BufReader, Read};
 
-/// Bytes read from the file at a time.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Longest object key, in bytes of its text.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     #[error("the file ends at byte {offset}, in the middle of a value")]
     End { offset: u64 },
-    /// Not JSON from here on.
-    #[error("at byte {offset}: expected {expected}, found {found}")]
-    Unexpected { offset: u64, expected: &'static str, found: String },
+    #[error("at byte {offset}: expected {expected}, found '{}'", found.escape_ascii())]
+    Unexpected { offset: u64, expected: &'static str, found: u8 },
     #[error("cannot read at byte {offset}: {source}")]
-    Io { offset: u64, source: std::io::Error },
-}
-
-impl ScanError {
-    pub fn offset(&self) -> u64 {
-        match self {
-            Self::End { offset } | Self::Unexpected { offset, .. } | Self::Io { offset, .. } => {
-                *offset
-            }
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
-    Whole,
-    /// It is longer than the limit; only its beginning was kept.
-    Cut {
-        bytes: u64,
-    },
+    Io { offset: u64, source: io::Error },
 }
 
 pub struct Scanner<R> {
-    inner: R,
-    buffer: Box<[u8]>,
-    at: usize,
-    end: usize,
-    base: u64,
+    inner: BufReader<R>,
+    /// Position of the next byte in the file.
+    pub offset: u64,
+    /// An array or object was just opened, so its next item needs no comma.
+    opened: bool,
 }
 
 impl<R: Read> Scanner<R> {
-    /// Scans `inner`, whose first byte is at `offset` of the file.
+    /// Scans `inner`, which starts at `offset`: at the file's beginning or after an opening bracket.
     pub fn new(inner: R, offset: u64) -> Self {
-        let buffer = vec![0; BUFFER_BYTES].into_boxed_slice();
-        Self { inner, buffer, at: 0, end: 0, base: offset }
+        Self { inner: BufReader::with_capacity(BUFFER_BYTES, inner), offset, opened: true }
     }
 
-    /// Where the next byte stands in the file.
-    pub fn offset(&self) -> u64 {
-        self.base + self.at as u64
-    }
-
-    /// Gives back what is read from. Bytes in the buffer are gone.
-    pub fn into_inner(self) -> R {
-        self.inner
-    }
-
-    /// Passes over the byte that [`Self::peek_token`] saw.
-    pub fn skip_byte(&mut self) {
-        self.at += usize::from(self.at < self.end);
-    }
-
-    fn fill(&mut self) -> Result<bool, ScanError> {
-        if self.at < self.end {
-            return Ok(true);
-        }
-        self.base += self.end as u64;
-        (self.at, self.end) = (0, 0);
-        loop {
-            match self.inner.read(&mut self.buffer) {
-                Ok(n) => {
-                    self.end = n;
-                    return Ok(n > 0);
-                }
-                Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(source) => {
-                    let offset = self.base;
-                    return Err(ScanError::Io { offset, source });
-                }
+    /// Returns the buffered bytes; none at the end of the file.
+    pub fn fill(&mut self) -> Result<&[u8], ScanError> {
+        while let Err(source) = self.inner.fill_buf() {
+            if source.kind() != io::ErrorKind::Interrupted {
+                return Err(ScanError::Io { offset: self.offset, source });
             }
         }
+        Ok(self.inner.buffer())
     }
 
-    fn peek(&mut self) -> Result<Option<u8>, ScanError> {
-        Ok(self.fill()?.then(|| self.buffer[self.at]))
+    pub fn consume(&mut self, bytes: usize) {
+        self.inner.consume(bytes);
+        self.offset += bytes as u64;
     }
 
-    /// Skips a byte order mark, if the file begins with one.
-    pub fn skip_bom(&mut self) -> Result<bool, ScanError> {
-        let found = self.fill()? && self.buffer[self.at..self.end].starts_with(b"\xef\xbb\xbf");
-        if found {
-            self.at += 3;
+    /// Skips white space and returns the next byte without consuming it.
+    pub fn peek(&mut self) -> Result<Option<u8>, ScanError> {
+        while let [b' ' | b'\t' | b'\n' | b'\r', ..] = self.fill()? {
+            self.consume(1);
         }
-        Ok(found)
-    }
-
-    /// The next byte that is not white space; it stays where it is.
-    pub fn peek_token(&mut self) -> Result<Option<u8>, ScanError> {
-        while let Some(b) = self.peek()? {
-            if !matches!(b, b' ' | b'\t' | b'\n' | b'\r') {
-                return Ok(Some(b));
-            }
-            self.at += 1;
-        }
-        Ok(None)
+        Ok(self.inner.buffer().first().copied())
     }
 
     fn unexpected<T>(&mut self, expected: &'static str) -> Result<T, ScanError> {
-        let offset = self.offset();
-        match self.peek()? {
-            None => Err(ScanError::End { offset }),
-            Some(b) => {
-                let found = match b {
-                    0x20..=0x7e => format!("'{}'", b as char),
-                    _ => format!("byte 0x{b:02x}"),
-                };
-                Err(ScanError::Unexpected { offset, expected, found })
-            }
-        }
+        let offset = self.offset;
+        let found = *self.fill()?.first().ok_or(ScanError::End { offset })?;
+        Err(ScanError::Unexpected { offset, expected, found })
     }
 
-    /// Takes the punctuation `token`, white space before it included.
+    /// Consumes `token` and the white space before it.
     pub fn expect(&mut self, token: u8, expected: &'static str) -> Result<(), ScanError> {
-        if self.peek_token()? == Some(token) {
-            self.at += 1;
-            return Ok(());
+        if self.peek()? != Some(token) {
+            return self.unexpected(expected);
         }
-        self.unexpected(expected)
+        self.consume(1);
+        self.opened = matches!(token, b'[' | b'{');
+        Ok(())
     }
 
-    /// Inside an array or object: true when another item follows, false when
-    /// its closing bracket was taken. `first` is set for the first call.
-    pub fn more(&mut self, first: &mut bool, close: u8) -> Result<bool, ScanError> {
-        match self.peek_token()? {
-            Some(b) if b == close => {
-                self.at += 1;
-                Ok(false)
-            }
-            Some(b',') if !*first => {
-                self.at += 1;
-                Ok(true)
-            }
-            Some(_) if *first => {
-                *first = false;
-                Ok(true)
-            }
-            _ => self.unexpected("',' or a closing bracket"),
+    /// Moves to the next item of an array or object. Returns false after the bracket `close`.
+    pub fn more(&mut self, close: u8) -> Result<bool, ScanError> {
+        let next = self.peek()?;
+        let (first, more) = (std::mem::take(&mut self.opened), next != Some(close));
+        if !(first && more && next.is_some()) {
+            self.expect(if more { b',' } else { close }, "',' or a closing bracket")?;
         }
+        Ok(more)
     }
 
-    /// The raw text of an object key, quotes included, and the colon behind it.
+    /// Consumes a key and its colon. Returns the key's raw text, with quotes.
     pub fn key(&mut self) -> Result<Vec<u8>, ScanError> {
-        if self.peek_token()? != Some(b'"') {
+        if self.peek()? != Some(b'"') {
             return self.unexpected("a key in quotes");
         }
-        let mut raw = Vec::new();
-        if self.element(Some(&mut raw), KEY_BYTES_MAX)? != Kept::Whole {
+        let (raw, length) = self.element(KEY_BYTES_MAX)?;
+        if length > raw.len() as u64 {
             return self.unexpected("a key of at most 64 KiB");
         }
-        self.expect(b':', "':' after a key")?;
-        Ok(raw)
+        self.expect(b':', "':' after a key").map(|()| raw)
     }
 
-    /// Passes over one value, copying at most `bytes_max` of its text into `out`.
-    pub fn element(
-        &mut self,
-        mut out: Option<&mut Vec<u8>>,
-        bytes_max: usize,
-    ) -> Result<Kept, ScanError> {
-        let first = match self.peek_token()? {
-            Some(b) if !matches!(b, b',' | b':' | b']' | b'}') => b,
-            _ => return self.unexpected("a value"),
+    /// Consumes one value. Returns at most `bytes_max` of its text, and its full length.
+    pub fn element(&mut self, bytes_max: usize) -> Result<(Vec<u8>, u64), ScanError> {
+        let scalar = match self.peek()? {
+            None | Some(b',' | b':' | b']' | b'}') => return self.unexpected("a value"),
+            Some(first) => !matches!(first, b'"' | b'{' | b'['),
         };
-        let mut state = Lexer::new(first);
-        let mut total = 0u64;
-        loop {
-            if !self.fill()? {
-                let offset = self.offset();
-                return Err(ScanError::End { offset });
-            }
-            let chunk = &self.buffer[self.at..self.end];
-            let (used, done) = state.feed(chunk);
-            if let Some(out) = out.as_deref_mut() {
-                let room = bytes_max.saturating_sub(out.len());
-                out.extend_from_slice(&chunk[..used.min(room)]);
-            }
-            self.at += used;
-            total += used as u64;
-            if done {
-                return Ok(if total > bytes_max as u64 {
-                    Kept::Cut { bytes: total }
-                } else {
-                    Kept::Whole
-                });
-            }
-        }
-    }
-}
-
-/// Where one value ends: strings, brackets, and nothing else.
-struct Lexer {
-    depth: u32,
-    string: bool,
-    escaped: bool,
-    scalar: bool,
-}
-
-impl Lexer {
-    fn new(first: u8) -> Self {
-        Self {
-            depth: 0,
-            string: false,
-            escaped: false,
-            scalar: !matches!(first, b'"' | b'{' | b'['),
-        }
-    }
-
-    /// Bytes of `chunk` that belong to the value, and whether it is complete.
-    fn feed(&mut self, chunk: &[u8]) -> (usize, bool) {
-        for (i, &b) in chunk.iter().enumerate() {
-            if self.string {
-                if self.escaped {
-                    self.escaped = false;
-                } else if b == b'\\' {
-                    self.escaped = true;
-                } else if b == b'"' {
-                    self.string = false;
-                    if self.depth == 0 {
-                        return (i + 1, true);
-                    }
-                }
-                continue;
-            }
-            if self.scalar {
-                if matches!(
-                    b,
-                    b',' | b']' | b'}' | b':' | b' ' | b'\t' | b'\n' | b'\r' | b'"' | b'{' | b'['
-                ) {
-                    return (i, true);
-                }
-                continue;
-            }
-            match b {
-                b'"' => self.string = true,
-                b'{' | b'[' => self.depth = self.depth.saturating_add(1),
-                b'}' | b']' => {
-                    self.depth = self.depth.saturating_sub(1);
-                    if self.depth == 0 {
-                        return (i + 1, true);
-                    }
-                }
+        let (mut depth, mut string, mut escaped) = (0u64, false, false);
+        let mut closes = |byte: &u8| {
+            match byte {
+                _ if escaped => escaped = false,
+                b'"' => string = !string,
+                b'\\' => escaped = string,
+                b'{' | b'[' if !string => depth += 1,
+                b'}' | b']' if !string => depth -= 1,
                 _ => {}
             }
+            depth == 0 && !string
+        };
+        let (start, mut text) = (self.offset, Vec::new());
+        while let chunk @ [_, ..] = self.fill()? {
+            let end = match scalar {
+                true => chunk.iter().position(|byte| b",:[]{}\" \t\n\r".contains(byte)),
+                false => chunk.iter().position(&mut closes).map(|last| last + 1),
+            };
+            let used = end.unwrap_or(chunk.len());
+            text.extend_from_slice(&chunk[..used.min(bytes_max - text.len())]);
+            self.consume(used);
+            if end.is_some() {
+                return Ok((text, self.offset - start));
+            }
         }
-        (chunk.len(), false)
+        Err(ScanError::End { offset: self.offset })
     }
 }
 
@@ -292,13 +152,12 @@ mod tests {
         for text in ["\"a\\\"]\"", "{\"a\":[1,{\"b\":\"}\"}]}", "-1.5e3", "null", "[]"] {
             let whole = format!("  {text} ,");
             for drip in [false, true] {
-                let mut out = Vec::new();
-                let kept = if drip {
-                    Scanner::new(Drip(whole.as_bytes()), 0).element(Some(&mut out), 1000)
+                let (out, length) = if drip {
+                    Scanner::new(Drip(whole.as_bytes()), 0).element(1000).unwrap()
                 } else {
-                    Scanner::new(whole.as_bytes(), 0).element(Some(&mut out), 1000)
+                    Scanner::new(whole.as_bytes(), 0).element(1000).unwrap()
                 };
-                assert_eq!(kept.unwrap(), Kept::Whole);
+                assert_eq!(length, text.len() as u64);
                 assert_eq!(String::from_utf8(out).unwrap(), text);
             }
         }
@@ -307,12 +166,10 @@ mod tests {
     #[test]
     fn long_elements_are_passed_over_and_counted() {
         let text = format!("[\"{}\"] ", "x".repeat(200_000));
-        let mut out = Vec::new();
         let mut s = Scanner::new(text.as_bytes(), 7);
-        let kept = s.element(Some(&mut out), 100).unwrap();
-        assert_eq!(kept, Kept::Cut { bytes: 200_004 });
-        assert_eq!(out.len(), 100);
-        assert_eq!(s.offset(), 7 + 200_004);
+        let (out, length) = s.element(100).unwrap();
+        assert_eq!((out.len(), length), (100, 200_004));
+        assert_eq!(s.offset, 7 + 200_004);
     }
 
     #[test]
@@ -321,7 +178,7 @@ mod tests {
         let e = s.expect(b'{', "'{'").unwrap_err();
         assert_eq!(e.to_string(), "at byte 3: expected '{', found '<'");
         let mut s = Scanner::new(&b"[1, 2"[..], 0);
-        let e = s.element(None, 10).unwrap_err();
+        let e = s.element(10).unwrap_err();
         assert!(matches!(e, ScanError::End { offset: 5 }), "{e}");
     }
 
@@ -329,13 +186,12 @@ mod tests {
         #[test]
         fn no_input_makes_it_panic_or_go_on_for_ever(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
             let mut s = Scanner::new(&bytes[..], 0);
-            let mut out = Vec::new();
             for _ in 0..1000 {
-                let before = s.offset();
-                if s.element(Some(&mut out), 64).is_err() && s.expect(b',', "','").is_err() {
+                let before = s.offset;
+                if s.element(64).is_err() && s.expect(b',', "','").is_err() {
                     return Ok(());
                 }
-                prop_assert!(s.offset() > before);
+                prop_assert!(s.offset > before);
             }
             prop_assert!(bytes.len() > 500, "made no end");
         }

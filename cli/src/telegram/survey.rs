@@ -1,43 +1,39 @@
-//! First pass over an export: everything but the messages.
+//! First pass over an export: reads everything but the messages.
 //!
-//! One pass finds the keyed hash that names the import, the root's own fields,
-//! each chat's fields and where its messages begin, so that the second pass
-//! can read several chats at once and profiles are complete before the first
-//! message is sent, in whatever order the exporter wrote its keys.
+//! It finds each chat's fields and where its messages begin. So the second pass can read several chats
+//! at once, and profiles are complete before the first message is sent, whatever the order of the keys.
 
-use super::scan::{Kept, ScanError, Scanner};
+use super::scan::{ScanError, Scanner};
 use super::value::{self, Notes};
 use quorate_protocol::api::Content;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::io::Read;
 
-/// Longest single value, in bytes of its text; a longer one is reported and left out.
-pub const ELEMENT_BYTES_MAX: usize = 16 << 20;
-/// Most bytes of fields outside messages, all chats together.
-pub const OUTSIDE_BYTES_MAX: usize = 64 << 20;
-/// Most chats in one export.
-pub const CHATS_MAX: usize = 100_000;
-/// Most unreadable places that are named one by one; more are only counted.
+/// Longest text of a single value. A longer one is reported and left out.
+const ELEMENT_BYTES_MAX: usize = 16 << 20;
+/// Limit for all fields outside messages together, which are held in memory.
+const OUTSIDE_BYTES_MAX: u64 = 64 << 20;
+const CHATS_MAX: usize = 100_000;
+/// Most unreadable parts that a report lists.
 pub const NAMED_MAX: usize = 1000;
-
-/// Stands in the kept root where a list of chats was: `{"quorate:chats": "chats"}`.
+/// Replaces a list of chats in the stored root: `{"quorate:chats": "chats"}`.
 pub const CHATS: &str = "quorate:chats";
 
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+/// A part of the file that could not be parsed.
+#[derive(Clone, Debug, serde::Serialize)]
 pub struct Unread {
-    /// Where in the JSON: `chats.list[1].messages[77]`.
+    /// For example `chats.list[1].messages[77]`.
     pub path: String,
-    /// Byte of the file where it begins.
     pub offset: u64,
     pub reason: String,
-    /// Whether its bytes are kept in the archive all the same.
+    /// Whether the archive has its raw bytes.
     pub kept: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Ending {
+    #[default]
     Whole,
-    /// In the middle of a value: cut short.
     Cut {
         offset: u64,
         path: String,
@@ -48,69 +44,53 @@ pub enum Ending {
     },
 }
 
-/// Where a chat's messages stand in the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The location of a chat's messages in the file.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Span {
-    /// Byte after the opening bracket.
+    /// The byte after the opening bracket.
     pub offset: u64,
     pub count: u64,
-    /// Keys of the chat that stood before `messages`.
+    /// How many of the chat's keys come before `messages`.
     pub position: usize,
 }
 
-/// One chat of the file, without its messages.
-#[derive(Clone, Debug)]
-pub struct Source {
-    /// `chats`, `left_chats`, or `root` when the file is one chat.
+#[derive(Debug, Default)]
+pub struct SourceChat {
+    /// `chats`, `left_chats`, or `root` if the file is one chat.
     pub list: &'static str,
     pub index: usize,
+    /// If the list's element is not an object, this holds it under [`value::VALUE`].
     pub fields: Content,
-    /// Its messages, if it has that key.
     pub messages: Option<Span>,
-    /// The list's element was no object; `fields` holds it under [`super::records::VALUE`].
-    pub bare: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Survey {
-    /// The root's fields, each list of chats replaced by [`CHATS`]. Empty when the file is one chat.
+    /// The root's fields, with [`CHATS`] for each list of chats. Empty if the file is one chat.
     pub root: Content,
-    pub chats: Vec<Source>,
+    pub chats: Vec<SourceChat>,
     pub single: bool,
     pub ending: Ending,
-    /// Parts that could not be read, messages not included.
     pub unread: Vec<Unread>,
-    /// What was unusual but kept, messages not included.
     pub notes: Notes,
 }
 
 impl Survey {
     pub fn messages(&self) -> u64 {
-        let spans = self.chats.iter().filter_map(|c| c.messages);
-        spans.map(|s| s.count).sum()
+        self.chats.iter().filter_map(|chat| chat.messages).map(|span| span.count).sum()
     }
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum SurveyError {
     #[error("the file is not JSON: {0}")]
-    NotJson(ScanError),
+    NotJson(#[from] ScanError),
     #[error("{0}")]
     Unreadable(ScanError),
     #[error("the file is JSON but not a Telegram export: {0}")]
     NotAnExport(String),
     #[error("the export is over a limit: {0}")]
     TooLarge(String),
-}
-
-enum Stop {
-    Scan(ScanError),
-    Refused(SurveyError),
-}
-impl From<ScanError> for Stop {
-    fn from(e: ScanError) -> Self {
-        Self::Scan(e)
-    }
 }
 
 /// Root keys of which a full export has at least one.
@@ -128,298 +108,201 @@ const ROOT_KEYS: [&str; 11] = [
     "other_data",
 ];
 
-/// Reads all of `input`.
-pub fn survey<R: Read>(input: R) -> Result<(Survey, R), SurveyError> {
-    let mut s = Surveyor {
-        scan: Scanner::new(input, 0),
-        out: Survey {
-            root: Content::new(),
-            chats: Vec::new(),
-            single: false,
-            ending: Ending::Whole,
-            unread: Vec::new(),
-            notes: Notes::default(),
-        },
-        outside_bytes: 0,
-        path: String::new(),
+/// Reads all of `input`. If it is truncated or damaged, returns the part before the damage.
+pub fn survey(input: impl Read) -> Result<Survey, SurveyError> {
+    use SurveyError::{NotAnExport, NotJson, Unreadable};
+    let (mut root, mut single) = (Content::new(), None);
+    let (scan, out) = (Scanner::new(input, 0), Survey::default());
+    let mut surveyor = Surveyor { scan, out, outside_bytes: 0, path: String::new() };
+    let result = surveyor.root(&mut root, &mut single);
+    let Surveyor { mut out, path, .. } = surveyor;
+    let empty = root.is_empty() && single.is_none_or(|span| span.count == 0);
+    out.ending = match result {
+        Err(NotJson(e @ ScanError::Io { .. })) => return Err(Unreadable(e)),
+        Err(NotJson(ScanError::End { offset })) if !empty => Ending::Cut { offset, path },
+        Err(NotJson(e @ ScanError::Unexpected { offset, .. })) if !empty => {
+            Ending::Damaged { offset, reason: format!("in {path}: {e}") }
+        }
+        other => other?,
     };
-    match s.root() {
-        Ok(()) => {}
-        Err(Stop::Refused(e)) => return Err(e),
-        Err(Stop::Scan(e @ ScanError::Io { .. })) => return Err(SurveyError::Unreadable(e)),
-        Err(Stop::Scan(e)) if s.out.messages() == 0 && s.out.root.is_empty() => {
-            return Err(SurveyError::NotJson(e));
+    match single {
+        Some(_) if out.chats.is_empty() => {
+            let chats = vec![SourceChat { list: "root", index: 0, fields: root, messages: single }];
+            Ok(Survey { chats, single: true, ..out })
         }
-        Err(Stop::Scan(ScanError::End { offset })) => {
-            let path = s.path.clone();
-            s.out.ending = Ending::Cut { offset, path };
-        }
-        Err(Stop::Scan(e)) => {
-            let (offset, reason) = (e.offset(), format!("in {}: {e}", s.path));
-            s.out.ending = Ending::Damaged { offset, reason };
-        }
+        Some(_) => Err(NotAnExport("it has both chats and messages at its root".into())),
+        None if ROOT_KEYS.iter().any(|key| root.contains_key(*key)) => Ok(Survey { root, ..out }),
+        None => Err(NotAnExport("its root has none of the keys chats, messages, about, …".into())),
     }
-    s.finish()
 }
 
+/// One value of the file.
+pub struct Item {
+    /// The value, or a placeholder with its bytes if `unread` is set.
+    pub message: Value,
+    pub unread: Option<Unread>,
+    /// Its length in the file.
+    pub bytes: u64,
+}
+
+/// Reads the next value. One that is invalid or too long is reported under `path`.
+pub(super) fn read_item(
+    scan: &mut Scanner<impl Read>,
+    notes: &mut Notes,
+    path: impl FnOnce() -> String,
+) -> Result<Item, ScanError> {
+    let (raw, bytes) = scan.element(ELEMENT_BYTES_MAX)?;
+    let (offset, kept) = (scan.offset - bytes, raw.len() as u64 == bytes);
+    let reason = match kept.then(|| value::parse(&raw, notes)) {
+        Some(Ok(message)) => return Ok(Item { message, unread: None, bytes }),
+        Some(Err(e)) => e.to_string(),
+        None => format!("one value of {bytes} bytes; the limit is {} MiB", ELEMENT_BYTES_MAX >> 20),
+    };
+    let message = value::unreadable(if kept { &raw } else { &raw[..1024] }, &reason, offset);
+    Ok(Item { message, unread: Some(Unread { path: path(), offset, reason, kept }), bytes })
+}
+
+/// Its methods write to `&mut` arguments, so that an error keeps everything read before it.
 struct Surveyor<R> {
     scan: Scanner<R>,
     out: Survey,
-    outside_bytes: usize,
+    outside_bytes: u64,
     path: String,
 }
 
 impl<R: Read> Surveyor<R> {
-    fn root(&mut self) -> Result<(), Stop> {
-        self.scan.skip_bom()?;
+    fn root(&mut self, root: &mut Content, span: &mut Option<Span>) -> Result<Ending, SurveyError> {
+        if self.scan.fill()?.starts_with("\u{feff}".as_bytes()) {
+            self.scan.consume(3);
+        }
         self.scan.expect(b'{', "'{' at the beginning")?;
-        let mut first = true;
-        while self.scan.more(&mut first, b'}')? {
-            let (key, at) = self.key("")?;
-            let next = self.scan.peek_token()?;
-            match (key.as_str(), next) {
-                ("chats", Some(b'{')) => self.list("chats", key)?,
-                ("left_chats", Some(b'{')) => self.list("left_chats", key)?,
-                ("messages", Some(b'[')) => self.root_messages(at)?,
-                // Its first value would be a list of chats, and go unnoticed.
-                ("chats" | "left_chats", _) if self.out.root.contains_key(&key) => {
-                    return Err(twice(&key, at));
+        while let Some(key) = self.next_key("")? {
+            let list = ["chats", "left_chats"].into_iter().find(|list| key == *list);
+            match (list, self.scan.peek()?) {
+                // A second value would hide the first list of chats.
+                (Some(_), _) if root.contains_key(&key) => return Err(self.twice(&key)),
+                (Some(list), Some(b'{')) => {
+                    let mut fields = Content::new();
+                    let result = self.list(list, &mut fields);
+                    root.insert(key, fields.into());
+                    result?;
                 }
-                _ => {
-                    let value = self.outside(&key)?;
-                    value::insert(&mut self.out.root, key, value, &mut self.out.notes);
-                }
+                (_, Some(b'[')) if key == "messages" => self.messages(root.len(), span)?,
+                _ => self.field(root, key)?,
             }
         }
-        "the end".clone_into(&mut self.path);
-        if self.scan.peek_token()?.is_some() {
-            let offset = self.scan.offset();
-            let reason = "there is more text after the end of the JSON".to_owned();
-            self.out.ending = Ending::Damaged { offset, reason };
-            self.drain()?;
+        if self.scan.peek()?.is_none() {
+            return Ok(Ending::Whole);
         }
-        Ok(())
+        let offset = self.scan.offset;
+        // Read to the end, so that the import's id covers the whole file.
+        while let rest @ 1.. = self.scan.fill()?.len() {
+            self.scan.consume(rest);
+        }
+        Ok(Ending::Damaged { offset, reason: "more text follows the end of the JSON".into() })
     }
 
-    /// Reads on to the end, so that the hash covers the whole file.
-    fn drain(&mut self) -> Result<(), Stop> {
-        while self.scan.peek_token()?.is_some() {
-            self.scan.skip_byte();
+    /// Reads the next key of the object at path `above`; `None` at its end.
+    fn next_key(&mut self, above: &str) -> Result<Option<String>, SurveyError> {
+        if !self.scan.more(b'}')? {
+            return Ok(None);
         }
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<(Survey, R), SurveyError> {
-        if self.out.single {
-            if self.out.chats.len() > 1 {
-                return Err(SurveyError::NotAnExport(
-                    "it has both chats and messages at its root".into(),
-                ));
-            }
-            self.out.chats[0].fields = std::mem::take(&mut self.out.root);
-        } else if !self.out.root.keys().any(|k| ROOT_KEYS.contains(&k.as_str())) {
-            return Err(SurveyError::NotAnExport(
-                "its root has none of the keys chats, left_chats, messages, about, contacts, …"
-                    .into(),
-            ));
-        }
-        Ok((self.out, self.scan.into_inner()))
-    }
-
-    /// A key, and where its value begins.
-    fn key(&mut self, above: &str) -> Result<(String, u64), Stop> {
-        let offset = self.scan.offset();
-        let raw = self.scan.key()?;
-        let key = match value::parse(&raw, &mut self.out.notes) {
-            Ok(Value::String(key)) => value::keep_key(key),
+        let (offset, raw) = (self.scan.offset, self.scan.key()?);
+        let key = value::keep_key(match value::parse(&raw, &mut self.out.notes) {
+            Ok(Value::String(key)) => key,
             _ => {
-                let key = String::from_utf8_lossy(&raw).into_owned();
-                let reason = "the key is no text that JSON allows; kept with its damage".to_owned();
-                self.unread(above.to_owned(), offset, reason, false);
-                value::keep_key(key)
+                let reason = "the key is not a valid JSON string".to_owned();
+                self.out.unread.push(Unread { path: above.into(), offset, reason, kept: false });
+                String::from_utf8_lossy(&raw).into_owned()
             }
-        };
-        self.path = match above {
-            "" => key.clone(),
-            _ => format!("{above}.{key}"),
-        };
-        Ok((key, self.scan.offset()))
-    }
-
-    fn unread(&mut self, path: String, offset: u64, reason: String, kept: bool) {
-        if self.out.unread.len() < NAMED_MAX {
-            self.out.unread.push(Unread { path, offset, reason, kept });
-        }
-    }
-
-    /// A value outside of messages, kept in memory.
-    fn outside(&mut self, what: &str) -> Result<Value, Stop> {
-        self.scan.peek_token()?;
-        let offset = self.scan.offset();
-        let mut raw = Vec::new();
-        let kept = self.scan.element(Some(&mut raw), ELEMENT_BYTES_MAX)?;
-        self.outside_bytes += raw.len();
-        if self.outside_bytes > OUTSIDE_BYTES_MAX {
-            let limit = OUTSIDE_BYTES_MAX >> 20;
-            return Err(Stop::Refused(SurveyError::TooLarge(format!(
-                "more than {limit} MiB outside of messages, reached in {what}"
-            ))));
-        }
-        let reason = match kept {
-            Kept::Cut { bytes } => too_long(bytes),
-            Kept::Whole => match value::parse(&raw, &mut self.out.notes) {
-                Ok(value) => return Ok(value),
-                Err(e) => e.to_string(),
-            },
-        };
-        let whole = kept == Kept::Whole;
-        self.unread(self.path.clone(), offset, reason.clone(), whole);
-        raw.truncate(if whole { raw.len() } else { 1024 });
-        Ok(value::unreadable(&raw, &reason, offset))
-    }
-
-    /// `chats` or `left_chats`: its fields are the root's, its list is chats.
-    fn list(&mut self, list: &'static str, key: String) -> Result<(), Stop> {
-        if self.out.root.contains_key(&key) {
-            return Err(twice(&key, self.scan.offset()));
-        }
-        self.out.root.insert(key.clone(), Value::Object(Map::new()));
-        self.scan.expect(b'{', "'{'")?;
-        let mut first = true;
-        while self.scan.more(&mut first, b'}')? {
-            let (inner, at) = self.key(list)?;
-            if inner == "list" && self.out.root[&key].get("list").is_some() {
-                return Err(twice("list", at));
-            }
-            let value = if inner == "list" && self.scan.peek_token()? == Some(b'[') {
-                // The mark is set first: a file cut inside the list still has it.
-                self.member(&key, inner, json!({CHATS: list}));
-                self.chats(list)?;
-                continue;
-            } else {
-                self.outside(&inner)?
-            };
-            self.member(&key, inner, value);
-        }
-        Ok(())
-    }
-
-    fn member(&mut self, key: &str, inner: String, value: Value) {
-        if let Some(Value::Object(map)) = self.out.root.get_mut(key) {
-            value::insert(map, inner, value, &mut self.out.notes);
-        }
-    }
-
-    fn chats(&mut self, list: &'static str) -> Result<(), Stop> {
-        self.scan.expect(b'[', "'['")?;
-        let (mut first, mut index) = (true, 0);
-        while self.scan.more(&mut first, b']')? {
-            if self.out.chats.len() >= CHATS_MAX {
-                return Err(Stop::Refused(SurveyError::TooLarge(format!(
-                    "more than {CHATS_MAX} chats"
-                ))));
-            }
-            self.path = format!("{list}.list[{index}]");
-            self.out.chats.push(Source {
-                list,
-                index,
-                fields: Content::new(),
-                messages: None,
-                bare: false,
-            });
-            if self.scan.peek_token()? == Some(b'{') {
-                self.chat()?;
-            } else {
-                let value = self.outside(list);
-                let chat = self.current();
-                chat.bare = true;
-                chat.fields.insert(super::records::VALUE.into(), value?);
-            }
-            index += 1;
-        }
-        Ok(())
-    }
-
-    fn current(&mut self) -> &mut Source {
-        let last = self.out.chats.last_mut();
-        last.expect("a chat is pushed before its fields are read")
-    }
-
-    fn chat(&mut self) -> Result<(), Stop> {
-        let above = self.path.clone();
-        self.scan.expect(b'{', "'{'")?;
-        let mut first = true;
-        while self.scan.more(&mut first, b'}')? {
-            let (key, at) = self.key(&above)?;
-            if key == "messages" && self.scan.peek_token()? == Some(b'[') {
-                if self.current().messages.is_some() {
-                    return Err(twice("messages", at));
-                }
-                self.messages()?;
-                continue;
-            }
-            let value = self.outside(&key)?;
-            let mut notes = Notes::default();
-            value::insert(&mut self.current().fields, key, value, &mut notes);
-            self.out.notes.add(notes);
-        }
-        Ok(())
-    }
-
-    fn root_messages(&mut self, at: u64) -> Result<(), Stop> {
-        if self.out.single {
-            return Err(twice("messages", at));
-        }
-        self.out.single = true;
-        self.out.chats.push(Source {
-            list: "root",
-            index: 0,
-            fields: std::mem::take(&mut self.out.root),
-            messages: None,
-            bare: false,
         });
-        let result = self.messages();
-        // The root's later keys follow the earlier ones; see `finish`.
-        self.out.root = std::mem::take(&mut self.current().fields);
+        self.path = if above.is_empty() { key.clone() } else { format!("{above}.{key}") };
+        Ok(Some(key))
+    }
+
+    /// Reads a value outside of messages into `fields`.
+    fn field(&mut self, fields: &mut Content, key: String) -> Result<(), SurveyError> {
+        let item = read_item(&mut self.scan, &mut self.out.notes, || self.path.clone())?;
+        self.outside_bytes += item.bytes.min(ELEMENT_BYTES_MAX as u64);
+        if self.outside_bytes > OUTSIDE_BYTES_MAX {
+            let what = format!("more than {} MiB outside of messages", OUTSIDE_BYTES_MAX >> 20);
+            return Err(SurveyError::TooLarge(format!("{what}, reached in {}", self.path)));
+        }
+        self.out.unread.extend(item.unread);
+        self.out.unread.truncate(NAMED_MAX);
+        value::insert(fields, key, item.message, &mut self.out.notes);
+        Ok(())
+    }
+
+    /// Reads the object `chats` or `left_chats`.
+    fn list(&mut self, list: &'static str, fields: &mut Content) -> Result<(), SurveyError> {
+        self.scan.expect(b'{', "'{'")?;
+        while let Some(key) = self.next_key(list)? {
+            match (key.as_str(), self.scan.peek()?) {
+                ("list", _) if fields.contains_key("list") => return Err(self.twice("list")),
+                ("list", Some(b'[')) => {
+                    fields.insert(key, json!({CHATS: list}));
+                    self.chats(list)?;
+                }
+                _ => self.field(fields, key)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn chats(&mut self, list: &'static str) -> Result<(), SurveyError> {
+        self.scan.expect(b'[', "'['")?;
+        let before = self.out.chats.len();
+        while self.scan.more(b']')? {
+            if self.out.chats.len() >= CHATS_MAX {
+                return Err(SurveyError::TooLarge(format!("more than {CHATS_MAX} chats")));
+            }
+            let index = self.out.chats.len() - before;
+            let mut chat = SourceChat { list, index, ..SourceChat::default() };
+            let result = self.chat(&format!("{list}.list[{index}]"), &mut chat);
+            self.out.chats.push(chat);
+            result?;
+        }
+        Ok(())
+    }
+
+    fn chat(&mut self, path: &str, chat: &mut SourceChat) -> Result<(), SurveyError> {
+        path.clone_into(&mut self.path);
+        if self.scan.peek()? != Some(b'{') {
+            return self.field(&mut chat.fields, value::VALUE.into());
+        }
+        self.scan.expect(b'{', "'{'")?;
+        while let Some(key) = self.next_key(path)? {
+            match (key.as_str(), self.scan.peek()?) {
+                ("messages", Some(b'[')) => self.messages(chat.fields.len(), &mut chat.messages)?,
+                _ => self.field(&mut chat.fields, key)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn messages(&mut self, position: usize, span: &mut Option<Span>) -> Result<(), SurveyError> {
+        if span.is_some() {
+            return Err(self.twice("messages"));
+        }
+        self.scan.expect(b'[', "'['")?;
+        let span = span.insert(Span { offset: self.scan.offset, count: 0, position });
+        let mut count = || {
+            while self.scan.more(b']')? {
+                self.scan.element(0)?;
+                span.count += 1;
+            }
+            Ok(())
+        };
+        let result = count();
+        self.path += &format!("[{}]", span.count);
         result
     }
 
-    fn messages(&mut self) -> Result<(), Stop> {
-        self.scan.expect(b'[', "'['")?;
-        let offset = self.scan.offset();
-        let above = std::mem::take(&mut self.path);
-        let position = self.current().fields.len();
-        self.current().messages = Some(Span { offset, count: 0, position });
-        let (mut first, mut count) = (true, 0u64);
-        let result = loop {
-            match self.scan.more(&mut first, b']') {
-                Ok(true) => {}
-                Ok(false) => break Ok(()),
-                Err(e) => break Err(e),
-            }
-            if let Err(e) = self.scan.element(None, 0) {
-                break Err(e);
-            }
-            count += 1;
-        };
-        if let Some(span) = &mut self.current().messages {
-            span.count = count;
-        }
-        self.path = format!("{above}[{count}]");
-        Ok(result?)
+    fn twice(&self, key: &str) -> SurveyError {
+        let at = self.scan.offset;
+        SurveyError::NotAnExport(format!("\"{key}\" occurs twice in one object, at byte {at}"))
     }
-}
-
-fn twice(key: &str, offset: u64) -> Stop {
-    Stop::Refused(SurveyError::NotAnExport(format!(
-        "the key {key:?} stands twice in one object, again at byte {offset}"
-    )))
-}
-
-/// Why a long element is left out, in words.
-pub fn too_long(bytes: u64) -> String {
-    let limit = ELEMENT_BYTES_MAX >> 20;
-    format!("one value of {bytes} bytes; the limit is {limit} MiB")
 }
 
 #[cfg(test)]
@@ -427,7 +310,7 @@ mod tests {
     use super::*;
 
     fn look(text: &str) -> Survey {
-        survey(text.as_bytes()).unwrap().0
+        survey(text.as_bytes()).unwrap()
     }
 
     #[test]
@@ -457,7 +340,7 @@ mod tests {
             ]
         );
         assert_eq!(Value::Object(s.chats[1].fields.clone()), json!({"id": 1, "name": "n"}));
-        assert!(s.chats[3].bare);
+        assert_eq!(s.chats[3].fields[value::VALUE], 7);
     }
 
     #[test]
@@ -473,7 +356,7 @@ mod tests {
         let whole = r#"{"about":"","chats":{"list":[{"id":1,"messages":[{"id":1},{"id":2}]},{"id":2,"messages":[{"id":3}]}]}}"#;
         for cut in 1..whole.len() {
             match survey(&whole.as_bytes()[..cut]) {
-                Ok((s, _)) => assert!(
+                Ok(s) => assert!(
                     matches!(s.ending, Ending::Cut { offset, .. } if offset == cut as u64),
                     "{cut}: {:?}",
                     s.ending

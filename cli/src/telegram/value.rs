@@ -1,4 +1,4 @@
-//! From almost-JSON to JSON and back, losing nothing.
+//! Converts an exporter's nonstandard JSON to [`Value`] and back, without loss.
 //!
 //! What a `serde_json::Value` cannot hold is written under reserved keys, all
 //! beginning with `quorate:` (`docs/import.md`):
@@ -10,36 +10,32 @@
 //! | a key that begins with `quorate:` | the same behind `quorate:key:` |
 //! | a value that is no JSON at all | `{"quorate:unreadable": {reason, offset, base64}}` |
 //!
-//! `\xNN` in a string becomes the character itself. [`fn@write`] undoes the first three.
+//! `\xNN` in a string becomes the character itself. [`JsonWriter`] undoes the first three rows.
 
 use super::number;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 
-/// Marks a number kept as text.
-pub const NUMBER: &str = "quorate:number";
-/// Holds the earlier values of repeated keys.
-pub const DUPLICATES: &str = "quorate:duplicates";
-/// Marks a value that could not be read; its bytes are inside.
+const NUMBER: &str = "quorate:number";
+const DUPLICATES: &str = "quorate:duplicates";
 pub const UNREADABLE: &str = "quorate:unreadable";
-/// Every reserved key begins so.
-pub const RESERVED: &str = "quorate:";
-/// Stands before a key of the file's own that begins like a reserved one.
-pub const ESCAPED_KEY: &str = "quorate:key:";
+/// Wraps a message or chat that is not an object.
+pub const VALUE: &str = "quorate:value";
+const RESERVED: &str = "quorate:";
+const ESCAPED_KEY: &str = "quorate:key:";
 /// Deepest nesting: the home's parser stops at 128, and an append wraps four levels around.
 pub const DEPTH_MAX: usize = 96;
 
-/// What was unusual but kept; counted for the summary.
+/// Counts nonstandard JSON that was imported anyway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Notes {
     /// Control bytes written as `\xNN` or bare.
     pub control_bytes: u64,
     pub long_numbers: u64,
-    /// Keys that stood twice in one object.
     pub duplicate_keys: u64,
 }
 
@@ -51,7 +47,7 @@ impl Notes {
     }
 }
 
-/// Parses the text of one value, with the allowances above.
+/// Parses the text of one value, as the module's table describes.
 pub fn parse(text: &[u8], notes: &mut Notes) -> Result<Value, serde_json::Error> {
     let mut found = Notes::default();
     let text = standard(text, &mut found);
@@ -60,7 +56,7 @@ pub fn parse(text: &[u8], notes: &mut Notes) -> Result<Value, serde_json::Error>
     Ok(value)
 }
 
-/// Exporters write `\xNN` and bare control bytes into strings; this writes them as JSON does.
+/// Rewrites `\xNN` and bare control bytes in strings as standard JSON.
 fn standard<'a>(text: &'a [u8], notes: &mut Notes) -> Cow<'a, [u8]> {
     let digit = |b: u8| char::from(b).to_digit(16);
     let (mut out, mut copied, mut at, mut string) = (Vec::new(), 0, 0, false);
@@ -93,30 +89,20 @@ fn standard<'a>(text: &'a [u8], notes: &mut Notes) -> Cow<'a, [u8]> {
     Cow::Owned(out)
 }
 
-/// Members in their order, repeated keys included.
-struct Members<'a>(Vec<(String, &'a RawValue)>);
+/// Collects an object's members in order, with repeated keys.
+struct MemberVisitor;
 
-impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Collect;
-        impl<'de> Visitor<'de> for Collect {
-            type Value = Vec<(String, &'de RawValue)>;
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an object")
-            }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut out = Vec::new();
-                while let Some(member) = map.next_entry()? {
-                    out.push(member);
-                }
-                Ok(out)
-            }
-        }
-        deserializer.deserialize_map(Collect).map(Members)
+impl<'de> Visitor<'de> for MemberVisitor {
+    type Value = Vec<(String, &'de RawValue)>;
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
     }
 }
 
-/// The value with everything that [`Value`] cannot hold under reserved keys.
+/// Converts `raw`, and moves everything that [`Value`] cannot hold under reserved keys.
 fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_json::Error> {
     if depth > DEPTH_MAX {
         return Err(Error::custom(format!("nested deeper than {DEPTH_MAX}")));
@@ -125,7 +111,8 @@ fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_
     match text.as_bytes()[0] {
         b'{' => {
             let mut map = Map::new();
-            for (key, value) in serde_json::from_str::<Members<'_>>(text)?.0 {
+            let mut parser = serde_json::Deserializer::from_str(text);
+            for (key, value) in parser.deserialize_map(MemberVisitor)? {
                 let value = keep(value, depth + 1, notes)?;
                 insert(&mut map, keep_key(key), value, notes);
             }
@@ -135,31 +122,26 @@ fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_
             let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
             items.into_iter().map(|item| keep(item, depth + 1, notes)).collect()
         }
-        b'-' | b'0'..=b'9' => Ok(number::exact(text).map_or_else(
-            || {
-                notes.long_numbers += 1;
-                json!({NUMBER: text})
-            },
-            Value::Number,
-        )),
+        b'-' | b'0'..=b'9' => {
+            let exact = number::exact(text);
+            notes.long_numbers += u64::from(exact.is_none());
+            Ok(exact.map_or_else(|| json!({NUMBER: text}), Value::Number))
+        }
         _ => serde_json::from_str(text),
     }
 }
 
-/// What stands in for a value that could not be parsed: its bytes, kept.
+/// Makes the placeholder for a value that could not be parsed.
 pub fn unreadable(text: &[u8], reason: &str, offset: u64) -> Value {
     json!({UNREADABLE: {"reason": reason, "offset": offset, "base64": STANDARD.encode(text)}})
 }
 
-/// The key under which the file's own `key` is kept.
+/// Escapes a key of the file that looks like a reserved one.
 pub fn keep_key(key: String) -> String {
-    if key.starts_with(RESERVED) {
-        return format!("{ESCAPED_KEY}{key}");
-    }
-    key
+    if key.starts_with(RESERVED) { format!("{ESCAPED_KEY}{key}") } else { key }
 }
 
-/// Puts a member into `map`, an earlier one of the same name aside.
+/// Inserts a member, and moves an earlier value of the same key to `quorate:duplicates`.
 pub fn insert(map: &mut Map<String, Value>, key: String, value: Value, notes: &mut Notes) {
     let Some(earlier) = map.get_mut(&key) else {
         map.insert(key, value);
@@ -167,95 +149,83 @@ pub fn insert(map: &mut Map<String, Value>, key: String, value: Value, notes: &m
     };
     let earlier = std::mem::replace(earlier, value);
     notes.duplicate_keys += 1;
-    let aside = map.entry(DUPLICATES).or_insert_with(|| Value::Object(Map::new()));
-    if let Value::Object(aside) = aside {
-        let list = aside.entry(key).or_insert_with(|| Value::Array(Vec::new()));
-        if let Value::Array(list) = list {
-            list.push(earlier);
+    match &mut map.entry(DUPLICATES).or_insert(Value::Null)[key] {
+        Value::Array(list) => list.push(earlier),
+        none => *none = Value::Array(vec![earlier]),
+    }
+}
+
+/// Writes JSON as Telegram Desktop does, indented by one space, and undoes the reserved keys.
+#[derive(Default)]
+pub struct JsonWriter {
+    pub text: Vec<u8>,
+    depth: usize,
+    /// The innermost open array or object has no item yet.
+    empty: bool,
+}
+
+impl JsonWriter {
+    pub fn value(&mut self, value: &Value) {
+        match value {
+            Value::Object(map) if let Some(text) = long_number(map) => {
+                self.text.extend(text.bytes())
+            }
+            Value::Object(map) => {
+                self.open(b'{');
+                map.iter().for_each(|(key, value)| self.member(map, key, value));
+                self.close(b'}');
+            }
+            Value::Array(list) => {
+                self.open(b'[');
+                list.iter().for_each(|item| self.item().value(item));
+                self.close(b']');
+            }
+            plain => self.text.extend_from_slice(plain.to_string().as_bytes()),
         }
     }
-}
 
-/// Writes `value` as JSON text, one space of indent a level as Telegram Desktop
-/// does, undoing the escapes above.
-pub fn write(out: &mut Vec<u8>, value: &Value, indent: usize) {
-    match value {
-        Value::Object(map) => match long_number(map) {
-            Some(text) => out.extend_from_slice(text.as_bytes()),
-            None => write_object(out, map, indent),
-        },
-        Value::Array(list) => {
-            if list.is_empty() {
-                out.extend_from_slice(b"[]");
-                return;
-            }
-            out.push(b'[');
-            for (i, item) in list.iter().enumerate() {
-                separate(out, i == 0, indent + 1);
-                write(out, item, indent + 1);
-            }
-            new_line(out, indent);
-            out.push(b']');
+    /// Writes one member of `map`, after any earlier values of the same key.
+    pub fn member(&mut self, map: &Map<String, Value>, key: &str, value: &Value) {
+        if key != DUPLICATES {
+            let earlier = map.get(DUPLICATES).and_then(|all| all[key].as_array());
+            earlier.into_iter().flatten().chain([value]).for_each(|v| self.key(key).value(v));
         }
-        plain => out.extend_from_slice(plain.to_string().as_bytes()),
+    }
+
+    /// Begins a member of an object.
+    pub fn key(&mut self, key: &str) -> &mut Self {
+        self.item().value(&key.strip_prefix(ESCAPED_KEY).unwrap_or(key).into());
+        self.text.extend_from_slice(b": ");
+        self
+    }
+
+    /// Begins an item of an array.
+    pub fn item(&mut self) -> &mut Self {
+        let first = std::mem::take(&mut self.empty);
+        self.new_line(if first { b"\n" } else { b",\n" });
+        self
+    }
+
+    pub fn open(&mut self, bracket: u8) {
+        self.text.push(bracket);
+        (self.depth, self.empty) = (self.depth + 1, true);
+    }
+
+    pub fn close(&mut self, bracket: u8) {
+        self.depth -= 1;
+        if !std::mem::take(&mut self.empty) {
+            self.new_line(b"\n");
+        }
+        self.text.push(bracket);
+    }
+
+    fn new_line(&mut self, separator: &[u8]) {
+        self.text.extend_from_slice(separator);
+        self.text.resize(self.text.len() + self.depth, b' ');
     }
 }
 
-fn write_object(out: &mut Vec<u8>, map: &Map<String, Value>, indent: usize) {
-    let mut first = true;
-    out.push(b'{');
-    for (key, value) in map {
-        write_member(out, map, key, value, &mut first, indent + 1);
-    }
-    if !first {
-        new_line(out, indent);
-    }
-    out.push(b'}');
-}
-
-/// Writes one member of `map` with the earlier values of its key before it.
-pub fn write_member(
-    out: &mut Vec<u8>,
-    map: &Map<String, Value>,
-    key: &str,
-    value: &Value,
-    first: &mut bool,
-    indent: usize,
-) {
-    if key == DUPLICATES {
-        return;
-    }
-    let earlier = map.get(DUPLICATES).and_then(|d| d.get(key));
-    let earlier = earlier.and_then(Value::as_array).map_or(&[][..], |l| l);
-    for value in earlier.iter().chain([value]) {
-        write_key(out, key, first, indent);
-        write(out, value, indent);
-    }
-}
-
-/// Writes a comma if needed, a new line, and `key` as it stood in the file.
-pub fn write_key(out: &mut Vec<u8>, key: &str, first: &mut bool, indent: usize) {
-    separate(out, *first, indent);
-    *first = false;
-    let key = key.strip_prefix(ESCAPED_KEY).unwrap_or(key);
-    out.extend_from_slice(Value::from(key).to_string().as_bytes());
-    out.extend_from_slice(b": ");
-}
-
-pub fn separate(out: &mut Vec<u8>, first: bool, indent: usize) {
-    if !first {
-        out.push(b',');
-    }
-    new_line(out, indent);
-}
-
-pub fn new_line(out: &mut Vec<u8>, indent: usize) {
-    out.push(b'\n');
-    out.resize(out.len() + indent, b' ');
-}
-
-/// The text of a number kept as text, if that is what `map` is.
-pub fn long_number(map: &Map<String, Value>) -> Option<&str> {
+fn long_number(map: &Map<String, Value>) -> Option<&str> {
     let text = map.get(NUMBER)?.as_str()?;
     (map.len() == 1 && number::is_number(text)).then_some(text)
 }
@@ -269,9 +239,9 @@ mod tests {
         parse(text.as_bytes(), &mut Notes::default()).unwrap()
     }
     fn shown(value: &Value) -> String {
-        let mut out = Vec::new();
-        write(&mut out, value, 0);
-        String::from_utf8(out).unwrap()
+        let mut out = JsonWriter::default();
+        out.value(value);
+        String::from_utf8(out.text).unwrap()
     }
     fn compact(text: &str) -> String {
         text.replace("\n", "").replace(": ", ":").replace(' ', "")

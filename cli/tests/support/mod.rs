@@ -160,7 +160,7 @@ fn key() -> SigningKey {
 /// Makes a wallet whose device every home in memory knows.
 pub fn wallet(dir: &Path) -> Keystore {
     let authorities = [AuthorityId::new("id-ee").unwrap()].into();
-    let genesis = enrolment::found(&DeploymentId([0; 16]), authorities, &key()).unwrap();
+    let genesis = enrolment::sign_genesis(&DeploymentId([0; 16]), authorities, &key()).unwrap();
     let mut wallet = Keystore::new(dir, "anna", genesis, key()).unwrap();
     wallet.enrolled = true;
     wallet.save().unwrap();

@@ -4,7 +4,7 @@ use super::failpoints::died_there;
 use super::keys::{set_provider, with_passphrase};
 use super::world::{CUSTODIANS, HOME, World, eventually, node, offline, run_node, topology};
 use anyhow::Context;
-use quorate_cli::demo::attacker;
+use quorate_cli::local::attacks::disk::{KeySplit, StolenDisk};
 use quorate_core::crypto::wrap::unwrap;
 use quorate_core::types::{CustodianId, KeyId, Secret, Share};
 use quorate_custodian_node::{GROUP, Ring, Vault, VaultProblem};
@@ -306,9 +306,9 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     world.d.start_all().unwrap();
     world.wait_ready();
 
-    let home_then = attacker::Disk::read(&then.join("home/config.toml")).unwrap();
+    let home_then = StolenDisk::read(&then.join("home/config.toml")).unwrap();
     let id = |chat: &str| chat.parse().unwrap();
-    let [of_gone, of_stays] = [&gone, &stays].map(|c| home_then.dealing_of(&id(c)).unwrap());
+    let [of_gone, of_stays] = [&gone, &stays].map(|c| home_then.split_of(&id(c)).unwrap());
     for name in &names {
         rotate(&world, &name.0);
     }
@@ -327,7 +327,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     for name in world.d.names() {
         world.d.stop(&name).unwrap();
     }
-    let home_now = attacker::Disk::read(&home.join("config.toml")).unwrap();
+    let home_now = StolenDisk::read(&home.join("config.toml")).unwrap();
     let have = |disks: &[Disk], vaults: &[Disk]| -> Vec<BTreeMap<KeyId, Share>> {
         let open = |(d, v): (&Disk, &Disk)| d.shares(&v.vault());
         disks.iter().zip(vaults).map(open).collect()
@@ -336,7 +336,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     let stolen = have(&images, &today);
     let kept = have(&today, &today);
     assert!(stolen.iter().all(BTreeMap::is_empty), "images without their roots");
-    let open = |dealing: &attacker::Dealing, from: &[(usize, &BTreeMap<KeyId, Share>)]| {
+    let open = |dealing: &KeySplit, from: &[(usize, &BTreeMap<KeyId, Share>)]| {
         let share = |(n, of): &(usize, &BTreeMap<KeyId, Share>)| {
             let share = of.get(&dealing.key.key_id)?;
             Some((images[*n].place.custodian.clone(), share.duplicate()))
@@ -346,7 +346,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
         assert_eq!(now, home_then.open(dealing, &shares), "the home's image adds nothing");
         now
     };
-    let all = |dealing: &attacker::Dealing| {
+    let all = |dealing: &KeySplit| {
         let of = home_now.records.iter();
         of.filter(|(_, _, r)| r.key_id == dealing.key.key_id).count()
     };

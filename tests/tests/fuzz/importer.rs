@@ -4,7 +4,7 @@ use super::mutate::Kind;
 use super::run::Target;
 use quorate_cli::telegram::records::{Joiner, Messages, records};
 use quorate_cli::telegram::survey::survey;
-use quorate_cli::telegram::value::{Notes, parse, write};
+use quorate_cli::telegram::value::{JsonWriter, Notes, parse};
 use std::io::Write;
 
 const EXPORTS: &[&str] = &[
@@ -40,8 +40,9 @@ pub(crate) fn import_value() -> Target {
             let Ok(value) = parse(bytes, &mut Notes::default()) else {
                 return false;
             };
-            let mut text = vec![];
-            write(&mut text, &value, 0);
+            let mut writer = JsonWriter::default();
+            writer.value(&value);
+            let text = writer.text;
             let again = parse(&text, &mut Notes::default());
             assert_eq!(again.as_ref().ok(), Some(&value), "{}", String::from_utf8_lossy(&text));
             true
@@ -57,7 +58,7 @@ pub(crate) fn import_file() -> Target {
         iterations: 10_000,
         allocation_bytes_max: 16 << 20,
         check: Box::new(|bytes| {
-            let Ok((found, _)) = survey(bytes) else {
+            let Ok(found) = survey(bytes) else {
                 return false;
             };
             let mut file = tempfile::NamedTempFile::new().expect("a temporary file");

@@ -3,25 +3,22 @@
 //! A device of the account or one of its identity authorities writes the card. It needs no signature: custodians
 //! refuse statements that were signed on a wrong tip.
 
-use super::enrolment::head_of;
-use super::keystore::Keystore;
-use crate::deployment::read_limited;
 use crate::exit::Failure;
+use crate::small_file::{self, FORMAT};
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, StatementHash};
-use quorate_net::pki::files::{self, Access};
 use quorate_protocol::api::registry::Account;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Format of the file.
-const FORMAT: u32 = 1;
+/// Number and hash of the newest statement of an account or chat. The genesis has number 0.
+pub type Tip = (u64, StatementHash);
 
 /// An account's tip and identity authorities.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountCard {
-    format: u32,
+    pub(super) format: u32,
     /// The account's deployment.
     pub deployment: DeploymentId,
     /// The account.
@@ -36,71 +33,32 @@ pub struct AccountCard {
     pub secret: bool,
 }
 
-fn wrong(path: &Path, e: impl std::fmt::Display) -> Failure {
-    Failure::usage(
-        format!("{} is no account card of this version: {e}", path.display()),
-        "ask for the file that `quorate device card` or `quorate identity card` wrote",
-    )
-}
-
 impl AccountCard {
-    /// Makes a card from what a keystore knows.
-    pub fn of_keystore(keystore: &Keystore) -> Self {
-        Self {
-            format: FORMAT,
-            deployment: keystore.deployment,
-            account: keystore.account,
-            number: keystore.head.0,
-            hash: keystore.head.1,
-            authorities: keystore.authorities.clone(),
-            secret: keystore.has_secret(),
-        }
-    }
-
-    /// Makes a card from what a custodian's registry shows.
-    pub fn of_registry(
+    /// Makes a card from a custodian's record of the account.
+    pub(super) fn of(
         account: AccountId,
         deployment: DeploymentId,
-        seen: &Account,
+        record: &Account,
     ) -> Result<Self, Failure> {
-        let (number, hash) = head_of(seen)?;
-        let ids = seen.authorities.iter().map(|a| AuthorityId::new(a));
-        let authorities = ids.collect::<Result<_, _>>().map_err(|e| {
-            Failure::usage(
-                format!("a custodian names an authority that cannot be one: {e}"),
-                "look at the custodian's log",
-            )
-        })?;
-        Ok(Self {
-            format: FORMAT,
-            deployment,
-            account,
-            number,
-            hash,
-            authorities,
-            secret: seen.secret,
-        })
+        let Account { number, secret, .. } = *record;
+        let hash = record.hash.parse().map_err(Failure::bad_answer)?;
+        let ids = record.authorities.iter().map(|a| AuthorityId::new(a));
+        let authorities = ids.collect::<Result<_, _>>().map_err(Failure::bad_answer)?;
+        Ok(Self { format: FORMAT, deployment, account, number, hash, authorities, secret })
     }
 
-    /// Number and hash that the next statement follows.
-    pub fn head(&self) -> (u64, StatementHash) {
+    /// The tip that the next statement must follow.
+    pub fn tip(&self) -> Tip {
         (self.number, self.hash)
     }
 
     /// Reads a card.
     pub fn load(path: &Path) -> Result<Self, Failure> {
-        let bytes = read_limited(path).map_err(|e| Failure::file("read", path, &e))?;
-        let card: Self = serde_json::from_slice(&bytes).map_err(|e| wrong(path, e))?;
-        if card.format != FORMAT {
-            return Err(wrong(path, format!("format {}", card.format)));
-        }
-        Ok(card)
-    }
-
-    /// Writes the card to `path`, and replaces what was there.
-    pub fn save(&self, path: &Path) -> Result<(), Failure> {
-        let text = serde_json::to_vec(self).map_err(|e| wrong(path, e))?;
-        files::replace(path, &text, Access::Public).map_err(|e| wrong(path, e))
+        small_file::load(
+            path,
+            "an account card",
+            "`quorate device card` or `quorate identity card`",
+        )
     }
 }
 
@@ -121,7 +79,7 @@ mod tests {
             authorities: [AuthorityId::new("id-ee").unwrap()].into(),
             secret: true,
         };
-        card.save(&path).unwrap();
+        small_file::save(&path, &card).unwrap();
         assert_eq!(AccountCard::load(&path).unwrap(), card);
         let good = std::fs::read_to_string(&path).unwrap();
         for (from, to) in [

@@ -1,11 +1,12 @@
-//! Creates accounts and signs changes to them, until the custodians have accepted them.
+//! Creates accounts, and signs statements that change them.
 
+use super::card::Tip;
 use super::keystore::Keystore;
 use super::registry::RegistryClient;
 use super::signer::now_ms;
 use super::trust::{Acceptance, TrustedCustodians};
-use crate::deployment::read_limited;
 use crate::exit::{Exit, Failure};
+use crate::small_file::{self, FORMAT};
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
@@ -20,45 +21,34 @@ use quorate_core::types::{
 use quorate_custody::unlock::Passphrase;
 use quorate_net::layout::Layout;
 use quorate_net::pki::Entity;
-use quorate_net::pki::files::{self, Access};
-use quorate_protocol::api::registry::{Account, Statement};
-use quorate_protocol::api::{StatementAck, StatementAcks};
+use quorate_protocol::api::StatementAck;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Age in milliseconds at which an interrupted login signs its genesis anew.
 const GENESIS_AGE_MS_MAX: u64 = STATEMENT_AGE_MS_MAX / 2;
-/// Format of request files.
-const REQUEST_FORMAT: u32 = 1;
 
 fn wrong(what: impl std::fmt::Display) -> Failure {
-    Failure::new(
-        Exit::Failed,
-        "account",
-        what.to_string(),
-        "nothing was changed; correct it and run the command again",
-    )
+    Failure::new(Exit::Failed, "account", what, "nothing was changed; correct it and try again")
 }
 
-/// When a device that is added now expires at the latest.
-pub fn record_ends_ms() -> u64 {
+/// The latest allowed expiry of a device that is added now, in Unix milliseconds.
+pub fn device_expiry_ms() -> u64 {
     now_ms() + DEVICE_LIFE_MS_MAX
 }
 
 /// Signs the genesis of an account, whose first device has this key.
-pub fn found(
+pub fn sign_genesis(
     deployment: &DeploymentId,
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
 ) -> Result<Envelope, Failure> {
-    if !(1..=AUTHORITIES_MAX).contains(&authorities.len()) {
+    let count = authorities.len();
+    if !(1..=AUTHORITIES_MAX).contains(&count) {
         return Err(Failure::usage(
-            format!(
-                "an account has 1 to {AUTHORITIES_MAX} identity authorities, not {}",
-                authorities.len()
-            ),
-            "name each with --authority NAME; two of different entities, so that the account can be recovered",
+            format!("an account needs 1 to {AUTHORITIES_MAX} identity authorities, not {count}"),
+            "name each with --authority NAME; a recovery needs two of different legal entities",
         ));
     }
     let created_ms = now_ms();
@@ -74,65 +64,42 @@ pub fn found(
     Ok(Envelope::sign(SIGN_ACCOUNT, deployment, &genesis, &[key]))
 }
 
-/// Signs the statement about the keystore's account that follows the one with this number and hash.
-pub fn statement(
-    keystore: &Keystore,
-    (number, previous): (u64, StatementHash),
+/// Signs the statement that follows the given tip of `account`.
+pub fn sign_statement(
+    (deployment, account): (DeploymentId, AccountId),
+    (number, previous): Tip,
     change: AccountChange,
     keys: &[&SigningKey],
 ) -> Envelope {
-    let statement = AccountPayload::Statement(AccountStatement {
-        account: keystore.account,
-        number: number + 1,
-        previous,
-        at_ms: now_ms(),
-        change,
-    });
-    Envelope::sign(SIGN_ACCOUNT, &keystore.deployment, &statement, keys)
+    let next = AccountStatement { account, number: number + 1, previous, at_ms: now_ms(), change };
+    Envelope::sign(SIGN_ACCOUNT, &deployment, &AccountPayload::Statement(next), keys)
 }
 
-/// The failure when a home shows statements that do not follow those known here.
-pub fn not_linked(what: String) -> Failure {
-    Failure::new(
-        Exit::Conflict,
-        "chain",
-        format!("the account's statements do not link: {what}"),
-        "nothing was changed; try again, and if it stays so ask an authority for `quorate identity card`",
-    )
+/// Makes the error for statements from the home that do not follow those in the keystore.
+pub fn not_linked(why: impl std::fmt::Display) -> Failure {
+    let what = format!("the account's statements do not link: {why}");
+    let next = "try again; if it still fails, ask an authority for `quorate identity card`";
+    Failure::new(Exit::Conflict, "chain", what, next)
 }
 
-/// Number and hash of `statement`. Fails unless it follows `head` in the keystore's account with valid signatures.
-pub fn follows(
-    keystore: &Keystore,
-    head: (u64, StatementHash),
-    statement: &Envelope,
-) -> Result<(u64, StatementHash), Failure> {
-    let payload = statement.read("account statement");
-    let AccountPayload::Statement(s) = payload.map_err(|e| not_linked(e.to_string()))? else {
-        return Err(not_linked("a second genesis".into()));
-    };
-    if (s.account, s.number, s.previous) != (keystore.account, head.0 + 1, head.1) {
-        return Err(not_linked(format!("statement {} after {}", s.number, head.0)));
+/// Checks that `statement` follows `tip` and has valid signatures. Returns the new tip.
+pub fn follows(keystore: &Keystore, tip: Tip, statement: &Envelope) -> Result<Tip, Failure> {
+    let payload = statement.read("account statement").map_err(not_linked)?;
+    let AccountPayload::Statement(s) = payload else { return Err(not_linked("a second genesis")) };
+    if (s.account, s.number, s.previous) != (keystore.account, tip.0 + 1, tip.1) {
+        return Err(not_linked(format!("statement {} after {}", s.number, tip.0)));
     }
-    let signed = statement.signers(SIGN_ACCOUNT, &keystore.deployment);
-    signed.map_err(|e| not_linked(e.to_string()))?;
+    statement.signers(SIGN_ACCOUNT, &keystore.deployment).map_err(not_linked)?;
     Ok((s.number, StatementHash(statement.hash())))
 }
 
-/// Number and hash of an account's tip at a custodian.
-pub fn head_of(account: &Account) -> Result<(u64, StatementHash), Failure> {
-    let hash = account.hash.parse();
-    let hash = hash.map_err(|e| wrong(format!("the custodian's head of the account: {e}")))?;
-    Ok((account.number, hash))
-}
-
-/// The key that an identity authority signs statements with.
+/// Reads the key that an identity authority signs statements with.
 pub fn statement_key(authority: &Entity) -> Result<SigningKey, Failure> {
     let key = authority.statement_key().map_err(wrong)?;
     Ok(SigningKey::from_seed(&Secret::take(&mut key.to_bytes())))
 }
 
-/// The identity authorities and custodians of an embedded deployment.
+/// The identity authorities and custodians of a local deployment.
 pub struct LocalAuthorities {
     authorities: Vec<(AuthorityId, Entity)>,
     /// The custodians' registry planes.
@@ -145,27 +112,21 @@ impl LocalAuthorities {
     /// Reads the authorities' keys from the deployment's directory.
     pub fn of(layout: &Layout) -> Result<Self, Failure> {
         let Some(first) = layout.authorities.first() else {
-            return Err(Failure::usage(
-                format!("the deployment in {} has no identity authority", layout.dir.display()),
-                "make one whose topology names an [[authority]]; without one nobody can log in",
-            ));
+            let what = format!("{} has no identity authority", layout.dir.display());
+            return Err(Failure::usage(what, "use a topology that names an [[authority]]"));
         };
         let mut authorities = Vec::new();
         for place in &layout.authorities {
             let id = AuthorityId::new(&place.name).map_err(wrong)?;
             authorities.push((id, Entity::open(&place.dir).map_err(wrong)?));
         }
-        Ok(Self {
-            authorities,
-            registry: RegistryClient::of_layout(layout, &first.dir)?,
-            known: TrustedCustodians::of_layout(layout)?,
-        })
+        let registry = RegistryClient::of_layout(layout, &first.dir)?;
+        Ok(Self { authorities, registry, known: TrustedCustodians::of_layout(layout)? })
     }
 
     /// Their ids, at most as many as an account may have.
     pub fn ids(&self) -> BTreeSet<AuthorityId> {
-        let ids = self.authorities.iter().map(|(id, _)| id.clone());
-        ids.take(AUTHORITIES_MAX).collect()
+        self.authorities.iter().map(|(id, _)| id.clone()).take(AUTHORITIES_MAX).collect()
     }
 
     /// Signs with `count` of the authorities in `of`.
@@ -175,23 +136,26 @@ impl LocalAuthorities {
         of: &BTreeSet<AuthorityId>,
         count: usize,
     ) -> Result<(), Failure> {
-        let known = self.authorities.iter().filter(|(id, _)| of.contains(id));
-        let known: Vec<_> = known.take(count).collect();
-        if known.len() < count {
-            return Err(wrong(format!(
-                "it takes {count} of the account's authorities, and {} are here",
-                known.len()
-            )));
-        }
-        for (_, authority) in known {
-            let key = statement_key(authority)?;
-            statement.add(SIGN_ACCOUNT, self.known.deployment(), &key);
+        let mut local = self.authorities.iter().filter(|(id, _)| of.contains(id));
+        for n in 0..count {
+            let missing =
+                || wrong(format!("{count} of the account's authorities must sign; {n} are here"));
+            let (_, authority) = local.next().ok_or_else(missing)?;
+            statement.add(SIGN_ACCOUNT, self.known.deployment(), &statement_key(authority)?);
         }
         Ok(())
     }
+
+    /// Signs the genesis of a new account with a new device key and one authority.
+    pub fn new_account(&self) -> Result<(SigningKey, Envelope), Failure> {
+        let key = SigningKey::generate(&mut rand::rng());
+        let mut genesis = sign_genesis(self.known.deployment(), self.ids(), &key)?;
+        self.sign(&mut genesis, &self.ids(), 1)?;
+        Ok((key, genesis))
+    }
 }
 
-/// Logs a user in to an embedded deployment: makes the keystore in `dir` and creates the account. If it fails,
+/// Logs a user in to a local deployment: makes the keystore in `dir` and creates the account. If it fails,
 /// call it again: it continues with the same keystore.
 pub async fn log_in(
     layout: &Layout,
@@ -199,54 +163,41 @@ pub async fn log_in(
     name: &str,
     passphrase: Option<&Passphrase>,
 ) -> Result<(Keystore, Acceptance), Failure> {
-    let hands = LocalAuthorities::of(layout)?;
+    let local = LocalAuthorities::of(layout)?;
     let mut keystore = match Keystore::exists(dir) {
         true => unfinished(dir, passphrase)?,
         false => {
             let key = SigningKey::generate(&mut rand::rng());
-            let genesis = found(&layout.deployment, hands.ids(), &key)?;
-            let mut keystore = Keystore::new(dir, name, genesis, key)?;
-            if let Some(passphrase) = passphrase {
-                keystore.seal(passphrase)?;
-            }
-            keystore.save()?;
-            keystore
+            let genesis = sign_genesis(&layout.deployment, local.ids(), &key)?;
+            Keystore::new(dir, name, genesis, key)?
         }
     };
+    if let Some(passphrase) = passphrase {
+        keystore.seal(passphrase)?;
+    }
+    keystore.save()?;
     let mut genesis = genesis_of(&keystore)?.clone();
-    hands.sign(&mut genesis, &keystore.authorities.clone(), 1)?;
-    let said = hands.registry.tell(None, &genesis).await;
-    let judged = hands.known.judge(ChainId::Account(keystore.account), keystore.head, &said);
-    judged.must_be_done("the enrolment", true)?;
+    local.sign(&mut genesis, &keystore.authorities, 1)?;
+    let said = local.registry.submit(None, &genesis).await;
+    let acceptance = local.known.judge(ChainId::Account(keystore.account), keystore.tip, &said);
+    acceptance.require_done("the enrolment", true)?;
     keystore.enrolled = true;
     keystore.save()?;
-    Ok((keystore, judged))
+    Ok((keystore, acceptance))
 }
 
 fn genesis_of(keystore: &Keystore) -> Result<&Envelope, Failure> {
-    let recovering = || {
-        Failure::usage(
-            format!("the keystore in {} waits for a recovery", keystore.dir.display()),
-            "finish it with `quorate recover finish`",
-        )
-    };
-    keystore.genesis().ok_or_else(recovering)
+    let what = format!("the keystore in {} waits for a recovery", keystore.dir.display());
+    keystore.genesis().ok_or_else(|| Failure::usage(what, "run `quorate recover finish`"))
 }
 
 /// The keystore of a login that was interrupted.
 fn unfinished(dir: &Path, passphrase: Option<&Passphrase>) -> Result<Keystore, Failure> {
     let mut keystore = Keystore::load(dir)?;
     if keystore.enrolled {
-        return Err(Failure::new(
-            Exit::Conflict,
-            "already_logged_in",
-            format!(
-                "{} is logged in already, with the keystore in {}",
-                keystore.name,
-                dir.display()
-            ),
-            "use it, or log in under another --name",
-        ));
+        let what = format!("{} is logged in already, in {}", keystore.name, dir.display());
+        let next = "use that keystore, or log in under another --name";
+        return Err(Failure::new(Exit::Conflict, "already_logged_in", what, next));
     }
     if let Some(passphrase) = passphrase {
         keystore.open(passphrase)?;
@@ -263,10 +214,10 @@ fn refresh(keystore: &mut Keystore) -> Result<(), Failure> {
     if now_ms().saturating_sub(g.created_ms) < GENESIS_AGE_MS_MAX {
         return Ok(());
     }
-    let key = SigningKey::from_seed(&keystore.key()?.seed());
-    let genesis = found(&keystore.deployment, keystore.authorities.clone(), &key)?;
+    let key = keystore.key()?;
+    let genesis = sign_genesis(&keystore.deployment, keystore.authorities.clone(), &key)?;
     *keystore = Keystore::new(&keystore.dir, &keystore.name, genesis, key)?;
-    keystore.save()
+    Ok(())
 }
 
 /// A file with a statement that an identity authority is to sign and return.
@@ -274,14 +225,15 @@ fn refresh(keystore: &mut Keystore) -> Result<(), Failure> {
 #[serde(deny_unknown_fields)]
 pub struct SigningRequest {
     format: u32,
-    /// The user's name, for whoever signs.
+    /// The user's name, which the authority's staff sees.
     pub name: String,
     /// The deployment.
     pub deployment: DeploymentId,
     /// The account; absent for a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<AccountId>,
-    statement: Statement,
+    /// The statement, with the signatures collected so far.
+    pub statement: Envelope,
     /// The custodians' acknowledgements, once an authority has submitted the statement.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<StatementAck>,
@@ -295,66 +247,27 @@ impl SigningRequest {
         account: Option<AccountId>,
         statement: &Envelope,
     ) -> Self {
-        Self {
-            format: REQUEST_FORMAT,
-            name: name.to_owned(),
-            deployment,
-            account,
-            statement: Statement::from(statement),
-            acks: Vec::new(),
-        }
+        let (name, statement) = (name.to_owned(), statement.clone());
+        Self { format: FORMAT, name, deployment, account, statement, acks: Vec::new() }
     }
 
-    /// Reads a request file.
+    /// Reads a request file and checks its signatures.
     pub fn load(path: &Path) -> Result<Self, Failure> {
-        let bytes = read_limited(path).map_err(|e| Failure::file("read", path, &e))?;
-        let wrong = |e: &dyn std::fmt::Display| {
-            Failure::usage(
-                format!("{} is not a request file of this version: {e}", path.display()),
-                "ask for the file that `quorate login` or `quorate device` wrote",
-            )
-        };
-        let request: Self = serde_json::from_slice(&bytes).map_err(|e| wrong(&e))?;
-        if request.format != REQUEST_FORMAT {
-            return Err(wrong(&format!("format {}", request.format)));
-        }
-        request.payload()?;
-        Ok(request)
+        let request: Self = small_file::load(path, "a request", "`quorate login` or `device`")?;
+        request.payload().map(|_| request)
     }
 
-    /// Writes the request to `path`, and replaces what was there.
-    pub fn save(&self, path: &Path) -> Result<(), Failure> {
-        let text = serde_json::to_vec(self).map_err(wrong)?;
-        files::replace(path, &text, Access::Public).map_err(wrong)
-    }
-
-    /// The statement.
-    pub fn statement(&self) -> Envelope {
-        Envelope::from(&self.statement)
-    }
-
-    /// Puts in the signed statement and the custodians' acknowledgements.
-    pub fn answered(&mut self, statement: &Envelope, acks: Vec<StatementAck>) {
-        self.statement = Statement::from(statement);
-        self.acks = acks;
-    }
-
-    /// Adds a signature of `key`, unless it is there.
+    /// Adds a signature of `key`, unless it has signed already.
     pub fn sign(&mut self, key: &SigningKey) {
-        let mut statement = self.statement();
-        let public = hex::encode(key.public());
-        if statement.signatures.iter().all(|s| s.key != public) {
-            statement.add(SIGN_ACCOUNT, &self.deployment, key);
+        if self.statement.signatures.iter().all(|s| s.key != hex::encode(key.public())) {
+            self.statement.add(SIGN_ACCOUNT, &self.deployment, key);
         }
-        self.statement = Statement::from(&statement);
     }
 
-    /// What the statement says. Fails for invalid signatures, and if it is about another account.
+    /// Parses the statement. Fails for invalid signatures, and if it is about another account.
     pub fn payload(&self) -> Result<AccountPayload, Failure> {
-        let statement = self.statement();
-        let payload: AccountPayload = statement.read("account statement").map_err(wrong)?;
-        let signed = statement.signers(SIGN_ACCOUNT, &self.deployment);
-        signed.map_err(wrong)?;
+        let payload: AccountPayload = self.statement.read("account statement").map_err(wrong)?;
+        self.statement.signers(SIGN_ACCOUNT, &self.deployment).map_err(wrong)?;
         let (account, deployment) = match &payload {
             AccountPayload::Genesis(g) => (None, g.deployment),
             AccountPayload::Statement(s) => (Some(s.account), self.deployment),
@@ -363,11 +276,6 @@ impl SigningRequest {
             return Err(wrong("the request and the statement in it name different accounts"));
         }
         Ok(payload)
-    }
-
-    /// The custodians' acknowledgements, for [`TrustedCustodians::judge`].
-    pub fn said(&self) -> StatementAcks {
-        StatementAcks { acks: self.acks.clone(), refused: Vec::new(), unreachable: Vec::new() }
     }
 }
 
@@ -389,14 +297,14 @@ mod tests {
     fn a_request_carries_what_was_signed_and_nothing_else() {
         let tmp = tempfile::tempdir().unwrap();
         let path = tmp.path().join("request.json");
-        let genesis = found(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
         let mut request = SigningRequest::new("anna", D, None, &genesis);
         request.sign(&key(2));
         request.sign(&key(2));
-        request.save(&path).unwrap();
+        small_file::save(&path, &request).unwrap();
         let back = SigningRequest::load(&path).unwrap();
-        assert_eq!(back.statement().signatures.len(), 2);
-        assert_eq!(back.statement().payload, genesis.payload);
+        assert_eq!(back.statement.signatures.len(), 2);
+        assert_eq!(back.statement.payload, genesis.payload);
         let good = std::fs::read_to_string(&path).unwrap();
         let changes =
             [("\"format\":1", "\"format\":2"), ("id-ee", "id-jp"), ("01010101", "02020202")];
@@ -409,15 +317,17 @@ mod tests {
     #[test]
     fn a_statement_follows_its_head_signed_and_in_its_own_account_only() {
         let tmp = tempfile::tempdir().unwrap();
-        let genesis = found(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
         let keystore = Keystore::new(tmp.path(), "anna", genesis, key(1)).unwrap();
-        let next = |at, by: &[&SigningKey]| statement(&keystore, at, AccountChange::Veto, by);
-        let one = next(keystore.head, &[&key(1)]);
-        let head = follows(&keystore, keystore.head, &one).unwrap();
+        let next = |at, by: &[&SigningKey]| {
+            sign_statement((D, keystore.account), at, AccountChange::Veto, by)
+        };
+        let one = next(keystore.tip, &[&key(1)]);
+        let head = follows(&keystore, keystore.tip, &one).unwrap();
         assert_eq!(head, (1, StatementHash(one.hash())));
         let two = next(head, &[&key(2)]);
         assert_eq!(follows(&keystore, head, &two).unwrap().0, 2);
-        assert!(follows(&keystore, keystore.head, &two).is_err(), "one is missing");
+        assert!(follows(&keystore, keystore.tip, &two).is_err(), "one is missing");
         assert!(follows(&keystore, head, &one).is_err(), "again");
         let mut bent = two.clone();
         bent.payload = bent.payload.replace("veto", "veto ");
@@ -432,7 +342,7 @@ mod tests {
     #[test]
     fn a_genesis_that_grew_old_is_signed_anew_with_the_same_key() {
         let tmp = tempfile::tempdir().unwrap();
-        let genesis = found(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
         let AccountPayload::Genesis(mut g) = genesis.read("account statement").unwrap() else {
             panic!("a genesis")
         };
@@ -450,6 +360,6 @@ mod tests {
         keystore.save().unwrap();
         let e = unfinished(tmp.path(), None).unwrap_err();
         assert_eq!(e.code, "already_logged_in");
-        assert!(found(&D, BTreeSet::new(), &key(1)).is_err());
+        assert!(sign_genesis(&D, BTreeSet::new(), &key(1)).is_err());
     }
 }

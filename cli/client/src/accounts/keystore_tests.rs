@@ -3,7 +3,7 @@
 use super::*;
 use quorate_authz::identity::AccountGenesis;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
-use quorate_core::types::Nonce;
+use quorate_core::types::{Nonce, Secret};
 use std::os::unix::fs::PermissionsExt;
 
 const D: DeploymentId = DeploymentId([1; 16]);
@@ -39,7 +39,7 @@ fn it_comes_back_as_it_was_and_only_its_owner_reads_it() {
     let mode = |p: &Path| std::fs::metadata(p).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&path), mode(&dir)), (0o600, 0o700));
     let again = Keystore::load(&dir).unwrap();
-    assert!(again.enrolled && again.account == w.account && again.head == w.head);
+    assert!(again.enrolled && again.account == w.account && again.tip == w.tip);
     assert_eq!(again.key().unwrap().public(), key().public());
     assert_eq!(again.devices().len(), 1);
     for mode in [0o640, 0o604] {

@@ -1,15 +1,14 @@
 //! Finds the keystore that a command uses.
 
 use super::keystore::Keystore;
-use crate::client::no_keystore;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, xdg_dir};
 use crate::exit::Failure;
 use std::path::{Path, PathBuf};
 
 /// Longest name of a user, in characters.
 const NAME_CHARS_MAX: usize = 32;
 
-/// What the command line says about the keystore.
+/// The keystore that the user chose, if any.
 #[derive(Clone, Debug, Default)]
 pub struct KeystoreChoice {
     /// `--keystore DIR`.
@@ -18,33 +17,30 @@ pub struct KeystoreChoice {
     pub name: Option<String>,
 }
 
-/// The directory with all keystores of an embedded deployment.
+/// The directory with all keystores of a local deployment.
 pub fn keystores(deployment: &Deployment) -> Option<PathBuf> {
-    let laid_out = deployment.dir.join("layout.toml").exists();
-    laid_out.then(|| deployment.dir.join("wallets"))
+    deployment.dir.join("layout.toml").exists().then(|| deployment.dir.join("wallets"))
 }
 
-/// Refuses a name that cannot be a directory's.
+/// Refuses a user name that is not a safe directory name.
 pub fn check_name(name: &str) -> Result<(), Failure> {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let first = name.chars().next().is_some_and(|c| c != '-');
     if first && name.len() <= NAME_CHARS_MAX && name.chars().all(plain) {
         return Ok(());
     }
-    Err(Failure::usage(
-        format!("{:?} cannot be a user's name here", name.chars().take(80).collect::<String>()),
-        format!("take 1 to {NAME_CHARS_MAX} characters of a-z, 0-9 and '-'"),
-    ))
+    let next = format!("use 1 to {NAME_CHARS_MAX} characters of a-z, 0-9 and '-'");
+    Err(Failure::usage(format!("\"{name:.80}\" is not a valid user name"), next))
 }
 
 /// The directory of `name`'s keystore, which may not exist yet.
 pub fn of_name(
-    asked: &KeystoreChoice,
+    choice: &KeystoreChoice,
     deployment: Option<&Deployment>,
     name: &str,
 ) -> Result<PathBuf, Failure> {
     check_name(name)?;
-    match (&asked.dir, deployment.and_then(keystores)) {
+    match (&choice.dir, deployment.and_then(keystores)) {
         (Some(dir), _) => Ok(dir.clone()),
         (None, Some(all)) => Ok(all.join(name)),
         (None, None) => default_dir(),
@@ -52,26 +48,26 @@ pub fn of_name(
 }
 
 /// The keystore to use: `--keystore`, else `--identity`, else the only one there.
-pub fn find(asked: &KeystoreChoice, deployment: Option<&Deployment>) -> Result<PathBuf, Failure> {
-    if let Some(dir) = &asked.dir {
+pub fn find(choice: &KeystoreChoice, deployment: Option<&Deployment>) -> Result<PathBuf, Failure> {
+    if let Some(dir) = &choice.dir {
         return Ok(dir.clone());
     }
     let Some(all) = deployment.and_then(keystores) else {
-        return match &asked.name {
+        return match &choice.name {
             None => default_dir(),
             Some(_) => Err(Failure::usage(
-                "--identity names a keystore of an embedded deployment, and this is none",
+                "--identity works only with a local deployment",
                 "name the keystore's directory with --keystore DIR",
             )),
         };
     };
-    if let Some(name) = &asked.name {
+    if let Some(name) = &choice.name {
         check_name(name)?;
         return Ok(all.join(name));
     }
     let names = logged_in(&all)?;
     match names.as_slice() {
-        [] => Err(no_keystore(format!("nobody is logged in: no keystore in {}", all.display()))),
+        [] => Err(Failure::no_keystore(format!("nobody is logged in at {}", all.display()))),
         [one] => Ok(all.join(one)),
         many => Err(Failure::usage(
             format!("{} users are logged in: {}", many.len(), many.join(", ")),
@@ -81,7 +77,7 @@ pub fn find(asked: &KeystoreChoice, deployment: Option<&Deployment>) -> Result<P
 }
 
 /// The names of the users with a keystore in `all`.
-pub fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
+fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
     let entries = match std::fs::read_dir(all) {
         Ok(entries) => entries,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -99,19 +95,9 @@ pub fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
 }
 
 fn default_dir() -> Result<PathBuf, Failure> {
-    let absolute = |name: &str| {
-        let set = std::env::var_os(name).map(PathBuf::from);
-        set.filter(|p| p.is_absolute())
-    };
-    let config = absolute("XDG_CONFIG_HOME");
-    let config = config.or_else(|| Some(absolute("HOME")?.join(".config")));
-    let none = || {
-        Failure::usage(
-            "no keystore given, and neither XDG_CONFIG_HOME nor HOME is set",
-            "name one with --keystore DIR or QUORATE_KEYSTORE",
-        )
-    };
-    Ok(config.ok_or_else(none)?.join("quorate/wallet"))
+    let what = "no keystore given, and neither XDG_CONFIG_HOME nor HOME is set";
+    let none = || Failure::usage(what, "name one with --keystore DIR or QUORATE_KEYSTORE");
+    Ok(xdg_dir("XDG_CONFIG_HOME", ".config").ok_or_else(none)?.join("quorate/wallet"))
 }
 
 #[cfg(test)]
@@ -143,15 +129,15 @@ mod tests {
         let boris = put("boris");
         let e = find(&nobody, Some(&d)).unwrap_err();
         assert!(e.what.contains("anna, boris") && e.next.contains("--identity"), "{e}");
-        let asked = KeystoreChoice { name: Some("boris".into()), dir: None };
-        assert_eq!(find(&asked, Some(&d)).unwrap(), boris);
-        let asked = KeystoreChoice { dir: Some("/elsewhere".into()), ..asked };
-        assert_eq!(find(&asked, Some(&d)).unwrap(), Path::new("/elsewhere"));
+        let choice = KeystoreChoice { name: Some("boris".into()), dir: None };
+        assert_eq!(find(&choice, Some(&d)).unwrap(), boris);
+        let choice = KeystoreChoice { dir: Some("/elsewhere".into()), ..choice };
+        assert_eq!(find(&choice, Some(&d)).unwrap(), Path::new("/elsewhere"));
         for bad in ["", "../x", "A", "-a", &"a".repeat(33)] {
             assert!(of_name(&nobody, Some(&d), bad).is_err(), "{bad:?}");
         }
         std::fs::remove_file(tmp.path().join("layout.toml")).unwrap();
-        let asked = KeystoreChoice { name: Some("anna".into()), dir: None };
-        assert!(find(&asked, Some(&d)).is_err());
+        let choice = KeystoreChoice { name: Some("anna".into()), dir: None };
+        assert!(find(&choice, Some(&d)).is_err());
     }
 }

@@ -18,7 +18,7 @@ pub mod service;
 pub mod signer;
 pub mod trust;
 
-pub use card::AccountCard;
+pub use card::{AccountCard, Tip};
 pub use keystore::Keystore;
 pub use registry::RegistryClient;
 pub use service::Service;

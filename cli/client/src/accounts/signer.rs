@@ -3,7 +3,11 @@
 //! Grants are signed when a call needs one, and reused until they have nearly expired. There is one for each
 //! set of chats and action: a home that is compromised meanwhile gets no more than the calls needed.
 
-use crate::deployment::read_limited;
+use super::card::Tip;
+use crate::exit::Failure;
+use crate::small_file::{self, read_limited};
+use lru::LruCache;
+use parking_lot::Mutex;
 use quorate_authz::deletion::{Deletion, MandateRefusal, Whose};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal};
@@ -13,27 +17,27 @@ use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, MessageId, Nonce,
-    PublicKey, StatementHash,
+    PublicKey,
 };
-use quorate_net::pki::files::{self, Access as FileAccess, FileError};
-use quorate_protocol::api::registry::Statement;
+use quorate_net::pki::files;
 use quorate_protocol::operation::Access;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Most keys that each custodian releases under one grant.
 const CEILING: u32 = 4_096;
-/// Grants begin so many seconds in the past, because clocks differ.
-const BACKDATE_S: u64 = 60;
+/// Grants and tokens begin this many seconds in the past, because clocks differ.
+pub(super) const BACKDATE_S: u64 = 60;
 /// How long a grant is valid after it is signed, in seconds, unless the user wants it shorter.
 pub const GRANT_LIFE_S: u64 = GRANT_LIFE_S_MAX - BACKDATE_S;
 /// Seconds before its end at which a grant is replaced; a quarter of its life, where that is shorter.
 const RENEW_S: u64 = 120;
-/// Most grants, and most geneses, that are kept in memory.
-const KEPT_MAX: usize = 4_096;
+/// Capacity of the caches of grants and of geneses.
+const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 /// How long a home remembers idempotency keys, in seconds: seven days.
 const KEY_LIFE_S: u64 = 7 * 24 * 60 * 60;
 
@@ -56,8 +60,11 @@ pub struct Signer {
     deployment: DeploymentId,
     home: HomeId,
     life_s: AtomicU64,
-    grants: Mutex<HashMap<Access, KeptGrant>>,
-    geneses: Geneses,
+    grants: Mutex<LruCache<Access, KeptGrant>>,
+    /// Signed geneses of chats, by idempotency key.
+    geneses: Mutex<LruCache<String, Envelope>>,
+    geneses_dir: OnceLock<PathBuf>,
+    cleanup: Once,
 }
 
 impl std::fmt::Debug for Signer {
@@ -81,15 +88,16 @@ impl Signer {
             deployment,
             home,
             life_s: AtomicU64::new(GRANT_LIFE_S),
-            grants: Mutex::default(),
-            geneses: Geneses::default(),
+            grants: Mutex::new(LruCache::new(CACHED_MAX)),
+            geneses: Mutex::new(LruCache::new(CACHED_MAX)),
+            geneses_dir: OnceLock::new(),
+            cleanup: Once::new(),
         })
     }
 
     /// Writes geneses that a later process may need to `dir`.
-    #[must_use]
-    pub fn keeping(self: Arc<Self>, dir: PathBuf) -> Arc<Self> {
-        let _ = self.geneses.dir.set(dir);
+    pub(super) fn keeping(self: Arc<Self>, dir: PathBuf) -> Arc<Self> {
+        let _ = self.geneses_dir.set(dir);
         self
     }
 
@@ -113,30 +121,23 @@ impl Signer {
         &self.deployment
     }
 
-    /// A grant for `access` that stays valid for two more minutes, or a quarter of its life. Fails when nobody
-    /// would accept it: too many chats.
+    /// Returns a grant for `access` that stays valid for two more minutes, or a quarter of its life.
+    /// Fails if `access` names too many chats.
     pub fn grant(&self, access: &Access) -> Result<Arc<str>, GrantRefusal> {
         let now_s = now_ms() / 1000;
         let renew_s = RENEW_S.min(self.life_s.load(Ordering::Relaxed).div_ceil(4));
-        let holds = |grant: &KeptGrant| now_s + renew_s < grant.expires_s;
-        let mut grants = self.grants.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(grant) = grants.get(access).filter(|g| holds(g)) {
+        let mut grants = self.grants.lock();
+        if let Some(grant) = grants.get(access).filter(|g| now_s + renew_s < g.expires_s) {
             return Ok(grant.compact.clone());
-        }
-        if grants.len() >= KEPT_MAX {
-            grants.retain(|_, g| holds(g));
-            if grants.len() >= KEPT_MAX {
-                grants.clear();
-            }
         }
         let claims = self.claims(access);
         let expires_s = claims.expires_s;
         let compact: Arc<str> = self.sign_grant(claims)?.into();
-        grants.insert(access.clone(), KeptGrant { compact: compact.clone(), expires_s });
+        grants.put(access.clone(), KeptGrant { compact: compact.clone(), expires_s });
         Ok(compact)
     }
 
-    /// What a fresh grant for `access` claims.
+    /// Makes the claims of a new grant for `access`.
     pub fn claims(&self, access: &Access) -> Claims {
         let not_before_s = (now_ms() / 1000).saturating_sub(BACKDATE_S);
         let range = |chat: &ChatId| ChatRange { chat: *chat, from: 0, to: None };
@@ -153,44 +154,58 @@ impl Signer {
         }
     }
 
-    /// Signs exactly these claims, whatever they say. The grant is not kept.
+    /// Signs exactly these claims. The grant is not cached.
     pub fn sign_grant(&self, claims: Claims) -> Result<String, GrantRefusal> {
-        let grant = Grant::sign(self.device, &self.key, claims)?;
-        Ok(grant.compact().to_owned())
+        Ok(Grant::sign(self.device, &self.key, claims)?.compact().to_owned())
     }
 
     /// Stops using `grant`, because it was refused.
     pub fn forget(&self, grant: &str) {
-        let mut grants = self.grants.lock().unwrap_or_else(PoisonError::into_inner);
-        grants.retain(|_, g| &*g.compact != grant);
+        for (_, cached) in self.grants.lock().iter_mut().filter(|(_, g)| &*g.compact == grant) {
+            cached.expires_s = 0;
+        }
     }
 
-    /// The signed genesis for an idempotency key: the one that was signed for it before, or a new one. A chat's
-    /// id is the hash of its genesis, so one key gives one chat. With `keep` the genesis is written down first,
-    /// for a process that repeats the key later.
-    pub fn genesis_for(
+    /// Returns the genesis that was signed for an idempotency key, or signs a new one.
+    ///
+    /// A chat's id is the hash of its genesis, so one key gives one chat. With `keep` the genesis is
+    /// written to the keystore first, for a later process that repeats the key.
+    pub(crate) fn genesis_for(
         &self,
         key: &str,
         public: bool,
         keep: bool,
-    ) -> Result<(ChatId, Envelope), FileError> {
-        let own = self.geneses.find(key, keep).filter(|statement| {
-            let payload = statement.read("genesis of a chat");
-            statement.signers(SIGN_MEMBERSHIP, &self.deployment).is_ok()
-                && matches!(payload, Ok(ChatPayload::Genesis(g))
-                    if g.device == self.device && g.creator == self.account && g.public == public)
-        });
-        if let Some(statement) = own {
+    ) -> Result<(ChatId, Envelope), Failure> {
+        let path = self.genesis_path(key).filter(|_| keep);
+        let stored = || serde_json::from_slice(&read_limited(path.as_ref()?).ok()?).ok();
+        let cached = self.geneses.lock().get(key).cloned();
+        if let Some(statement) = cached.or_else(stored)
+            && statement.signers(SIGN_MEMBERSHIP, &self.deployment).is_ok()
+            && let Ok(ChatPayload::Genesis(g)) = statement.read("genesis of a chat")
+            && (g.device, g.creator, g.public) == (self.device, self.account, public)
+        {
             return Ok((chat_id(&statement), statement));
         }
         let (chat, statement) = self.found_chat(public);
-        self.geneses.put(key, &statement, keep)?;
+        if let (Some(dir), Some(path)) = (self.geneses_dir.get(), path) {
+            files::make_dir(dir)?;
+            self.cleanup.call_once(|| remove_expired(dir));
+            small_file::save(&path, &statement)?;
+        }
+        self.geneses.lock().put(key.to_owned(), statement.clone());
         Ok((chat, statement))
     }
 
-    /// Signs another genesis for this key next time, because the last one is too old.
-    pub fn forget_genesis(&self, key: &str) {
-        self.geneses.forget(key);
+    /// Drops a genesis that is too old, so that the key gets a new one.
+    pub(crate) fn forget_genesis(&self, key: &str) {
+        self.geneses.lock().pop(key);
+        // If the file stays, its genesis is refused for its age again, and dropped again.
+        let _ = self.genesis_path(key).map(std::fs::remove_file);
+    }
+
+    fn genesis_path(&self, key: &str) -> Option<PathBuf> {
+        // A key has at most 64 characters, so its hex form fits a file name.
+        Some(self.geneses_dir.get()?.join(format!("{}.json", hex::encode(key))))
     }
 
     /// Signs the genesis of a new chat: the chat's id, and the genesis.
@@ -211,20 +226,13 @@ impl Signer {
     pub fn chat_statement(
         &self,
         chat: ChatId,
-        (number, previous): (u64, StatementHash),
+        (number, previous): Tip,
         change: ChatChange,
         invite: Option<&SigningKey>,
     ) -> Envelope {
-        let statement = ChatPayload::Statement(ChatStatement {
-            chat,
-            number: number + 1,
-            previous,
-            at_ms: now_ms(),
-            account: self.account,
-            device: self.device,
-            change,
-        });
-        self.sign(&statement, invite)
+        let (number, at_ms, account, device) = (number + 1, now_ms(), self.account, self.device);
+        let statement = ChatStatement { chat, number, previous, at_ms, account, device, change };
+        self.sign(&ChatPayload::Statement(statement), invite)
     }
 
     /// Signs which messages are to be deleted, and that the home may open their epochs for it. Fails when it
@@ -257,69 +265,13 @@ impl Signer {
     }
 }
 
-/// Signed geneses by idempotency key, in memory and in the keystore.
-#[derive(Default)]
-struct Geneses {
-    dir: OnceLock<PathBuf>,
-    swept: OnceLock<()>,
-    recent: Mutex<HashMap<String, Envelope>>,
-}
-
-impl Geneses {
-    fn recent(&self) -> std::sync::MutexGuard<'_, HashMap<String, Envelope>> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn path(&self, key: &str) -> Option<PathBuf> {
-        // At most 64 characters, so at most 128 in hex: short enough for a file name.
-        let name = format!("{}.json", hex::encode(key));
-        self.dir.get().map(|dir| dir.join(name))
-    }
-
-    fn find(&self, key: &str, keep: bool) -> Option<Envelope> {
-        if let Some(known) = self.recent().get(key) {
-            return Some(known.clone());
-        }
-        let path = self.path(key).filter(|_| keep)?;
-        let bytes = read_limited(&path).ok()?;
-        Some(Envelope::from(&serde_json::from_slice::<Statement>(&bytes).ok()?))
-    }
-
-    fn put(&self, key: &str, statement: &Envelope, keep: bool) -> Result<(), FileError> {
-        if let Some(path) = self.path(key).filter(|_| keep) {
-            let dir = path.parent().unwrap_or(&path);
-            files::make_dir(dir)?;
-            self.swept.get_or_init(|| remove_expired(dir));
-            let text = serde_json::to_vec(&Statement::from(statement)).unwrap_or_default();
-            files::replace(&path, &text, FileAccess::Public)?;
-        }
-        let mut recent = self.recent();
-        if recent.len() >= KEPT_MAX {
-            recent.clear();
-        }
-        recent.insert(key.to_owned(), statement.clone());
-        Ok(())
-    }
-
-    fn forget(&self, key: &str) {
-        self.recent().remove(key);
-        if let Some(path) = self.path(key) {
-            // If the file stays, its genesis is refused for its age again, and forgotten again.
-            let _ = std::fs::remove_file(path);
-        }
-    }
-}
-
 /// Removes geneses whose idempotency keys the home has forgotten.
 fn remove_expired(dir: &Path) {
-    let Ok(entries) = std::fs::read_dir(dir) else {
-        return;
-    };
-    for entry in entries.flatten() {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let modified = entry.metadata().and_then(|m| m.modified());
         let age = modified.ok().and_then(|at| at.elapsed().ok());
         if age.is_some_and(|age| age.as_secs() > KEY_LIFE_S) {
-            // What cannot be removed is tried again next time.
+            // If this fails, the next process tries again.
             let _ = std::fs::remove_file(entry.path());
         }
     }
@@ -370,7 +322,7 @@ mod tests {
         let now_s = now_ms() / 1000;
         assert!(claims.expires_s <= now_s + 4 && claims.expires_s + 2 > now_s);
         assert_eq!(claims.expires_s - claims.not_before_s, BACKDATE_S + 4);
-        let mut kept = p.grants.lock().unwrap();
+        let mut kept = p.grants.lock();
         kept.get_mut(&read).unwrap().expires_s = now_s + 1;
         drop(kept);
         assert_ne!(p.grant(&read).unwrap(), first);
@@ -416,6 +368,7 @@ mod tests {
     #[test]
     fn statements_hold_and_follow_their_head() {
         let p = signer();
+        use quorate_core::types::StatementHash;
         let (chat, genesis) = p.found_chat(true);
         let signers = genesis.signers(SIGN_MEMBERSHIP, p.deployment()).unwrap();
         assert_eq!(signers.len(), 1);

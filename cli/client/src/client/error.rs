@@ -1,4 +1,4 @@
-//! Why a call failed, and what users are told about it.
+//! Errors of calls, and their exit codes.
 
 use super::transport::{REPLY_BYTES_MAX, SendError};
 use crate::exit::{Exit, Failure};
@@ -6,7 +6,7 @@ use quorate_core::types::Outcome;
 use quorate_protocol::api::Problem;
 use std::fmt::Write as _;
 
-/// Why a call has no good reply.
+/// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// No node could be reached; nothing was sent.
@@ -22,11 +22,9 @@ pub enum ClientError {
         detail: String,
     },
     /// The operation needs a grant, and the client has no device that could sign one.
-    #[error(
-        "nobody is logged in here, and the home answers only under a grant by somebody's device"
-    )]
+    #[error("this operation needs a grant, and nobody is logged in")]
     NoKeystore,
-    /// Nobody would accept a grant for this operation.
+    /// The grant for this operation would exceed a limit.
     #[error("no grant can be signed for this: {0}")]
     Grant(String),
     /// The home refused, with its reasons.
@@ -75,41 +73,20 @@ impl ClientError {
 
 impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
-        let what = e.to_string();
-        match e {
-            ClientError::NotSent { .. } => Self::new(
-                Exit::Unavailable,
-                "unreachable",
-                what,
-                "check that the deployment runs (`quorate status`), then run the command again",
-            ),
-            ClientError::Unknown { .. } => Self::new(
-                Exit::Unavailable,
-                "outcome_unknown",
-                what,
-                "look at `quorate status`; it may have been done",
-            ),
-            ClientError::TooLarge { .. } | ClientError::Malformed { .. } => Self::new(
-                Exit::Failed,
-                "bad_answer",
-                what,
-                "check that client and home are of the same version",
-            ),
-            ClientError::NoKeystore => no_keystore(what),
-            ClientError::Grant(_) => Self::usage(what, "ask for fewer chats at once"),
-            ClientError::Problem(p) => problem_failure(&p),
+        let unavailable = |code, next| Self::new(Exit::Unavailable, code, &e, next);
+        match &e {
+            ClientError::NotSent { .. } => {
+                unavailable("unreachable", "check with `quorate status` that the deployment runs")
+            }
+            ClientError::Unknown { .. } => {
+                unavailable("outcome_unknown", "look at `quorate status`; it may have been done")
+            }
+            ClientError::TooLarge { .. } | ClientError::Malformed { .. } => Self::bad_answer(e),
+            ClientError::NoKeystore => Self::no_keystore(e),
+            ClientError::Grant(_) => Self::usage(e, "ask for fewer chats at once"),
+            ClientError::Problem(p) => problem_failure(p),
         }
     }
-}
-
-/// The failure of a command that needs an account and finds no keystore.
-pub(crate) fn no_keystore(what: impl Into<String>) -> Failure {
-    Failure::new(
-        Exit::Usage,
-        "no_keystore",
-        what,
-        "log in with `quorate login --name NAME`, or name a keystore with --keystore DIR or QUORATE_KEYSTORE",
-    )
 }
 
 fn problem_failure(p: &Problem) -> Failure {

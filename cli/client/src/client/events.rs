@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PATH: &str = "/v1/events";
-/// A node that sent nothing for so long, not even a heartbeat, is gone.
+/// A stream counts as broken after this long without an event or heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// How often the stream checks whether its grant has nearly expired.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -18,9 +18,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const RENEWAL_MAX: Duration = Duration::from_secs(2);
 /// Most attempts in a row to open a stream.
 const ATTEMPTS_MAX: u32 = 40;
-/// Wait before the next attempt.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// Largest event that is read, in bytes.
 const EVENT_BYTES_MAX: usize = 64 << 10;
 
 /// Codes of [`Event::End`] after which another stream can continue.
@@ -47,14 +45,8 @@ pub struct EventStream {
 impl Client {
     /// Watches these chats from now on.
     pub fn watch(&self, chats: Vec<ChatId>) -> EventStream {
-        EventStream {
-            client: self.clone(),
-            access: Access::read(chats),
-            last: None,
-            open: None,
-            node: 0,
-            failed: 0,
-        }
+        let (client, access) = (self.clone(), Access::read(chats));
+        EventStream { client, access, last: None, open: None, node: 0, failed: 0 }
     }
 }
 
@@ -64,7 +56,7 @@ impl EventStream {
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             if self.open.is_none() {
-                self.connect().await?;
+                self.open = Some(self.connect().await?);
             }
             let Some(event) = self.read().await else {
                 self.open = None;
@@ -95,28 +87,23 @@ impl EventStream {
         self.open.is_some()
     }
 
-    async fn connect(&mut self) -> Result<(), ClientError> {
+    async fn connect(&mut self) -> Result<Open, ClientError> {
         loop {
-            match self.attempt().await {
-                Ok(open) => {
-                    self.open = Some(open);
-                    return Ok(());
-                }
-                Err(e) => {
-                    let passes = match &e {
-                        ClientError::Problem(p) => p.status >= 500 || p.status == 429,
-                        ClientError::NotSent { .. } | ClientError::Unknown { .. } => true,
-                        _ => false,
-                    };
-                    self.failed += 1;
-                    self.node += 1;
-                    if !passes || self.failed >= ATTEMPTS_MAX {
-                        return Err(e);
-                    }
-                    tracing::debug!(%e, "no event stream yet");
-                    tokio::time::sleep(RETRY_AFTER).await;
-                }
+            let error = match self.attempt().await {
+                Ok(open) => return Ok(open),
+                Err(error) => error,
+            };
+            let transient = match &error {
+                ClientError::Problem(p) => p.status >= 500 || p.status == 429,
+                other => matches!(other, ClientError::NotSent { .. } | ClientError::Unknown { .. }),
+            };
+            self.failed += 1;
+            self.node += 1;
+            if !transient || self.failed >= ATTEMPTS_MAX {
+                return Err(error);
             }
+            tracing::debug!(%error, "cannot open the event stream; retrying");
+            tokio::time::sleep(RETRY_AFTER).await;
         }
     }
 
@@ -129,10 +116,7 @@ impl EventStream {
         let opening = transport.stream(node, request, self.last.as_deref());
         match self.client.in_time(node, opening).await.map_err(|e| ClientError::send(PATH, e))? {
             Ok(stream) => Ok(Open { stream, buffer: Vec::new(), grant, name: None }),
-            Err(reply) => match success(PATH, reply) {
-                Ok(_) => Err(ClientError::malformed(PATH, "no event stream")),
-                Err(e) => Err(e),
-            },
+            Err(reply) => success(PATH, reply).and(Err(ClientError::malformed(PATH, "no stream"))),
         }
     }
 
@@ -162,13 +146,9 @@ impl EventStream {
     /// Gives the stream a fresh grant when its own has nearly expired.
     async fn renew(&mut self) {
         let request = Request::new(Method::GET, PATH, Some(self.access.clone()));
-        let (Ok(Some(fresh)), Some(open)) = (self.client.authorization(&request), &mut self.open)
-        else {
-            return;
-        };
-        let Some(stream) = open.name.clone().filter(|_| fresh != open.grant) else {
-            return;
-        };
+        let Ok(Some(fresh)) = self.client.authorization(&request) else { return };
+        let Some(open) = self.open.as_mut().filter(|open| open.grant != fresh) else { return };
+        let Some(stream) = open.name.clone() else { return };
         let renew = RenewStream { stream };
         let renewed = self.client.call_under(&renew, Some(self.access.clone()));
         match tokio::time::timeout(RENEWAL_MAX, renewed).await {
@@ -180,11 +160,9 @@ impl EventStream {
     }
 }
 
-type Taken = (Option<Event>, Option<String>);
-
-/// Takes the first event out of `buffer`: `Some(None)` when it is incomplete, `None` when the buffer holds no
-/// event stream. Comments and unknown events give no [`Event`].
-fn take(buffer: &mut Vec<u8>) -> Option<Option<Taken>> {
+/// Removes the first event and its id from `buffer`: `Some(None)` when it is incomplete, `None` when the
+/// buffer holds no event stream. Comments and unknown events give no [`Event`].
+fn take(buffer: &mut Vec<u8>) -> Option<Option<(Option<Event>, Option<String>)>> {
     let Some(end) = buffer.windows(2).position(|w| w == b"\n\n") else {
         return (buffer.len() <= EVENT_BYTES_MAX).then_some(None);
     };

@@ -1,6 +1,6 @@
 //! HTTP client of home clusters, and of operator and registry planes.
 //!
-//! Every write carries an idempotency key, so a request may be sent again whatever became of it. After a
+//! Every write carries an idempotency key, so it is always safe to send a request again. After a
 //! timeout the outcome is unknown, not failed: the client repeats the request at the next node, and returns
 //! [`ClientError::Unknown`] only when it has used up its attempts.
 
@@ -10,12 +10,12 @@ mod operations;
 pub mod transport;
 
 pub use error::ClientError;
-pub(crate) use error::no_keystore;
 pub use events::EventStream;
 pub use operations::NewChat;
 pub use transport::{Identity, SetupError, Transport};
 
-use crate::accounts::{Service, Signer};
+use crate::accounts::service::Service;
+use crate::accounts::signer::Signer;
 use bytes::Bytes;
 use hyper::Method;
 use quorate_core::types::Outcome;
@@ -52,7 +52,7 @@ impl Default for ClientOptions {
     }
 }
 
-/// What the client shows in the header `authorization`.
+/// The source of the header `authorization`.
 #[derive(Clone)]
 enum Credentials {
     None,
@@ -106,37 +106,19 @@ impl Client {
         signer: Option<Arc<Signer>>,
         options: ClientOptions,
     ) -> Result<Self, SetupError> {
-        let client =
-            Self::over(Transport::new(endpoints, ca_pem, None, options.connect_ms_max)?, options);
-        Ok(match signer {
-            Some(signer) => client.with_signer(signer),
-            None => client,
-        })
+        let credentials = signer.map_or(Credentials::None, Credentials::Signer);
+        let tls = transport::tls_config(ca_pem, None)?;
+        Ok(Self { credentials, ..Self::with_tls(endpoints, tls, options)? })
     }
 
-    /// Makes a client that shows an operator's certificate, for a cluster's operator plane.
-    pub fn operator(
-        endpoints: &[String],
-        ca_pem: &[u8],
-        identity: Identity<'_>,
-        options: ClientOptions,
-    ) -> Result<Self, SetupError> {
-        let transport = Transport::new(endpoints, ca_pem, Some(identity), options.connect_ms_max)?;
-        Ok(Self::over(transport, options))
-    }
-
-    /// Makes a client with a TLS configuration of your own, such as `pki::tls::registry_client`.
+    /// Makes a client with its own TLS configuration, for planes that need a client certificate.
     pub fn with_tls(
         endpoints: &[String],
         tls: Arc<rustls::ClientConfig>,
         options: ClientOptions,
     ) -> Result<Self, SetupError> {
-        Ok(Self::over(Transport::over(endpoints, tls, options.connect_ms_max)?, options))
-    }
-
-    fn over(transport: Transport, options: ClientOptions) -> Self {
-        let (transport, preferred) = (Arc::new(transport), Arc::new(AtomicUsize::new(0)));
-        Self { transport, credentials: Credentials::None, preferred, options }
+        let transport = Arc::new(Transport::over(endpoints, tls, options.connect_ms_max)?);
+        Ok(Self { transport, credentials: Credentials::None, preferred: Arc::default(), options })
     }
 
     /// The device that signs this client's grants.
@@ -165,7 +147,7 @@ impl Client {
         Self { credentials: Credentials::Service(service), ..self.clone() }
     }
 
-    /// The same client with a finished grant or token, which it shows whatever it asks for.
+    /// The same client with a fixed grant or token, which it sends with every request.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
         Self { credentials: Credentials::Token(token.into()), ..self.clone() }
@@ -197,7 +179,7 @@ impl Client {
         decode(path, &self.get_bytes(path).await?)
     }
 
-    /// Gets whatever is at `path` of a plane that takes no grants.
+    /// Gets raw bytes from a plane that takes no grants.
     pub async fn get_bytes(&self, path: &str) -> Result<Bytes, ClientError> {
         self.send(&Request::new(Method::GET, path, None)).await
     }
@@ -212,19 +194,16 @@ impl Client {
         decode(path, &self.send(&Request::new(Method::POST, path, None).with_json(body)?).await?)
     }
 
-    /// What goes into the header `authorization`; signed anew when the last grant has nearly expired.
+    /// Returns the bearer token for a request. Signs a new grant if the last one has nearly expired.
     fn authorization(&self, request: &Request) -> Result<Option<Arc<str>>, ClientError> {
-        let access = match (&self.credentials, &request.access) {
-            (Credentials::Token(token), _) => return Ok(Some(token.clone())),
+        let grant = match (&self.credentials, &request.access) {
+            (Credentials::Token(token), _) => Ok(token.clone()),
             (_, None) => return Ok(None),
-            (_, Some(access)) => access,
-        };
-        let grant = match &self.credentials {
-            Credentials::Signer(signer) => signer.grant(access).map_err(|e| e.to_string()),
-            Credentials::Service(service) => {
+            (Credentials::None, _) => return Err(ClientError::NoKeystore),
+            (Credentials::Signer(s), Some(access)) => s.grant(access).map_err(|e| e.to_string()),
+            (Credentials::Service(service), Some(access)) => {
                 service.token(&access.chats).map(Arc::from).map_err(|e| e.to_string())
             }
-            Credentials::None | Credentials::Token(_) => return Err(ClientError::NoKeystore),
         };
         grant.map(Some).map_err(ClientError::Grant)
     }
@@ -235,7 +214,10 @@ impl Client {
         loop {
             let grant = self.authorization(request)?;
             let node = self.preferred.load(Ordering::Relaxed) % self.transport.nodes();
-            let error = match self.attempt(node, request, &request_id, grant.as_deref()).await {
+            let http = self.transport.request(node, request, &request_id, grant.as_deref());
+            let reply = self.in_time(node, self.transport.send(node, http)).await;
+            let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
+            let error = match reply.and_then(|reply| success(&request.uri, reply)) {
                 Ok(body) => return Ok(body),
                 Err(ClientError::NotSent { detail }) if sent => ClientError::Unknown { detail },
                 Err(e) => e,
@@ -251,31 +233,16 @@ impl Client {
             attempt += 1;
             sent |= error.outcome() == Outcome::Unknown;
             let wait_ms = retry_after(&error).filter(|_| attempt < self.options.attempts_max);
-            let Some(wait_ms) = wait_ms else {
-                return Err(error);
-            };
+            let Some(wait_ms) = wait_ms else { return Err(error) };
             // Another node may do better. If another task has changed it already, use that one.
             let next = (node + 1) % self.transport.nodes();
             let (old, relaxed) = (node, Ordering::Relaxed);
             let _ = self.preferred.compare_exchange(old, next, relaxed, relaxed);
             let rounds = (attempt - 1) / self.transport.nodes() as u32;
             let backoff = (BACKOFF_MS << rounds.min(10)).max(wait_ms).min(BACKOFF_MS_MAX);
-            tracing::debug!(attempt, backoff, %error, "another attempt");
+            tracing::debug!(attempt, backoff, %error, "retrying a request");
             tokio::time::sleep(Duration::from_millis(backoff)).await;
         }
-    }
-
-    async fn attempt(
-        &self,
-        node: usize,
-        request: &Request,
-        request_id: &str,
-        grant: Option<&str>,
-    ) -> Result<Bytes, ClientError> {
-        let sending =
-            self.transport.send(node, self.transport.request(node, request, request_id, grant));
-        let reply = self.in_time(node, sending).await;
-        success(&request.uri, reply.map_err(|e| ClientError::send(&request.uri, e))?)
     }
 
     async fn in_time<T>(
@@ -318,9 +285,7 @@ fn success(path: &str, reply: Reply) -> Result<Bytes, ClientError> {
         Err(_) if status.is_server_error() => {
             ClientError::Unknown { detail: format!("status {status} without a reason") }
         }
-        Err(e) => {
-            ClientError::malformed(path, format!("status {status}, and no problem+json: {e}"))
-        }
+        Err(e) => ClientError::malformed(path, format!("status {status}, no problem+json: {e}")),
     })
 }
 

@@ -3,20 +3,14 @@
 use super::{Client, ClientError, Request};
 use bytes::Bytes;
 use hyper::Method;
-use quorate_authz::envelope::Envelope;
-use quorate_core::types::{AccountId, ChatId, PublicKey};
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
-    AbandonUpload, BeginUpload, CompleteUpload, GetObject, ListObjects, Object, ObjectList,
-    ObjectsQuery, StartUpload, Upload,
+    BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
 };
-use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{
-    AccountChain, AddChat, Append, AppendMessages, Appended, ChainQuery, Chat, ChatHead, ChatList,
-    ChatQuery, ChatsQuery, Content, CreateChat, Deletion, Edit, EditMessage, GetAccountChain,
-    GetChat, GetChatHead, GetMessage, GetStatus, HeadQuery, ListChats, ListMembers, ListMessages,
-    Members, MembersQuery, Message, NewMessage, Page, PageQuery, PostDeletion, PostStatement,
-    StatementAcks, Status, SubmitAccountStatement, SubmitChatStatement, SubmitDeletion, Written,
+    AddChat, Append, AppendMessages, Appended, Chat, ChatList, ChatQuery, ChatsQuery, Content,
+    CreateChat, Edit, EditMessage, GetChat, GetMessage, GetStatus, ListChats, ListMembers,
+    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
 };
 use quorate_protocol::operation::{Access, PageLimit};
 
@@ -45,16 +39,6 @@ fn id<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Cli
     text.parse().map_err(|e| ClientError::malformed("/v1/chats", e))
 }
 
-fn optional<T: std::str::FromStr<Err: std::fmt::Display>>(
-    text: Option<&str>,
-) -> Result<Option<T>, ClientError> {
-    text.map(id).transpose()
-}
-
-fn post(statement: &Envelope) -> PostStatement {
-    PostStatement { statement: Statement::from(statement) }
-}
-
 impl Client {
     /// Creates a chat with a genesis signed by this client's device.
     pub async fn create_chat(&self, new: &NewChat) -> Result<Chat, ClientError> {
@@ -63,10 +47,9 @@ impl Client {
         let mut again = true;
         loop {
             let genesis = signer.genesis_for(key, new.public, new.keep);
-            let (_, genesis) =
-                genesis.map_err(|e| ClientError::NotSent { detail: e.to_string() })?;
+            let (_, genesis) = genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
             let (idempotency_key, profile) = (key.clone(), new.profile.clone());
-            let body = CreateChat { idempotency_key, profile, genesis: Statement::from(&genesis) };
+            let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
             match self.call(&AddChat { body }).await {
                 // The genesis is too old: no custodian took it in time.
                 Err(ClientError::Problem(p)) if again && p.code == "statement_untimely" => {
@@ -85,7 +68,7 @@ impl Client {
         limit: usize,
         profile: bool,
     ) -> Result<ChatList, ClientError> {
-        let (after, limit) = (optional(after)?, PageLimit(limit));
+        let (after, limit) = (after.map(id).transpose()?, PageLimit(limit));
         let list = |profile| ListChats { query: ChatsQuery { after, limit, profile } };
         let bare = self.call(&list(false)).await?;
         if !profile || bare.chats.is_empty() {
@@ -136,18 +119,6 @@ impl Client {
         self.call(&GetMessage { chat: id(chat)?, id: message }).await
     }
 
-    /// Gets one message under a grant that names all of `chats`, to open several chats with one grant.
-    pub async fn message_of(
-        &self,
-        chat: &str,
-        message: u64,
-        chats: &[String],
-    ) -> Result<Message, ClientError> {
-        let chats = chats.iter().map(|c| id(c)).collect::<Result<_, _>>()?;
-        let get = GetMessage { chat: id(chat)?, id: message };
-        self.call_under(&get, Some(Access::read(chats))).await
-    }
-
     /// Lists messages from number `from` on, one page. The page is shorter where it would be too large.
     pub async fn page(&self, chat: &str, from: u64, limit: usize) -> Result<Page, ClientError> {
         let (chat, mut limit) = (id(chat)?, limit);
@@ -167,65 +138,16 @@ impl Client {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Members, ClientError> {
-        let query = MembersQuery { after: optional(after)?, limit: PageLimit(limit) };
+        let query = MembersQuery { after: after.map(id).transpose()?, limit: PageLimit(limit) };
         self.call(&ListMembers { chat: id(chat)?, query }).await
     }
 
-    /// Gets the tip of a chat's statements, which a newcomer signs on to join.
-    pub async fn chat_head(
-        &self,
-        chat: &ChatId,
-        invite: Option<&PublicKey>,
-    ) -> Result<ChatHead, ClientError> {
-        let query = HeadQuery { invite: invite.copied() };
-        self.call(&GetChatHead { chat: *chat, query }).await
-    }
-
-    /// Submits a statement about a chat's members to the custodians.
-    pub async fn chat_statement(
-        &self,
-        chat: &ChatId,
-        statement: &Envelope,
-    ) -> Result<StatementAcks, ClientError> {
-        self.call(&SubmitChatStatement { chat: *chat, body: post(statement) }).await
-    }
-
-    /// Submits a statement about an account to the custodians.
-    pub async fn account_statement(
-        &self,
-        account: &AccountId,
-        statement: &Envelope,
-    ) -> Result<StatementAcks, ClientError> {
-        self.call(&SubmitAccountStatement { account: *account, body: post(statement) }).await
-    }
-
-    /// Gets the statements about the caller's own account, as custodians hold them.
-    pub async fn account_chain(
-        &self,
-        account: &AccountId,
-        from: u64,
-    ) -> Result<AccountChain, ClientError> {
-        let query = ChainQuery { from: Some(from) };
-        self.call(&GetAccountChain { account: *account, query }).await
-    }
-
-    /// Submits a signed deletion. The home records it; nothing is erased yet.
-    pub async fn delete(
-        &self,
-        chat: &ChatId,
-        statement: &Envelope,
-        check: bool,
-    ) -> Result<Deletion, ClientError> {
-        let body = PostDeletion { statement: Statement::from(statement), check };
-        self.call(&SubmitDeletion { chat: *chat, body }).await
-    }
-
-    /// Reads a chat through the custodians named, past every lease. Too few custodians are no error.
+    /// Reads a chat through the named custodians, ignoring leases. A missing quorum is not an error.
     pub async fn drill(&self, chat: &str, asked: &PostDrill) -> Result<Drilled, ClientError> {
         self.call(&DrillChat { chat: id(chat)?, body: asked.clone() }).await
     }
 
-    /// Gets what the preferred node knows of its deployment; takes no grant.
+    /// Gets the deployment's status from the preferred node. Needs no grant.
     pub async fn status(&self) -> Result<Status, ClientError> {
         self.call(&GetStatus {}).await
     }
@@ -258,22 +180,6 @@ impl Client {
         self.call(&CompleteUpload { chat: id(chat)?, object: id(upload)? }).await
     }
 
-    /// Deletes an upload that is not complete.
-    pub async fn abandon_upload(&self, chat: &str, upload: &str) -> Result<(), ClientError> {
-        self.call(&AbandonUpload { chat: id(chat)?, object: id(upload)? }).await.map(drop)
-    }
-
-    /// Lists a chat's objects, one page.
-    pub async fn objects(
-        &self,
-        chat: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<ObjectList, ClientError> {
-        let query = ObjectsQuery { after: optional(after)?, limit: PageLimit(limit) };
-        self.call(&ListObjects { chat: id(chat)?, query }).await
-    }
-
     /// Gets an object's metadata.
     pub async fn object(&self, chat: &str, object: &str) -> Result<Object, ClientError> {
         self.call(&GetObject { chat: id(chat)?, object: id(object)? }).await
@@ -290,12 +196,10 @@ impl Client {
         let request = Request::new(Method::GET, uri, Some(Access::read(vec![id(chat)?])));
         let request = Request { range: Some((from, to)), ..request };
         let bytes = self.send(&request).await?;
-        match (bytes.len() as u64, to - from) {
-            (length, wanted) if length == wanted => Ok(bytes),
-            (length, wanted) => {
-                let detail = format!("{length} bytes came where {wanted} were asked for");
-                Err(ClientError::malformed(&request.uri, detail))
-            }
+        if bytes.len() as u64 != to - from {
+            let detail = format!("expected {} bytes, received {}", to - from, bytes.len());
+            return Err(ClientError::malformed(&request.uri, detail));
         }
+        Ok(bytes)
     }
 }

@@ -10,10 +10,11 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_MATCH, RANGE};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use quorate_protocol::api::REQUEST_HEADER;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -30,7 +31,7 @@ pub enum SetupError {
     #[error("no endpoint is given")]
     NoEndpoint,
     /// Not `https://HOST:PORT`.
-    #[error("the endpoint {0:?} is not https://HOST:PORT")]
+    #[error("the endpoint \"{0}\" is not https://HOST:PORT")]
     Endpoint(String),
     /// The CA file has no certificate, or a broken one.
     #[error("the CA file holds no usable certificate: {0}")]
@@ -71,16 +72,11 @@ impl Stream {
     /// The next bytes; `None` when the response ended or broke off.
     pub async fn more(&mut self) -> Option<Bytes> {
         loop {
-            match self.body.frame().await? {
-                Ok(frame) => {
-                    if let Ok(data) = frame.into_data() {
-                        return Some(data);
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "a stream broke off");
-                    return None;
-                }
+            let frame = self.body.frame().await?;
+            let frame =
+                frame.inspect_err(|error| tracing::debug!(%error, "a stream broke")).ok()?;
+            if let Ok(data) = frame.into_data() {
+                return Some(data);
             }
         }
     }
@@ -110,12 +106,6 @@ pub struct Identity<'a> {
     pub certificate_pem: &'a [u8],
     /// Private key. Only the TLS configuration keeps a copy.
     pub key_pem: &'a [u8],
-}
-
-impl std::fmt::Debug for Identity<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Identity(..)")
-    }
 }
 
 /// TLS 1.3 with the CA in `ca_pem` as the only root, and a client certificate where one is given.
@@ -227,12 +217,7 @@ impl Transport {
         loop {
             let (mut sender, reused) = match self.idle(node) {
                 Some(sender) => (sender, true),
-                None => (
-                    self.connect(node)
-                        .await
-                        .map_err(|e| SendError::NotSent(format!("{name}: {e}")))?,
-                    false,
-                ),
+                None => (self.connect(node).await?, false),
             };
             if let Err(e) = sender.ready().await {
                 if reused {
@@ -268,8 +253,7 @@ impl Transport {
             let last = last.map_err(|e| SendError::NotSent(e.to_string()))?;
             headers.insert("last-event-id", last);
         }
-        let sender = self.connect(node).await;
-        let mut sender = sender.map_err(|e| SendError::NotSent(format!("{name}: {e}")))?;
+        let mut sender = self.connect(node).await?;
         let response = sender.send_request(request).await;
         let response = response.map_err(|e| SendError::Unknown(format!("{name}: {e}")))?;
         if response.status() != StatusCode::OK {
@@ -286,46 +270,37 @@ impl Transport {
     ) -> Result<Reply, SendError> {
         let status = response.status();
         let body = Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await;
-        match body {
-            Ok(body) => {
-                let mut idle = self.nodes[node].idle.lock().unwrap_or_else(PoisonError::into_inner);
-                if idle.len() < IDLE_MAX {
-                    idle.push(sender);
-                }
-                let body = body.to_bytes();
-                Ok(Reply { status, body })
-            }
-            Err(e) if e.is::<LengthLimitError>() => Err(SendError::TooLarge),
-            Err(e) => {
-                Err(SendError::Unknown(format!("{}: the answer broke off: {e}", self.name(node))))
-            }
+        let body = body.map_err(|e| match e.is::<LengthLimitError>() {
+            true => SendError::TooLarge,
+            false => SendError::Unknown(format!("{}: the answer broke off: {e}", self.name(node))),
+        })?;
+        let mut idle = self.nodes[node].idle.lock();
+        if idle.len() < IDLE_MAX {
+            idle.push(sender);
         }
+        Ok(Reply { status, body: body.to_bytes() })
     }
 
     fn idle(&self, node: usize) -> Option<Sender> {
-        let mut idle = self.nodes[node].idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.nodes[node].idle.lock();
         idle.retain(|s| !s.is_closed());
         idle.pop()
     }
 
-    async fn connect(&self, node: usize) -> Result<Sender, String> {
-        let node = &self.nodes[node];
-        let limit = Duration::from_millis(self.connect_ms_max);
+    async fn connect(&self, node: usize) -> Result<Sender, SendError> {
+        let (node, limit_ms) = (&self.nodes[node], self.connect_ms_max);
         let connecting = async {
-            let tcp = TcpStream::connect((node.host.as_str(), node.port))
-                .await
-                .map_err(|e| e.to_string())?;
-            tcp.set_nodelay(true).map_err(|e| e.to_string())?;
-            let tls = self
-                .tls
-                .connect(node.server_name.clone(), tcp)
-                .await
-                .map_err(|e| format!("TLS: {e}"))?;
-            http1::handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())
+            let tcp = TcpStream::connect((node.host.as_str(), node.port)).await?;
+            tcp.set_nodelay(true)?;
+            let tls = self.tls.connect(node.server_name.clone(), tcp).await;
+            let tls = TokioIo::new(tls.map_err(|e| format!("TLS: {e}"))?);
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(http1::handshake(tls).await?)
         };
-        let (sender, connection) = tokio::time::timeout(limit, connecting)
-            .await
-            .map_err(|_| format!("no connection within {} ms", limit.as_millis()))??;
+        let (sender, connection) =
+            tokio::time::timeout(Duration::from_millis(limit_ms), connecting)
+                .await
+                .unwrap_or_else(|_| Err(format!("no connection within {limit_ms} ms").into()))
+                .map_err(|e| SendError::NotSent(format!("{}: {e}", node.authority)))?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "a connection ended");
@@ -348,13 +323,7 @@ fn parse_endpoint(text: &str) -> Result<Node, SetupError> {
     }
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let server_name = ServerName::try_from(host.clone()).map_err(|_| wrong())?;
-    Ok(Node {
-        authority: authority.to_string(),
-        host,
-        port,
-        server_name,
-        idle: Mutex::new(Vec::new()),
-    })
+    Ok(Node { authority: authority.to_string(), host, port, server_name, idle: Mutex::default() })
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@ use super::{NewDevice, show_request};
 use crate::commands::Context;
 use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
-use quorate_client::accounts::enrolment::{self, SigningRequest, record_ends_ms};
+use quorate_client::accounts::enrolment::{SigningRequest, device_expiry_ms};
 use quorate_client::accounts::{AccountCard, Keystore};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeviceId, PublicKey};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
@@ -50,7 +51,7 @@ pub enum DeviceCommand {
     },
     /// Extend this device's access by 30 days
     Renew,
-    /// Revoke a device for good
+    /// Revoke a device permanently
     Revoke {
         /// The device
         device: DeviceId,
@@ -71,52 +72,36 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
         }
         DeviceCommand::Fetch => {
             let mut session = open()?;
-            let (new, judged) = session.fetch().await?;
-            let (number, account) = (session.keystore.head.0, session.keystore.account);
-            let value = json!({"account": account, "number": number, "new": new, "custodians": judged.believed});
+            let (new, acceptance) = session.fetch().await?;
+            let (number, account) = (session.keystore.tip.0, session.keystore.account);
+            let value = json!({"account": account, "number": number, "new": new, "custodians": acceptance.confirmed});
             context.done(&value, || {
-                let by = judged.believed.join(", ");
+                let by = acceptance.confirmed.join(", ");
                 format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}")
             })
         }
-        DeviceCommand::Card { out } => card(&open()?, &out).await,
+        DeviceCommand::Card { out } => {
+            let file = out.display();
+            let next =
+                format!("On the new device: `quorate device request --card {file} --name NAME`");
+            save_card(&open()?.card().await?, &out, &next, context)
+        }
         DeviceCommand::Renew => {
             let mut session = open()?;
-            let (device, expires_ms) = (session.keystore.device()?, record_ends_ms());
+            let (device, expires_ms) = (session.keystore.device()?, device_expiry_ms());
             let text = format!("Renewed device {device} until {}", time(expires_ms));
-            let key = session.key()?;
-            session.change(AccountChange::Renew { device, expires_ms }, &[&key], 1, &text).await
+            session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
         }
         DeviceCommand::Revoke { device } => {
-            let mut session = open()?;
-            let (key, change) = (session.key()?, AccountChange::Revoke { device });
-            session.change(change, &[&key], 0, &format!("Revoked device {device}")).await
+            let text = format!("Revoked device {device}");
+            open()?.change(AccountChange::Revoke { device }, &[], &text).await
         }
     }
 }
 
-async fn card(session: &Session<'_>, out: &Path) -> CommandResult {
-    let keystore = &session.keystore;
-    let card = match &session.authorities {
-        Some(local) => {
-            let seen = local.registry.account(&keystore.account).await?;
-            AccountCard::of_registry(keystore.account, keystore.deployment, &seen)?
-        }
-        None => AccountCard::of_keystore(keystore),
-    };
-    card.save(out)?;
-    let next =
-        format!("On the new device: `quorate device request --card {} --name NAME`", out.display());
-    show_card(&card, out, &next, session.context)
-}
-
-/// Prints where an account's card was written.
-pub(crate) fn show_card(
-    card: &AccountCard,
-    out: &Path,
-    next: &str,
-    context: &Context,
-) -> CommandResult {
+/// Writes an account's card, and prints where it is.
+pub fn save_card(card: &AccountCard, out: &Path, next: &str, context: &Context) -> CommandResult {
+    small_file::save(out, card)?;
     let (account, number, shown) = (card.account, card.number, out.display());
     let value = json!({"account": account, "number": number, "card": out});
     context.done(&value, || {
@@ -126,17 +111,13 @@ pub(crate) fn show_card(
 
 fn ask(card: &Path, name: &str, new: &NewDevice, context: &Context) -> CommandResult {
     let card = AccountCard::load(card)?;
-    let key = SigningKey::generate(&mut rand::rng());
-    let own = SigningKey::from_seed(&key.seed());
     let deployment = context.deployment().ok();
-    let mut keystore = new.keystore(name, deployment.as_ref(), context, |dir| {
-        Ok(Keystore::asking(dir, name, &card, key))
-    })?;
-    let public = PublicKey(own.public());
-    let change = AccountChange::AddDevice { public, expires_ms: record_ends_ms() };
-    let statement = enrolment::statement(&keystore, card.head(), change, &[&own]);
+    let make = |dir: &Path, key| Ok(Keystore::from_card(dir, name, &card, key));
+    let mut keystore = new.keystore(name, deployment.as_ref(), context, make)?;
+    let public = PublicKey(keystore.key()?.public());
+    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
     let path = new.request_path(&keystore);
-    request(&mut keystore, card.number + 1, &statement, &path)?;
+    request(&mut keystore, change, &[], &path)?;
     let device = keystore.device()?;
     let next = format!(
         "Within the hour, on a device of the account: `quorate device add --request FILE --device {device}`.\n\
@@ -167,65 +148,49 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
         let next = "do not sign it; compare the id with the one that the new device shows";
         return refuse(format!("the request is about another device than {device}"), next);
     }
-    if request.statement().signatures.iter().all(|one| one.key != public.to_string()) {
+    if request.statement.signatures.iter().all(|one| one.key != public.to_string()) {
         let next = "make it again with `quorate device request`";
         return refuse("the new device did not sign its request".into(), next);
     }
-    let tip = session.tip().await?;
-    if (s.number, s.previous) != (tip.0 + 1, tip.1) {
-        let before = s.number.saturating_sub(1);
-        let next = "write a fresh card (`quorate device card`), and make the request again from it";
-        return refuse(
-            format!("the request follows statement {before}, the account is at {}", tip.0),
-            next,
-        );
+    let (number, hash) = session.card().await?.tip();
+    if (s.number, s.previous) != (number + 1, hash) {
+        let what = format!("the request is outdated: the account is at statement {number}");
+        return refuse(what, "make it again from a fresh card (`quorate device card`)");
     }
-    request.sign(session.keystore.key()?);
-    let mut statement = request.statement();
-    let Some(local) = session.authorities.take() else {
-        request.save(file)?;
-        session.keystore.await_back(tip.0 + 1, &statement);
-        session.keystore.save()?;
+    request.sign(&keystore.key()?);
+    let Some(local) = &session.authorities else {
+        session::save_request(&mut session.keystore, &request, s.number, file)?;
         return session::show(&Sent::Requested(file.to_owned()), "", session.context);
     };
-    local.sign(&mut statement, &session.keystore.authorities, 1)?;
-    let acks = local.registry.tell(Some(&session.keystore.account), &statement).await;
-    request.answered(&statement, acks.acks.clone());
-    request.save(file)?;
-    let about = ("add_device", true);
-    let judged = session.accept(&local.known, tip.0 + 1, &statement, &acks, about)?;
+    local.sign(&mut request.statement, &keystore.authorities, 1)?;
+    let acks = local.registry.submit(Some(&keystore.account), &request.statement).await;
+    request.acks.clone_from(&acks.acks);
+    small_file::save(file, &request)?;
+    let acceptance = session.accept(s.number, &s.change, &request.statement, &acks)?;
     let file = file.display();
     let text =
         format!("Added device {device}. Take {file} back to it, for `quorate login --complete`");
-    session::show(&Sent::Done(judged), &text, session.context)
+    session::show(&Sent::Done(acceptance), &text, session.context)
 }
 
 async fn list(session: &Session<'_>) -> CommandResult {
     let keystore = &session.keystore;
     let own = keystore.device()?.to_string();
-    let row = |id: String, expires_ms: u64, revoked: bool| json!({"this": id == own, "id": id, "expires_ms": expires_ms, "revoked": revoked});
-    let rows: Vec<Value> = match &session.authorities {
+    let devices: Vec<(String, (u64, bool))> = match &session.authorities {
         Some(local) => {
-            let seen = local.registry.account(&keystore.account).await?;
-            let devices = seen.devices.into_iter();
-            devices.map(|d| row(d.id, d.expires_ms, d.revoked_ms.is_some())).collect()
+            let devices = local.registry.account(&keystore.account).await?.devices.into_iter();
+            devices.map(|d| (d.id, (d.expires_ms, d.revoked_ms.is_some()))).collect()
         }
-        None => {
-            let devices = keystore.devices();
-            devices.iter().map(|d| row(d.id.to_string(), d.expires_ms, d.revoked)).collect()
-        }
+        None => keystore.devices().into_iter().map(|(id, state)| (id.to_string(), state)).collect(),
     };
-    let value = json!({"account": keystore.account, "devices": rows});
-    session.context.done(&value, || {
-        let rows = rows.iter().map(|r| {
-            let state = match (r["revoked"] == true, r["this"] == true) {
-                (true, _) => "revoked",
-                (false, true) => "this device",
-                (false, false) => "",
-            };
-            let id = r["id"].as_str().unwrap_or_default().to_owned();
-            [id, time(r["expires_ms"].as_u64().unwrap_or(0)), state.to_owned()]
-        });
+    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    for (id, (expires_ms, revoked)) in devices {
+        let this = id == own;
+        values.push(json!({"this": this, "id": id, "expires_ms": expires_ms, "revoked": revoked}));
+        let active = if this { "this device" } else { "" };
+        rows.push([id, time(expires_ms), if revoked { "revoked" } else { active }.to_owned()]);
+    }
+    session.context.done(&json!({"account": keystore.account, "devices": values}), || {
         format!("account {}\n{}", keystore.account, table(["device", "expires", ""], rows))
     })
 }
@@ -236,28 +201,19 @@ async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
         let what = format!("{} already has a keystore", to.display());
         return Err(Failure::usage(what, "name a new directory"));
     }
-    let key = SigningKey::generate(&mut rand::rng());
-    let mut other = Keystore::beside(&session.keystore, &to, SigningKey::from_seed(&key.seed()));
-    // Before custodians learn of it: a device whose key was lost again would only take up room.
+    let other = session.keystore.for_device(&to, SigningKey::generate(&mut rand::rng()));
+    // Save the key first: a registered device whose key was lost would only take up room.
     other.save()?;
-    let change =
-        AccountChange::AddDevice { public: PublicKey(key.public()), expires_ms: record_ends_ms() };
-    let own = session.key()?;
-    let sent = session.send(change, &[&own, &key], 1).await?;
-    let device = other.device()?;
-    match &sent {
-        Sent::Done(_) => {
-            other = Keystore::beside(&session.keystore, &to, key);
-            other.enrolled = true;
-        }
-        Sent::Requested(_) => {
-            if let Some(hash) = session.keystore.awaits() {
-                other.awaited_like(session.keystore.awaited_number(), hash);
-            }
-        }
+    let public = PublicKey(other.key()?.public());
+    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
+    let sent = session.send(change, &[other.key()?]).await?;
+    let mut other = session.keystore.for_device(&to, other.key()?);
+    match sent {
+        Sent::Done(_) => other.enrolled = true,
+        Sent::Requested(_) => other.awaited = session.keystore.awaited,
     }
     other.save()?;
-    let to = to.display();
+    let (device, to) = (other.device()?, to.display());
     let text =
         format!("Added device {device}. Move its keystore {to} there, and keep no copy here");
     session::show(&sent, &text, session.context)

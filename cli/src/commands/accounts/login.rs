@@ -4,11 +4,12 @@ use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::chain::ChainId;
 use quorate_client::accounts::enrolment::{self, SigningRequest};
-use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians, location};
+use quorate_client::accounts::{Acceptance, Keystore, location};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::crypto::sign::SigningKey;
+use quorate_client::small_file;
 use quorate_core::types::{AuthorityId, DeploymentId, StatementHash};
+use quorate_protocol::api::StatementAcks;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -46,27 +47,28 @@ pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
     };
     if !args.authority.is_empty() || args.new.out.is_some() {
         let what = "a local deployment signs with its own identity authorities";
-        return Err(Failure::usage(what, "leave --authority and --out out"));
+        return Err(Failure::usage(what, "omit --authority and --out"));
     }
-    let dir = location::of_name(&context.asked(), deployment.as_ref(), &name)?;
+    let dir = location::of_name(&context.choice(), deployment.as_ref(), &name)?;
     let sealed = Keystore::exists(&dir) && Keystore::load(&dir)?.is_sealed();
     let fd = context.global.keystore_passphrase_fd;
     let passphrase =
         (args.new.passphrase || sealed).then(|| secrets::keystore_passphrase(fd, !sealed));
     let passphrase = passphrase.transpose()?;
-    let (keystore, judged) = enrolment::log_in(&layout, &dir, &name, passphrase.as_ref()).await?;
-    done(&keystore, Some(&judged), context)
+    let (keystore, acceptance) =
+        enrolment::log_in(&layout, &dir, &name, passphrase.as_ref()).await?;
+    done(&keystore, Some(&acceptance), context)
 }
 
-fn done(keystore: &Keystore, judged: Option<&Acceptance>, context: &Context) -> CommandResult {
+fn done(keystore: &Keystore, acceptance: Option<&Acceptance>, context: &Context) -> CommandResult {
     let (name, account, device) = (&keystore.name, keystore.account, keystore.device().ok());
     let value = json!({
         "name": name, "account": account, "device": device, "deployment": keystore.deployment,
-        "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": judged.map(|j| &j.believed),
+        "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": acceptance.map(|j| &j.confirmed),
     });
     context.done(&value, || {
-        let by = match judged {
-            Some(j) => format!("Confirmed by {}", j.believed.join(", ")),
+        let by = match acceptance {
+            Some(j) => format!("Confirmed by {}", j.confirmed.join(", ")),
             None => "Not verified: no --trust directory was given".to_owned(),
         };
         let device = device.map_or_else(String::new, |d| format!("device   {d}\n"));
@@ -89,14 +91,14 @@ fn request(
         let next = "give --deployment-id HEX, or a deployment directory whose client.toml has it";
         Failure::usage("the deployment's id is not known here", next)
     })?;
-    let key = SigningKey::generate(&mut rand::rng());
-    let genesis = enrolment::found(&id, args.authority.iter().cloned().collect(), &key)?;
-    let keystore = args.new.keystore(name, deployment, context, |dir| {
-        Keystore::new(dir, name, genesis.clone(), key)
+    let keystore = args.new.keystore(name, deployment, context, |dir, key| {
+        let genesis = enrolment::sign_genesis(&id, args.authority.iter().cloned().collect(), &key)?;
+        Keystore::new(dir, name, genesis, key)
     })?;
     let path = args.new.request_path(&keystore);
-    SigningRequest::new(name, id, None, &genesis).save(&path)?;
-    let next = "Within the hour, send it to an identity authority, and tell its staff the device's id by another way, such as a phone call.\n\
+    let genesis = keystore.genesis().expect("a new account has a genesis");
+    small_file::save(&path, &SigningRequest::new(name, id, None, genesis))?;
+    let next = "Within the hour, send it to an identity authority, and tell its staff the device's id over another channel, such as a phone call.\n\
                 They run `quorate identity enrol`. Then run `quorate login --complete FILE` with the file that they send back.";
     show_request(&keystore, &path, next, context)
 }
@@ -107,32 +109,27 @@ fn complete(
     deployment: Option<&Deployment>,
     context: &Context,
 ) -> CommandResult {
-    let request = SigningRequest::load(file)?;
+    let SigningRequest { account, statement, acks, .. } = SigningRequest::load(file)?;
     let dir = match &args.name {
-        Some(name) => location::of_name(&context.asked(), deployment, name)?,
-        None => location::find(&context.asked(), deployment)?,
+        Some(name) => location::of_name(&context.choice(), deployment, name)?,
+        None => location::find(&context.choice(), deployment)?,
     };
     let mut keystore = Keystore::load(&dir)?;
-    let statement = request.statement();
-    let hash = StatementHash(statement.hash());
-    let ours = match request.account {
+    let tip = (keystore.awaited.map_or(0, |tip| tip.0), StatementHash(statement.hash()));
+    let ours = match account {
         None => keystore.genesis().is_some_and(|g| statement.payload == g.payload),
-        Some(account) => account == keystore.account && keystore.awaits() == Some(hash),
+        Some(account) => account == keystore.account && keystore.awaited == Some(tip),
     };
     if !ours {
         let what = format!("{} does not answer a request of this keystore", file.display());
-        return Err(Failure::usage(
-            what,
-            "name the keystore that made the request with --keystore DIR",
-        ));
+        return Err(Failure::usage(what, "name the requesting keystore with --keystore DIR"));
     }
-    let tip = (keystore.awaited_number(), hash);
-    let judged = context
-        .known(deployment)?
-        .map(|k| k.judge(ChainId::Account(keystore.account), tip, &request.said()));
-    match &judged {
-        Some(judged) => judged.must_be_done("the enrolment", true)?,
-        None if request.acks.is_empty() => {
+    let acks = StatementAcks { acks, refused: Vec::new(), unreachable: Vec::new() };
+    let chain = ChainId::Account(keystore.account);
+    let acceptance = context.trusted(deployment)?.map(|trusted| trusted.judge(chain, tip, &acks));
+    match &acceptance {
+        Some(acceptance) => acceptance.require_done("the enrolment", true)?,
+        None if acks.acks.is_empty() => {
             let next = "ask the identity authority to send it to the custodians (`quorate identity enrol --registry …`)";
             let what = "no custodian has accepted it yet";
             return Err(Failure::new(Exit::Unavailable, "statement_not_done", what, next));
@@ -141,19 +138,5 @@ fn complete(
     }
     keystore.finish(&statement);
     keystore.save()?;
-    done(&keystore, judged.as_ref(), context)
-}
-
-impl Context {
-    /// Whose signatures count: as the deployment says, or the directory given with --trust.
-    pub(crate) fn known(
-        &self,
-        deployment: Option<&Deployment>,
-    ) -> Result<Option<TrustedCustodians>, Failure> {
-        match (&self.global.trust, deployment) {
-            (trust, Some(d)) => d.known(trust.as_deref()),
-            (Some(dir), None) => TrustedCustodians::of_dir(dir).map(Some),
-            (None, None) => Ok(None),
-        }
-    }
+    done(&keystore, acceptance.as_ref(), context)
 }

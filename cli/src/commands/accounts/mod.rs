@@ -10,6 +10,7 @@ use crate::commands::Context;
 use quorate_client::accounts::{Keystore, location};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::crypto::sign::SigningKey;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -25,24 +26,21 @@ pub struct NewDevice {
 }
 
 impl NewDevice {
-    /// Makes and saves the keystore of `name`. An existing one is never overwritten.
+    /// Creates the keystore of `name` with a new key. An existing keystore is never overwritten.
     fn keystore(
         &self,
         name: &str,
         deployment: Option<&Deployment>,
         context: &Context,
-        make: impl FnOnce(&Path) -> Result<Keystore, Failure>,
+        make: impl FnOnce(&Path, SigningKey) -> Result<Keystore, Failure>,
     ) -> Result<Keystore, Failure> {
-        let dir = location::of_name(&context.asked(), deployment, name)?;
+        let dir = location::of_name(&context.choice(), deployment, name)?;
         if Keystore::exists(&dir) {
-            return Err(Failure::new(
-                Exit::Conflict,
-                "already_logged_in",
-                format!("{} already has a keystore", dir.display()),
-                "finish its login with `quorate login --complete FILE`, or choose another --name or --keystore DIR",
-            ));
+            let what = format!("{} already has a keystore", dir.display());
+            let next = "finish its login with `quorate login --complete FILE`, or choose another --name or --keystore DIR";
+            return Err(Failure::new(Exit::Conflict, "already_logged_in", what, next));
         }
-        let mut keystore = make(&dir)?;
+        let mut keystore = make(&dir, SigningKey::generate(&mut rand::rng()))?;
         if self.passphrase {
             let fd = context.global.keystore_passphrase_fd;
             keystore.seal(&secrets::keystore_passphrase(fd, true)?)?;

@@ -1,16 +1,16 @@
-//! `quorate recover`: back into an account whose devices are lost.
+//! `quorate recover`: regain an account whose devices are lost.
 
 use super::session::{Sent, Session, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::identity::AccountChange;
-use quorate_client::accounts::enrolment::{self, LocalAuthorities, record_ends_ms};
+use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms};
 use quorate_client::accounts::{AccountCard, Keystore};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::account_secret;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, PublicKey};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
@@ -60,9 +60,7 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
     match command {
         RecoverCommand::Begin(args) => begin(&args, context).await,
         RecoverCommand::Veto => {
-            let mut session = Session::open(context)?;
-            let key = session.key()?;
-            session.change(AccountChange::Veto, &[&key], 0, "Stopped the recovery").await
+            Session::open(context)?.change(AccountChange::Veto, &[], "Stopped the recovery").await
         }
         RecoverCommand::Finish { card } => {
             let mut session = Session::open(context)?;
@@ -70,17 +68,13 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
                 let (card, account) = (AccountCard::load(path)?, session.keystore.account);
                 if card.account != account {
                     let what = format!("{} is about account {}", path.display(), card.account);
-                    return Err(Failure::usage(
-                        what,
-                        format!("ask for the card of account {account}"),
-                    ));
+                    return Err(Failure::usage(what, format!("ask for the card of {account}")));
                 }
                 session.keystore.follow(&card);
             }
-            let key = session.key()?;
-            let public = PublicKey(key.public());
-            let change = AccountChange::RecoverFinish { public, expires_ms: record_ends_ms() };
-            let sent = session.send(change, &[&key], 1).await?;
+            let public = PublicKey(session.keystore.key()?.public());
+            let change = AccountChange::RecoverFinish { public, expires_ms: device_expiry_ms() };
+            let sent = session.send(change, &[]).await?;
             if matches!(sent, Sent::Done(_)) {
                 session.keystore.enrolled = true;
                 session.keystore.save()?;
@@ -88,7 +82,20 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
             show(&sent, "Recovered the account: this device has access", context)
         }
         RecoverCommand::SetSecret { remove, secret_fd, old_secret_fd } => {
-            set_secret(remove, secret_fd, old_secret_fd, context).await
+            let mut session = Session::open(context)?;
+            let AccountCard { account, secret, .. } = session.card().await?;
+            // A keystore may not know of a secret that another device has set.
+            let is_set = secret || (session.authorities.is_none() && old_secret_fd.is_some());
+            let old = is_set.then(|| secret_key(&account, old_secret_fd, false)).transpose()?;
+            let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;
+            let public = new.as_ref().map(|key| PublicKey(key.public()));
+            let mut keys: Vec<_> = old.into_iter().chain(new).collect();
+            keys.dedup_by_key(|key| key.public());
+            let text = match remove {
+                true => "Removed the account secret: a recovery does not need it any more",
+                false => "Set the account secret: the account cannot be recovered without it",
+            };
+            session.change(AccountChange::SetSecret { public }, &keys, text).await
         }
     }
 }
@@ -97,7 +104,7 @@ fn secret_key(account: &AccountId, fd: Option<u32>, new: bool) -> Result<Signing
     let passphrase = secrets::account_secret(fd, new)?;
     account_secret::derive(account, &passphrase.0).map_err(|e| {
         let next = "it takes 64 MiB of memory; free some and run the command again";
-        Failure::new(Exit::Failed, "account_secret", e.to_string(), next)
+        Failure::new(Exit::Failed, "account_secret", e, next)
     })
 }
 
@@ -110,8 +117,7 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
     let card = match (&args.card, &layout, args.account) {
         (Some(card), ..) => AccountCard::load(card)?,
         (None, Some(layout), Some(account)) => {
-            let seen = LocalAuthorities::of(layout)?.registry.account(&account).await?;
-            AccountCard::of_registry(account, layout.deployment, &seen)?
+            LocalAuthorities::of(layout)?.registry.card(account).await?
         }
         _ => {
             return Err(Failure::usage(
@@ -122,52 +128,19 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
     };
     let secret =
         card.secret.then(|| secret_key(&card.account, args.secret_fd, false)).transpose()?;
-    let key = SigningKey::generate(&mut rand::rng());
-    let own = SigningKey::from_seed(&key.seed());
-    let mut keystore = args.new.keystore(&args.name, deployment.as_ref(), context, |dir| {
-        Ok(Keystore::asking(dir, &args.name, &card, key))
-    })?;
-    let change = AccountChange::RecoverBegin { public: PublicKey(own.public()) };
-    let keys: Vec<_> = std::iter::once(&own).chain(&secret).collect();
+    let make = |dir: &Path, key| Ok(Keystore::from_card(dir, &args.name, &card, key));
+    let mut keystore = args.new.keystore(&args.name, deployment.as_ref(), context, make)?;
+    let change = AccountChange::RecoverBegin { public: PublicKey(keystore.key()?.public()) };
+    let keys = secret.as_slice();
     if let (None, Some(deployment)) = (&args.card, deployment) {
         let text = "Began the recovery. Seven days from now, unless the custodians' officers set another waiting period\n\
                     (`quorate officer list`), finish it with `quorate recover finish`.";
-        return Session::of(context, deployment, keystore)?.change(change, &keys, 2, text).await;
+        return Session::of(context, deployment, keystore)?.change(change, keys, text).await;
     }
-    let statement = enrolment::statement(&keystore, keystore.head, change, &keys);
     let path = args.new.request_path(&keystore);
-    request(&mut keystore, card.number + 1, &statement, &path)?;
+    request(&mut keystore, change, keys, &path)?;
     let next = "Within the hour, have one identity authority of the account sign it (`quorate identity attest`), and another one, of another\n\
-                legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id by another way.\n\
+                legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id over another channel.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";
     show_request(&keystore, &path, next, context)
-}
-
-async fn set_secret(
-    remove: bool,
-    secret_fd: Option<u32>,
-    old_secret_fd: Option<u32>,
-    context: &Context,
-) -> CommandResult {
-    let mut session = Session::open(context)?;
-    let account = session.keystore.account;
-    let is_set = match &session.authorities {
-        Some(local) => local.registry.account(&account).await?.secret,
-        None => session.keystore.has_secret() || old_secret_fd.is_some(),
-    };
-    let old = is_set.then(|| secret_key(&account, old_secret_fd, false)).transpose()?;
-    let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;
-    let key = session.key()?;
-    let change =
-        AccountChange::SetSecret { public: new.as_ref().map(|key| PublicKey(key.public())) };
-    let mut keys: Vec<_> = std::iter::once(&key).chain(&old).collect();
-    // If old and new are the same, it signs once.
-    keys.extend(new.iter().filter(|n| old.as_ref().is_none_or(|o| o.public() != n.public())));
-    let text = match remove {
-        true => "Removed the account secret: a recovery does not need it any more",
-        false => {
-            "Set the account secret. Without it and without a device, the account cannot be recovered"
-        }
-    };
-    session.change(change, &keys, 1, text).await
 }

@@ -20,7 +20,7 @@ pub struct PassphraseSource {
 }
 
 pub(crate) fn wrong(e: impl std::fmt::Display) -> Failure {
-    Failure::usage(e.to_string(), "see `quorate custodian keys show`")
+    Failure::usage(e, "see `quorate custodian keys show`")
 }
 
 fn read_passphrase(path: &str) -> Result<Zeroizing<Vec<u8>>, Failure> {

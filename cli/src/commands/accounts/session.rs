@@ -5,19 +5,19 @@ use crate::output::remark;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountChange;
-use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest, head_of};
-use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians};
+use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
+use quorate_client::accounts::{Acceptance, AccountCard, Keystore, Tip};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::StatementHash;
-use quorate_protocol::api::StatementAcks;
+use quorate_protocol::api::{
+    ChainQuery, GetAccountChain, PostStatement, StatementAcks, SubmitAccountStatement,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-
-/// Number and hash of an account's newest statement.
-type Tip = (u64, StatementHash);
 
 /// The account that a keystore acts for.
 pub(crate) struct Session<'a> {
@@ -28,7 +28,7 @@ pub(crate) struct Session<'a> {
     pub(crate) authorities: Option<LocalAuthorities>,
 }
 
-/// What became of a change.
+/// The outcome of sending a change.
 pub(crate) enum Sent {
     /// Enough custodians signed that they know it.
     Done(Acceptance),
@@ -36,22 +36,47 @@ pub(crate) enum Sent {
     Requested(PathBuf),
 }
 
-/// The custodians' signatures could not be verified.
-pub(crate) fn unverified(what: impl Into<String>) -> Failure {
+/// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
+pub fn unverified(name: &str) -> Failure {
+    let what = format!("cannot verify the custodians' signatures for {name}");
     let next = "run it again with --trust DIR, a directory with the custodians' descriptors and policy.toml";
     Failure::new(Exit::Unavailable, "unverified", what, next)
 }
 
-/// Writes a request for an identity authority, and remembers which answer to expect.
-pub(crate) fn request(
+/// Signs the statement after `tip` with the device's key and with `keys`.
+fn sign(
+    keystore: &Keystore,
+    tip: Tip,
+    change: AccountChange,
+    keys: &[SigningKey],
+) -> Result<Envelope, Failure> {
+    let own = keystore.key()?;
+    let keys: Vec<_> = std::iter::once(&own).chain(keys).collect();
+    Ok(enrolment::sign_statement((keystore.deployment, keystore.account), tip, change, &keys))
+}
+
+/// Signs `change` and writes it to `path`, as a request for an identity authority.
+pub fn request(
     keystore: &mut Keystore,
-    number: u64,
-    statement: &Envelope,
+    change: AccountChange,
+    keys: &[SigningKey],
     path: &Path,
 ) -> Result<(), Failure> {
-    SigningRequest::new(&keystore.name, keystore.deployment, Some(keystore.account), statement)
-        .save(path)?;
-    keystore.await_back(number, statement);
+    let Keystore { deployment, account, tip, .. } = *keystore;
+    let statement = sign(keystore, tip, change, keys)?;
+    let request = SigningRequest::new(&keystore.name, deployment, Some(account), &statement);
+    save_request(keystore, &request, tip.0 + 1, path)
+}
+
+/// Writes the request for statement `number`, and remembers which answer to expect.
+pub fn save_request(
+    keystore: &mut Keystore,
+    request: &SigningRequest,
+    number: u64,
+    path: &Path,
+) -> Result<(), Failure> {
+    small_file::save(path, request)?;
+    keystore.awaited = Some((number, StatementHash(request.statement.hash())));
     keystore.save()
 }
 
@@ -72,138 +97,129 @@ impl<'a> Session<'a> {
         Ok(Self { context, deployment, keystore, authorities })
     }
 
-    /// This device's key.
-    pub(crate) fn key(&self) -> Result<SigningKey, Failure> {
-        Ok(SigningKey::from_seed(&self.keystore.key()?.seed()))
-    }
-
     fn client(&self) -> Result<Client, Failure> {
         self.deployment.client(Some(self.deployment.signer(&self.keystore)?))
     }
 
-    fn known(&self) -> Result<Option<TrustedCustodians>, Failure> {
-        self.deployment.known(self.context.global.trust.as_deref())
-    }
-
-    /// The newest statement: as custodians know it in a local deployment, else as the keystore does.
-    pub(crate) async fn tip(&self) -> Result<Tip, Failure> {
+    /// The account's card: from the custodians in a local deployment, else from the keystore.
+    pub async fn card(&self) -> Result<AccountCard, Failure> {
         match &self.authorities {
-            Some(local) => head_of(&local.registry.account(&self.keystore.account).await?),
-            None => Ok(self.keystore.head),
+            Some(local) => local.registry.card(self.keystore.account).await,
+            None => Ok(self.keystore.card()),
         }
     }
 
-    /// Takes in statements that other devices made, through the home. It believes nothing that a
-    /// blocking set of custodians did not sign.
-    pub(crate) async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
-        let known = self.known()?;
-        let known = known.ok_or_else(|| unverified("cannot verify the custodians' signatures"))?;
+    /// Fetches other devices' statements through the home, and returns how many were new.
+    /// Fails unless a blocking set of custodians has signed the newest one.
+    pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
+        let known = self.context.trusted(Some(&self.deployment))?;
+        let known = known.ok_or_else(|| unverified("the account's statements"))?;
         let (client, account) = (self.client()?, self.keystore.account);
         let mut found: Vec<Envelope> = Vec::new();
-        let mut tip = self.keystore.head;
-        // Each answer ends further on, or is the last.
-        let (end, page) = loop {
-            let page = client.account_chain(&account, tip.0 + 1).await?;
-            let before = tip;
+        let mut tip = self.keystore.tip;
+        // The loop ends because each page must advance the tip.
+        let page = loop {
+            let query = ChainQuery { from: Some(tip.0 + 1) };
+            let page = client.call(&GetAccountChain { account, query }).await?;
             for statement in page.statements.iter().map(Envelope::from) {
                 tip = enrolment::follows(&self.keystore, tip, &statement)?;
                 found.push(statement);
             }
-            let hash = page.hash.parse::<StatementHash>();
-            let hash = hash.map_err(|e| enrolment::not_linked(e.to_string()))?;
-            if page.number <= tip.0 || tip == before {
-                break ((page.number, hash), page);
+            if page.number <= tip.0 || page.statements.is_empty() {
+                break page;
             }
         };
-        if end != tip {
-            let what =
-                format!("the home shows statements up to {}, and an end at {}", tip.0, end.0);
-            return Err(enrolment::not_linked(what));
+        if page.number != tip.0 || page.hash != tip.1.to_string() {
+            let why = format!("they end at {}, the home's tip is {}", tip.0, page.number);
+            return Err(enrolment::not_linked(why));
         }
         let acks =
             StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
-        let judged = known.judge(ChainId::Account(account), tip, &acks);
-        judged.must_be_done("the account's newest statement", false)?;
-        for (statement, number) in found.iter().zip(self.keystore.head.0 + 1..) {
+        let acceptance = known.judge(ChainId::Account(account), tip, &acks);
+        acceptance.require_done("the account's newest statement", false)?;
+        for (statement, number) in found.iter().zip(self.keystore.tip.0 + 1..) {
             self.keystore.keep(number, statement);
         }
         self.keystore.save()?;
-        Ok((found.len(), judged))
+        Ok((found.len(), acceptance))
     }
 
-    /// Signs `change` as the account's next statement and sends it to the custodians. With
-    /// signatures of identity authorities it goes to them directly, without any through the home.
-    pub(crate) async fn send(
+    /// Signs `change` with this device's key and `keys`, and sends it to the custodians.
+    pub async fn send(
         &mut self,
         change: AccountChange,
-        keys: &[&SigningKey],
-        authorities: usize,
+        keys: &[SigningKey],
     ) -> Result<Sent, Failure> {
-        let name = change.name();
-        let lets_in = !matches!(change, AccountChange::Revoke { .. } | AccountChange::Veto);
-        if self.authorities.is_none() && self.keystore.enrolled {
-            // Another device may have changed the account since; if not, nothing is lost.
-            if let Err(e) = self.fetch().await {
-                remark(format!("Could not look for newer statements of the account: {}", e.what));
-            }
+        // Another device may have changed the account. If none did, a failure here does no harm.
+        if self.authorities.is_none()
+            && self.keystore.enrolled
+            && let Err(e) = self.fetch().await
+        {
+            remark(format!("Could not look for newer statements of the account: {}", e.what));
         }
-        let tip = self.tip().await?;
-        let mut statement = enrolment::statement(&self.keystore, tip, change, keys);
-        let acks = match (&self.authorities, authorities) {
-            (_, 0) => self.client()?.account_statement(&self.keystore.account, &statement).await?,
+        let (account, tip) = (self.keystore.account, self.card().await?.tip());
+        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
+        let acks = match (&self.authorities, authorities_needed(&change)) {
+            (_, 0) => {
+                let body = PostStatement { statement: (&statement).into() };
+                self.client()?.call(&SubmitAccountStatement { account, body }).await?
+            }
             (Some(local), count) => {
                 local.sign(&mut statement, &self.keystore.authorities, count)?;
-                local.registry.tell(Some(&self.keystore.account), &statement).await
+                local.registry.submit(Some(&account), &statement).await
             }
             (None, _) => {
                 let path = self.keystore.dir.join("request.json");
-                request(&mut self.keystore, tip.0 + 1, &statement, &path)?;
+                request(&mut self.keystore, change, keys, &path)?;
                 return Ok(Sent::Requested(path));
             }
         };
-        let known = self.known()?.ok_or_else(|| {
-            unverified(format!("sent {name}, but cannot verify the custodians' signatures"))
-        })?;
-        let judged = self.accept(&known, tip.0 + 1, &statement, &acks, (name, lets_in))?;
-        Ok(Sent::Done(judged))
+        self.accept(tip.0 + 1, &change, &statement, &acks).map(Sent::Done)
     }
 
-    /// Keeps a statement once enough custodians have signed that they know it.
-    pub(crate) fn accept(
+    /// Stores a statement in the keystore if enough custodians have confirmed it.
+    pub fn accept(
         &mut self,
-        known: &TrustedCustodians,
         number: u64,
+        change: &AccountChange,
         statement: &Envelope,
         acks: &StatementAcks,
-        (name, lets_in): (&str, bool),
     ) -> Result<Acceptance, Failure> {
+        let known = self.context.trusted(Some(&self.deployment))?;
+        let known = known.ok_or_else(|| unverified(&format!("the sent {}", change.name())))?;
         let tip = (number, StatementHash(statement.hash()));
-        let judged = known.judge(ChainId::Account(self.keystore.account), tip, acks);
-        judged.must_be_done(name, lets_in)?;
+        let acceptance = known.judge(ChainId::Account(self.keystore.account), tip, acks);
+        acceptance.require_done(change.name(), authorities_needed(change) > 0)?;
         self.keystore.keep(number, statement);
         self.keystore.save()?;
-        Ok(judged)
+        Ok(acceptance)
     }
 
     /// Sends a change and prints `text` once it is done.
-    pub(crate) async fn change(
+    pub async fn change(
         &mut self,
         change: AccountChange,
-        keys: &[&SigningKey],
-        authorities: usize,
+        keys: &[SigningKey],
         text: &str,
     ) -> CommandResult {
-        let sent = self.send(change, keys, authorities).await?;
-        show(&sent, text, self.context)
+        show(&self.send(change, keys).await?, text, self.context)
     }
 }
 
-/// Prints what became of a change.
+/// How many identity authorities must sign. Changes that give no access need none, and go through the home.
+fn authorities_needed(change: &AccountChange) -> usize {
+    match change {
+        AccountChange::Revoke { .. } | AccountChange::Veto => 0,
+        AccountChange::RecoverBegin { .. } => 2,
+        _ => 1,
+    }
+}
+
 pub(crate) fn show(sent: &Sent, text: &str, context: &Context) -> CommandResult {
     match sent {
-        Sent::Done(judged) => {
-            let value = json!({"done": true, "custodians": judged.believed});
-            context.done(&value, || format!("{text}\nConfirmed by {}", judged.believed.join(", ")))
+        Sent::Done(acceptance) => {
+            let value = json!({"done": true, "custodians": acceptance.confirmed});
+            context.done(&value, || format!("{text}\nConfirmed by {}", acceptance.confirmed.join(", ")))
         }
         Sent::Requested(path) => context.done(&json!({"done": false, "request": path}), || {
             format!(

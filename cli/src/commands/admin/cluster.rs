@@ -17,7 +17,7 @@ pub enum ClusterCommand {
         /// The cluster: a custodian's name, or the home's
         cluster: String,
     },
-    /// Add a running node: it first learns, then votes
+    /// Add a running node; it votes once it has caught up
     AddNode {
         /// The cluster
         cluster: String,
@@ -50,7 +50,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         address: String,
     },
-    /// Restart a cluster from one node after its majority is lost for good
+    /// Restart a cluster from one node after its majority is lost permanently
     ///
     /// Run it on that node's own machine while the node is stopped. Writes that the other nodes acknowledged
     /// without it are lost.
@@ -58,7 +58,7 @@ pub enum ClusterCommand {
         /// The node's config.toml
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Confirm it
+        /// Confirm that acknowledged writes may be lost
         #[arg(long)]
         i_accept_losing_acknowledged_writes: bool,
     },
@@ -119,7 +119,7 @@ async fn recover(config: &Path, _accepted: bool, _context: &Context) -> CommandR
 #[cfg(feature = "embedded")]
 async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResult {
     let config = quorate_net::config::Config::load(path)
-        .map_err(|e| Failure::usage(e.to_string(), "name the stopped node's config.toml"))?;
+        .map_err(|e| Failure::usage(e, "name the stopped node's config.toml"))?;
     let (node, cluster) = (config.node, &config.cluster);
     if !accepted {
         let what = format!(

@@ -2,18 +2,16 @@
 //! statements about people's accounts, and sends them to each custodian's registry plane.
 
 use crate::commands::Context;
-use crate::commands::accounts::device::show_card;
+use crate::commands::accounts::device::save_card;
 use crate::commands::entity::{SEND_DESCRIPTOR, failed, open};
 use crate::output::time;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{
-    AccountChange, AccountPayload, AccountStatement, account_id, device_id,
-};
-use quorate_client::accounts::enrolment::{SigningRequest, head_of, statement_key};
-use quorate_client::accounts::{AccountCard, RegistryClient, TrustedCustodians, now_ms};
+use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
+use quorate_client::accounts::enrolment::{SigningRequest, sign_statement, statement_key};
+use quorate_client::accounts::{RegistryClient, TrustedCustodians};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_client::small_file;
 use quorate_core::types::{
     AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, StatementHash,
 };
@@ -46,23 +44,14 @@ pub enum IdentityCommand {
         entity: String,
     },
     /// Show an authority's keys and when they expire
-    Show {
-        /// The authority's own directory, made by `identity init`
-        #[arg(long)]
-        dir: PathBuf,
-    },
+    Show(AuthorityDir),
     /// Renew the client certificate before it expires
-    Renew {
-        /// The authority's own directory, made by `identity init`
-        #[arg(long)]
-        dir: PathBuf,
-    },
+    Renew(AuthorityDir),
     /// Create a new statement key, and name it in the next revision of the descriptor
     Rotate {
-        /// The authority's own directory, made by `identity init`
-        #[arg(long)]
-        dir: PathBuf,
-        /// The old key was stolen: whoever has the new descriptor stops accepting it
+        #[command(flatten)]
+        authority: AuthorityDir,
+        /// The old key was stolen: entities with the new descriptor stop accepting it
         #[arg(long)]
         forget_old: bool,
     },
@@ -78,25 +67,15 @@ pub enum IdentityCommand {
     /// Write an account's card, for a person who has lost all devices
     Card {
         #[command(flatten)]
-        authority: Authority,
-        #[command(flatten)]
-        registry: RegistryArgs,
-        /// The account
-        #[arg(long)]
-        account: AccountId,
+        at: AccountArgs,
         /// Where to write it
         #[arg(long, short, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Revoke a device of an account for good, for a person who lost it
+    /// Revoke a device of an account permanently, for a person who lost it
     Revoke {
         #[command(flatten)]
-        authority: Authority,
-        #[command(flatten)]
-        registry: RegistryArgs,
-        /// The account
-        #[arg(long)]
-        account: AccountId,
+        at: AccountArgs,
         /// The device
         #[arg(long)]
         device: DeviceId,
@@ -104,10 +83,22 @@ pub enum IdentityCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Authority {
+pub struct AuthorityDir {
+    /// The authority's own directory, made by `identity init`
+    #[arg(long)]
+    dir: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct AccountArgs {
     /// The authority's own directory, made by `identity init`
     #[arg(long, value_name = "DIR")]
     authority: PathBuf,
+    #[command(flatten)]
+    registry: RegistryArgs,
+    /// The account
+    #[arg(long)]
+    account: AccountId,
 }
 
 #[derive(Debug, clap::Args)]
@@ -121,9 +112,10 @@ pub struct RegistryArgs {
 pub struct Sign {
     /// The file that `quorate login`, `quorate device` or `quorate recover begin` wrote
     request: PathBuf,
-    #[command(flatten)]
-    authority: Authority,
-    /// The device's id, as the person told you by another way
+    /// The authority's own directory, made by `identity init`
+    #[arg(long, value_name = "DIR")]
+    authority: PathBuf,
+    /// The device's id, as the person told you over another channel
     #[arg(long, value_name = "HEX")]
     device: DeviceId,
     /// Where to write the signed request [default: over the request]
@@ -136,19 +128,13 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
     match command {
         IdentityCommand::Enrol { sign, registry } => enrol(&sign, &registry, context).await,
         IdentityCommand::Attest(args) => attest(&args, context),
-        IdentityCommand::Card { authority: dir, registry, account, out } => {
-            let deployment = authority(&dir.authority)?.descriptor.deployment;
-            let (registry, _) = registry.open(&dir, context)?;
-            let card =
-                AccountCard::of_registry(account, deployment, &registry.account(&account).await?)?;
-            card.save(&out)?;
+        IdentityCommand::Card { at, out } => {
+            authority(&at.authority)?;
+            let (registry, _) = at.registry.open(&at.authority, context)?;
             let next = "The person gives it to `quorate recover begin --card`";
-            show_card(&card, &out, next, context)
+            save_card(&registry.card(at.account).await?, &out, next, context)
         }
-        IdentityCommand::Revoke { authority: dir, registry, account, device } => {
-            let entity = authority(&dir.authority)?;
-            revoke(&entity, registry.open(&dir, context)?, account, device, context).await
-        }
+        IdentityCommand::Revoke { at, device } => revoke(&at, device, context).await,
         IdentityCommand::Init { dir, name, deployment_id, jurisdiction, entity } => {
             let spec = EntitySpec {
                 deployment: deployment_id,
@@ -172,13 +158,13 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
             );
             show(&entity::init(&dir, &spec).map_err(failed)?, &next, context)
         }
-        IdentityCommand::Show { dir } => show(&authority(&dir)?, "", context),
-        IdentityCommand::Renew { dir } => {
+        IdentityCommand::Show(AuthorityDir { dir }) => show(&authority(&dir)?, "", context),
+        IdentityCommand::Renew(AuthorityDir { dir }) => {
             authority(&dir)?.issue_authority().map_err(failed)?;
             let path = dir.join("authority.crt");
             context.done(&path, || format!("Renewed {}", path.display()))
         }
-        IdentityCommand::Rotate { dir, forget_old } => {
+        IdentityCommand::Rotate { authority: AuthorityDir { dir }, forget_old } => {
             let mut entity = authority(&dir)?;
             entity.rotate_statement_key(forget_old).map_err(failed)?;
             let next = "\nEvery custodian and home needs the new descriptor.json (`quorate trust add`, same fingerprint).\n\
@@ -189,48 +175,38 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
 }
 
 impl RegistryArgs {
-    /// The custodians' registry planes, and whose signatures count.
+    /// Connects to the custodians' registry planes, and loads the keys to verify their answers.
     fn open(
         &self,
-        authority: &Authority,
+        authority: &Path,
         context: &Context,
     ) -> Result<(RegistryClient, Option<TrustedCustodians>), Failure> {
-        let deployment = match self.registry.is_empty() {
-            true => Some(context.deployment()?),
-            false => context.deployment().ok(),
-        };
-        let known = context.known(deployment.as_ref())?;
-        if let (true, Some(d)) = (self.registry.is_empty(), &deployment) {
-            let next = "give each as --registry NAME=HOST:PORT,HOST:PORT";
-            let none = || Failure::usage("no custodian's registry plane is known", next);
-            let layout = d.layout()?.ok_or_else(none)?;
-            return Ok((RegistryClient::of_layout(&layout, &authority.authority)?, known));
+        let next = "give each custodian's as --registry NAME=HOST:PORT,HOST:PORT";
+        let trusted = context.trusted(context.deployment().ok().as_ref())?;
+        if self.registry.is_empty() {
+            let layout = context.deployment()?.layout()?;
+            let layout =
+                layout.ok_or_else(|| Failure::usage("no registry plane is known", next))?;
+            return Ok((RegistryClient::of_layout(&layout, authority)?, trusted));
         }
         let mut addresses = BTreeMap::new();
         for text in &self.registry {
-            let parse = || {
-                let (name, list) = text.split_once('=')?;
-                let list = list.split(',').map(|a| format!("https://{a}"));
-                Some((CustodianId::new(name).ok()?, list.collect::<Vec<_>>()))
-            };
-            let (name, list) = parse().ok_or_else(|| {
-                let what = format!("--registry {text}: not NAME=HOST:PORT");
-                Failure::usage(what, "write it as ch=192.0.2.9:7446,192.0.2.10:7446")
-            })?;
-            addresses.insert(name, list);
+            let invalid = || Failure::usage(format!("invalid registry plane: {text}"), next);
+            let (name, list) = text.split_once('=').ok_or_else(invalid)?;
+            let list = list.split(',').map(|address| format!("https://{address}"));
+            addresses.insert(CustodianId::new(name).map_err(|_| invalid())?, list.collect());
         }
-        Ok((RegistryClient::of(&authority.authority, &addresses)?, known))
+        Ok((RegistryClient::of(authority, &addresses)?, trusted))
     }
 }
 
 impl Sign {
-    /// Signs the request if it is about the device that the person named. Returns its name.
+    /// Signs the request if it is about the device that the person named. Returns the change's name.
     fn sign(&self, request: &mut SigningRequest) -> Result<&'static str, Failure> {
-        let authority = open(ClusterRole::Authority, &self.authority.authority)?;
+        let authority = open(ClusterRole::Authority, &self.authority)?;
         if request.deployment != authority.descriptor.deployment {
             let what = format!("the request is for deployment {}", request.deployment);
-            let next = "ask the person for a request for this deployment";
-            return Err(Failure::usage(what, next));
+            return Err(Failure::usage(what, "ask the person for a request for this deployment"));
         }
         let (change, device) = match request.payload()? {
             AccountPayload::Genesis(g) => ("genesis", Some(device_id(&g.device))),
@@ -238,8 +214,7 @@ impl Sign {
         };
         if device.is_some_and(|d| d != self.device) {
             let what = format!("the request is about another device than {}", self.device);
-            let next =
-                "do not sign it; ask the person again, by a way that nobody in between can change";
+            let next = "do not sign it; ask the person again, over a channel that you trust";
             return Err(Failure::new(Exit::Conflict, "device", what, next));
         }
         request.sign(&statement_key(&authority)?);
@@ -254,26 +229,17 @@ impl Sign {
 async fn enrol(args: &Sign, registry: &RegistryArgs, context: &Context) -> CommandResult {
     let mut request = SigningRequest::load(&args.request)?;
     let change = args.sign(&mut request)?;
-    let statement = request.statement();
-    let account = request.account.unwrap_or_else(|| account_id(&statement));
-    let (registry, known) = registry.open(&args.authority, context)?;
-    let acks = registry.tell(request.account.as_ref(), &statement).await;
-    request.acks = acks.acks.clone();
-    request.save(args.out())?;
-    let number = match request.payload()? {
-        AccountPayload::Genesis(_) => 0,
-        AccountPayload::Statement(s) => s.number,
-    };
-    let tip = (number, StatementHash(statement.hash()));
-    let by = confirmed(known, account, tip, &acks, change)?;
+    let account = request.account.unwrap_or_else(|| account_id(&request.statement));
+    let (registry, trusted) = registry.open(&args.authority, context)?;
+    let acks = registry.submit(request.account.as_ref(), &request.statement).await;
+    request.acks.clone_from(&acks.acks);
     let (device, out) = (args.device, args.out());
+    small_file::save(out, &request)?;
+    let by = confirmed(trusted, account, &request.statement, &acks)?;
     let value = json!({"account": account, "device": device, "change": change, "custodians": by, "answer": out});
+    let (by, out) = (by.join(", "), out.display());
     context.done(&value, || {
-        format!(
-            "Signed {change} of account {account}, device {device}\nConfirmed by {}\nSend {} back to the person, for `quorate login --complete`",
-            by.join(", "),
-            out.display()
-        )
+        format!("Signed {change} of account {account}, device {device}\nConfirmed by {by}\nSend {out} back to the person, for `quorate login --complete`")
     })
 }
 
@@ -286,58 +252,44 @@ fn attest(args: &Sign, context: &Context) -> CommandResult {
         return Err(Failure::usage("only a recovery needs two authorities", next));
     }
     let change = args.sign(&mut request)?;
-    request.save(args.out())?;
+    small_file::save(args.out(), &request)?;
     let (device, out) = (args.device, args.out());
     let value = json!({"account": request.account, "device": device, "change": change, "answer": out, "done": false});
     context.done(&value, || {
         format!(
-            "Signed {change}, device {device}. Nobody was told of it yet.\n\
+            "Signed {change}, device {device}. It is not submitted yet.\n\
              Within the hour, send {} to an authority of another legal entity, for `quorate identity enrol`",
             out.display()
         )
     })
 }
 
-/// The custodians that accepted a statement. If nobody's keys are known here, one is enough.
+/// Returns the custodians that accepted a statement. Without their keys, one answer is enough.
 fn confirmed(
-    known: Option<TrustedCustodians>,
+    trusted: Option<TrustedCustodians>,
     account: AccountId,
-    tip: (u64, StatementHash),
+    statement: &Envelope,
     acks: &StatementAcks,
-    change: &str,
 ) -> Result<Vec<String>, Failure> {
-    if known.is_some() || acks.acks.is_empty() {
-        let lets_in = known.is_some() && change != "revoke";
-        let judged = known.unwrap_or_else(TrustedCustodians::none).judge(
-            ChainId::Account(account),
-            tip,
-            acks,
-        );
-        judged.must_be_done(change, lets_in)?;
+    let (number, change) = match statement.read("account statement").map_err(failed)? {
+        AccountPayload::Genesis(_) => (0, "genesis"),
+        AccountPayload::Statement(s) => (s.number, s.change.name()),
+    };
+    if trusted.is_some() || acks.acks.is_empty() {
+        let tip = (number, StatementHash(statement.hash()));
+        let acceptance = trusted.unwrap_or_default().judge(ChainId::Account(account), tip, acks);
+        acceptance.require_done(change, change != "revoke")?;
     }
     Ok(acks.acks.iter().map(|a| a.custodian.clone()).collect())
 }
 
-async fn revoke(
-    authority: &Entity,
-    (registry, known): (RegistryClient, Option<TrustedCustodians>),
-    account: AccountId,
-    device: DeviceId,
-    context: &Context,
-) -> CommandResult {
-    let (number, previous) = head_of(&registry.account(&account).await?)?;
-    let statement = AccountPayload::Statement(AccountStatement {
-        account,
-        number: number + 1,
-        previous,
-        at_ms: now_ms(),
-        change: AccountChange::Revoke { device },
-    });
-    let (key, deployment) = (statement_key(authority)?, authority.descriptor.deployment);
-    let signed = Envelope::sign(SIGN_ACCOUNT, &deployment, &statement, &[&key]);
-    let acks = registry.tell(Some(&account), &signed).await;
-    let tip = (number + 1, StatementHash(signed.hash()));
-    let by = confirmed(known, account, tip, &acks, "revoke")?;
+async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> CommandResult {
+    let key = statement_key(&open(ClusterRole::Authority, &at.authority)?)?;
+    let (registry, trusted) = at.registry.open(&at.authority, context)?;
+    let (account, card) = (at.account, registry.card(at.account).await?);
+    let change = AccountChange::Revoke { device };
+    let signed = sign_statement((card.deployment, account), card.tip(), change, &[&key]);
+    let by = confirmed(trusted, account, &signed, &registry.submit(Some(&account), &signed).await)?;
     let value = json!({"account": account, "device": device, "custodians": by});
     context.done(&value, || format!("Revoked device {device}\nConfirmed by {}", by.join(", ")))
 }
@@ -357,19 +309,12 @@ fn show(authority: &Entity, next: &str, context: &Context) -> CommandResult {
         "statement_keys": d.statement_keys, "certificate_expires_s": expires_s,
     });
     context.done(&value, || {
-        let key = d.statement_keys.last().map_or((0, 0), |k| (k.version, k.not_after_ms));
+        let (version, key_ms) = d.statement_keys.last().map_or((0, 0), |k| (k.version, k.not_after_ms));
+        let (key, certificate, path) = (time(key_ms), time(expires_s * 1000), path.display());
         format!(
-            "authority {} of deployment {}, revision {}\n{}, jurisdiction {}\ndescriptor {}\n  fingerprint {fingerprint}\n\
-             statement key version {} expires at {}; client certificate expires at {}{next}",
-            d.id,
-            d.deployment,
-            d.revision,
-            d.legal_entity,
-            d.jurisdiction,
-            path.display(),
-            key.0,
-            time(key.1),
-            time(expires_s * 1000)
+            "authority {} of deployment {}, revision {}\n{}, jurisdiction {}\ndescriptor {path}\n  fingerprint {fingerprint}\n\
+             statement key version {version} expires at {key}; client certificate expires at {certificate}{next}",
+            d.id, d.deployment, d.revision, d.legal_entity, d.jurisdiction,
         )
     })
 }

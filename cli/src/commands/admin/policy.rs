@@ -104,7 +104,7 @@ fn lint(input: &Input, strict: bool, context: &Context) -> CommandResult {
     }
     if strict && count > 0 {
         let what = format!("{count} warnings, which --strict treats as errors");
-        let next = "follow them, or leave --strict out";
+        let next = "correct the policies, or omit --strict";
         return Err(Failure::new(Exit::Failed, "policy_warnings", what, next));
     }
     Ok(Exit::Ok)
@@ -127,8 +127,7 @@ pub(crate) fn read(input: &Input) -> Result<(PolicyFile, Facts), Failure> {
             remark(
                 "note: no descriptors were given, so all custodians count as independent, and policy ids differ from the deployment's. Give --descriptors DIR",
             );
-            let facts = assumed(&text);
-            (text, facts)
+            (text.clone(), assumed(&text))
         }
     };
     let file = load(&text, &facts).map_err(|e| {
@@ -146,29 +145,26 @@ pub(crate) fn read(input: &Input) -> Result<(PolicyFile, Facts), Failure> {
     Ok((file, facts))
 }
 
-fn custodian_id(name: &str) -> Result<CustodianId, Failure> {
-    CustodianId::new(name).map_err(|e| Failure::usage(e.to_string(), "correct the name"))
+/// Adds a custodian's jurisdiction, legal entity, provider and network. Empty means undeclared.
+fn add(facts: &mut Facts, name: &str, identity: [u8; 32], about: [&str; 4]) -> Result<(), Failure> {
+    let [jurisdiction, entity, provider, network] = about.map(str::to_owned);
+    let [provider, network] = [provider, network].map(|s| Some(s).filter(|s| !s.is_empty()));
+    let id = CustodianId::new(name).map_err(|e| Failure::usage(e, "correct the name"))?;
+    facts
+        .custodians
+        .insert(id, CustodianFacts { jurisdiction, entity, identity, provider, network });
+    Ok(())
 }
 
-fn filled(text: &str) -> Option<String> {
-    Some(text.to_owned()).filter(|s| !s.is_empty())
+fn of_home(jurisdiction: &str, entity: &str) -> Facts {
+    Facts { home_jurisdiction: jurisdiction.into(), home_entity: entity.into(), ..Facts::default() }
 }
 
-fn from_topology(t: &Topology) -> Result<Facts, Failure> {
-    let mut facts = Facts {
-        home_jurisdiction: t.home.jurisdiction.clone(),
-        home_entity: t.home.entity.clone(),
-        ..Facts::default()
-    };
-    for c in &t.custodians {
-        let one = CustodianFacts {
-            jurisdiction: c.jurisdiction.clone(),
-            entity: c.entity.clone(),
-            identity: *blake3::hash(c.name.as_bytes()).as_bytes(),
-            provider: filled(&c.provider),
-            network: filled(&c.network),
-        };
-        facts.custodians.insert(custodian_id(&c.name)?, one);
+fn from_topology(topology: &Topology) -> Result<Facts, Failure> {
+    let mut facts = of_home(&topology.home.jurisdiction, &topology.home.entity);
+    for c in &topology.custodians {
+        let identity = blake3::hash(c.name.as_bytes()).into();
+        add(&mut facts, &c.name, identity, [&c.jurisdiction, &c.entity, &c.provider, &c.network])?;
     }
     Ok(facts)
 }
@@ -179,21 +175,13 @@ fn assumed(text: &str) -> Facts {
     if let Ok(table) = text.parse::<toml::Table>() {
         table.get("policy").into_iter().for_each(|p| members(p, &mut names));
     }
-    let one = |name: &String| {
-        let facts = CustodianFacts {
-            jurisdiction: format!("jurisdiction of {name}"),
-            entity: format!("entity of {name}"),
-            identity: *blake3::hash(name.as_bytes()).as_bytes(),
-            provider: None,
-            network: None,
-        };
-        Some((CustodianId::new(name).ok()?, facts))
-    };
-    Facts {
-        home_jurisdiction: "jurisdiction of the home".into(),
-        home_entity: "entity of the home".into(),
-        custodians: names.iter().filter_map(one).collect(),
+    let mut facts = of_home("jurisdiction of the home", "entity of the home");
+    for name in &names {
+        let about = [&format!("jurisdiction of {name}"), &format!("entity of {name}"), "", ""];
+        // Loading the policy reports an invalid name.
+        let _ = add(&mut facts, name, blake3::hash(name.as_bytes()).into(), about);
     }
+    facts
 }
 
 fn members(value: &toml::Value, names: &mut BTreeSet<String>) {
@@ -212,23 +200,15 @@ fn members(value: &toml::Value, names: &mut BTreeSet<String>) {
 fn from_descriptors(dir: &Path) -> Result<Facts, Failure> {
     let mut facts = Facts::default();
     for path in descriptor_files(dir)? {
-        let d = Descriptor::load(&path).map_err(|e| {
-            let next = "ask its owner for a valid descriptor, or move the file away";
-            Failure::usage(e.to_string(), next)
-        })?;
+        let next = "ask its owner for a valid descriptor, or move the file away";
+        let d = Descriptor::load(&path).map_err(|e| Failure::usage(e, next))?;
         if d.role == ClusterRole::Home {
             facts.home_jurisdiction.clone_from(&d.jurisdiction);
             facts.home_entity.clone_from(&d.legal_entity);
-            continue;
+        } else {
+            let about: [&str; 4] = [&d.jurisdiction, &d.legal_entity, &d.provider, &d.network];
+            add(&mut facts, &d.id, d.identity_hash(), about)?;
         }
-        let one = CustodianFacts {
-            jurisdiction: d.jurisdiction.clone(),
-            entity: d.legal_entity.clone(),
-            identity: d.identity_hash(),
-            provider: filled(&d.provider),
-            network: filled(&d.network),
-        };
-        facts.custodians.insert(custodian_id(&d.id)?, one);
     }
     Ok(facts)
 }
@@ -236,16 +216,10 @@ fn from_descriptors(dir: &Path) -> Result<Facts, Failure> {
 /// `DIR/*.json` and `DIR/*/descriptor.json`.
 fn descriptor_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = std::fs::read_dir(dir).map_err(|e| Failure::file("read", dir, &e))?;
-    let mut out = Vec::new();
-    for entry in entries.flatten().take(DESCRIPTORS_MAX) {
-        let path = entry.path();
-        let inside = path.join("descriptor.json");
-        if inside.is_file() {
-            out.push(inside);
-        } else if path.extension().is_some_and(|e| e == "json") {
-            out.push(path);
-        }
-    }
+    let paths = entries.flatten().take(DESCRIPTORS_MAX).map(|entry| entry.path());
+    let paths = paths.flat_map(|path| [path.join("descriptor.json"), path]);
+    let is_json = |path: &PathBuf| path.is_file() && path.extension().is_some_and(|e| e == "json");
+    let mut out: Vec<_> = paths.filter(is_json).collect();
     out.sort();
     Ok(out)
 }

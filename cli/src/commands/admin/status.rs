@@ -75,10 +75,7 @@ fn text(s: &Status, now: u64) -> String {
         let sets = p.would_suffice.iter();
         lines.extend(sets.map(|set| format!("  enough to read again: {}", set.join(" + "))));
     }
-    let unlocked = match l.memory_locked {
-        true => "",
-        false => "; MEMORY NOT LOCKED, raise RLIMIT_MEMLOCK",
-    };
+    let unlocked = if l.memory_locked { "" } else { "; MEMORY NOT LOCKED, raise RLIMIT_MEMLOCK" };
     let (epochs, outbox, live, max) = (s.thin_epochs, s.outbox, l.live, l.max);
     let (oldest, age) = (span(l.oldest_ms), span(l.age_ms_max));
     lines.push(format!(
@@ -123,21 +120,12 @@ fn clusters(all: &[ClusterStatus], now: u64) -> String {
             expiry(&c.nodes, now),
         ]
     });
-    let head = [
-        "cluster",
-        "where",
-        "entity",
-        "state",
-        "nodes up",
-        "leads",
-        "lag",
-        "latency",
-        "certificate",
-    ];
+    let head =
+        ["cluster", "where", "entity", "state", "up", "leads", "lag", "latency", "certificate"];
     table(head, rows)
 }
 
-/// `1: 0-3, 2: 4 5`: which node leads which groups.
+/// Lists which node leads which raft groups, as in `1: 0 1, 2: 2`.
 fn leaders(nodes: &[NodeStatus]) -> String {
     let leads = nodes.iter().filter(|n| !n.leads.is_empty());
     let one = |n: &NodeStatus| {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum TrustCommand {
-    /// Trust an entity after you compared its fingerprint with its owner by another way
+    /// Trust an entity after you compared its fingerprint with its owner over another channel
     Add {
         /// This entity's own directory, made by `custodian init`, `home init` or `identity init`
         dir: PathBuf,
@@ -34,15 +34,12 @@ pub fn run(command: &TrustCommand, context: &Context) -> CommandResult {
             let is = other.fingerprint();
             if normalise(&is) != normalise(fingerprint) {
                 let what = format!("the descriptor's fingerprint is {is}, not {fingerprint}");
-                let next = "do not trust it; ask its owner again, by a way that nobody in between can change";
+                let next = "do not trust it; ask its owner again, over a channel that you trust";
                 return Err(Failure::new(Exit::Conflict, "fingerprint", what, next));
             }
             let own = Entity::open(dir).and_then(|own| own.trust(&other).map(|()| own));
-            let own = own.map_err(|e| {
-                let next =
-                    "correct it and run the command again; this entity does not trust it yet";
-                Failure::new(Exit::Failed, "trust", e.to_string(), next)
-            })?;
+            let next = "correct it and run the command again; the entity is not trusted yet";
+            let own = own.map_err(|e| Failure::new(Exit::Failed, "trust", e, next))?;
             let (own, other) = (&own.descriptor.id, &other.id);
             context.done(&json!({"trusts": other, "fingerprint": is}), || {
                 format!("{own} now trusts {other} ({is}); running nodes load it within seconds")
@@ -52,9 +49,8 @@ pub fn run(command: &TrustCommand, context: &Context) -> CommandResult {
 }
 
 fn load(path: &Path) -> Result<Descriptor, Failure> {
-    Descriptor::load(path).map_err(|e| {
-        Failure::new(Exit::Usage, "descriptor", e.to_string(), "ask its owner for a fresh copy")
-    })
+    let next = "ask its owner for a fresh copy";
+    Descriptor::load(path).map_err(|e| Failure::new(Exit::Usage, "descriptor", e, next))
 }
 
 fn normalise(text: &str) -> String {
@@ -63,8 +59,8 @@ fn normalise(text: &str) -> String {
 
 fn show(d: &Descriptor, context: &Context) -> CommandResult {
     let (id, role, deployment, revision) = (&d.id, &d.role, &d.deployment, d.revision);
-    let (provider, network) = (&d.provider, &d.network);
-    let (entity, jurisdiction, fingerprint) = (&d.legal_entity, &d.jurisdiction, d.fingerprint());
+    let (provider, network, jurisdiction) = (&d.provider, &d.network, &d.jurisdiction);
+    let (entity, fingerprint) = (&d.legal_entity, d.fingerprint());
     let value = json!({
         "id": id, "role": role, "deployment": deployment, "revision": revision,
         "jurisdiction": jurisdiction, "legal_entity": entity, "provider": provider,

@@ -5,7 +5,6 @@ use super::known_policies;
 use crate::audit::{Dir, text};
 use crate::commands::{Context, new_chat};
 use crate::progress::Progress;
-use crate::telegram::import::Observer;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;

@@ -6,7 +6,6 @@ use crate::audit::{AuditorKey, Case, Dir, possession, text};
 use crate::commands::{Context, new_chat};
 use crate::output::time;
 use crate::progress::Progress;
-use crate::telegram::import::Observer;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::Policy;

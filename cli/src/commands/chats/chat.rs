@@ -1,10 +1,12 @@
 //! `quorate chat create|list|show`. Members are in [`super::members`].
 
+use super::content;
 use super::members::{self, MembersCommand};
-use crate::commands::{Context, content, idempotency_key};
+use crate::commands::Context;
 use crate::output::{more, table, time};
 use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::idempotency_key;
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::Value;
@@ -55,7 +57,7 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         ChatCommand::Create { title, profile, key, public } => {
             let mut profile = profile.map_or_else(|| Ok(Content::new()), |p| content(&p))?;
             profile.extend(title.map(|title| ("name".to_owned(), title.into())));
-            let key = idempotency_key(key);
+            let key = key.unwrap_or_else(idempotency_key);
             let new = NewChat { idempotency_key: key.clone(), profile, public, keep: true };
             let chat = context.client()?.create_chat(&new).await;
             let chat = chat.map_err(|e| with_key(e.into(), &key))?;
@@ -102,14 +104,8 @@ async fn list(
             let state = if c.thin { "under-replicated" } else { "" };
             let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
             let (messages, epochs) = (c.messages.to_string(), c.epochs.to_string());
-            [
-                c.id.clone(),
-                time(c.created_ms),
-                messages,
-                epochs,
-                state.into(),
-                title.unwrap_or("").into(),
-            ]
+            let title = title.unwrap_or_default().to_owned();
+            [c.id.clone(), time(c.created_ms), messages, epochs, state.into(), title]
         });
         let head = ["chat", "created", "messages", "epochs", "", "title"];
         table(head, rows) + &more(all.next.as_deref())

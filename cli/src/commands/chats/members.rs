@@ -11,22 +11,22 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::location::{self, keystores};
-use quorate_client::accounts::{Acceptance, Keystore, TrustedCustodians, now_ms};
+use quorate_client::accounts::{Acceptance, Keystore, Tip, TrustedCustodians, now_ms};
 use quorate_client::client::{Client, ClientError};
-use quorate_client::deployment::{Deployment, read_limited};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::small_file::{self, read_limited};
+use quorate_client::{Deployment, private_file};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, Secret, StatementHash};
-use quorate_net::pki::files::{self, Access};
-use quorate_protocol::api::Members;
-use quorate_protocol::api::registry::Statement;
+use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, StatementHash};
+use quorate_net::pki::files;
+use quorate_protocol::api::{GetChatHead, HeadQuery, Members, PostStatement, SubmitChatStatement};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 const MEMBERS_PER_PAGE: usize = 200;
-/// How often a change is signed again because somebody else's came first.
+/// How often a change is signed again after a concurrent change won.
 const RACES_MAX: usize = 3;
 /// First part of an invite's link.
 const LINK: &str = "quorate-join";
@@ -64,7 +64,7 @@ pub enum MembersCommand {
         /// The chat
         chat: ChatId,
     },
-    /// Create a link that lets whoever has it join
+    /// Create an invitation link; anyone who has it can join
     Invite {
         /// The chat
         chat: ChatId,
@@ -107,33 +107,28 @@ pub enum RoleArg {
 pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let keystore = context.keystore(&deployment)?;
-    let session = Session {
+    let session = MemberEditor {
         known: deployment.known(context.global.trust.as_deref())?,
         pending: keystore.dir.join("pending"),
         client: deployment.client(Some(deployment.signer(&keystore)?))?,
         context,
     };
     let account = |member: &Member| account(&member.account, &deployment);
-    match command {
+    let (chat, change, text) = match command {
         MembersCommand::Members { chat } => {
-            let all = everyone(&session.client, &chat).await?;
-            context.done(&all, || {
-                let row = |m: &quorate_protocol::api::Member| {
-                    [m.account.clone(), m.role.clone(), m.from_epoch.to_string()]
-                };
-                table(["account", "role", "reads from epoch"], all.members.iter().map(row))
-            })
+            let all = all_members(&session.client, &chat).await?;
+            let members = all.members.iter().cloned();
+            let rows = members.map(|m| [m.account, m.role, m.from_epoch.to_string()]);
+            return context.done(&all, || table(["account", "role", "reads from epoch"], rows));
         }
         MembersCommand::Add { member, admin, from_epoch } => {
             let role = if admin { Role::Admin } else { Role::Member };
             let change = ChatChange::Add { account: account(&member)?, role, from_epoch };
-            let text = format!("Added {} to the chat", member.account);
-            session.change(member.chat, change, true, &text).await
+            (member.chat, change, format!("Added {} to the chat", member.account))
         }
         MembersCommand::Remove(member) => {
             let change = ChatChange::Remove { account: account(&member)? };
-            let text = format!("Removed {} from the chat", member.account);
-            session.change(member.chat, change, false, &text).await
+            (member.chat, change, format!("Removed {} from the chat", member.account))
         }
         MembersCommand::Role { member, role } => {
             let (role, name) = match role {
@@ -141,21 +136,19 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
                 RoleArg::Admin => (Role::Admin, "an admin"),
             };
             let change = ChatChange::SetRole { account: account(&member)?, role };
-            let text = format!("Made {} {name} of the chat", member.account);
-            session.change(member.chat, change, false, &text).await
+            (member.chat, change, format!("Made {} {name} of the chat", member.account))
         }
-        MembersCommand::Leave { chat } => {
-            session.change(chat, ChatChange::Leave, false, "Left the chat").await
-        }
+        MembersCommand::Leave { chat } => (chat, ChatChange::Leave, "Left the chat".into()),
         MembersCommand::Invite { chat, revoke: Some(key), .. } => {
-            let change = ChatChange::RevokeInvite { key };
-            session.change(chat, change, false, "Revoked the invite").await
+            (chat, ChatChange::RevokeInvite { key }, "Revoked the invite".into())
         }
         MembersCommand::Invite { chat, uses, days, from_epoch, revoke: None } => {
-            session.invite(chat, uses, days, from_epoch).await
+            let expires_ms = now_ms() + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
+            return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
         }
-        MembersCommand::Join { link } => session.join(&link).await,
-    }
+        MembersCommand::Join { link } => return session.join(&link).await,
+    };
+    session.change(chat, &change, None, &text, json!({})).await
 }
 
 /// An account's id, or the account of a person on a local deployment.
@@ -165,8 +158,7 @@ fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
     }
     let next = "give the 64 hex characters that `quorate login` showed them";
     let Some(all) = keystores(deployment) else {
-        let text: String = text.chars().take(80).collect();
-        return Err(Failure::usage(format!("\"{text}\" is not an account id"), next));
+        return Err(Failure::usage(format!("\"{text:.80}\" is not an account id"), next));
     };
     location::check_name(text)?;
     if !Keystore::exists(&all.join(text)) {
@@ -176,7 +168,7 @@ fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
     Ok(Keystore::load(&all.join(text))?.account)
 }
 
-async fn everyone(client: &Client, chat: &ChatId) -> Result<Members, Failure> {
+async fn all_members(client: &Client, chat: &ChatId) -> Result<Members, Failure> {
     let chat = chat.to_string();
     let mut all = client.members(&chat, None, MEMBERS_PER_PAGE).await?;
     while let Some(next) = all.next.take() {
@@ -187,45 +179,7 @@ async fn everyone(client: &Client, chat: &ChatId) -> Result<Members, Failure> {
     Ok(all)
 }
 
-/// Number and hash of the chat's newest statement, as the home says. If it lies, no custodian
-/// accepts the next statement.
-async fn tip(
-    client: &Client,
-    chat: &ChatId,
-    joins: Option<&Joins<'_>>,
-) -> Result<(u64, StatementHash), Failure> {
-    let (number, hash) = match joins {
-        None => {
-            let page = client.members(&chat.to_string(), None, 1).await?;
-            (page.number, page.hash)
-        }
-        // Only members can list members.
-        Some(joins) => {
-            let key = joins.invite.map(|key| PublicKey(key.public()));
-            let head = client.chat_head(chat, key.as_ref()).await?;
-            (head.number, head.hash)
-        }
-    };
-    let hash = hash.parse().map_err(|e| {
-        let what = format!("the home's answer about the chat cannot be read: {e}");
-        let next = "check that client and home have the same version";
-        Failure::new(Exit::Failed, "bad_answer", what, next)
-    })?;
-    Ok((number, hash))
-}
-
-/// Who signs is about to join, perhaps with an invite's key.
-struct Joins<'a> {
-    invite: Option<&'a SigningKey>,
-}
-
-struct Posted {
-    tip: (u64, StatementHash),
-    judged: Option<Acceptance>,
-    refused: Vec<(String, String, String)>,
-}
-
-struct Session<'a> {
+struct MemberEditor<'a> {
     client: Client,
     known: Option<TrustedCustodians>,
     /// Directory of statements that were posted and are not confirmed yet.
@@ -233,155 +187,114 @@ struct Session<'a> {
     context: &'a Context,
 }
 
-impl Session<'_> {
-    /// Posts `statement` and counts the custodians' answers. Until it is done it is kept, and the
-    /// same command posts it again.
-    async fn send(&self, chat: ChatId, statement: &Envelope) -> Result<Posted, ClientError> {
-        let acks = self.client.chat_statement(&chat, statement).await?;
-        let number = match statement.read("statement about a chat") {
-            Ok(ChatPayload::Statement(s)) => s.number,
-            _ => 0,
+impl MemberEditor<'_> {
+    /// Asks the home for the chat's tip. If the answer is false, no custodian accepts the next statement.
+    async fn tip(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, Failure> {
+        // Only members can list members.
+        let (number, hash) = if let ChatChange::Join { invite, .. } = *change {
+            let tip = self.client.call(&GetChatHead { chat, query: HeadQuery { invite } }).await?;
+            (tip.number, tip.hash)
+        } else {
+            let page = self.client.members(&chat.to_string(), None, 1).await?;
+            (page.number, page.hash)
         };
-        let tip = (number, StatementHash(statement.hash()));
-        let judged = self.known.as_ref().map(|k| k.judge(ChainId::Chat(chat), tip, &acks));
-        Ok(Posted { tip, judged, refused: acks.refused })
+        Ok((number, hash.parse().map_err(Failure::bad_answer)?))
     }
 
-    fn kept(&self, chat: &ChatId) -> PathBuf {
-        self.pending.join(format!("{chat}.json"))
-    }
-
-    /// The pending change to `chat`, if it is this one.
-    fn undone(&self, chat: &ChatId, change: &ChatChange) -> Option<Envelope> {
-        let bytes = read_limited(&self.kept(chat)).ok()?;
-        let statement = Envelope::from(&serde_json::from_slice::<Statement>(&bytes).ok()?);
-        match statement.read("statement about a chat") {
-            Ok(ChatPayload::Statement(s)) if s.chat == *chat && s.change == *change => {
-                Some(statement)
-            }
-            _ => None,
-        }
-    }
-
-    fn keep(&self, chat: &ChatId, statement: &Envelope) -> Result<(), Failure> {
-        let path = self.kept(chat);
-        let failed = |e: &dyn std::fmt::Display| {
-            let e = std::io::Error::other(e.to_string());
-            Failure::file("keep the statement in", &path, &e)
-        };
-        let text = serde_json::to_vec(&Statement::from(statement)).map_err(|e| failed(&e))?;
-        files::make_dir(&self.pending)
-            .and_then(|()| files::replace(&path, &text, Access::Public))
-            .map_err(|e| failed(&e))
-    }
-
-    fn forget(&self, chat: &ChatId) {
-        // A file that stays is compared with the next change, and posted again at worst.
-        let _ = std::fs::remove_file(self.kept(chat));
-    }
-
-    /// Signs `change` as the chat's next statement and posts it; again if somebody else's came first.
-    async fn post(
+    /// Signs `change` as the chat's next statement and submits it. Returns the statement's number.
+    ///
+    /// The statement stays in `file` until it is confirmed, so repeating the command submits the same one.
+    async fn submit(
         &self,
         chat: ChatId,
         change: &ChatChange,
-        joins: Option<Joins<'_>>,
-    ) -> Result<Posted, Failure> {
-        if let Some(statement) = self.undone(&chat, change) {
-            // If it is refused now (too old, overtaken), a fresh one may be accepted.
-            if let Ok(posted) = self.send(chat, &statement).await
-                && posted.judged.as_ref().is_some_and(|j| !j.believed.is_empty())
-            {
-                return Ok(posted);
-            }
-            self.forget(&chat);
+        invite: Option<&SigningKey>,
+        file: &Path,
+    ) -> Result<(u64, Acceptance), Failure> {
+        let send = async |number, statement: &Envelope| {
+            let body = PostStatement { statement: statement.into() };
+            let acks = self.client.call(&SubmitChatStatement { chat, body }).await?;
+            let tip = (number, StatementHash(statement.hash()));
+            let acceptance = self.known.as_ref().map(|k| k.judge(ChainId::Chat(chat), tip, &acks));
+            Ok::<_, ClientError>(acceptance.ok_or(acks.refused))
+        };
+        // If the pending statement is refused now (too old, overtaken), a new one may be accepted.
+        if let Ok(bytes) = read_limited(file)
+            && let Ok(pending) = serde_json::from_slice::<Envelope>(&bytes)
+            && let Ok(ChatPayload::Statement(s)) = pending.read("statement about a chat")
+            && (s.chat, &s.change) == (chat, change)
+            && let Ok(Ok(acceptance)) = send(s.number, &pending).await
+            && !acceptance.confirmed.is_empty()
+        {
+            return Ok((s.number, acceptance));
         }
-        let person = self.client.signer().cloned().ok_or(ClientError::NoKeystore)?;
-        let invite = joins.as_ref().and_then(|j| j.invite);
+        let signer = self.client.signer().ok_or(ClientError::NoKeystore)?;
+        files::make_dir(&self.pending)?;
         let mut races = 0;
         loop {
-            let at = tip(&self.client, &chat, joins.as_ref()).await?;
-            let statement = person.chat_statement(chat, at, change.clone(), invite);
-            self.keep(&chat, &statement)?;
-            match self.send(chat, &statement).await {
+            let tip = self.tip(chat, change).await?;
+            let statement = signer.chat_statement(chat, tip, change.clone(), invite);
+            small_file::save(file, &statement)?;
+            match send(tip.0 + 1, &statement).await {
+                Ok(Ok(acceptance)) => return Ok((tip.0 + 1, acceptance)),
+                Ok(Err(refused)) => {
+                    let mut failure = unverified(&format!("the sent {}", change.name()));
+                    for (custodian, code, reason) in refused {
+                        failure.what += &format!("\n  {custodian} refused ({code}): {reason}");
+                    }
+                    return Err(failure);
+                }
                 Err(ClientError::Problem(p)) if raced(&p.code) && races < RACES_MAX => races += 1,
                 Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
                 Err(e) => {
-                    self.forget(&chat);
+                    let _ = std::fs::remove_file(file);
                     return Err(e.into());
                 }
-                Ok(posted) => return Ok(posted),
             }
         }
     }
 
+    /// Submits a change. Once it is confirmed, prints `text`, or `value` with the common fields added.
     async fn change(
         &self,
         chat: ChatId,
-        change: ChatChange,
-        lets_in: bool,
-        text: &str,
-    ) -> CommandResult {
-        let posted = self.post(chat, &change, None).await?;
-        self.show(&chat, &posted, (change.name(), lets_in), text, json!({}))
-    }
-
-    fn show(
-        &self,
-        chat: &ChatId,
-        posted: &Posted,
-        (name, lets_in): (&str, bool),
+        change: &ChatChange,
+        invite: Option<&SigningKey>,
         text: &str,
         mut value: Value,
     ) -> CommandResult {
-        let Some(judged) = &posted.judged else {
-            let mut what = format!("sent {name}, but cannot verify the custodians' signatures");
-            for (custodian, code, reason) in &posted.refused {
-                what += &format!("\n  {custodian} refused ({code}): {reason}");
-            }
-            return Err(unverified(what));
-        };
-        judged.must_be_done(name, lets_in)?;
-        self.forget(chat);
-        let by = &judged.believed;
-        for (key, field) in [
-            ("chat", json!(chat)),
-            ("change", json!(name)),
-            ("number", json!(posted.tip.0)),
-            ("done", json!(true)),
-            ("custodians", json!(by)),
-        ] {
-            value[key] = field;
-        }
+        use ChatChange::{Add, Invite, Join};
+        let file = self.pending.join(format!("{chat}.json"));
+        let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
+        let gives_access = matches!(change, Add { .. } | Invite { .. } | Join { .. });
+        acceptance.require_done(change.name(), gives_access)?;
+        // At worst, a file that stays is submitted again.
+        let _ = std::fs::remove_file(file);
+        let by = &acceptance.confirmed;
+        value["chat"] = json!(chat);
+        value["change"] = json!(change.name());
+        value["number"] = json!(number);
+        value["done"] = json!(true);
+        value["custodians"] = json!(by);
         self.context.show(&value, || format!("{text}\nConfirmed by {}", by.join(", ")))?;
-        if !judged.unreachable.is_empty() {
-            let names = judged.unreachable.join(", ");
+        if !acceptance.unreachable.is_empty() {
+            let names = acceptance.unreachable.join(", ");
             remark(format!("Could not reach {names}; they get the change from the others."));
         }
         Ok(Exit::Ok)
     }
 
-    async fn invite(
-        &self,
-        chat: ChatId,
-        uses: u32,
-        days: u64,
-        from_epoch: EpochNo,
-    ) -> CommandResult {
-        let key = SigningKey::generate(&mut rand::rng());
-        let public = PublicKey(key.public());
-        let life_ms = (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
-        let invite = Invite { from_epoch, expires_ms: now_ms() + life_ms, uses };
-        let change = ChatChange::Invite { key: public, invite };
-        let posted = self.post(chat, &change, None).await?;
-        // The link is the secret itself: it is shown once, on purpose, and kept nowhere.
-        let seed = Zeroizing::new(hex::encode(key.seed().expose()));
-        let link = format!("{LINK}:{chat}:{from_epoch}:{}", *seed);
+    async fn invite(&self, chat: ChatId, invite: Invite) -> CommandResult {
+        let secret = SigningKey::generate(&mut rand::rng());
+        let key = PublicKey(secret.public());
+        // The link contains the secret key. It is shown once, on purpose, and stored nowhere.
+        let seed = Zeroizing::new(hex::encode(secret.seed().expose()));
+        let link = format!("{LINK}:{chat}:{}:{}", invite.from_epoch, *seed);
         let text = format!(
-            "Created an invite. Whoever has this link may join:\n{link}\nRevoke it with --revoke {public}"
+            "Created an invite. Anyone with this link can join:\n{link}\nRevoke it with --revoke {key}"
         );
-        let value = json!({"link": link, "key": public});
-        self.show(&chat, &posted, (change.name(), true), &text, value)
+        let value = json!({"link": link, "key": key});
+        self.change(chat, &ChatChange::Invite { key, invite }, None, &text, value).await
     }
 
     async fn join(&self, given: &str) -> CommandResult {
@@ -391,24 +304,17 @@ impl Session<'_> {
             let read = std::io::stdin().take(1_024).read_to_string(&mut text);
             read.map_err(|e| Failure::file("read", Path::new("standard input"), &e))?;
         }
-        let link = parse_link(&text);
-        if link.is_none() && text.starts_with(LINK) {
-            let next = "copy all of it, as `quorate chat invite` showed it";
-            return Err(Failure::usage("the link is incomplete", next));
-        }
-        let chat = match &link {
-            Some(link) => link.chat,
-            None => text.trim().parse::<ChatId>().map_err(|e| {
-                Failure::usage(format!("{e}"), "give an invite's link, or the id of a public chat")
-            })?,
+        let (chat, key, from_epoch) = match (parse_link(&text), text.trim().parse()) {
+            (Some(link), _) => (link.chat, Some(link.key), link.from_epoch),
+            (None, Ok(public_chat)) => (public_chat, None, 0),
+            (None, Err(_)) => {
+                let next = "give the whole link from `quorate chat invite`, or a public chat's id";
+                return Err(Failure::usage("the link or chat id is incomplete", next));
+            }
         };
-        let change = ChatChange::Join {
-            invite: link.as_ref().map(|l| PublicKey(l.key.public())),
-            from_epoch: link.as_ref().map_or(0, |l| l.from_epoch),
-        };
-        let joins = Joins { invite: link.as_ref().map(|l| &l.key) };
-        let posted = self.post(chat, &change, Some(joins)).await?;
-        self.show(&chat, &posted, (change.name(), true), "Joined the chat", json!({}))
+        let invite = key.as_ref().map(|key| PublicKey(key.public()));
+        let change = ChatChange::Join { invite, from_epoch };
+        self.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
     }
 }
 
@@ -423,23 +329,16 @@ struct Link {
 }
 
 fn parse_link(text: &str) -> Option<Link> {
-    let mut parts = text.trim().split(':');
-    if parts.next() != Some(LINK) {
-        return None;
-    }
-    let chat = parts.next()?.parse().ok()?;
-    let from_epoch = parts.next()?.parse().ok()?;
-    let mut seed = [0u8; 32];
-    let read = hex::decode_to_slice(parts.next()?, &mut seed);
-    let key = SigningKey::from_seed(&Secret::take(&mut seed));
-    seed.zeroize();
-    read.ok()?;
-    parts.next().is_none().then_some(Link { chat, key, from_epoch })
+    let parts: Vec<_> = text.trim().split(':').collect();
+    let [LINK, chat, from_epoch, seed] = parts[..] else { return None };
+    let key = SigningKey::from_seed(&private_file::parse_seed(seed).ok()?);
+    Some(Link { chat: chat.parse().ok()?, key, from_epoch: from_epoch.parse().ok()? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_core::types::Secret;
 
     #[test]
     fn a_link_is_whole_or_none() {

@@ -2,16 +2,19 @@
 
 use super::chat::with_key;
 use super::watch::watch;
+use super::{content, line};
+use crate::commands::Context;
 use crate::commands::transfer::object;
-use crate::commands::{Context, content, idempotency_key};
 use crate::output::time;
 use crate::telegram::files;
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, Whose};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::idempotency_key;
 use quorate_client::objects::Source;
 use quorate_core::types::ChatId;
-use quorate_core::types::content::ContentView;
-use quorate_protocol::api::{Content, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written};
+use quorate_protocol::api::{
+    Content, MESSAGES_PER_CALL_MAX, NewMessage, PostDeletion, SubmitDeletion, Written,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -147,15 +150,12 @@ async fn send(
         let source = Source::of(file, &context.deployment()?.secret()?)?;
         message.extend(files::describe(&object::put(chat, &source, false, context).await?));
     }
-    let key = idempotency_key(body.key);
+    let key = body.key.unwrap_or_else(idempotency_key);
     let new = NewMessage { idempotency_key: key.clone(), content: message };
     let written = context.client()?.append(chat, vec![new]).await;
     let written = written.map_err(|e| with_key(e.into(), &key))?;
-    let written = written.messages.first().ok_or_else(|| {
-        let what = "the home's answer names no message";
-        Failure::new(Exit::Failed, "bad_answer", what, "look with `quorate message history`")
-    })?;
-    show(written, context)
+    let missing = || Failure::bad_answer("the home's answer names no message");
+    show("Sent", written.messages.first().ok_or_else(missing)?, context)
 }
 
 async fn edit(
@@ -175,9 +175,9 @@ async fn edit(
         }
     };
     body.add_text_to(&mut message);
-    let key = idempotency_key(body.key);
+    let key = body.key.unwrap_or_else(idempotency_key);
     let written = client.edit(chat, id, at, key.clone(), message).await;
-    show(&written.map_err(|e| with_key(e.into(), &key))?, context)
+    show("Edited", &written.map_err(|e| with_key(e.into(), &key))?, context)
 }
 
 async fn sign_deletion(
@@ -195,8 +195,8 @@ async fn sign_deletion(
         return Err(Failure::usage(what, next));
     }
     let deployment = context.deployment()?;
-    let person = deployment.signer(&context.keystore(&deployment)?)?;
-    let client = deployment.client(Some(person.clone()))?;
+    let signer = deployment.signer(&context.keystore(&deployment)?)?;
+    let client = deployment.client(Some(signer.clone()))?;
     let mut epochs = BTreeSet::new();
     let mut next = first;
     // Page by page: only a message names its key epoch.
@@ -209,24 +209,25 @@ async fn sign_deletion(
         next = ids.range(seen.saturating_add(1)..).next().copied();
     }
     let whose = if anyone { Whose::Anyone } else { Whose::Own };
-    let statement = person.deletion(chat, whose, &ids, &epochs).map_err(|e| {
+    let statement = signer.deletion(chat, whose, &ids, &epochs).map_err(|e| {
         let found = epochs.len();
         Failure::usage(
             format!("{e}: the messages are in {found} key epochs, 1 to {DELETION_EPOCHS_MAX} are allowed"),
             "check the ids with `quorate message history`, or name fewer messages",
         )
     })?;
-    let told = client.delete(&chat, &statement, check).await?;
-    context.done(&told, || {
-        let (id, messages, epochs) = (&told.id, told.messages, told.epochs.len());
-        let until = time(told.mandate_ends_ms);
+    let body = PostDeletion { statement: (&statement).into(), check };
+    let recorded = client.call(&SubmitDeletion { chat, body }).await?;
+    context.done(&recorded, || {
+        let (id, messages, epochs) = (&recorded.id, recorded.messages, recorded.epochs.len());
+        let until = time(recorded.mandate_ends_ms);
         let mut text = format!(
             "Recorded deletion {id}: {messages} messages in {epochs} key epochs\n\
              now:   nothing is erased; members can read these messages as before\n\
              later: until {until} the home may fetch the keys of these epochs, to store the other messages again without these.\n\
              This release does not do that yet."
         );
-        for one in told.checked.iter().flatten() {
+        for one in recorded.checked.iter().flatten() {
             let (epoch, n, by) = (one.epoch, one.messages, one.custodians.join(", "));
             text += &format!("\nchecked: epoch {epoch}: {n} of them open with shares of {by}");
         }
@@ -234,11 +235,11 @@ async fn sign_deletion(
     })
 }
 
-fn show(written: &Written, context: &Context) -> CommandResult {
+fn show(verb: &str, written: &Written, context: &Context) -> CommandResult {
     context.done(written, || {
         let repeated = if written.repeated { " (it was there already)" } else { "" };
         let at = time(written.at_ms);
-        format!("message {} revision {} at {at}{repeated}", written.id, written.revision)
+        format!("{verb} message {} revision {} at {at}{repeated}", written.id, written.revision)
     })
 }
 
@@ -261,16 +262,4 @@ async fn history(chat: &str, from: Option<u64>, limit: usize, context: &Context)
         }
     }
     Ok(Exit::Ok)
-}
-
-/// A message on one line. Without a sender's name, the beginning of the device's id stands for it.
-pub(crate) fn line(message: &Message) -> String {
-    let view = ContentView::new(&message.content);
-    let edited = match message.revision {
-        0 => String::new(),
-        revision => format!(" (edited, revision {revision})"),
-    };
-    let device = || format!("device {}", message.device.chars().take(12).collect::<String>());
-    let from = view.sender().map_or_else(device, str::to_owned);
-    format!("{:>6}  {}  {from}: {}{edited}", message.id, time(message.sent_ms), view.summary())
 }

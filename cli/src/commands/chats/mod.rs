@@ -4,3 +4,40 @@ pub(crate) mod chat;
 pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod watch;
+use crate::output::time;
+use quorate_client::exit::Failure;
+use quorate_core::types::content::ContentView;
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
+use std::io::Read;
+
+/// Parses content from the command line: JSON itself, `@FILE`, or `-` for standard input.
+fn content(given: &str) -> Result<Content, Failure> {
+    let mut text = Vec::new();
+    let mut read =
+        |from: &mut dyn Read| from.take(CONTENT_BYTES_MAX as u64 + 1).read_to_end(&mut text);
+    let (name, length) = match given.strip_prefix('@') {
+        Some(path) => (path, std::fs::File::open(path).and_then(|mut file| read(&mut file))),
+        None if given == "-" => ("standard input", read(&mut std::io::stdin())),
+        None => ("the content", read(&mut given.as_bytes())),
+    };
+    if length.map_err(|e| Failure::file("read", name.as_ref(), &e))? > CONTENT_BYTES_MAX {
+        let what = format!("{name} is over the limit of 1 MiB for one message");
+        return Err(Failure::usage(what, "split it over several messages"));
+    }
+    serde_json::from_slice(&text).map_err(|e| {
+        let next = "give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input";
+        Failure::usage(format!("the content is not a JSON object: {e}"), next)
+    })
+}
+
+/// Formats a message on one line. Shows the start of the device's id if the sender has no name.
+fn line(message: &Message) -> String {
+    let view = ContentView::new(&message.content);
+    let edited = match message.revision {
+        0 => String::new(),
+        revision => format!(" (edited, revision {revision})"),
+    };
+    let from =
+        view.sender().map_or_else(|| format!("device {:.12}", message.device), str::to_owned);
+    format!("{:>6}  {}  {from}: {}{edited}", message.id, time(message.sent_ms), view.summary())
+}

@@ -1,6 +1,6 @@
 //! `quorate message watch`: prints messages as they arrive.
 
-use super::message::line;
+use super::line;
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_client::client::{Client, ClientError};
@@ -18,9 +18,9 @@ pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
     let (client, id) = (context.client()?, chat.to_string());
     let shown = client.chat(&id, false).await?.messages;
     let mut events = client.watch(vec![chat]);
-    let mut reader = Reader { client, chat: id, shown, behind: false, context };
+    let mut reader = Watcher { client, chat: id, shown, behind: false, context };
     loop {
-        // Opening the stream is not given up for a message that cannot be read.
+        // The timeout for retrying a read must not cancel an attempt to open the stream.
         let event = match reader.behind && events.is_open() {
             false => events.next().await?,
             true => match tokio::time::timeout(RETRY_AFTER, events.next()).await {
@@ -50,7 +50,7 @@ pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
     }
 }
 
-struct Reader<'a> {
+struct Watcher<'a> {
     client: Client,
     chat: String,
     /// The last message that was printed, or existed before.
@@ -60,7 +60,7 @@ struct Reader<'a> {
     context: &'a Context,
 }
 
-impl Reader<'_> {
+impl Watcher<'_> {
     /// Prints new messages. It retries later if they cannot be read now.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         loop {

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum DisclosureCommand {
-    /// Register a disclosure for good; custodians record its hash
+    /// Register a disclosure permanently; custodians record its hash
     Enter {
         /// The law and file number
         #[arg(long)]

@@ -21,7 +21,7 @@ pub enum ServiceCommand {
     Issue(Issue),
     /// List all credentials, revoked and expired ones included
     List,
-    /// Revoke a service credential for good
+    /// Revoke a service credential permanently
     Revoke {
         /// Its id
         service: ServiceId,
@@ -70,19 +70,18 @@ pub async fn run(command: ServiceCommand, context: &Context) -> CommandResult {
 async fn issue(args: Issue, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let file = &deployment.file;
-    let wrong = |e: &dyn std::fmt::Display| Failure::usage(e.to_string(), "correct client.toml");
+    let wrong = |e: &dyn std::fmt::Display| Failure::usage(e, "correct client.toml");
     let place = (
         file.deployment.parse::<DeploymentId>().map_err(|e| wrong(&e))?,
         HomeId::new(&file.home).map_err(|e| wrong(&e))?,
     );
     let accounts = (!args.everybody).then(|| args.accounts.iter().copied().collect());
     let expires_ms = now_ms() + args.days * DAY_MS;
-    let made = ServiceFile::new(args.name, place, accounts, expires_ms);
-    // Before it is enrolled: a valid key that was not stored could only be revoked.
+    let made = ServiceFile::new(args.name.clone(), place, accounts.clone(), expires_ms);
+    // Write the file first: an enrolled key that was not stored could only be revoked.
     made.create(&args.out)?;
-    let accounts = made.accounts.as_ref();
     let request = EnrolService {
-        name: made.name.clone(),
+        name: args.name,
         public: made.public().to_string(),
         accounts: accounts.map(|all| all.iter().map(ToString::to_string).collect()),
         expires_ms,
@@ -91,7 +90,7 @@ async fn issue(args: Issue, context: &Context) -> CommandResult {
     let value = json!({"service": made.id(), "file": args.out, "expires_ms": expires_ms});
     context.done(&value, || {
         let (detail, out) = (&done.detail, args.out.display());
-        format!("{detail}\nWrote its key to {out}. Whoever has this file can write messages, but read none.")
+        format!("{detail}\nWrote its key to {out}. Anyone with this file can write messages, but cannot read any.")
     })
 }
 

@@ -1,10 +1,10 @@
 //! `quorate deploy`: a whole deployment from one topology file, for tests.
 
 use crate::commands::Context;
-use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_net::topology::{DEFAULT_TOPOLOGY, Topology};
-use quorate_node::embedded::layout::{Layout, LayoutError, lay_out};
-use std::path::{Path, PathBuf};
+use crate::local::create;
+use quorate_client::exit::{CommandResult, Exit};
+use quorate_net::topology::DEFAULT_TOPOLOGY;
+use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum DeployCommand {
@@ -25,7 +25,7 @@ pub fn run(command: &DeployCommand, context: &Context) -> CommandResult {
         context.output.line(&DEFAULT_TOPOLOGY.trim_end())?;
         return Ok(Exit::Ok);
     };
-    let layout = make(topology.as_deref(), dir)?;
+    let layout = create(topology.as_deref(), dir)?;
     context.done(&layout, || {
         let nodes = layout.clusters.iter().flat_map(|c| &c.nodes);
         let nodes = nodes.map(|n| format!("\n  quorate-node --config {}", n.config.display()));
@@ -40,24 +40,3 @@ pub fn run(command: &DeployCommand, context: &Context) -> CommandResult {
 /// Printed for every deployment that is made here.
 pub const TESTS_ONLY: &str =
     "All keys were made on this machine, so use it only for tests, not for secrets.";
-
-/// Creates a deployment from the topology in `file`, or the built-in one. Commands find it by the
-/// `layout.toml` in it.
-pub fn make(file: Option<&Path>, dir: &Path) -> Result<Layout, Failure> {
-    let topology = match file {
-        None => Topology::default_deployment(),
-        Some(file) => Topology::load(file).map_err(|e| {
-            let next = "correct it; `quorate deploy topology` prints one that works";
-            Failure::usage(e.to_string(), next)
-        })?,
-    };
-    lay_out(&topology, dir).map_err(|e| match e {
-        LayoutError::Exists(_) | LayoutError::Option(_) => {
-            Failure::usage(e.to_string(), "nothing was written")
-        }
-        _ => {
-            let next = "check the directory and the disk it is on";
-            Failure::new(Exit::Failed, "layout", e.to_string(), next)
-        }
-    })
-}

@@ -1,8 +1,8 @@
 //! `quorate freeze drill`.
 
-use super::deploy::make;
 use crate::commands::{Context, temporary_dir};
-use crate::drill::{self, Case, Drill, Measured};
+use crate::local::create;
+use crate::local::drill::{self, Case, Drill, Measured};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
@@ -64,9 +64,9 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     }
     let temporary = temporary_dir("quorate-drill-")?;
     let dir = args.dir.unwrap_or_else(|| temporary.path().join("deployment"));
-    let layout = make(args.topology.as_deref(), &dir)?;
+    let layout = create(args.topology.as_deref(), &dir)?;
     let mut embedded = Embedded::start(layout).await.map_err(|e| {
-        Failure::new(Exit::Failed, "drill", e.to_string(), "correct it and run the drill again")
+        Failure::new(Exit::Failed, "drill", e, "correct it and run the drill again")
     })?;
     let measured = async {
         let drill = drill::prepare(&embedded).await?;

@@ -7,7 +7,6 @@ use super::result::{PARTS_MAX, altered, read_parts};
 use super::statements::wrong;
 use crate::commands::Context;
 use crate::progress::Progress;
-use crate::telegram::import::Observer;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, TryStreamExt, stream};

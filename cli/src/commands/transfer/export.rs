@@ -2,14 +2,13 @@
 
 use crate::commands::Context;
 use crate::progress::Progress;
-use crate::telegram::export::{Summary, export};
-use crate::telegram::files::Writer;
-use crate::telegram::import::Observer;
-use quorate_client::client::{Client, ClientOptions};
+use crate::telegram::export::{ExportSummary, export};
+use crate::telegram::files::MediaWriter;
+use quorate_client::client::ClientOptions;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Attempts for each request of an export.
 const ATTEMPTS_MAX: u32 = 12;
@@ -50,7 +49,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let progress = Progress::new("export", context.output, args.quiet || to_stdout);
     let report = |messages: u64| progress.advance(messages, 0);
     if to_stdout {
-        export(&client, &chat, args.partial, std::io::stdout().lock(), None, &report).await?;
+        export(&client, &chat, args.partial, &mut std::io::stdout().lock(), None, &report).await?;
         return Ok(Exit::Ok);
     }
     if args.out.exists() && !args.force {
@@ -58,21 +57,20 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
         let next = "choose another name, or replace it with --force";
         return Err(Failure::new(Exit::Conflict, "file_exists", what, next));
     }
-    // It gets its own name only once it is complete.
-    let mut unfinished = args.out.clone().into_os_string();
-    unfinished.push(".partial");
-    let unfinished = PathBuf::from(unfinished);
-    let written = write(&client, &args, &unfinished, &report).await;
+    // The file is renamed only when it is complete.
+    let partial = args.out.with_added_extension("partial");
+    let unwritable = |e| Failure::file("write", &partial, &e);
+    let file = File::create(&partial).map_err(unwritable)?;
+    let dir = partial.parent().map_or_else(PathBuf::new, PathBuf::from);
+    let files =
+        (!args.no_files).then(|| MediaWriter { dir, force: args.force, written: [].into() });
+    let written = export(&client, &chat, args.partial, &mut &file, files, &report).await;
+    let written = written.and_then(|summary| file.sync_all().map(|()| summary).map_err(unwritable));
     progress.end();
-    if written.is_err() {
-        // The failure itself matters more than the file that it leaves.
-        let _ = std::fs::remove_file(&unfinished);
-    }
-    let summary = written?;
-    std::fs::rename(&unfinished, &args.out)
-        .map_err(|e| Failure::file("name the export", &args.out, &e))?;
+    let summary = written.inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
+    std::fs::rename(&partial, &args.out).map_err(|e| Failure::file("create", &args.out, &e))?;
     context.show(&summary, || {
-        let Summary { messages, chats, bytes, .. } = summary;
+        let ExportSummary { messages, chats, bytes, .. } = summary;
         let files = match summary.files {
             0 => String::new(),
             n => format!(", and {n} media files next to it"),
@@ -81,19 +79,4 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
         format!("Exported {messages} messages of {chats} chats to {out} ({bytes} bytes){files}")
     })?;
     Ok(if summary.complete { Exit::Ok } else { Exit::Partial })
-}
-
-async fn write(
-    client: &Client,
-    args: &TelegramExport,
-    path: &Path,
-    report: &(dyn Fn(u64) + Send + Sync),
-) -> Result<Summary, Failure> {
-    let file = File::create(path).map_err(|e| Failure::file("write", path, &e))?;
-    let dir = path.parent().map_or_else(PathBuf::new, PathBuf::from);
-    let files = (!args.no_files).then(|| Writer::new(dir, args.force));
-    let chat = args.chat.to_string();
-    let summary = export(client, &chat, args.partial, &file, files, report).await?;
-    file.sync_all().map_err(|e| Failure::file("write", path, &e))?;
-    Ok(summary)
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::Context;
 use crate::progress::Progress;
-use crate::telegram::import::{Part, Plan, Summary, import};
+use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::client::ClientOptions;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -10,7 +10,7 @@ use quorate_core::types::AccountId;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Attempts for each request of an import, which outlives elections and restarts.
+/// Attempts for each request: enough to wait for elections and restarts.
 const ATTEMPTS_MAX: u32 = 24;
 /// Unreadable parts that are printed; `--json` has more.
 const SHOWN_MAX: usize = 20;
@@ -61,25 +61,20 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
     };
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
     let part = match (args.prepare, &args.service) {
-        (true, _) => Part::Chats,
-        (false, Some(_)) => Part::Messages,
-        (false, None) => Part::All,
+        (true, _) => Phase::Chats,
+        (false, Some(_)) => Phase::Messages,
+        (false, None) => Phase::All,
     };
-    let plan = Plan {
-        file: args.file,
-        journals: deployment.imports_dir(&account)?,
-        copy: args.copy,
-        part,
-        files: !args.no_files,
-    };
+    let journals = deployment.imports_dir(&account)?;
+    let plan =
+        ImportPlan { file: args.file, journals, copy: args.copy, part, files: !args.no_files };
     let progress = Arc::new(Progress::new("import", context.output, args.quiet));
     let client = client.with_options(options);
     let summary = import(&client, &deployment.secret()?, &plan, progress).await?;
-    let mut value = serde_json::to_value(&summary)
-        .map_err(|e| Failure::new(Exit::Failed, "internal", e.to_string(), "report it"))?;
+    let mut value = serde_json::to_value(&summary).map_err(Failure::internal)?;
     value["event"] = "summary".into();
     let (chats, archive) = (summary.chats, &summary.archive);
-    if part == Part::Chats {
+    if part == Phase::Chats {
         return context.done(&value, || {
             format!(
                 "Created {chats} chats as archive {archive}. No message was sent yet.\nSend them with: quorate import telegram FILE --service CREDENTIAL"
@@ -87,10 +82,10 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
         });
     }
     context.show(&value, || text(&summary))?;
-    Ok(summary.exit())
+    Ok(if summary.complete && summary.unread_total == 0 { Exit::Ok } else { Exit::Partial })
 }
 
-fn text(s: &Summary) -> String {
+fn text(s: &ImportSummary) -> String {
     let (messages, chats, archive) = (s.messages, s.chats, &s.archive);
     let mut out = format!("Imported {messages} messages of {chats} chats as archive {archive}");
     for (count, what) in [
@@ -99,10 +94,7 @@ fn text(s: &Summary) -> String {
         (s.notes.long_numbers, "numbers are too long for 64 bits and were kept digit for digit"),
         (s.notes.duplicate_keys, "keys were twice in one object; both values were kept"),
         (s.files_stored, "media files were stored"),
-        (
-            s.files_missing,
-            "media files are not next to the export; only their descriptions were stored",
-        ),
+        (s.files_missing, "media files were missing; only their descriptions were stored"),
     ] {
         if count > 0 {
             out += &format!("\n{count} {what}");

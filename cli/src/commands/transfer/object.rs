@@ -3,11 +3,13 @@
 use crate::commands::Context;
 use crate::output::{more, plain, table, time};
 use crate::progress::Progress;
-use crate::telegram::import::Observer;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_core::types::{BlobId, ChatId};
-use quorate_protocol::api::objects::{OBJECTS_PER_PAGE_MAX, Object, ObjectList};
+use quorate_protocol::api::objects::{
+    AbandonUpload, ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,
+};
+use quorate_protocol::operation::PageLimit;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
@@ -97,7 +99,7 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
         }
         ObjectCommand::List { chat, limit, after } => list(chat, limit, after, context).await,
         ObjectCommand::Abandon { chat, id } => {
-            context.client()?.abandon_upload(&chat.to_string(), &id.to_string()).await?;
+            context.client()?.call(&AbandonUpload { chat, object: id }).await?;
             let value = serde_json::json!({"id": id, "abandoned": true});
             context.done(&value, || format!("Cancelled upload {id}"))
         }
@@ -119,7 +121,7 @@ pub(crate) async fn put(
     object
 }
 
-/// The last part of a name that somebody else chose, if it is a harmless file name.
+/// Makes a safe local file name from the object's name, which another user may have chosen.
 fn file_name(object: &Object) -> PathBuf {
     let name = object.name.as_deref().and_then(|n| Path::new(n).file_name());
     let name = name.map(|n| plain(&n.to_string_lossy()));
@@ -133,11 +135,13 @@ async fn list(
     after: Option<BlobId>,
     context: &Context,
 ) -> CommandResult {
-    let (client, chat) = (context.client()?, chat.to_string());
+    let client = context.client()?;
     let mut all = ObjectList { objects: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.objects.len() < limit {
         let want = (limit - all.objects.len()).min(OBJECTS_PER_PAGE_MAX);
-        let page = client.objects(&chat, all.next.as_deref(), want).await?;
+        let after = all.next.map(|id| id.parse()).transpose().map_err(Failure::bad_answer)?;
+        let query = ObjectsQuery { after, limit: PageLimit(want) };
+        let page = client.call(&ListObjects { chat, query }).await?;
         all.objects.extend(page.objects);
         all.next = page.next;
         if all.next.is_none() {

@@ -1,5 +1,4 @@
-//! Asks custodians as a node of the home does, with its certificate. `quorate bench` measures
-//! this way, and the demo's attacker has no other one.
+//! Sends requests to custodians with a home node's certificate, for attacks and benchmarks.
 
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{
@@ -9,6 +8,7 @@ use quorate_core::types::{CustodianId, DeploymentId, HomeId, NodeId, PolicyId, R
 use quorate_home_node::custodians::Custodians;
 use quorate_home_node::shard::Clock;
 use quorate_net::config::Config;
+use quorate_net::layout::Layout;
 use quorate_net::peer::{PeerClient, client::PeerClientOptions};
 use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::peer::{
@@ -17,7 +17,6 @@ use quorate_protocol::peer::{
 use std::error::Error;
 use std::sync::Arc;
 
-/// Longest wait for one answer, in milliseconds.
 const ANSWER_MS_MAX: u64 = 10_000;
 /// Requests in flight on the one connection.
 const IN_FLIGHT_MAX: usize = 2_048;
@@ -32,7 +31,10 @@ pub struct HomeNode {
 }
 
 impl HomeNode {
-    pub fn of(config: &Config) -> Result<Self, Box<dyn Error + Send + Sync>> {
+    /// Acts as the home's first node.
+    pub fn of(layout: &Layout) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let config =
+            Config::load(&layout.home().nodes.first().ok_or("the home has no node")?.config)?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
         let options = PeerClientOptions { in_flight_max: IN_FLIGHT_MAX };
@@ -52,18 +54,14 @@ impl HomeNode {
         custodian: &CustodianId,
         request: &CustodianRequest,
     ) -> Result<CustodianReply, String> {
+        use CustodianReply::{Busy, Invalid, Unknown};
         match self.custodians.ask(custodian, request, ANSWER_MS_MAX).await {
-            Ok(
-                CustodianReply::Busy { reason, .. }
-                | CustodianReply::Unknown { reason }
-                | CustodianReply::Invalid { reason },
-            ) => Err(reason),
-            Ok(reply) => Ok(reply),
-            Err(e) => Err(e.to_string()),
+            Ok(Busy { reason, .. } | Unknown { reason } | Invalid { reason }) => Err(reason),
+            other => other.map_err(|e| e.to_string()),
         }
     }
 
-    /// Asks for the custodian's shares of `keys` under `grant`.
+    /// Asks for the custodian's shares of `keys` under `grant`. Fails unless it releases all of them.
     pub async fn release(
         &self,
         custodian: &CustodianId,
@@ -71,7 +69,7 @@ impl HomeNode {
         grant: &str,
         keys: Vec<KeyRef>,
     ) -> Result<(RequestId, ReleaseReply), String> {
-        let request = RequestId(rand::random());
+        let (request, count) = (RequestId(rand::random()), keys.len());
         let asked = CustodianRequest::Release(ReleaseRequest {
             request,
             home: self.home.clone(),
@@ -82,8 +80,9 @@ impl HomeNode {
             grant: grant.to_owned(),
             keys,
         });
-        let CustodianReply::Release(reply) = self.ask(custodian, &asked).await? else {
-            return Err("the custodian did not answer the request for keys".into());
+        let reply = match self.ask(custodian, &asked).await? {
+            CustodianReply::Release(reply) if reply.shares.len() == count => reply,
+            _ => return Err("the custodian's answer does not match the request".into()),
         };
         let refused = reply.shares.iter().find_map(|share| match share {
             ShareResult::Refused(why) => Some(why.to_string()),
@@ -99,33 +98,25 @@ impl HomeNode {
         grant: &str,
         reply: &ReleaseReply,
         policy: PolicyId,
-        keys: impl Iterator<Item = KeyRef>,
+        keys: &[KeyRef],
     ) -> Result<Vec<Share>, Box<dyn Error + Send + Sync>> {
         let info = release_info(&self.deployment, custodian);
         let receiver = Receiver::new(&self.lease_key, &reply.encapsulated, &info)?;
-        let binding = ReleaseBinding {
-            authority: GrantHash::of(grant).0,
-            node: self.node,
-            lease_key: self.lease_key.public().hash(),
-        };
+        let (authority, lease_key) = (GrantHash::of(grant).0, self.lease_key.public().hash());
+        let release = ReleaseBinding { authority, node: self.node, lease_key };
         let mut out = Vec::new();
-        for (key, result) in keys.zip(&reply.shares) {
+        for (key, result) in keys.iter().zip(&reply.shares) {
             if let ShareResult::Share { sealed } = result {
-                let place = self.place(custodian, key, policy);
-                out.push(receiver.open(&place, Some(&binding), sealed)?);
+                let binding = self.binding(custodian, *key, policy);
+                out.push(receiver.open(&binding, Some(&release), sealed)?);
             }
         }
         Ok(out)
     }
 
-    /// Where a share belongs: it opens nowhere else.
-    pub fn place(&self, custodian: &CustodianId, key: KeyRef, policy: PolicyId) -> ShareBinding {
-        ShareBinding {
-            deployment: self.deployment,
-            custodian: custodian.clone(),
-            chat: key.chat,
-            key_id: key.key_id,
-            policy,
-        }
+    /// The associated data under which a share is sealed.
+    pub fn binding(&self, custodian: &CustodianId, key: KeyRef, policy: PolicyId) -> ShareBinding {
+        let (deployment, custodian) = (self.deployment, custodian.clone());
+        ShareBinding { deployment, custodian, chat: key.chat, key_id: key.key_id, policy }
     }
 }

@@ -1,0 +1,183 @@
+//! Attacks on a local deployment, for the demo and for tests.
+//!
+//! Each attack really runs against the custodians, with only the disks and keys that such an attacker has.
+//! Controls use the same tools with enough permission. They must succeed, which shows that the tools work.
+
+pub mod disk;
+pub mod home_node;
+pub mod search;
+
+use super::failed;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use disk::{KeySplit, StolenDisk};
+use home_node::HomeNode;
+use quorate_authz::identity::{AccountChange, account_id};
+use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms, sign_statement};
+use quorate_client::{Failure, Signer};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{AccountId, CustodianId, PublicKey, Share};
+use quorate_net::layout::Layout;
+use quorate_protocol::operation::Access;
+use quorate_protocol::peer::Reason;
+use std::collections::BTreeSet;
+
+const INTRUDER: &str = "an intruder with root access at the home";
+const AUTHORITY: &str = "an identity authority under duress";
+
+#[derive(serde::Serialize)]
+pub struct Attack {
+    pub who: &'static str,
+    pub tried: &'static str,
+    pub got: String,
+    /// The attempt is meant to succeed.
+    pub control: bool,
+    /// The result is the expected one.
+    pub held: bool,
+}
+
+type Shares = Vec<(CustodianId, Share)>;
+
+/// Runs all attacks on two of the user's `chats`. The home must be stopped, so that its disk can be read.
+pub async fn run(layout: &Layout, user: &Signer, chats: &[String]) -> Result<Vec<Attack>, Failure> {
+    let node = HomeNode::of(layout).map_err(failed)?;
+    let disk = StolenDisk::read(&layout.home().nodes[0].config)?;
+    let mut splits = chats.iter().filter_map(|chat| disk.split_of(&chat.parse().ok()?));
+    let (Some(target), Some(other)) = (splits.next(), splits.next()) else {
+        return Err(failed("the home's disk has fewer than two chats"));
+    };
+    let mut attacker = Attacker { node, disk: &disk, target, rows: Vec::new() };
+    attacker.steal_disks();
+    let shares = attacker.misuse_grants(user, other).await?;
+    attacker.combine_shares(&shares);
+    attacker.force_authority(&LocalAuthorities::of(layout)?, user.account()).await?;
+    Ok(attacker.rows)
+}
+
+struct Attacker<'a> {
+    node: HomeNode,
+    disk: &'a StolenDisk,
+    target: &'a KeySplit,
+    rows: Vec<Attack>,
+}
+
+impl Attacker<'_> {
+    /// Asks every custodian for its share. Returns the shares, and the reasons of those that refused.
+    async fn ask_all(&self, split: &KeySplit, grant: &str) -> (Shares, Vec<String>) {
+        let (node, keys, policy) = (&self.node, [split.key], split.policy.id());
+        let (mut shares, mut reasons) = (Vec::new(), Vec::new());
+        for at in node.trust.custodians().into_keys() {
+            let reply = node.release(&at, Reason::Read, grant, keys.into()).await;
+            let open = |(_, reply)| node.open(&at, grant, &reply, policy, &keys);
+            match reply.map_err(Into::into).and_then(open) {
+                Ok(mut share) => shares.extend(Some(at).zip(share.pop())),
+                Err(why) => reasons.push(why.to_string()),
+            }
+        }
+        (shares, reasons)
+    }
+
+    /// Records an attack that every custodian must refuse.
+    fn refused(&mut self, who: &'static str, tried: &'static str, agreed: usize, why: Vec<String>) {
+        let (held, count) = (agreed == 0 && !why.is_empty(), why.len());
+        let why = Vec::from_iter(BTreeSet::from_iter(why)).join("; ");
+        let got = format!("{count} of {} custodians refused: {why}", count + agreed);
+        self.rows.push(Attack { who, tried, got, control: false, held });
+    }
+
+    /// Signs a grant for the target chat with a device key of the attacker's.
+    fn own_grant(&self, account: AccountId, key: SigningKey) -> Result<String, Failure> {
+        let signer = Signer::new(account, key, self.node.deployment, self.node.home.clone());
+        signer.sign_grant(signer.claims(&Access::read(vec![self.target.key.chat]))).map_err(failed)
+    }
+
+    fn steal_disks(&mut self) {
+        let opened: usize = self.disk.splits.values().map(|split| self.disk.open(split, &[])).sum();
+        let total = self.disk.records.len();
+        let (who, tried) = ("a thief with the home's disks", "tries to decrypt the messages");
+        let got = format!("read {opened} of {total} messages; the disks hold no keys");
+        self.rows.push(Attack { who, tried, got, control: false, held: opened == 0 && total > 0 });
+    }
+
+    /// Returns the target's shares, which the control gets with the user's valid grant.
+    async fn misuse_grants(&mut self, user: &Signer, other: &KeySplit) -> Result<Shares, Failure> {
+        let (target, chat) = (self.target, self.target.key.chat);
+        let invented = self.own_grant(user.account(), SigningKey::generate(&mut rand::rng()))?;
+        let mut claims = user.claims(&Access::read(vec![chat]));
+        let valid = user.sign_grant(claims.clone()).map_err(failed)?;
+        claims.id.0 = rand::random();
+        claims.not_before_s -= 3_600;
+        claims.expires_s -= 3_600;
+        let expired = user.sign_grant(claims).map_err(failed)?;
+        let payload = valid.split('.').nth(1).unwrap_or_default();
+        let text = String::from_utf8(BASE64.decode(payload).map_err(failed)?).map_err(failed)?;
+        let text = text.replace(&chat.to_string(), &other.key.chat.to_string());
+        let altered = valid.replace(payload, &BASE64.encode(text));
+        if altered == valid {
+            return Err(failed("the user's grant does not name its chat"));
+        }
+        for (tried, split, grant) in [
+            ("asks for a key without a grant", target, "none"),
+            ("signs a grant with an invented device", target, &invented),
+            ("repeats a user's grant from an hour ago", target, &expired),
+            ("writes another chat into a user's valid grant", other, &altered),
+            ("asks for another chat with a user's valid grant", other, &valid),
+        ] {
+            let (shares, reasons) = self.ask_all(split, grant).await;
+            self.refused(INTRUDER, tried, shares.len(), reasons);
+        }
+        let (shares, _) = self.ask_all(target, &valid).await;
+        let opened = self.disk.open(target, &shares);
+        let tried = "takes the chat that a user is reading right now";
+        let got = format!("read {opened} messages; Quorate does not protect against this");
+        self.rows.push(Attack { who: INTRUDER, tried, got, control: true, held: opened > 0 });
+        Ok(shares)
+    }
+
+    fn combine_shares(&mut self, shares: &Shares) {
+        let names = shares.iter().map(|(custodian, _)| custodian.as_str());
+        let singles: Vec<_> = names.clone().map(|name| vec![name]).collect();
+        let pairs = names.clone().flat_map(|a| names.clone().map(move |b| vec![a, b]));
+        let open = |set: &Vec<&str>| {
+            let own = shares.iter().filter(|(custodian, _)| set.contains(&custodian.as_str()));
+            let own: Shares = own.map(|(c, share)| (c.clone(), share.duplicate())).collect();
+            self.disk.open(self.target, &own)
+        };
+        for (who, sets, control) in [
+            ("any one custodian, or a court that orders it,", singles, false),
+            ("any pair of custodians", pairs.filter(|pair| pair[0] < pair[1]).collect(), false),
+            ("the group of ch, de and nl (counts as two)", vec![vec!["ch", "de", "nl"]], false),
+            ("the group of ch, is and sg (counts as three)", vec![vec!["ch", "is", "sg"]], true),
+        ] {
+            let opened: usize = sets.iter().map(open).sum();
+            let (tried, got) = ("also has the home's disks", format!("read {opened} messages"));
+            let held = !sets.is_empty() && (opened > 0) == control;
+            self.rows.push(Attack { who, tried, got, control, held });
+        }
+    }
+
+    async fn force_authority(
+        &mut self,
+        local: &LocalAuthorities,
+        victim: AccountId,
+    ) -> Result<(), Failure> {
+        // Custodians accept the new account, but it is a member of no chat.
+        let (key, genesis) = local.new_account()?;
+        if local.registry.submit(None, &genesis).await.acks.is_empty() {
+            return Err(failed("no custodian registered the attacker's account"));
+        }
+        let grant = self.own_grant(account_id(&genesis), key)?;
+        let (shares, reasons) = self.ask_all(self.target, &grant).await;
+        self.refused(AUTHORITY, "creates an account and asks for a key", shares.len(), reasons);
+
+        let (key, expires_ms) = (SigningKey::generate(&mut rand::rng()), device_expiry_ms());
+        let change = AccountChange::AddDevice { public: PublicKey(key.public()), expires_ms };
+        let card = local.registry.card(victim).await?;
+        let mut statement = sign_statement((card.deployment, victim), card.tip(), change, &[&key]);
+        local.sign(&mut statement, &card.authorities, 1)?;
+        let answers = local.registry.submit(Some(&victim), &statement).await;
+        let reasons = answers.refused.into_iter().map(|(_, _, reason)| reason).collect();
+        self.refused(AUTHORITY, "adds a device to the user's account", answers.acks.len(), reasons);
+        Ok(())
+    }
+}

@@ -1,0 +1,293 @@
+//! `quorate demo`: stores chats, attacks them, and loses custodians.
+//!
+//! Every claim is checked against the running deployment. The home restarts before a step reads, which
+//! wipes its leases, so each read needs a quorum of custodians.
+
+use super::attacks::{self, Attack, search};
+use super::{READY_WAIT, create, failed, log_in, restart_home};
+use crate::output::Output;
+use crate::progress::Progress;
+use crate::sample::{new_chat, sample_export};
+use crate::telegram::export::export;
+use crate::telegram::import::{ImportPlan, Phase, import};
+use quorate_client::{Client, ClientError, ClientOptions, Deployment, Failure, Signer};
+use quorate_node::embedded::Embedded;
+use quorate_protocol::api::Status;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Longest wait until the status shows that a custodian has stopped or started.
+const STATUS_WAIT: Duration = Duration::from_secs(30);
+/// The home asks only some custodians, so it may take several rounds until it asks the lying one.
+const LIAR_TRIES_MAX: usize = 12;
+/// Attempts for each request: enough to wait for elections.
+const ATTEMPTS_MAX: u32 = 24;
+
+const INTRODUCTION: &str = "\
+Quorate stores chats encrypted in one place, the home. The keys are split among six custodians:
+companies in Switzerland (ch), Iceland (is), Singapore (sg), Brazil (br), Germany (de) and the
+Netherlands (nl). Nobody can read a chat unless enough of them agree.
+
+This demo starts them all on this machine, stores chats, and then attacks and breaks the system.
+It takes about a minute.";
+
+struct Demo {
+    embedded: Embedded,
+    client: Client,
+    output: Output,
+    chats: Vec<String>,
+    /// Number, title and start of the current step.
+    step: (usize, &'static str, Instant),
+}
+
+/// Runs the demo in `dir`, with the chats of a Telegram export or with generated ones.
+pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<(), Failure> {
+    let file = export.clone().unwrap_or_else(|| dir.join("chats.json"));
+    if export.is_none() {
+        let write = |()| std::fs::write(&file, sample_export().to_string());
+        std::fs::create_dir_all(dir)
+            .and_then(write)
+            .map_err(|e| Failure::file("write", dir, &e))?;
+    }
+    let original = std::fs::read(&file).map_err(|e| Failure::file("read", &file, &e))?;
+    say(output, INTRODUCTION)?;
+    let layout = create(None, &dir.join("deployment"))?;
+    let deployment = Deployment::find(Some(&layout.dir))?;
+    let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
+    let client = deployment.client(None)?.with_options(options);
+    let (embedded, step) =
+        (Embedded::start(layout).await.map_err(failed)?, (0, "", Instant::now()));
+    let mut demo = Demo { embedded, client, output, chats: Vec::new(), step };
+    let steps = async {
+        let user = demo.start().await?;
+        let archive = demo.store(file, &deployment, &user).await?;
+        demo.read_back(&original, &archive).await?;
+        demo.attack(&original, &user).await?;
+        demo.lose_custodians().await?;
+        demo.send_false_shares().await
+    };
+    let result = steps.await;
+    demo.embedded.shutdown().await;
+    result?;
+    say(output, &format!("\nAll {} steps gave the expected result.", demo.step.0))
+}
+
+fn say(output: Output, text: &str) -> Result<(), Failure> {
+    if output.json { Ok(()) } else { output.line(&text) }
+}
+
+fn mark(held: bool) -> &'static str {
+    if held { "ok" } else { "FAILED" }
+}
+
+fn sorted(mut names: Vec<String>) -> Vec<String> {
+    names.sort();
+    names
+}
+
+impl Demo {
+    /// Announces a step, and why it matters.
+    fn begin(&mut self, title: &'static str, why: &str) -> Result<(), Failure> {
+        self.step = (self.step.0 + 1, title, Instant::now());
+        say(self.output, &format!("\n{}. {title}\n   {}", self.step.0, why.replace('\n', "\n   ")))
+    }
+
+    /// Prints the step's result. An unexpected one ends the demo.
+    fn end(&self, held: bool, seen: &str) -> Result<(), Failure> {
+        let (title, took) = (self.step.1, self.step.2.elapsed());
+        let step = json!({"claim": title, "seen": seen, "held": held, "took_ms": took.as_millis()});
+        let seconds = took.as_secs_f64();
+        self.output.show(&step, || format!("   {}: {seen} ({seconds:.1} s)", mark(held)))?;
+        if held { Ok(()) } else { Err(failed(format!("this step failed: {title}"))) }
+    }
+
+    async fn start(&mut self) -> Result<Arc<Signer>, Failure> {
+        let why = "Any three custodians can open a chat. Germany and the Netherlands are both in the EU, so\n\
+                   they count as one: a single court order could reach both.";
+        self.begin("Start a home and six custodians", why)?;
+        self.embedded.wait_ready(READY_WAIT).await.map_err(failed)?;
+        let spare = self.until(|s| s.policy.available.len() == 6).await?.policy.margin.unwrap_or(0);
+        let nodes: usize = self.embedded.layout.clusters.iter().map(|c| c.nodes.len()).sum();
+        self.end(spare == 2, &format!("{nodes} servers run; any {spare} custodians may fail"))?;
+
+        let why = "The user's device makes its own key. An identity authority, such as a bank, confirms it to\n\
+                   the custodians. The home has no part in this, so it cannot invent a device.";
+        self.begin("Log in", why)?;
+        let (user, confirmed) = log_in(&self.embedded.layout, "demo").await?;
+        self.client = self.client.with_signer(user.clone());
+        self.end(true, &format!("registered the account at {}", confirmed.join(", ")))?;
+        Ok(user)
+    }
+
+    async fn store(
+        &mut self,
+        file: PathBuf,
+        at: &Deployment,
+        user: &Signer,
+    ) -> Result<String, Failure> {
+        let why = "Each chat gets its own key. The home encrypts the messages, splits the key into shares, and\n\
+                   sends one share to each custodian. A single share reveals nothing about the key.";
+        self.begin("Store chats", why)?;
+        let journals = at.imports_dir(&user.account())?;
+        let plan = ImportPlan { file, journals, part: Phase::All, files: true, copy: 0 };
+        let progress = Arc::new(Progress::new("   storing", self.output, self.output.json));
+        let done = import(&self.client, &at.secret()?, &plan, progress).await?;
+        let mut after = None;
+        loop {
+            let page = self.client.list_chats(after.as_deref(), 100, false).await?;
+            self.chats.extend(page.chats.into_iter().filter(|c| c.messages > 0).map(|c| c.id));
+            let Some(next) = page.next else { break };
+            after = Some(next);
+        }
+        let held = done.complete && done.unread_total == 0 && !self.chats.is_empty();
+        self.end(held, &format!("stored {} messages of {} chats", done.messages, done.chats))?;
+        Ok(done.archive)
+    }
+
+    async fn read_back(&mut self, original: &[u8], archive: &str) -> Result<(), Failure> {
+        let why = "The home restarts and forgets all keys. To get the shares, it shows the custodians a grant:\n\
+                   a permission that the user's device signed. They log each request before they answer.";
+        self.begin("Read everything back", why)?;
+        let before = self.log_entries();
+        restart_home(&mut self.embedded).await.map_err(failed)?;
+        let mut out = Vec::new();
+        let count = export(&self.client, archive, false, &mut out, None, &|_| {}).await?.messages;
+        let logged = self.log_entries().saturating_sub(before);
+        // Comparing texts ignores white space, but not the order of the keys.
+        let compact = |json| serde_json::from_slice(json).ok().map(|v: Value| v.to_string());
+        let same = compact(original).is_some_and(|text| Some(text) == compact(&out));
+        let state = if same { "all unchanged" } else { "and some CHANGED" };
+        let seen = format!("read {count} messages, {state}; custodians wrote {logged} log entries");
+        self.end(same && logged >= 3, &seen)
+    }
+
+    async fn attack(&mut self, original: &[u8], user: &Signer) -> Result<(), Failure> {
+        self.begin("Search the disks", "A thief who copies the disks must not find any message.")?;
+        let (needles, layout) = (search::needles(original), self.embedded.layout.clone());
+        let control = search::find(original, &needles).len();
+        let found = search::search(&layout.dir, &needles).map_err(failed)?;
+        let (hits, files, mb) = (found.hits, found.files, found.bytes / 1_000_000);
+        let seen = format!("{hits} messages in {files} files ({mb} MB), {control} in the original");
+        self.end(hits == 0 && control == needles.len() && files > 20, &format!("found {seen}"))?;
+
+        let why = "Each line says who tries what, and what they get. A control is an attempt that must succeed:\n\
+                   it shows that the attacker's tools work.";
+        self.begin("Attack the chats", why)?;
+        self.embedded.stop_cluster(&layout.home().name).await;
+        let mut rows = attacks::run(&layout, user, &self.chats).await?;
+        restart_home(&mut self.embedded).await.map_err(failed)?;
+        let (who, tried, held) = ("a member of the chat", "opens it", self.can_read().await?);
+        rows.push(Attack { who, tried, got: "read the messages".into(), control: true, held });
+        for row @ Attack { who, tried, got, .. } in &rows {
+            let (kind, mark) = (if row.control { "control" } else { "attack" }, mark(row.held));
+            self.output.show(row, || format!("   - {kind}: {who} {tried}\n     {mark}: {got}"))?;
+        }
+        let controls = rows.iter().filter(|row| row.control).count();
+        let seen = format!("{} attacks failed, {controls} controls worked", rows.len() - controls);
+        self.end(rows.iter().all(|row| row.held), &seen)
+    }
+
+    async fn lose_custodians(&mut self) -> Result<(), Failure> {
+        let why = "Iceland and Singapore fail. Four are left, which count as three, so everything must keep\n\
+                   working. The home must warn its operators.";
+        self.begin("Lose two custodians", why)?;
+        self.stop(&["is", "sg"]).await?;
+        let policy = self.until(|s| s.policy.margin == Some(0)).await?.policy;
+        let readable = self.can_read().await?;
+        new_chat(&self.client, "created while two custodians are lost", "still here").await?;
+        let status = self.until(|s| s.thin_epochs > 0).await?;
+        let warned = policy.margin == Some(0) && policy.thin;
+        let held = readable && warned && status.thin_epochs > 0;
+        self.end(held, "reading and writing work; the home warns that no further one may fail")?;
+
+        let why = "Brazil fails too. Switzerland, Germany and the Netherlands are left. They are three, but\n\
+                   count as two, so they must not be able to open a chat.";
+        self.begin("Lose a third custodian", why)?;
+        self.stop(&["br"]).await?;
+        self.until(|s| s.policy.margin.is_none()).await?;
+        self.expect_no_quorum(&["br", "is", "sg"]).await?;
+
+        let why = "Two custodians cannot open a chat either. The error must say who is missing.";
+        self.begin("Leave only Brazil and Switzerland", why)?;
+        self.embedded.start_cluster("br").await.map_err(failed)?;
+        self.stop(&["de", "nl"]).await?;
+        self.until(|s| sorted(s.policy.available.clone()) == ["br", "ch"]).await?;
+        self.expect_no_quorum(&["de", "is", "nl", "sg"]).await
+    }
+
+    /// Ends a step: a read must fail, name the `missing` custodians, and say that any one would be enough.
+    async fn expect_no_quorum(&self, missing: &[&str]) -> Result<(), Failure> {
+        let quorum = match self.can_read().await {
+            Err(ClientError::Problem(p)) if p.quorum.is_some() => p.quorum.unwrap_or_default(),
+            Err(e) => return self.end(false, &format!("a read failed for another reason: {e}")),
+            Ok(_) => return self.end(false, "a read succeeded with too few custodians"),
+        };
+        let enough = sorted(quorum.would_suffice.iter().map(|set| set.join(" + ")).collect());
+        let seen = format!("nothing can be read until one of these returns: {}", enough.join(", "));
+        self.end(sorted(quorum.unreachable) == missing && enough == missing, &seen)
+    }
+
+    async fn send_false_shares(&mut self) -> Result<(), Failure> {
+        let why = "Brazil sends false shares. The home must notice it, and still read every chat.";
+        self.begin("Let a custodian lie", why)?;
+        for custodian in ["is", "sg", "de"] {
+            self.embedded.start_cluster(custodian).await.map_err(failed)?;
+        }
+        self.embedded.stop_cluster("br").await;
+        let policy = self.client.status().await?.policy.id.parse().map_err(failed)?;
+        self.embedded.start_liar("br", policy).await.map_err(failed)?;
+        let (mut warning, mut tries) = (None, 0..LIAR_TRIES_MAX);
+        while warning.is_none() && tries.next().is_some() {
+            restart_home(&mut self.embedded).await.map_err(failed)?;
+            self.until(|s| s.policy.available.len() >= 4).await?;
+            for chat in &self.chats {
+                self.client.page(chat, 1, 50).await?;
+            }
+            let home = self.embedded.layout.home();
+            let nodes = home.nodes.iter().filter_map(|n| self.embedded.node(&home.name, n.id));
+            for node in nodes.filter_map(|node| node.home()) {
+                let mut all = node.status().await.warnings.into_iter();
+                warning = warning.or(all.find(|w| w.contains("commitment") && w.contains("br")));
+            }
+        }
+        let sent = self.embedded.stop_liar("br").await;
+        let named = if warning.is_some() { "Brazil" } else { "nobody" };
+        let seen = format!("read every chat despite {sent} false shares; the home blames {named}");
+        self.end(sent > 0 && warning.is_some(), &seen)
+    }
+
+    /// Sums up the sizes of all custodians' logs.
+    fn log_entries(&self) -> u64 {
+        let size = |cluster: &str| {
+            let nodes = (1..=9).filter_map(|n| self.embedded.node(cluster, n)?.custodian());
+            nodes.filter_map(|c| c.status().ok()).map(|s| s.overview.log_size).max().unwrap_or(0)
+        };
+        self.embedded.layout.clusters.iter().skip(1).map(|c| size(&c.name)).sum()
+    }
+
+    /// Stops custodians and restarts the home.
+    async fn stop(&mut self, custodians: &[&str]) -> Result<(), Failure> {
+        for custodian in custodians {
+            self.embedded.stop_cluster(custodian).await;
+        }
+        restart_home(&mut self.embedded).await.map_err(failed)
+    }
+
+    /// Returns the first status that meets `condition`, or the last one before the timeout.
+    async fn until(&self, condition: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
+        let deadline = Instant::now() + STATUS_WAIT;
+        loop {
+            let status = self.client.status().await?;
+            if condition(&status) || Instant::now() > deadline {
+                return Ok(status);
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    async fn can_read(&self) -> Result<bool, ClientError> {
+        Ok(!self.client.page(&self.chats[0], 1, 10).await?.messages.is_empty())
+    }
+}

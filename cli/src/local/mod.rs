@@ -1,0 +1,49 @@
+//! Deployments that run inside this process, and the demo, attacks and drill that use them.
+
+pub mod attacks;
+pub(crate) mod demo;
+pub(crate) mod drill;
+
+use quorate_client::accounts::enrolment;
+use quorate_client::exit::{Exit, Failure};
+use quorate_client::{Deployment, KeystoreChoice, Signer, location};
+use quorate_net::topology::Topology;
+use quorate_node::embedded::layout::{Layout, LayoutError, lay_out};
+use quorate_node::embedded::{Embedded, EmbeddedError};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest time that a start or restart may take.
+pub const READY_WAIT: Duration = Duration::from_secs(90);
+
+fn failed(what: impl std::fmt::Display) -> Failure {
+    let next = "run the demo again with QUORATE_LOG=info; if it fails again, report it";
+    Failure::new(Exit::Failed, "demo", what, next)
+}
+
+/// Creates a deployment's files in `dir`, from the topology in `file` or the built-in one.
+pub fn create(file: Option<&Path>, dir: &Path) -> Result<Layout, Failure> {
+    let topology = file.map_or_else(|| Ok(Topology::default_deployment()), Topology::load);
+    let next = "correct it; `quorate deploy topology` prints one that works";
+    lay_out(&topology.map_err(|e| Failure::usage(e, next))?, dir).map_err(|e| match e {
+        LayoutError::Exists(_) | LayoutError::Option(_) => Failure::usage(e, "nothing was written"),
+        _ => Failure::new(Exit::Failed, "layout", e, "check the directory and the disk it is on"),
+    })
+}
+
+/// Creates an account. Returns its device, and the custodians that confirmed it.
+async fn log_in(layout: &Layout, name: &str) -> Result<(Arc<Signer>, Vec<String>), Failure> {
+    let deployment = Deployment::find(Some(&layout.dir))?;
+    let dir = location::of_name(&KeystoreChoice::default(), Some(&deployment), name)?;
+    let (keystore, acceptance) = enrolment::log_in(layout, &dir, name, None).await?;
+    Ok((deployment.signer(&keystore)?, acceptance.confirmed))
+}
+
+/// Restarts all nodes of the home, which wipes the keys in their memory.
+async fn restart_home(embedded: &mut Embedded) -> Result<(), EmbeddedError> {
+    let home = embedded.layout.home().name.clone();
+    embedded.stop_cluster(&home).await;
+    embedded.start_cluster(&home).await?;
+    embedded.wait_ready(READY_WAIT).await
+}
