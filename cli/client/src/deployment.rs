@@ -11,7 +11,7 @@ use crate::client::transport::tls_config;
 use crate::client::{Client, ClientOptions, Identity};
 use crate::exit::{Exit, Failure};
 use crate::private_file;
-pub use crate::small_file::read_limited;
+use crate::small_file::read_limited;
 use quorate_core::types::{AccountId, HomeId, Secret};
 use quorate_net::layout::{ClusterLayout, Layout};
 use quorate_net::pki::TrustStore;

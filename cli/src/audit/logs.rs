@@ -1,8 +1,9 @@
 //! The addresses and verification keys of the custodians' logs, and log policies.
 
 use quorate_client::accounts::trust;
-use quorate_client::deployment::{Deployment, read_limited};
+use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
+use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_log::publish::{TlogPolicy, VerifierKey, log_vkey, witness_vkey};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// A custodian, and why it is told to do something.
+/// A custodian, and the reason for a request to it.
 #[derive(Debug, clap::Args)]
 pub struct At {
     /// The custodian

@@ -12,9 +12,9 @@ use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// What to tell whoever made a descriptor.
+/// The next step after creating a descriptor.
 pub(crate) const SEND_DESCRIPTOR: &str = "Send the descriptor to every other entity. Before they run `quorate trust add`, they compare\n\
-     the fingerprint with you by another way, such as a phone call.";
+     the fingerprint with you over another channel, such as a phone call.";
 
 /// A node: its id, host, and port of the peer plane.
 type NodeAddress = (NodeId, String, u16);
@@ -127,7 +127,7 @@ pub(crate) fn run(role: ClusterRole, command: EntityCommand, context: &Context) 
 fn init(role: ClusterRole, args: Init, context: &Context) -> CommandResult {
     let home = role == ClusterRole::Home;
     if home && args.keys != Keys::KeyFile {
-        return Err(Failure::usage("people do not unlock a home's nodes", "leave --keys out"));
+        return Err(Failure::usage("people do not unlock a home's nodes", "omit --keys"));
     }
     CustodianId::new(&args.name)
         .map_err(|e| Failure::usage(format!("--name: {e}"), "choose a short lowercase name"))?;
@@ -207,7 +207,7 @@ fn renew(
         let none = || Failure::usage(what(), "name one of the nodes in descriptor.json");
         host.map(|(host, _)| (node, host)).ok_or_else(none)
     };
-    // All names first: one wrong id renews nothing.
+    // Look up all nodes first, so that a wrong id renews nothing.
     let hosts = nodes.into_iter().map(host).collect::<Result<Vec<_>, _>>()?;
     let mut renewed = Vec::new();
     for (node, host) in hosts {

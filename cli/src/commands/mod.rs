@@ -19,7 +19,6 @@ mod operator;
 mod transfer;
 
 use crate::output::Output;
-pub(crate) use crate::sample::new_chat;
 pub use officers::statements::{decide_locally, local_keyring};
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;

@@ -1,4 +1,4 @@
-//! Requests to the operator planes of a cluster's nodes, and what became of them.
+//! Requests to the operator planes of a cluster's nodes, and their outcomes.
 
 use super::Context;
 use futures::future::join_all;
@@ -8,7 +8,7 @@ use quorate_protocol::api::operator::OperatorDone;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What became of a request at one custodian or node.
+/// The outcome of a request at one custodian or node.
 #[derive(Serialize)]
 pub(crate) struct Outcome {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,7 @@ fn detail(result: Result<String, Failure>) -> (bool, String) {
     (result.is_ok(), result.unwrap_or_else(|e| e.what))
 }
 
-/// All, none or some of them were done.
+/// The exit code for all, none or some of the requests having succeeded.
 pub(crate) fn exit_of(all: &[Outcome]) -> Exit {
     match all.iter().filter(|o| o.done).count() {
         n if n == all.len() => Exit::Ok,
@@ -51,13 +51,13 @@ pub(crate) fn exit_of(all: &[Outcome]) -> Exit {
     }
 }
 
-/// Prints a line for each.
+/// Prints one line for each outcome.
 pub(crate) fn show(all: &[Outcome], context: &Context) -> CommandResult {
     context.show(&all, || all.iter().map(Outcome::line).collect::<Vec<_>>().join("\n"))?;
     Ok(exit_of(all))
 }
 
-/// Sends a request to the cluster's leader and prints what was done.
+/// Sends a request to the cluster's leader and prints the result.
 pub(crate) async fn operate<B: Serialize>(
     cluster: &str,
     path: &str,

@@ -7,7 +7,7 @@
 use super::batch::{Batch, Batcher};
 use super::files;
 use super::identify::survey_file;
-use super::journal::{self, ChatProgress, Journal};
+use super::journal::{self, ChatProgress, ImportJournal};
 use super::records::{self, Messages, records};
 use super::survey::{Ending, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
@@ -165,7 +165,7 @@ struct Importer {
     progress: Arc<Progress>,
     id: String,
     survey: Survey,
-    journal: Mutex<Journal>,
+    journal: Mutex<ImportJournal>,
     summary: Mutex<ImportSummary>,
 }
 
@@ -179,7 +179,7 @@ impl Importer {
     ) -> Result<Self, Failure> {
         let cut = journal::cut_imports(&plan.journals)?;
         let (survey, id, bytes) = survey_file(&plan.file, plan.copy, &secret, &cut, &progress)?;
-        let journal = Journal::open(&plan.journals, &id, bytes)?;
+        let journal = ImportJournal::open(&plan.journals, &id, bytes)?;
         let state = &journal.state;
         if let (true, Some(ChatProgress { chat, .. })) = (state.complete, &state.archive) {
             let what = format!("this file is imported already, as archive {chat}");

@@ -40,13 +40,13 @@ pub struct JournalState {
 }
 
 /// A journal that this process has locked.
-pub struct Journal {
+pub struct ImportJournal {
     pub state: JournalState,
     path: PathBuf,
     _lock: File,
 }
 
-impl Journal {
+impl ImportJournal {
     /// Locks and reads the journal of `import`, or starts an empty one.
     pub fn open(dir: &Path, import: &str, bytes: u64) -> Result<Self, Failure> {
         files::make_dir(dir)?;
@@ -127,16 +127,16 @@ mod tests {
     #[test]
     fn a_journal_is_found_again_and_held_by_one() {
         let dir = tempfile::tempdir().unwrap();
-        let mut j = Journal::open(dir.path(), "ab", 9).unwrap();
+        let mut j = ImportJournal::open(dir.path(), "ab", 9).unwrap();
         j.state.cut = true;
         j.save(true).unwrap();
-        assert!(Journal::open(dir.path(), "ab", 9).is_err());
+        assert!(ImportJournal::open(dir.path(), "ab", 9).is_err());
         drop(j);
-        let j = Journal::open(dir.path(), "ab", 9).unwrap();
+        let j = ImportJournal::open(dir.path(), "ab", 9).unwrap();
         assert!(j.state.cut && j.repeatable());
         assert_eq!(cut_imports(dir.path()).unwrap(), [("ab".to_owned(), 9)]);
         std::fs::write(dir.path().join("cd.json"), "{").unwrap();
-        assert!(Journal::open(dir.path(), "cd", 1).is_err());
+        assert!(ImportJournal::open(dir.path(), "cd", 1).is_err());
         assert_eq!(cut_imports(dir.path()).unwrap().len(), 1);
     }
 }

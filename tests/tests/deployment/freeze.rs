@@ -100,7 +100,7 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
     assert!(good.out.contains("ok   told: ch, is froze in"), "{good:?}");
     let bad = drill(&CUSTODIANS[..1]);
     assert_eq!(bad.code, Some(1), "{bad:?}");
-    assert!(bad.err.contains("did not stay dark"), "{bad:?}");
+    assert!(bad.err.contains("did not stop reads in time"), "{bad:?}");
     // Nothing stays frozen after it, unless it is said.
     let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
     assert!(!status.contains("FROZEN"), "{status}");

@@ -105,7 +105,7 @@ pub struct LocalAuthorities {
     /// The custodians' registry planes.
     pub registry: RegistryClient,
     /// The custodians' keys and policies.
-    pub known: TrustedCustodians,
+    pub trusted: TrustedCustodians,
 }
 
 impl LocalAuthorities {
@@ -121,7 +121,7 @@ impl LocalAuthorities {
             authorities.push((id, Entity::open(&place.dir).map_err(wrong)?));
         }
         let registry = RegistryClient::of_layout(layout, &first.dir)?;
-        Ok(Self { authorities, registry, known: TrustedCustodians::of_layout(layout)? })
+        Ok(Self { authorities, registry, trusted: TrustedCustodians::of_layout(layout)? })
     }
 
     /// Their ids, at most as many as an account may have.
@@ -141,7 +141,7 @@ impl LocalAuthorities {
             let missing =
                 || wrong(format!("{count} of the account's authorities must sign; {n} are here"));
             let (_, authority) = local.next().ok_or_else(missing)?;
-            statement.add(SIGN_ACCOUNT, self.known.deployment(), &statement_key(authority)?);
+            statement.add(SIGN_ACCOUNT, self.trusted.deployment(), &statement_key(authority)?);
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl LocalAuthorities {
     /// Signs the genesis of a new account with a new device key and one authority.
     pub fn new_account(&self) -> Result<(SigningKey, Envelope), Failure> {
         let key = SigningKey::generate(&mut rand::rng());
-        let mut genesis = sign_genesis(self.known.deployment(), self.ids(), &key)?;
+        let mut genesis = sign_genesis(self.trusted.deployment(), self.ids(), &key)?;
         self.sign(&mut genesis, &self.ids(), 1)?;
         Ok((key, genesis))
     }
@@ -179,7 +179,7 @@ pub async fn log_in(
     let mut genesis = genesis_of(&keystore)?.clone();
     local.sign(&mut genesis, &keystore.authorities, 1)?;
     let said = local.registry.submit(None, &genesis).await;
-    let acceptance = local.known.judge(ChainId::Account(keystore.account), keystore.tip, &said);
+    let acceptance = local.trusted.judge(ChainId::Account(keystore.account), keystore.tip, &said);
     acceptance.require_done("the enrolment", true)?;
     keystore.enrolled = true;
     keystore.save()?;

@@ -112,8 +112,8 @@ impl<'a> Session<'a> {
     /// Fetches other devices' statements through the home, and returns how many were new.
     /// Fails unless a blocking set of custodians has signed the newest one.
     pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
-        let known = self.context.trusted(Some(&self.deployment))?;
-        let known = known.ok_or_else(|| unverified("the account's statements"))?;
+        let trusted = self.context.trusted(Some(&self.deployment))?;
+        let trusted = trusted.ok_or_else(|| unverified("the account's statements"))?;
         let (client, account) = (self.client()?, self.keystore.account);
         let mut found: Vec<Envelope> = Vec::new();
         let mut tip = self.keystore.tip;
@@ -135,7 +135,7 @@ impl<'a> Session<'a> {
         }
         let acks =
             StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
-        let acceptance = known.judge(ChainId::Account(account), tip, &acks);
+        let acceptance = trusted.judge(ChainId::Account(account), tip, &acks);
         acceptance.require_done("the account's newest statement", false)?;
         for (statement, number) in found.iter().zip(self.keystore.tip.0 + 1..) {
             self.keystore.keep(number, statement);
@@ -185,10 +185,10 @@ impl<'a> Session<'a> {
         statement: &Envelope,
         acks: &StatementAcks,
     ) -> Result<Acceptance, Failure> {
-        let known = self.context.trusted(Some(&self.deployment))?;
-        let known = known.ok_or_else(|| unverified(&format!("the sent {}", change.name())))?;
+        let trusted = self.context.trusted(Some(&self.deployment))?;
+        let trusted = trusted.ok_or_else(|| unverified(&format!("the sent {}", change.name())))?;
         let tip = (number, StatementHash(statement.hash()));
-        let acceptance = known.judge(ChainId::Account(self.keystore.account), tip, acks);
+        let acceptance = trusted.judge(ChainId::Account(self.keystore.account), tip, acks);
         acceptance.require_done(change.name(), authorities_needed(change) > 0)?;
         self.keystore.keep(number, statement);
         self.keystore.save()?;

@@ -58,12 +58,12 @@ pub enum IdentityCommand {
     /// Sign a person's request and send it to the custodians
     Enrol {
         #[command(flatten)]
-        sign: Sign,
+        sign: SignArgs,
         #[command(flatten)]
         registry: RegistryArgs,
     },
     /// Sign a recovery that another authority will send to the custodians
-    Attest(Sign),
+    Attest(SignArgs),
     /// Write an account's card, for a person who has lost all devices
     Card {
         #[command(flatten)]
@@ -109,7 +109,7 @@ pub struct RegistryArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Sign {
+pub struct SignArgs {
     /// The file that `quorate login`, `quorate device` or `quorate recover begin` wrote
     request: PathBuf,
     /// The authority's own directory, made by `identity init`
@@ -200,7 +200,7 @@ impl RegistryArgs {
     }
 }
 
-impl Sign {
+impl SignArgs {
     /// Signs the request if it is about the device that the person named. Returns the change's name.
     fn sign(&self, request: &mut SigningRequest) -> Result<&'static str, Failure> {
         let authority = open(ClusterRole::Authority, &self.authority)?;
@@ -226,7 +226,7 @@ impl Sign {
     }
 }
 
-async fn enrol(args: &Sign, registry: &RegistryArgs, context: &Context) -> CommandResult {
+async fn enrol(args: &SignArgs, registry: &RegistryArgs, context: &Context) -> CommandResult {
     let mut request = SigningRequest::load(&args.request)?;
     let change = args.sign(&mut request)?;
     let account = request.account.unwrap_or_else(|| account_id(&request.statement));
@@ -243,7 +243,7 @@ async fn enrol(args: &Sign, registry: &RegistryArgs, context: &Context) -> Comma
     })
 }
 
-fn attest(args: &Sign, context: &Context) -> CommandResult {
+fn attest(args: &SignArgs, context: &Context) -> CommandResult {
     let mut request = SigningRequest::load(&args.request)?;
     let recovers = matches!(request.payload()?, AccountPayload::Statement(s)
         if matches!(s.change, AccountChange::RecoverBegin { .. }));

@@ -5,8 +5,8 @@
 
 use crate::commands::Context;
 use crate::output::remark;
-use quorate_client::deployment::read_limited;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::small_file::read_limited;
 use quorate_core::policy::{
     Chance, CustodianFacts, Facts, LoadError, PolicyFile, Report, analyse, load,
 };

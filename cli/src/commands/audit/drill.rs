@@ -3,8 +3,9 @@
 
 use super::known_policies;
 use crate::audit::{Dir, text};
-use crate::commands::{Context, new_chat};
+use crate::commands::Context;
 use crate::progress::Progress;
+use crate::sample::new_chat;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;

@@ -3,9 +3,10 @@
 use super::run::{Fetch, conclude, refresh};
 use super::{case, conclusion, known_policies, logs};
 use crate::audit::{AuditorKey, Case, Dir, possession, text};
-use crate::commands::{Context, new_chat};
+use crate::commands::Context;
 use crate::output::time;
 use crate::progress::Progress;
+use crate::sample::new_chat;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::Policy;

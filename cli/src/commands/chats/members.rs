@@ -108,7 +108,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let keystore = context.keystore(&deployment)?;
     let session = MemberEditor {
-        known: deployment.known(context.global.trust.as_deref())?,
+        trusted: deployment.known(context.global.trust.as_deref())?,
         pending: keystore.dir.join("pending"),
         client: deployment.client(Some(deployment.signer(&keystore)?))?,
         context,
@@ -181,7 +181,7 @@ async fn all_members(client: &Client, chat: &ChatId) -> Result<Members, Failure>
 
 struct MemberEditor<'a> {
     client: Client,
-    known: Option<TrustedCustodians>,
+    trusted: Option<TrustedCustodians>,
     /// Directory of statements that were posted and are not confirmed yet.
     pending: PathBuf,
     context: &'a Context,
@@ -215,7 +215,8 @@ impl MemberEditor<'_> {
             let body = PostStatement { statement: statement.into() };
             let acks = self.client.call(&SubmitChatStatement { chat, body }).await?;
             let tip = (number, StatementHash(statement.hash()));
-            let acceptance = self.known.as_ref().map(|k| k.judge(ChainId::Chat(chat), tip, &acks));
+            let acceptance =
+                self.trusted.as_ref().map(|k| k.judge(ChainId::Chat(chat), tip, &acks));
             Ok::<_, ClientError>(acceptance.ok_or(acks.refused))
         };
         // If the pending statement is refused now (too old, overtaken), a new one may be accepted.

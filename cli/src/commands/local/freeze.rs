@@ -1,11 +1,16 @@
 //! `quorate freeze drill`.
 
+use crate::commands::officers::statements::{decide_locally, local_keyring};
 use crate::commands::{Context, temporary_dir};
 use crate::local::create;
-use crate::local::drill::{self, Case, Drill, Measured};
+use crate::local::drill::FreezeCase::{CutOff, Restarted, Told};
+use crate::local::drill::{FreezeDrill, FreezeResult, failed};
+use futures::future::try_join_all;
+use quorate_authz::officers::{Act, ThawScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
+use quorate_protocol::api::operator::FreezeRequest;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
@@ -14,11 +19,11 @@ pub enum FreezeCommand {
     ///
     /// Without --chat it uses a new local deployment, in three cases: the home hears of the freeze, it is cut off, and it
     /// restarts meanwhile. With --chat it runs on the current deployment, for this chat only.
-    Drill(DrillArgs),
+    Drill(FreezeDrillArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub struct DrillArgs {
+pub struct FreezeDrillArgs {
     /// Topology of the drill's own deployment [default: the built-in one]
     #[arg(long, value_name = "FILE", conflicts_with = "chat")]
     topology: Option<PathBuf>,
@@ -40,7 +45,7 @@ pub struct DrillArgs {
     /// Reason, recorded in the custodians' logs
     #[arg(long, requires = "chat")]
     reason: Option<String>,
-    /// Do not thaw afterwards; required if only officers can thaw
+    /// Do not thaw afterwards; required unless the deployment is local, because only officers can thaw
     #[arg(long, requires = "chat", conflicts_with = "rounds")]
     leave_frozen: bool,
 }
@@ -49,72 +54,68 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     let FreezeCommand::Drill(args) = command;
     if let Some(chat) = args.chat {
         let deployment = context.deployment()?;
-        let keystore = context.keystore(&deployment)?;
-        let drill = Drill {
-            client: deployment.client(Some(deployment.signer(&keystore)?))?,
-            deployment,
-            chat: chat.to_string(),
-            message: args.message,
-            scope: chat.to_string(),
-            custodians: args.at,
-            reason: args.reason.unwrap_or_default(),
-            leave_frozen: args.leave_frozen,
-        };
-        return judge(&rounds(&drill, &[Case::Told], args.rounds, None, context).await?);
+        let user = deployment.signer(&context.keystore(&deployment)?)?;
+        let (chat, message, custodians) = (chat.to_string(), args.message, args.at.clone());
+        let reason = args.reason.clone().unwrap_or_default();
+        let freeze = FreezeRequest { scope: chat.clone(), reason };
+        let drill = FreezeDrill { deployment, user, chat, message, custodians, freeze };
+        return measure(&drill, &args, None, context).await;
     }
     let temporary = temporary_dir("quorate-drill-")?;
-    let dir = args.dir.unwrap_or_else(|| temporary.path().join("deployment"));
+    let dir = args.dir.clone().unwrap_or_else(|| temporary.path().join("deployment"));
     let layout = create(args.topology.as_deref(), &dir)?;
-    let mut embedded = Embedded::start(layout).await.map_err(|e| {
-        Failure::new(Exit::Failed, "drill", e, "correct it and run the drill again")
-    })?;
-    let measured = async {
-        let drill = drill::prepare(&embedded).await?;
-        rounds(&drill, &Case::ALL, args.rounds, Some(&mut embedded), context).await
+    let mut embedded = Embedded::start(layout).await.map_err(failed)?;
+    let result = match FreezeDrill::prepare(&embedded).await {
+        Ok(drill) => measure(&drill, &args, Some(&mut embedded), context).await,
+        Err(e) => Err(e),
     };
-    let measured = measured.await;
     embedded.shutdown().await;
-    judge(&measured?)
+    result
 }
 
-/// Measures each case some times, and prints each measurement.
-async fn rounds(
-    drill: &Drill,
-    cases: &[Case],
-    count: u32,
+/// Runs and prints all rounds. Fails afterwards if one of them missed its limit.
+async fn measure(
+    drill: &FreezeDrill,
+    args: &FreezeDrillArgs,
     mut embedded: Option<&mut Embedded>,
     context: &Context,
-) -> Result<Vec<Measured>, Failure> {
-    let mut all = Vec::new();
-    for case in (0..count).flat_map(|_| cases) {
-        let m = drill.measure(*case, embedded.as_deref_mut()).await?;
-        context.show(&m, || text(&m))?;
-        all.push(m);
+) -> CommandResult {
+    // Fail before the freeze if nobody here can end it.
+    let thawing = drill.custodians.iter().filter(|_| !args.leave_frozen);
+    let keyrings: Vec<_> =
+        thawing.map(|c| local_keyring(&drill.deployment, c)).collect::<Result<_, _>>()?;
+    let scope = args.chat.map_or(ThawScope::All, ThawScope::Chat);
+    let cases = if embedded.is_some() { vec![Told, CutOff, Restarted] } else { vec![Told] };
+    let mut outcome = Ok(Exit::Ok);
+    for case in cases.repeat(args.rounds as usize) {
+        let thaws = keyrings.iter().map(async |keyring| {
+            let operator = drill.deployment.operator(keyring.custodian.as_str())?;
+            decide_locally(&operator, keyring, Act::Thaw { scope }, &drill.freeze.reason).await
+        });
+        let thaw = (!args.leave_frozen).then_some(async { try_join_all(thaws).await.map(drop) });
+        let result = drill.measure(case, embedded.as_deref_mut(), thaw).await?;
+        let (mark, text) = (if result.held { "ok  " } else { "FAIL" }, describe(&result));
+        context.show(&result, || format!("{mark} {text}"))?;
+        if !result.held {
+            let what = format!("the freeze did not stop reads in time: {text}");
+            let next = "check with `quorate policy` that these custodians block every policy, and check the home's clocks and network";
+            outcome = outcome.and(Err(Failure::new(Exit::Failed, "not_dark", what, next)));
+        }
     }
-    Ok(all)
+    outcome
 }
 
-fn text(m: &Measured) -> String {
-    let thawed = match m.light_ms {
-        Some(ms) => format!("readable again {ms} ms after the thaw"),
-        None => "still frozen".to_owned(),
+fn describe(result: &FreezeResult) -> String {
+    let FreezeResult { confirmed_ms, last_read_ms, limit_ms, reads_after, thaw_ms, .. } = result;
+    let case = match result.case {
+        Told => "told",
+        CutOff => "cut off",
+        Restarted => "home restarted",
     };
-    let (mark, case, by) =
-        (if m.held { "ok  " } else { "FAIL" }, m.case.text(), m.frozen.join(", "));
-    let Measured { confirmed_ms, dark_ms, limit_ms, reads_after, .. } = m;
+    let by = result.frozen.join(", ");
+    let end =
+        thaw_ms.map_or("still frozen".into(), |ms| format!("readable {ms} ms after the thaw"));
     format!(
-        "{mark} {case}: {by} froze in {confirmed_ms} ms; last read {dark_ms} ms later (limit {limit_ms} ms), {reads_after} reads since; {thawed}"
+        "{case}: {by} froze in {confirmed_ms} ms; last read {last_read_ms} ms later (limit {limit_ms} ms), {reads_after} reads since; {end}"
     )
-}
-
-fn judge(all: &[Measured]) -> CommandResult {
-    let Some(m) = all.iter().find(|m| !m.held) else {
-        return Ok(Exit::Ok);
-    };
-    let (case, by, dark_ms, limit_ms) = (m.case.text(), m.frozen.join(", "), m.dark_ms, m.limit_ms);
-    let what = format!(
-        "{case}: reads still succeeded {dark_ms} ms after {by} had frozen ({limit_ms} ms are allowed), or the chat did not stay dark"
-    );
-    let next = "check with `quorate policy` that these custodians block every policy, and check the home's clocks and network";
-    Err(Failure::new(Exit::Failed, "not_dark", what, next))
 }

@@ -36,7 +36,7 @@ pub struct Attack {
     pub held: bool,
 }
 
-type Shares = Vec<(CustodianId, Share)>;
+type HeldShares = Vec<(CustodianId, Share)>;
 
 /// Runs all attacks on two of the user's `chats`. The home must be stopped, so that its disk can be read.
 pub async fn run(layout: &Layout, user: &Signer, chats: &[String]) -> Result<Vec<Attack>, Failure> {
@@ -63,7 +63,7 @@ struct Attacker<'a> {
 
 impl Attacker<'_> {
     /// Asks every custodian for its share. Returns the shares, and the reasons of those that refused.
-    async fn ask_all(&self, split: &KeySplit, grant: &str) -> (Shares, Vec<String>) {
+    async fn ask_all(&self, split: &KeySplit, grant: &str) -> (HeldShares, Vec<String>) {
         let (node, keys, policy) = (&self.node, [split.key], split.policy.id());
         let (mut shares, mut reasons) = (Vec::new(), Vec::new());
         for at in node.trust.custodians().into_keys() {
@@ -100,7 +100,11 @@ impl Attacker<'_> {
     }
 
     /// Returns the target's shares, which the control gets with the user's valid grant.
-    async fn misuse_grants(&mut self, user: &Signer, other: &KeySplit) -> Result<Shares, Failure> {
+    async fn misuse_grants(
+        &mut self,
+        user: &Signer,
+        other: &KeySplit,
+    ) -> Result<HeldShares, Failure> {
         let (target, chat) = (self.target, self.target.key.chat);
         let invented = self.own_grant(user.account(), SigningKey::generate(&mut rand::rng()))?;
         let mut claims = user.claims(&Access::read(vec![chat]));
@@ -134,13 +138,13 @@ impl Attacker<'_> {
         Ok(shares)
     }
 
-    fn combine_shares(&mut self, shares: &Shares) {
+    fn combine_shares(&mut self, shares: &HeldShares) {
         let names = shares.iter().map(|(custodian, _)| custodian.as_str());
         let singles: Vec<_> = names.clone().map(|name| vec![name]).collect();
         let pairs = names.clone().flat_map(|a| names.clone().map(move |b| vec![a, b]));
         let open = |set: &Vec<&str>| {
             let own = shares.iter().filter(|(custodian, _)| set.contains(&custodian.as_str()));
-            let own: Shares = own.map(|(c, share)| (c.clone(), share.duplicate())).collect();
+            let own: HeldShares = own.map(|(c, share)| (c.clone(), share.duplicate())).collect();
             self.disk.open(self.target, &own)
         };
         for (who, sets, control) in [
