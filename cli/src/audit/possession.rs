@@ -104,17 +104,14 @@ fn weight((told, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
 fn record_shares(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> {
     let malformed = |e: String| Failure::new(Exit::Failed, "bad_answer", e, "report it");
     for key in &drilled.keys {
-        let id: KeyId = key.key.parse().map_err(|e| malformed(format!("{e}")))?;
         for share in &key.shares {
-            let custodian =
-                CustodianId::new(&share.custodian).map_err(|e| malformed(e.to_string()))?;
             let proof = share.proof.as_ref().map(|text| {
                 let mut out = [0; 32];
                 let read = hex::decode_to_slice(text, &mut out);
                 read.map(|()| HexBytes(out)).map_err(|e| malformed(e.to_string()))
             });
             let new = (share.told, proof.transpose()?);
-            let old = shares.entry((custodian, id)).or_insert(new);
+            let old = shares.entry((share.custodian.clone(), key.key)).or_insert(new);
             if weight(&new) > weight(old) {
                 *old = new;
             }

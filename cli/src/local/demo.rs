@@ -197,9 +197,9 @@ impl Demo {
         let policy = self.until(|s| s.policy.margin == Some(0)).await?.policy;
         let readable = self.can_read().await?;
         new_chat(&self.client, "created while two custodians are lost", "still here").await?;
-        let status = self.until(|s| s.thin_epochs > 0).await?;
-        let warned = policy.margin == Some(0) && policy.thin;
-        let held = readable && warned && status.thin_epochs > 0;
+        let status = self.until(|s| s.under_replicated_epochs > 0).await?;
+        let warned = policy.margin == Some(0) && policy.under_replicated;
+        let held = readable && warned && status.under_replicated_epochs > 0;
         self.end(held, "reading and writing work; the home warns that no further one may fail")?;
 
         let why = "Brazil fails too. Switzerland, Germany and the Netherlands are left. They are three, but\n\
@@ -236,7 +236,7 @@ impl Demo {
             self.embedded.start_cluster(custodian).await.map_err(failed)?;
         }
         self.embedded.stop_cluster("br").await;
-        let policy = self.client.status().await?.policy.id.parse().map_err(failed)?;
+        let policy = self.client.status().await?.policy.id;
         self.embedded.start_liar("br", policy).await.map_err(failed)?;
         let (mut warning, mut tries) = (None, 0..LIAR_TRIES_MAX);
         while warning.is_none() && tries.next().is_some() {

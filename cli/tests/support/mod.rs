@@ -361,7 +361,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
         epochs: 1,
-        thin: false,
+        under_replicated: false,
         profile: profile.then(|| room.messages[0].content.clone()),
     }
 }
@@ -520,11 +520,11 @@ fn status() -> Status {
             cluster("custodian", "is", false),
         ],
         policy: PolicyStatus {
-            id: "ab".repeat(32),
+            id: "ab".repeat(32).parse().unwrap(),
             text: "any 1 of ch, is".into(),
             available: vec!["ch".into()],
             margin: Some(0),
-            thin: true,
+            under_replicated: true,
             would_suffice: Vec::new(),
         },
         leases: LeaseStatus {
@@ -534,7 +534,7 @@ fn status() -> Status {
             age_ms_max: 600_000,
             memory_locked: false,
         },
-        thin_epochs: 2,
+        under_replicated_epochs: 2,
         outbox: 5,
         warnings: vec!["custodian is does not answer".into()],
     }

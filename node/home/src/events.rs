@@ -410,7 +410,7 @@ impl Stream {
         let state = self.chats.get_mut(&chat).expect("a chat of this stream");
         if state.frozen != frozen {
             state.frozen = frozen;
-            let event = Event::Dark { chat: chat.to_string(), dark: frozen };
+            let event = Event::Unavailable { chat: chat.to_string(), unavailable: frozen };
             self.queue.push_back(self.notification(event));
         }
     }

@@ -200,7 +200,7 @@ mod tests {
         let chat = "ab".to_owned();
         let expected = [
             (None, None),
-            (Some(Event::Dark { chat, dark: true }), Some("x:1".into())),
+            (Some(Event::Unavailable { chat, unavailable: true }), Some("x:1".into())),
             (None, None),
         ];
         assert_eq!(found, expected);

@@ -58,9 +58,10 @@ fn text(s: &Status, now: u64) -> String {
         format!("deployment {deployment}, seen from {node}"),
         format!("keys are released on: {release_authority}\n"),
         format!("{}\n", clusters(&s.clusters, now)),
-        format!("policy {}: {}", p.id.get(..12).unwrap_or(&p.id), p.text),
+        format!("policy {:.12}: {}", p.id.to_string(), p.text),
     ];
-    let low = if p.thin { "; UNDER-REPLICATED: fewer than the policy asks for" } else { "" };
+    let low =
+        if p.under_replicated { "; UNDER-REPLICATED: fewer than the policy asks for" } else { "" };
     lines.push(match p.margin {
         Some(0) => format!(
             "  fault tolerance: 0 (losing any one more custodian makes messages unreadable){low}"
@@ -76,7 +77,7 @@ fn text(s: &Status, now: u64) -> String {
         lines.extend(sets.map(|set| format!("  enough to read again: {}", set.join(" + "))));
     }
     let unlocked = if l.memory_locked { "" } else { "; MEMORY NOT LOCKED, raise RLIMIT_MEMLOCK" };
-    let (epochs, outbox, live, max) = (s.thin_epochs, s.outbox, l.live, l.max);
+    let (epochs, outbox, live, max) = (s.under_replicated_epochs, s.outbox, l.live, l.max);
     let (oldest, age) = (span(l.oldest_ms), span(l.age_ms_max));
     lines.push(format!(
         "under-replicated epochs: {epochs}   shares to deliver: {outbox}   keys in memory: {live} of {max} (oldest {oldest}, at most {age}{unlocked})"

@@ -40,23 +40,14 @@ fn request(set: &BTreeSet<CustodianId>) -> PostDrill {
     PostDrill { custodians, drill: true, nonce: None }
 }
 
-fn policy_of(key: &DrilledKey) -> Result<PolicyId, Failure> {
-    key.policy.parse().map_err(malformed)
-}
-
 /// Checks that the keys of one policy were recovered and that their messages are intact.
 fn evaluate(
     policy: PolicyId,
     set: BTreeSet<CustodianId>,
     keys: &[DrilledKey],
     (written, read): (&[Message], &[Message]),
-) -> Result<DrillAttempt, Failure> {
-    let mut own = Vec::new();
-    for key in keys {
-        if policy_of(key)? == policy {
-            own.push(key);
-        }
-    }
+) -> DrillAttempt {
+    let own: Vec<_> = keys.iter().filter(|key| key.policy == policy).collect();
     let epochs: BTreeSet<u32> = own.iter().map(|k| k.epoch).collect();
     let text = |all: &[Message]| -> Vec<(u64, Content)> {
         let of = all.iter().filter(|m| epochs.contains(&m.epoch));
@@ -68,12 +59,9 @@ fn evaluate(
         None if text(written) != text(read) => Some("the text differs from the original".into()),
         None => None,
     };
-    let mut releases = BTreeSet::new();
-    for share in own.iter().filter(|k| k.opened).flat_map(|k| &k.shares) {
-        let custodian = CustodianId::new(&share.custodian).map_err(malformed)?;
-        releases.extend(share.entry.map(|entry| (custodian, entry)));
-    }
-    Ok(DrillAttempt { policy, set, opened: closed.is_none() && why.is_none(), why, releases })
+    let shares = own.iter().filter(|k| k.opened).flat_map(|k| &k.shares);
+    let releases = shares.filter_map(|s| Some((s.custodian.clone(), s.entry?))).collect();
+    DrillAttempt { policy, set, opened: closed.is_none() && why.is_none(), why, releases }
 }
 
 pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
@@ -87,7 +75,7 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     let written = client.page(&chat, 1, MESSAGES_MAX).await?.messages;
     // An unrestricted read shows which policies the keys were split under.
     let first = client.drill(&chat, &request(&BTreeSet::new())).await?;
-    let used: BTreeSet<PolicyId> = first.keys.iter().map(policy_of).collect::<Result<_, _>>()?;
+    let used: BTreeSet<PolicyId> = first.keys.iter().map(|key| key.policy).collect();
     let mut sets = Vec::new();
     for policy in policies.iter().filter(|p| used.contains(&p.id())) {
         sets.extend(drill_sets(policy).into_iter().map(|set| (policy.id(), set)));
@@ -97,7 +85,7 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     for (policy, set) in sets {
         let drilled = client.drill(&chat, &request(&set)).await?;
         let texts = (written.as_slice(), drilled.messages.as_slice());
-        tries.push(evaluate(policy, set, &drilled.keys, texts)?);
+        tries.push(evaluate(policy, set, &drilled.keys, texts));
         progress.advance(1, 1);
     }
     progress.end();

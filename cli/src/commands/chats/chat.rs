@@ -101,7 +101,7 @@ async fn list(
     }
     context.done(&all, || {
         let rows = all.chats.iter().map(|c| {
-            let state = if c.thin { "under-replicated" } else { "" };
+            let state = if c.under_replicated { "under-replicated" } else { "" };
             let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
             let (messages, epochs) = (c.messages.to_string(), c.epochs.to_string());
             let title = title.unwrap_or_default().to_owned();
@@ -117,7 +117,7 @@ fn describe(chat: &Chat) -> String {
     let created = time(chat.created_ms);
     let mut out =
         format!("chat:     {id}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}");
-    if chat.thin {
+    if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";
     }
     if let Some(profile) = &chat.profile {

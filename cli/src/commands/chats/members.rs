@@ -191,14 +191,12 @@ impl MemberEditor<'_> {
     /// Asks the home for the chat's tip. If the answer is false, no custodian accepts the next statement.
     async fn tip(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, Failure> {
         // Only members can list members.
-        let (number, hash) = if let ChatChange::Join { invite, .. } = *change {
+        if let ChatChange::Join { invite, .. } = *change {
             let tip = self.client.call(&GetChatHead { chat, query: HeadQuery { invite } }).await?;
-            (tip.number, tip.hash)
-        } else {
-            let page = self.client.members(&chat.to_string(), None, 1).await?;
-            (page.number, page.hash)
-        };
-        Ok((number, hash.parse().map_err(Failure::bad_answer)?))
+            return Ok((tip.number, tip.hash));
+        }
+        let page = self.client.members(&chat.to_string(), None, 1).await?;
+        Ok((page.number, page.hash))
     }
 
     /// Signs `change` as the chat's next statement and submits it. Returns the statement's number.

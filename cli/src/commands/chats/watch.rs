@@ -39,10 +39,10 @@ pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
                 remark("Missed some edits; `quorate message history` shows the current texts.");
             }
             Event::Members { .. } => remark("The members changed."),
-            Event::Dark { dark: true, .. } => {
+            Event::Unavailable { unavailable: true, .. } => {
                 remark("Custodians froze the chat: new messages cannot be read.");
             }
-            Event::Dark { .. } => remark("The chat can be read again."),
+            Event::Unavailable { .. } => remark("The chat can be read again."),
             Event::End { code, detail, next_step } => {
                 return Err(Failure::new(Exit::Denied, &code, detail, next_step));
             }

@@ -58,7 +58,7 @@ pub struct ProgramStatus {
 }
 
 /// A custodian's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogStatus {
     /// Number of entries.
     pub size: u64,
@@ -73,7 +73,7 @@ pub struct LogStatus {
 }
 
 /// An audit that its auditor has signed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditStatus {
     /// The auditor's name.
     pub by: String,
@@ -84,7 +84,7 @@ pub struct AuditStatus {
 }
 
 /// How far one custodian has cosigned another's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessStatus {
     pub witness: String,
     /// Size of the last checkpoint that it cosigned.
@@ -100,7 +100,7 @@ pub struct WitnessStatus {
 }
 
 /// A permission that takes effect once enough peer custodians have cosigned its log entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingStatus {
     pub entry: u64,
     /// The name of the officers' action, such as `thaw` or `approve_policy`.
@@ -114,7 +114,7 @@ pub struct WaitingStatus {
 }
 
 /// A custodian's key versions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionsStatus {
     /// The current version of the key that wraps stored shares.
     pub wrapping: Option<u32>,
@@ -133,7 +133,7 @@ pub struct VersionsStatus {
 }
 
 /// One raft group as this node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
     pub group: u32,
     pub leader: Option<u64>,
@@ -147,7 +147,7 @@ pub struct GroupStatus {
 }
 
 /// A freeze in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreezeStatus {
     /// `all`, or a chat id.
     pub scope: String,
@@ -157,7 +157,7 @@ pub struct FreezeStatus {
 }
 
 /// `POST /v1/freeze`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FreezeRequest {
     /// `all`, or a chat id.
@@ -167,7 +167,7 @@ pub struct FreezeRequest {
 }
 
 /// What an operator's change led to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorDone {
     pub detail: String,
     /// The entry of the custodian's log that records the change.
@@ -180,7 +180,7 @@ pub struct OperatorDone {
 }
 
 /// `POST /v1/cluster/add-node`: learner first, voter once it has caught up.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddNode {
     /// A node id never used before in this cluster.
@@ -190,14 +190,14 @@ pub struct AddNode {
 }
 
 /// `POST /v1/cluster/remove-node`: its id is never used again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
     pub node: u64,
 }
 
 /// `POST /v1/cluster/transfer-leader`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeader {
     pub group: u32,
@@ -206,16 +206,16 @@ pub struct TransferLeader {
 }
 
 /// `GET /v1/cluster`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
     pub cluster: String,
-    pub members: Vec<Member>,
+    pub members: Vec<ClusterMember>,
     /// Its raft groups, as the node that answers sees them.
     pub groups: Vec<GroupStatus>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Member {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterMember {
     pub node: u64,
     /// `host:port` of its peer plane.
     pub address: String,

@@ -5,7 +5,6 @@ use crate::cluster::quorum::Quorum;
 use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::Role;
 use quorate_client::operation::PageLimit;
-use quorate_core::types::StatementHash;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{ListMembers, MembersQuery, PostStatement, SubmitChatStatement};
 use std::collections::BTreeSet;
@@ -32,13 +31,12 @@ impl Client {
         let tip = self.call(room, &ListMembers { chat: room.id, query }).await;
         // Nothing was submitted yet.
         let tip = tip.map_err(Failure::before)?;
-        let hash: StatementHash = tip.hash.parse().map_err(Failure::certain)?;
         let account = who.account();
         let signed = match change {
             Change::Add => ChatChange::Add { account, role: Role::Member, from_epoch: 0 },
             Change::Remove => ChatChange::Remove { account },
         };
-        let statement = room.wallet.chat_statement(room.id, (tip.number, hash), signed, None);
+        let statement = room.wallet.chat_statement(room.id, (tip.number, tip.hash), signed, None);
         let body = PostStatement { statement: Statement::from(&statement) };
         let reply = self.call(room, &SubmitChatStatement { chat: room.id, body }).await?;
         let own = (tip.number + 1, hex::encode(statement.hash()));

@@ -50,7 +50,7 @@ pub async fn status(home: &Home) -> Status {
             age_ms_max: limits.age_ms_max,
             memory_locked: cx.leases.is_locked(),
         },
-        thin_epochs: under_replicated,
+        under_replicated_epochs: under_replicated,
         outbox,
         warnings,
     }
@@ -157,9 +157,9 @@ fn policy(cx: &Context) -> PolicyStatus {
     let sets = policy.what_would_suffice(&available, &BTreeSet::new());
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
     PolicyStatus {
-        id: policy.id().to_string(),
+        id: policy.id(),
         text: cx.config.policy_text.clone(),
-        thin: margin.is_none_or(|m| m < usize::from(cx.config.margins.write_margin)),
+        under_replicated: margin.is_none_or(|m| m < usize::from(cx.config.margins.write_margin)),
         would_suffice: if margin.is_none() { sets.iter().map(names).collect() } else { Vec::new() },
         margin: margin.map(|m| m as u64),
         available: available.iter().map(ToString::to_string).collect(),

@@ -83,7 +83,7 @@ impl LeaderOperation for GetChatHead {
         let row = row.filter(|row| member.is_some() || row.head.public || counts);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
         let head = row.head.head;
-        Ok((leader.index, ChatHead { number: head.number, hash: head.hash.to_string() }))
+        Ok((leader.index, ChatHead { number: head.number, hash: head.hash }))
     }
 }
 
@@ -173,7 +173,7 @@ fn to_api(id: &ChatId, row: &ChatRow) -> Chat {
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
-        thin: row.open.as_ref().is_some_and(|o| o.under_replicated),
+        under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
     }
 }

@@ -101,7 +101,7 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
     let id = split.key.key_id;
     let answer = |custodian: &CustodianId, told| {
         let entry = split.entries.get(custodian).copied();
-        DrilledShare { custodian: custodian.to_string(), told, entry, proof: None }
+        DrilledShare { custodian: custodian.clone(), told, entry, proof: None }
     };
     let mut shares = Vec::new();
     match result {
@@ -124,9 +124,9 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
         }
     }
     DrilledKey {
-        key: id.to_string(),
+        key: id,
         epoch: split.epoch,
-        policy: split.policy.id().to_string(),
+        policy: split.policy.id(),
         opened: result.is_ok(),
         why: result.as_ref().err().map(ToString::to_string),
         shares,

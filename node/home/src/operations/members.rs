@@ -32,7 +32,7 @@ impl LeaderOperation for ListMembers {
             .to_owned(),
             from_epoch: row.from_epoch,
         };
-        let (hash, members) = (head.hash.to_string(), rows.into_iter().map(member).collect());
-        Ok((leader.index, Members { number: head.number, hash, members, next }))
+        let members = rows.into_iter().map(member).collect();
+        Ok((leader.index, Members { number: head.number, hash: head.hash, members, next }))
     }
 }

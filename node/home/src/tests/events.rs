@@ -137,5 +137,5 @@ async fn a_freeze_that_makes_the_chat_dark_is_told() {
         w.net.get(&custodian).freeze(FreezeScope::Chat(chat));
     }
     let event = told(&mut stream).await.event;
-    assert_eq!(event, Event::Dark { chat: chat.to_string(), dark: true });
+    assert_eq!(event, Event::Unavailable { chat: chat.to_string(), unavailable: true });
 }

@@ -37,7 +37,7 @@ async fn what_is_written_is_read_back_through_any_node() {
     let one = w.homes[1].message(caller(), chat, 0).await.unwrap().value;
     assert_eq!((one.id, one.content), (0, content("a")));
     let shown = w.homes[1].chat(caller(), chat, true).await.unwrap().value;
-    assert_eq!((shown.messages, shown.epochs, shown.thin), (4, 1, false));
+    assert_eq!((shown.messages, shown.epochs, shown.under_replicated), (4, 1, false));
     assert_eq!(shown.profile, Some(content("a")));
     // No share left a custodian: the leader dealt the key itself.
     let releases = || policy().custodians().iter().map(|c| w.net.get(c).releases).sum::<u64>();
@@ -136,7 +136,11 @@ async fn two_custodians_lost_is_thin_and_heals() {
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
     let status = w.home().status().await;
-    assert_eq!((status.thin_epochs, status.outbox), (1, 0), "no key of theirs was known");
+    assert_eq!(
+        (status.under_replicated_epochs, status.outbox),
+        (1, 0),
+        "no key of theirs was known"
+    );
     // A custodian counts as silent only after its last answer has aged; a busy machine takes longer.
     let mut status = status;
     for _ in 0..100 {
@@ -146,7 +150,7 @@ async fn two_custodians_lost_is_thin_and_heals() {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         status = w.home().status().await;
     }
-    assert_eq!((status.policy.margin, status.policy.thin), (Some(0), true));
+    assert_eq!((status.policy.margin, status.policy.under_replicated), (Some(0), true));
     let down: Vec<_> =
         status.clusters.iter().filter(|c| !c.available).map(|c| c.name.as_str()).collect();
     assert_eq!(down, ["ch", "sg"]);
@@ -160,7 +164,7 @@ async fn two_custodians_lost_is_thin_and_heals() {
         w.chat(name).await;
     }
     let status = w.home().status().await;
-    assert!(status.thin_epochs > 1 && status.outbox > 0, "{status:?}");
+    assert!(status.under_replicated_epochs > 1 && status.outbox > 0, "{status:?}");
     w.net.set(&["is", "sg"], Mode::Honest);
     let metas = || w.groups.iter().map(|g| read::meta(&g.kv.lock().unwrap().0).unwrap());
     until("the outbox is delivered", 20_000, || metas().all(|m| m.outbox == 0)).await;

@@ -209,11 +209,12 @@ async fn members_are_paged_and_statements_passed_on() {
     }
 
     let key = "cd".repeat(32);
-    for (query, hash) in [(String::new(), "h"), (format!("?invite={key}"), key.as_str())] {
+    for (query, hash) in [(String::new(), "01".repeat(32)), (format!("?invite={key}"), key.clone())]
+    {
         let path = format!("{base}/head{query}");
         let head: ChatHead =
             serde_json::from_slice(&bench.call("GET", &path, "").await.body).unwrap();
-        assert_eq!((head.number, head.hash.as_str()), (7, hash));
+        assert_eq!((head.number, head.hash.to_string()), (7, hash));
     }
     for query in ["invite=zz", "key=1"] {
         let reply = bench.call("GET", &format!("{base}/head?{query}"), "").await;

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate_core::types::{AccountId, BlobId, ChatId, MessageId};
+use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, StatementHash};
 use quorate_protocol::api::drills::{DrillChat, Drilled};
 use quorate_protocol::api::events::{Event, RenewStream, StreamRenewed};
 use quorate_protocol::api::objects::{
@@ -87,7 +87,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         created_ms: 1,
         messages: messages.len() as u64 - 1,
         epochs: 1,
-        thin: false,
+        under_replicated: false,
         profile: profile.then(|| messages[0].content.clone()),
     }
 }
@@ -304,7 +304,7 @@ impl Perform<ListMembers> for FakeHome {
                 })
                 .collect();
             let next = (members.len() == limit).then(|| members[limit - 1].account.clone());
-            Ok(Members { number: 7, hash: "h".into(), members, next })
+            Ok(Members { number: 7, hash: StatementHash([1; 32]), members, next })
         })
         .await
     }
@@ -316,7 +316,7 @@ impl Perform<GetChatHead> for FakeHome {
         self.run(caller, move |chats, _| {
             let known = chats.get(&chat);
             known.ok_or_else(|| missing(format!("chat {chat}")))?;
-            Ok(ChatHead { number: 7, hash: invite.map_or("h".into(), |key| key.to_string()) })
+            Ok(ChatHead { number: 7, hash: StatementHash(invite.map_or([1; 32], |key| key.0)) })
         })
         .await
     }
@@ -330,15 +330,15 @@ impl Perform<GetStatus> for FakeHome {
             release_authority: "peer certificate".into(),
             clusters: Vec::new(),
             policy: PolicyStatus {
-                id: "p".into(),
+                id: Default::default(),
                 text: "any 1 of ch".into(),
                 available: vec!["ch".into()],
                 margin: None,
-                thin: false,
+                under_replicated: false,
                 would_suffice: Vec::new(),
             },
             leases: LeaseStatus::default(),
-            thin_epochs: 0,
+            under_replicated_epochs: 0,
             outbox: 0,
             warnings: Vec::new(),
         };
@@ -368,12 +368,12 @@ impl HomeApi for FakeHome {
         after: Option<String>,
     ) -> Result<BoxStream<'static, Notification>, HomeError> {
         let device = self.run(caller, |_, device| Ok(device.to_owned())).await?.value;
-        let dark = |chat: String, id: Option<String>| Notification {
+        let unavailable = |chat: String, id: Option<String>| Notification {
             id,
-            event: Event::Dark { chat, dark: true },
+            event: Event::Unavailable { chat, unavailable: true },
         };
         // Who asks and after what, shown as chats.
-        let told = [dark(device, after), dark("second".into(), None)];
+        let told = [unavailable(device, after), unavailable("second".into(), None)];
         Ok(futures::stream::iter(told).boxed())
     }
     async fn put_chunk(

@@ -5,7 +5,7 @@ use crate::api::registry;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
-use quorate_core::types::{ChatId, PublicKey};
+use quorate_core::types::{ChatId, PublicKey, StatementHash};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -34,8 +34,7 @@ pub struct Chat {
     /// Key epochs opened so far.
     pub epochs: u32,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.
-    #[serde(rename = "under_replicated")]
-    pub thin: bool,
+    pub under_replicated: bool,
     /// The profile, when asked for with `?profile=true`.
     #[schema(value_type = Option<Object>)]
     pub profile: Option<Content>,
@@ -56,7 +55,8 @@ pub struct ChatHead {
     /// Number of the chat's last statement at this home.
     pub number: u64,
     /// Its hash, hex: the next statement's `previous`.
-    pub hash: String,
+    #[schema(value_type = String)]
+    pub hash: StatementHash,
 }
 
 impl CreateChat {

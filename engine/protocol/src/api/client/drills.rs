@@ -2,7 +2,7 @@
 
 use super::messages::Message;
 use crate::operation::RequestBody;
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, CustodianId, KeyId, PolicyId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -41,10 +41,12 @@ pub struct Drilled {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrilledKey {
     /// Key id, 32 hex characters.
-    pub key: String,
+    #[schema(value_type = String)]
+    pub key: KeyId,
     pub epoch: u32,
     /// Id of the key's policy, 64 hex characters.
-    pub policy: String,
+    #[schema(value_type = String)]
+    pub policy: PolicyId,
     /// Whether the received shares reconstructed the key.
     pub opened: bool,
     /// The reason, if they did not.
@@ -56,7 +58,8 @@ pub struct DrilledKey {
 /// The answer of one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrilledShare {
-    pub custodian: String,
+    #[schema(value_type = String)]
+    pub custodian: CustodianId,
     /// `good`, `false`, `lost`, `refused` or `unreachable`.
     #[schema(value_type = String)]
     pub told: ShareAnswer,

@@ -44,12 +44,7 @@ pub enum Event {
         position: String,
     },
     /// Freezes made the chat unreadable, or thaws made it readable again.
-    #[serde(rename = "unavailable")]
-    Dark {
-        chat: String,
-        #[serde(rename = "unavailable")]
-        dark: bool,
-    },
+    Unavailable { chat: String, unavailable: bool },
     /// The last event of a stream.
     End {
         /// A stable code for the reason.
@@ -67,7 +62,7 @@ impl Event {
             Self::Message { .. } => "message",
             Self::Missed { .. } => "missed",
             Self::Members { .. } => "members",
-            Self::Dark { .. } => "unavailable",
+            Self::Unavailable { .. } => "unavailable",
             Self::End { .. } => "end",
         }
     }

@@ -1,7 +1,7 @@
 //! The members of a chat.
 
 use crate::operation::PageLimit;
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, StatementHash};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -11,7 +11,8 @@ pub struct Members {
     /// Number of the chat's last statement at this home.
     pub number: u64,
     /// Its hash, hex: the next statement's `previous`.
-    pub hash: String,
+    #[schema(value_type = String)]
+    pub hash: StatementHash,
     /// In order of account.
     pub members: Vec<Member>,
     /// Pass as `after` for the next page; absent at the end.

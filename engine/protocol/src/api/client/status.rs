@@ -1,6 +1,7 @@
 //! The state of a deployment, as one home node sees it.
 
 use crate::api::operator;
+use quorate_core::types::PolicyId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,8 +21,7 @@ pub struct Status {
     /// Key leases on this node.
     pub leases: LeaseStatus,
     /// Number of open epochs with less fault tolerance than the policy's write margin.
-    #[serde(rename = "under_replicated_epochs")]
-    pub thin_epochs: u64,
+    pub under_replicated_epochs: u64,
     /// Sealed shares waiting to be delivered.
     pub outbox: u64,
     /// Problems that need an operator.
@@ -79,7 +79,8 @@ pub struct NodeStatus {
 /// The current policy and its remaining fault tolerance.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PolicyStatus {
-    pub id: String,
+    #[schema(value_type = String)]
+    pub id: PolicyId,
     /// In words: `any 3 of br, ch, eu(any 1 of de, nl), is, sg`.
     pub text: String,
     /// Custodians available now.
@@ -87,8 +88,7 @@ pub struct PolicyStatus {
     /// Fault tolerance: how many more custodians may be lost. Absent if keys are unavailable.
     pub margin: Option<u64>,
     /// Whether the fault tolerance is below the policy's write margin.
-    #[serde(rename = "under_replicated")]
-    pub thin: bool,
+    pub under_replicated: bool,
     /// If keys are unavailable: sets of custodians that would make them available.
     pub would_suffice: Vec<Vec<String>>,
 }

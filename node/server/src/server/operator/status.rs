@@ -37,7 +37,7 @@ pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
     let status = node.cluster.status();
     let addresses: BTreeMap<_, _> =
         status.groups.iter().flat_map(|g| g.voters.iter().chain(&g.learners)).collect();
-    let members = addresses.into_iter().map(|(node, address)| Member {
+    let members = addresses.into_iter().map(|(node, address)| ClusterMember {
         node: *node,
         address: address.clone(),
         voter: status.groups.iter().all(|g| g.voters.contains_key(node)),

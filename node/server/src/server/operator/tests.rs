@@ -72,7 +72,7 @@ async fn operators_reach_every_route() {
         // Node 1 is the only member, so raft refuses both changes.
         ("/v1/cluster/add-node", r#"{"node":1,"address":"h:1"}"#, 409),
         ("/v1/cluster/remove-node", r#"{"node":1}"#, 409),
-        ("/v1/officers/statements", r#"{"statement":{"payload":"{}","signatures":[]}}"#, 409),
+        ("/v1/officers/statements", r#"{"statement":{"payload":"{}","signatures":[]}}"#, 400),
     ] {
         let (found, reply) = deployment.call("ch", path, body).await;
         assert_eq!(found, status, "{path}: {reply}");
