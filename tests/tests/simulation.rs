@@ -34,7 +34,7 @@ fn report(seed: u64, outcome: &Outcome) -> String {
     )
 }
 
-/// Runs seeds until one breaks, or all have run; returns what was seen in all.
+/// Runs seeds until one violates an invariant. Returns the total count of each kind of fact.
 fn seeds(count: u64) -> Result<BTreeMap<String, u64>, String> {
     let next = AtomicU64::new(0);
     let all = Mutex::new((BTreeMap::new(), None));
@@ -74,7 +74,7 @@ fn seeded_deployments_keep_every_invariant_and_come_to_rest() {
     let began = std::time::Instant::now();
     let counts = seeds(count).unwrap_or_else(|report| panic!("{report}"));
     println!("{count} seeds in {:?}: {counts:#?}", began.elapsed());
-    // A run that never gets there proves nothing about it.
+    // The invariants prove nothing about situations that the runs never reach.
     if count >= 200 {
         for kind in [
             "Abandoned",
@@ -120,14 +120,14 @@ fn planted_bugs_are_caught_by_the_invariant_meant_for_them() {
     }
 }
 
-/// Auditors apply the custodians' own rules to their logs: whatever happened to honest ones, nothing is
-/// found; what patched ones let go and wrote down truly, is.
+/// An audit finds nothing in honest custodians' logs, and finds the logged violations of faulty
+/// ones.
 #[test]
 fn an_audit_of_the_logs_finds_patched_custodians_and_no_others() {
     for seed in 0..AUDITED_SEEDS {
         let mut found = run_and_audit(seed, None);
-        // Of a share that came late, logs alone do not tell whether its epoch is of an order's dates. That is said as a
-        // doubt, with whom to ask.
+        // If a share arrived late, logs cannot show whether its epoch is within an order's dates.
+        // The audit reports this as inconclusive.
         found.retain(|f| f.code != Code::OrderDatesDoubtful);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }

@@ -1,4 +1,4 @@
-//! Clients: what they mean, how a leader serves them, what they are told.
+//! Simulated clients, and how a leader serves their operations.
 
 use super::Mutant;
 use super::facts::Fact;
@@ -14,17 +14,15 @@ use quorate_protocol::peer::KeyRef;
 use rand::Rng;
 use std::collections::BTreeSet;
 
-/// Turns a leader takes before it sends a client away.
+/// Attempts that a leader makes before it tells the client to retry.
 const TURNS_MAX: u32 = 8;
 
-/// What a client wants.
 #[derive(Clone, Debug)]
 pub enum Want {
     /// A new chat, whose profile is record 0.
     Create,
-    /// A new record.
     Append,
-    /// Another content, if the record is at this revision (If-Match).
+    /// Replaces a record if it is at this revision (If-Match).
     Edit(MessageId, Revision),
     /// All records.
     Read,
@@ -35,33 +33,26 @@ pub enum Want {
 pub struct Op {
     /// The chat's number.
     pub number: u64,
-    /// The chat.
     pub chat: ChatId,
-    /// Its idempotency key.
     pub idempotency: String,
-    /// What it writes.
     pub content: Vec<u8>,
-    /// What it wants.
     pub want: Want,
-    /// Who wants it.
+    /// The index of the requesting user.
     pub who: usize,
-    /// What a device of theirs signed when it was last asked for.
+    /// The grant signed for the latest attempt.
     pub grant: String,
-    /// Answered for good.
+    /// Whether the answer is final.
     pub done: bool,
-    /// Answered with success.
     pub ok: bool,
 }
 
-/// What a leader answers.
+/// A leader's reply to a client.
 pub enum Said {
-    /// Written there.
     Written(MessageId, Revision),
-    /// Read to the end.
     ReadAll,
-    /// Will never succeed.
+    /// A permanent failure.
     Never,
-    /// Not done; come again.
+    /// A failure that the client should retry.
     NotNow,
 }
 
@@ -70,7 +61,7 @@ fn device() -> String {
 }
 
 impl World {
-    /// A client begins something; returns its id.
+    /// Starts a client operation and returns its id.
     pub fn begin(&mut self, number: u64, want: Want) -> u64 {
         let id = self.next_id();
         let chat = self.chat_id(number);
@@ -103,7 +94,7 @@ impl World {
         id
     }
 
-    /// A client sends its operation to whoever leads, or did a moment ago.
+    /// Sends an operation to the current leader or a recently deposed one.
     pub fn submit(&mut self, op: u64) {
         let (who, number) = (self.ops[&op].who, self.ops[&op].number);
         let who = self.asker(number, who);
@@ -114,7 +105,7 @@ impl World {
         self.send(Event::Submit { op });
     }
 
-    /// A leader works on what waits for this chat.
+    /// Resumes the operations that wait for this chat.
     pub fn wake(&mut self, l: &mut Leader, chat: &ChatId) {
         let waiting: Vec<u64> =
             l.ops.iter().filter(|(_, (_, busy))| !busy).map(|(op, _)| *op).collect();
@@ -125,7 +116,7 @@ impl World {
         }
     }
 
-    /// A leader takes the next step of an operation.
+    /// Takes the next step of an operation.
     pub fn pump(&mut self, l: &mut Leader, id: u64) {
         let Some((turns, _)) = l.ops.get_mut(&id) else {
             return;
@@ -173,7 +164,7 @@ impl World {
         let mut nonce = [0; 24];
         self.rng.fill_bytes(&mut nonce);
         let Some(data_key) = self.leased(l, &key) else {
-            // A new epoch finds custodians that the old one's key cannot be had from.
+            // If the current key is unavailable, a new epoch can use the reachable custodians.
             let tries = l.ops.get(&id).map_or(0, |(turns, _)| *turns);
             if tries > 3 || !self.collect(l, &[key], &op.grant) {
                 self.open_epoch(l, op.chat);
@@ -220,7 +211,7 @@ impl World {
     }
 
     fn pump_read(&mut self, l: &mut Leader, id: u64, op: &Op) {
-        // ReadIndex: who leads no more does not serve.
+        // ReadIndex: a deposed leader serves no reads.
         if self.shards[l.shard].term != l.term {
             return self.say(l, id, Said::NotNow);
         }
@@ -264,7 +255,7 @@ impl World {
         self.say(l, id, Said::ReadAll);
     }
 
-    /// A proposal of an operation was decided, or its fate is not known.
+    /// Handles the outcome of an operation's proposal, which may be unknown.
     pub fn op_outcome(&mut self, l: &mut Leader, id: u64, reply: Option<Reply>) {
         let Some((_, busy)) = l.ops.get_mut(&id) else {
             return;
@@ -281,7 +272,7 @@ impl World {
         }
     }
 
-    /// Answers a client, if the network lets it.
+    /// Answers a client. The network may lose the answer.
     fn say(&mut self, l: &mut Leader, id: u64, said: Said) {
         l.ops.remove(&id);
         let lost = self.lossy && self.chance(5);

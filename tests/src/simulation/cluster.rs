@@ -1,5 +1,6 @@
-//! Consensus as a black box: one committed log, replicas that apply it each at
-//! their own pace, one leader whose proposals commit, and former leaders whose do not.
+//! A model of consensus: one committed log, which each replica applies at its own pace.
+//!
+//! Only the current leader's proposals commit.
 
 use super::Mutant;
 use super::facts::Fact;
@@ -8,35 +9,28 @@ use super::record::Recorder;
 use super::watch::{Side, Watched};
 use quorate_core::types::kv::{Kv, KvRead, Machine, MemKv, Position};
 
-/// One replica's applied state.
 #[derive(Clone)]
 pub struct Replica {
-    /// The state.
     pub kv: MemKv,
-    /// How many entries of the log it holds.
     pub applied: usize,
     digest: [u8; 32],
 }
 
 /// One raft group.
 pub struct Cluster {
-    /// Its number.
     pub number: usize,
     side: Side,
     machine: Box<dyn Machine>,
     /// Term and bytes of each committed entry.
     pub log: Vec<(u64, Vec<u8>)>,
-    /// Its replicas.
     pub replicas: Vec<Replica>,
-    /// Current term.
     pub term: u64,
-    /// Replica that leads.
     pub leader: usize,
     watched: usize,
 }
 
 impl Cluster {
-    /// An empty one; replica 0 leads.
+    /// Creates an empty cluster led by replica 0.
     pub fn new(number: usize, side: Side, machine: Box<dyn Machine>, replicas: usize) -> Self {
         let empty = Replica { kv: MemKv::default(), applied: 0, digest: [0; 32] };
         Self {
@@ -128,12 +122,12 @@ impl Cluster {
         reply
     }
 
-    /// The whole cluster is set back to what it had after `length` entries.
+    /// Rolls the whole cluster back to its state after `length` entries.
     pub fn roll_back(&mut self, length: usize, recorder: &mut Recorder) {
         self.log.truncate(length);
         let what = format!("cut log of cluster {}", self.number);
         recorder.fact(Fact::Did { what, policy: None });
-        // Facts of the replay are history already; later entries are new ones.
+        // The facts of the replayed entries are already recorded.
         for replica in &mut self.replicas {
             *replica = Replica { kv: MemKv::default(), applied: 0, digest: [0; 32] };
         }
@@ -142,7 +136,7 @@ impl Cluster {
     }
 }
 
-/// Planted bugs: a new leader begins without a table that it must keep.
+/// Planted faults in which a new leader loses a table.
 fn forget(kv: &mut Watched<'_>, home: bool, mutant: Option<Mutant>) {
     let table = match (mutant, home) {
         (Some(Mutant::ForgetsIdempotency), true) => quorate_home::rows::table::IDEMPOTENCY,

@@ -1,4 +1,4 @@
-//! A leader collects shares of keys it has no lease of.
+//! A home leader's collection of shares for keys that it has not leased.
 
 use super::Mutant;
 use super::facts::Fact;
@@ -17,7 +17,6 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A running collection.
 pub struct Collect {
     chat: ChatId,
     grant: String,
@@ -36,7 +35,7 @@ impl Collect {
 }
 
 impl World {
-    /// Asks for keys, unless they are asked for already. False: none of them can be.
+    /// Requests keys that are not requested yet. Returns `false` if none can be requested.
     pub fn collect(&mut self, l: &mut Leader, keys: &[KeyRef], grant: &str) -> bool {
         let mut all = Vec::new();
         let mut wanted = Vec::new();
@@ -74,7 +73,7 @@ impl World {
         true
     }
 
-    /// Sends what the collector asks for; ends it when it is over.
+    /// Sends the collector's requests, and removes it when it has finished.
     fn advance(&mut self, l: &mut Leader, id: u64) {
         let Some(collect) = l.collects.get_mut(&id) else {
             return;
@@ -137,7 +136,7 @@ impl World {
         self.wake(l, &collect.chat);
     }
 
-    /// A custodian answered a release.
+    /// Handles a custodian's answer to a release request.
     pub fn released(
         &mut self,
         l: &mut Leader,
@@ -193,7 +192,7 @@ impl World {
                 }
             });
         }
-        // A request that timed out is over: what it brings is not looked at.
+        // The collector ignores answers after their timeout.
         if lie && ask.deadline > collect.timed {
             collect.lied.insert(ask.custodian.clone());
             if self.mutant == Some(Mutant::HidesLiars) {
@@ -204,7 +203,6 @@ impl World {
         self.advance(l, id);
     }
 
-    /// Time has passed for collections.
     pub fn tick_collects(&mut self, l: &mut Leader) {
         for id in l.collects.keys().copied().collect::<Vec<_>>() {
             let now = self.now;

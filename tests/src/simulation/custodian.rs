@@ -23,45 +23,37 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Hash of the home's CA.
 pub const HOME_CA: [u8; 32] = [0xca; 32];
 
-/// What a liar does.
+/// How a dishonest custodian misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
-    /// Releases shares that are not its own.
+    /// Releases wrong shares.
     FalseShares,
-    /// Says that it stored what it did not.
+    /// Acknowledges shares without storing them.
     FalseAcks,
 }
 
-/// Waits for a proposal's outcome.
+/// The work that waits for a proposal's outcome.
 pub enum Ticket {
-    /// A store and the request it came from.
     Store(Box<PreparedStore>),
-    /// A release.
     Release(Box<Asked>, Departure),
     /// A shred or a freeze: the chats and keys it forbids.
     Restriction(Vec<Forbidden>),
-    /// Abandonments.
     Abandon,
-    /// A statement of people.
     Statement(u64),
-    /// Nobody waits.
     Nobody,
 }
 
-/// What a restriction forbids: a chat, a key, or (neither) all.
+/// The scope of a restriction: a chat, a key, or everything if both are `None`.
 pub type Forbidden = (Option<ChatId>, Option<KeyId>);
 
 /// A committed restriction that is not confirmed yet.
 pub struct Unconfirmed {
     /// The leader that committed it.
     pub incarnation: u64,
-    /// What it waits for.
     pub restricted: Restricted,
-    /// Its log entry.
     pub entry: u64,
-    /// What it forbids.
     pub forbidden: Vec<Forbidden>,
-    /// The statement that people want acknowledged.
+    /// The user's statement to acknowledge.
     pub statement: Option<u64>,
 }
 
@@ -72,31 +64,25 @@ impl WrappingKeys for Vault {
     }
 }
 
-/// One custodian.
 pub struct Custodian {
-    /// Its place.
     pub place: Place,
-    /// Its raft group.
     pub cluster: Cluster,
     pub(super) vault: Vault,
     sealing: RecipientKey,
     /// Signs receipts.
     pub log_key: SigningKey,
-    /// What homes are given.
     pub statement: SealingKeyStatement,
-    /// Answers nothing.
     pub stopped: bool,
-    /// How it lies.
     pub lie: Option<Lie>,
-    /// Its leaders' wall clock, off by so much.
+    /// The offset of the leader's wall clock.
     pub skew_ms: i64,
-    /// Counts leaders; what belongs to a former one is void.
+    /// Increases with each new leader, which invalidates the previous one's work.
     pub incarnation: u64,
     receivers: BTreeMap<SessionId, Receiver>,
     pub(super) senders: BTreeMap<[u8; 32], LeaseSender>,
     tickets: BTreeMap<u64, (u64, u64, Ticket)>,
     departures: Departures,
-    /// Releases of deposed leaders that live on and have not noticed.
+    /// Pending releases of leaders that have not noticed that they are deposed.
     pub former: BTreeMap<u64, (u64, u64, Ticket)>,
 }
 
@@ -105,7 +91,6 @@ fn operator() -> Operator {
 }
 
 impl Custodian {
-    /// Draws its keys.
     pub fn new(
         id: CustodianId,
         number: usize,
@@ -165,8 +150,7 @@ impl Custodian {
         out
     }
 
-    /// Another replica leads. What the old leader had in memory is gone, if it
-    /// died; else it goes on answering releases of which it hears that they are committed.
+    /// Changes the leader. Unless the old one `dies`, it keeps answering its committed releases.
     pub fn depose(&mut self, leader: usize, now: Mono, dies: bool) {
         let tickets = std::mem::take(&mut self.tickets);
         if !dies {
@@ -182,12 +166,11 @@ impl Custodian {
         self.senders.clear();
     }
 
-    /// Whoever operates it.
     pub fn operator() -> Operator {
         operator()
     }
 
-    /// A freeze, which one operator alone may order.
+    /// Builds a freeze, which needs only one operator.
     pub fn freezes(scope: FreezeScope) -> Command {
         let (operator, reason) = (operator(), "drill".to_owned());
         Command::Freeze(Freeze { operator, reason, scope })
@@ -203,7 +186,6 @@ fn authorised(node: u64) -> Authorised {
 }
 
 impl World {
-    /// A request arrived.
     pub fn custodian_request(
         &mut self,
         number: usize,
@@ -262,7 +244,7 @@ impl World {
                 }
             }
             CustodianRequest::Release(request) => {
-                // A device that was revoked has a key all the same, for a bug that forgets it was.
+                // The planted fault that ignores revocations needs the revoked device's key.
                 let forgets = self.mutant == Some(Mutant::SkipsDevices);
                 let looked_up = |account: &_, id: &_| {
                     let kv = c.cluster.kv();
@@ -377,7 +359,7 @@ impl World {
         self.propose(cluster, incarnation, id, bytes);
     }
 
-    /// A proposal was committed and its proposer was told.
+    /// Handles the outcome of a committed proposal.
     pub fn custodian_outcome(
         &mut self,
         number: usize,
@@ -446,7 +428,7 @@ impl World {
         }
     }
 
-    /// Tells operators or people that a restriction is done, now or when it is.
+    /// Confirms a restriction to its author as soon as it is final.
     pub fn confirm(&mut self, number: usize, waits: Unconfirmed) {
         let c = &self.custodians[number];
         if waits.incarnation != c.incarnation {
@@ -455,7 +437,7 @@ impl World {
         if self.mutant != Some(Mutant::ConfirmsAtCommit)
             && let Some(at) = c.departures.confirmable_at(&waits.restricted, self.now)
         {
-            // Some look again early: what it waited for may have ended.
+            // Sometimes check early, because the pending releases may have ended.
             let delay = self.rng.random_range(1..=at - self.now);
             return self.later(delay, Event::Confirm { number, waits });
         }
@@ -479,7 +461,7 @@ impl World {
         }
     }
 
-    /// Answers over the network. `lie` is known to the simulation alone.
+    /// Sends an answer. Only the simulation sees `lie`.
     pub(super) fn answer(
         &mut self,
         number: usize,

@@ -1,6 +1,6 @@
-//! What the simulation saw happen. Invariants are judges of streams of facts,
-//! and facts are taken from rows that reached replicated state and from
-//! messages that left a machine, never from what the code under test says of itself.
+//! The observations that invariants check.
+//!
+//! Facts come from replicated rows and sent messages, never from reports of the code under test.
 
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, OfficerId, OrderId,
@@ -9,16 +9,14 @@ use quorate_core::types::{
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
-/// What statements are about.
+/// The subject of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// A device as one of an account.
     Device(AccountId, DeviceId),
-    /// An account as a member of a chat.
     Member(ChatId, AccountId),
 }
 
-/// A grant, as whoever looks on reads it.
+/// An independent reading of a grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
     pub hash: [u8; 32],
@@ -28,12 +26,12 @@ pub struct Shown {
     pub signed: bool,
     pub from_ms: WallMs,
     pub until_ms: WallMs,
-    /// The epochs of the key's chat, if it names that.
+    /// The granted epochs of the key's chat, if the grant names that chat.
     pub range: Option<(EpochNo, Option<EpochNo>)>,
     pub ceiling: u32,
 }
 
-/// A deletion statement, as whoever looks on reads it.
+/// An independent reading of a deletion statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mandated {
     pub hash: [u8; 32],
@@ -48,10 +46,9 @@ pub struct Mandated {
     pub of_anyone: bool,
 }
 
-/// What a signed paper of officers says of an order, in a custodian's log.
+/// An officer's statement about an order, as found in a custodian's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// Somebody asks for it.
     Asked {
         by: OfficerId,
         chats: BTreeSet<ChatId>,
@@ -59,11 +56,8 @@ pub enum Said {
         to_ms: WallMs,
         expires_ms: WallMs,
     },
-    /// Somebody is for it.
     For(OfficerId),
-    /// Somebody is against it.
     Against(OfficerId),
-    /// Somebody takes it back.
     TakenBack(OfficerId),
 }
 
@@ -72,13 +66,13 @@ pub enum Said {
 pub enum Fact {
     /// A replica applied entry `index` and its whole state has this digest now.
     Applied { cluster: usize, replica: usize, index: usize, digest: [u8; 32] },
-    /// A proposal of so many commands was applied; the log had `before` entries and has `after`.
+    /// Applying a proposal grew the log from `before` to `after` entries.
     LogGrew { custodian: CustodianId, commands: u64, before: u64, after: u64 },
     /// The root a custodian states, and the one computed from its entries.
     Root { custodian: CustodianId, stated: [u8; 32], naive: [u8; 32] },
-    /// A dealing stands committed at the home, with each leaf's commitment.
+    /// The home committed a key split, with each leaf's commitment.
     Dealt { key: KeyRef, leaves: Vec<(CustodianId, [u8; 32])> },
-    /// A dealing is open: who acknowledged it, whether they satisfy, with which margin.
+    /// An epoch opened, with these acknowledgements and this fault tolerance.
     Opened {
         key: KeyRef,
         acked: BTreeSet<CustodianId>,
@@ -87,11 +81,11 @@ pub enum Fact {
         required: bool,
         thin: bool,
     },
-    /// A dealing is abandoned at the home.
+    /// The home abandoned a key split.
     Abandoned { key_id: KeyId },
     /// A share left the home for a custodian.
     Sent { key: KeyRef },
-    /// A custodian holds a share from now on.
+    /// A custodian stored a share.
     Held {
         custodian: CustodianId,
         key: KeyRef,
@@ -99,11 +93,10 @@ pub enum Fact {
         epoch: EpochNo,
         stored_ms: WallMs,
     },
-    /// A custodian's tombstone stands from now on, by log entry `entry`.
+    /// Log entry `entry` created a tombstone.
     Stone { custodian: CustodianId, key_id: KeyId, entry: u64 },
-    /// A custodian's tombstone is gone.
     StoneGone { custodian: CustodianId, key_id: KeyId },
-    /// A share left a custodian, by the release at `entry`; whether its committed log has that.
+    /// The release at `entry` sent a share. `recorded` tells whether that entry was committed.
     Left { custodian: CustodianId, key: KeyRef, entry: u64, recorded: bool },
     /// The share that just left did so under this grant.
     Granted {
@@ -134,34 +127,30 @@ pub enum Fact {
         lease_key: [u8; 32],
         mandated: Option<Mandated>,
     },
-    /// Who a custodian's officers are, by the paper that the first of them signed.
+    /// A custodian's first officers were installed.
     Officers { custodian: CustodianId, officers: BTreeSet<OfficerId> },
-    /// What the paper in entry `entry` of a custodian's log says of an order; its signer's
-    /// signature holds. Whether it counts, its reader decides.
+    /// A log entry has a validly signed statement about an order. It may lack authority.
     Ordered { custodian: CustodianId, entry: u64, time_ms: WallMs, order: OrderId, said: Said },
-    /// By the statement in entry `entry` of a custodian's log, a device is good until this time
-    /// or a member may read from this epoch on; `None`: no longer.
+    /// A logged statement set a device's expiry or a member's first epoch; `None` revokes.
     Stands { custodian: CustodianId, entry: u64, subject: Subject, value: Option<u64> },
-    /// A custodian that was set back has so many log entries now.
+    /// A rollback truncated a custodian's log to `entries`.
     Cut { custodian: CustodianId, entries: u64 },
-    /// Someone was told that a statement which shuts out a device, or an account from a
-    /// chat, is done. `would`: the smallest sets of custodians that satisfy the policy.
+    /// A revocation or removal was reported as done. `would` lists the minimal authorised sets.
     Barred {
         chat: Option<ChatId>,
         account: AccountId,
         device: Option<DeviceId>,
         would: Vec<BTreeSet<CustodianId>>,
     },
-    /// Someone signs that an account comes into a chat.
+    /// A statement that adds an account to a chat was signed.
     Welcomed { chat: ChatId, account: AccountId },
-    /// A custodian's operators were told that their shred or freeze at log entry `entry` is
-    /// done: of this key, of all keys of this chat, or (both `None`) of all.
+    /// A shred or freeze was confirmed for a key, a chat, or everything if both are `None`.
     Confirmed { custodian: CustodianId, chat: Option<ChatId>, key_id: Option<KeyId>, entry: u64 },
-    /// A custodian does not tell the truth, from the start.
+    /// The custodian is dishonest for the whole run.
     Liar { custodian: CustodianId },
-    /// A whole custodian was set back to an older state of its disks.
+    /// All nodes of a custodian were restored from old disks.
     RolledBack { custodian: CustodianId },
-    /// A client means to write this under this idempotency key.
+    /// A client intends to write this content under this idempotency key.
     Meant { chat: ChatId, idempotency: String, content: Vec<u8> },
     /// The home remembers this result for the idempotency key.
     Remembered { chat: ChatId, idempotency: String, id: MessageId, revision: Revision },
@@ -171,17 +160,16 @@ pub enum Fact {
     RecordGone { chat: ChatId, id: MessageId },
     /// A client was told that its write is done.
     Acknowledged { chat: ChatId, idempotency: String, id: MessageId, revision: Revision },
-    /// A reader was given this.
+    /// A reader received this content.
     Read { chat: ChatId, key_id: KeyId, id: MessageId, revision: Revision, content: Vec<u8> },
-    /// A data key was used from a lease of this age; `usable`: the custodians
-    /// heard lately and unfrozen, by what this leader was told, satisfy its policy.
+    /// A lease was used. `usable`: the recently heard, unfrozen custodians satisfy the policy.
     Leased { key_id: KeyId, age_ms: u64, usable: bool },
-    /// A collection ended: who was caught with a false share, who gave one in time.
+    /// A collection ended. `lied` lists the custodians whose wrong share arrived in time.
     Collected { blamed: BTreeSet<CustodianId>, lied: BTreeSet<CustodianId> },
     /// Secret bytes were found where only sealed ones may be.
     Secret { cluster: usize, what: String },
-    /// At the end: what ought to have come to rest has not.
+    /// Work is still pending at the end of the run.
     Unfinished { what: String },
-    /// What the scheduler did; for the log's reader, no invariant looks at it.
+    /// A scheduler action, for failure reports only.
     Did { what: String, policy: Option<PolicyId> },
 }

@@ -1,5 +1,6 @@
-//! Whoever took the home asks custodians as it likes: with grants of people who were
-//! removed or revoked, with ones that do not cover the key, or for more than they allow.
+//! An attacker who controls the home and requests shares with unsuitable grants.
+//!
+//! They come from removed members or revoked devices, do not cover the key, or are exhausted.
 
 use super::people::PERSONS;
 use super::world::{DEPLOYMENT, Event, World, home};
@@ -8,7 +9,7 @@ use quorate_home::read;
 use quorate_protocol::peer::{CustodianRequest, KeyRef, Reason, ReleaseRequest};
 
 impl World {
-    /// All dealings of a chat that the home knows of.
+    /// Returns all keys of a chat that the home knows.
     pub fn dealings(&self, chat: &ChatId) -> Vec<KeyRef> {
         let kv = self.shards[self.shard_of(chat)].kv();
         let next = read::chat(kv, chat)
@@ -21,7 +22,7 @@ impl World {
         rows.map(|r| key(r.key_id)).collect()
     }
 
-    /// One random attempt, with anybody's device.
+    /// Makes one random attempt with any user's device.
     pub fn intrude(&mut self) {
         if self.chats == 0 {
             return;
@@ -61,7 +62,7 @@ impl World {
         }
     }
 
-    /// Someone, who may be out of chat `n` or have lost this device, asks everyone for a key.
+    /// Asks all custodians for a key of chat `n`, as a possibly removed user or revoked device.
     pub fn try_again(&mut self, n: usize, who: usize, device: usize) {
         let n = n as u64 + 1;
         if let Some(key) = self.some_key(n) {

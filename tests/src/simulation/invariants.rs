@@ -1,10 +1,8 @@
-//! What must hold after every step, one judge an invariant.
+//! The invariants that must hold after every step.
 //!
-//! A judge sees the facts in order, keeps what it needs of them and refuses the
-//! first one that cannot be. Each has a planted history that it must refuse
-//! (`planted.rs`): a judge that never refuses anything proves nothing.
-//! Those marked *no rollback* let a custodian be once its disks were set back:
-//! nothing detects that yet, and it may forget shares, tombstones and freezes.
+//! Each one sees the facts in order and rejects the first violation. `histories` has a violating
+//! history for each, to show that it can fail. Invariants marked *no rollback* exempt rolled-back
+//! custodians, which may have lost shares, tombstones and freezes.
 
 use super::facts::{Fact, Said, Subject};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
@@ -16,18 +14,15 @@ use quorate_core::types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A judge.
 pub trait Invariant {
-    /// Its name.
     fn name(&self) -> &'static str;
-    /// Sees the next fact; `Err` says why it cannot be.
+    /// Checks the next fact. `Err` describes the violation.
     fn see(&mut self, fact: &Fact) -> Result<(), String>;
 }
 
 /// The newest confirmed restriction's log entry, by custodian and chat or key (neither: all).
 type Restrictions = BTreeMap<(CustodianId, Option<ChatId>, Option<KeyId>), u64>;
 
-/// All of them, fresh.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ReplicasAgree>::default(),
@@ -110,7 +105,7 @@ judge! {
     }
 }
 judge! {
-    /// No share leaves the home before its dealing's intent is committed.
+    /// No share leaves the home before the intent of its key split is committed.
     IntentBeforeSend { dealt: BTreeSet<KeyId> } |me, fact| {
         match fact {
             Fact::Dealt { key, .. } => drop(me.dealt.insert(key.key_id)),
@@ -120,8 +115,7 @@ judge! {
     }
 }
 judge! {
-    /// A key id stands for one dealing everywhere: no custodian holds a share of it
-    /// that the committed intent does not commit to.
+    /// Each key id has one key split: every stored share matches the committed intent.
     OneDealingPerKey { dealt: BTreeMap<KeyId, Vec<(CustodianId, [u8; 32])>> } |me, fact| {
         match fact {
             Fact::Dealt { key, leaves } => {
@@ -138,9 +132,9 @@ judge! {
     }
 }
 judge! {
-    /// An epoch opens only if those who acknowledged satisfy the policy, with the
-    /// margin or marked thin where thin is allowed, and truly hold their shares
-    /// (*no rollback*, and liars excepted).
+    /// An epoch opens only if the acknowledgements satisfy the policy and the write margin, or it
+    /// is allowed to be and marked as under-replicated. Honest custodians hold the shares they
+    /// acknowledged (*no rollback*).
     OpensWithEnough { held: BTreeSet<(CustodianId, KeyId)>, excused: BTreeSet<CustodianId> } |me, fact| {
         match fact {
             Fact::Held { custodian, key, .. } => drop(me.held.insert((custodian.clone(), key.key_id))),
@@ -161,7 +155,7 @@ judge! {
     }
 }
 judge! {
-    /// An abandoned dealing never opens, and nothing is read under it.
+    /// An abandoned epoch never opens, and nothing is read under its key.
     AbandonedStaysShut { gone: BTreeSet<KeyId>, open: BTreeSet<KeyId> } |me, fact| {
         match fact {
             Fact::Abandoned { key_id } => {
@@ -178,20 +172,19 @@ judge! {
     }
 }
 judge! {
-    /// A share leaves a custodian only with its release committed in the log (P4).
+    /// A share leaves a custodian only after its release is committed to the log.
     RecordedFirst {} |me, fact| {
         if let Fact::Left { custodian, key, recorded, .. } = fact {
             must(*recorded, || format!("{custodian} let a share of {} go without a committed record", key.key_id))?;
         }
     }
 }
-/// Log entries of one custodian that say where a subject stands, oldest first.
+/// The status changes of one subject in one custodian's log, oldest first.
 type Stood = Vec<(u64, Option<u64>)>;
 
 judge! {
-    /// No share leaves a custodian unless a grant covers its chat and epoch, signed by a
-    /// device that was live, of an account that was a member, before the release in that
-    /// custodian's own log; in time, and within the grant's ceiling.
+    /// A release needs an unexpired, unexhausted grant that covers the chat and epoch. According to
+    /// the custodian's own log, a member's live device must have signed it.
     NothingWithoutGrant {
         stood: BTreeMap<(CustodianId, Subject), Stood>,
         spent: BTreeMap<(CustodianId, [u8; 32]), BTreeSet<(u64, RequestId, KeyId)>>,
@@ -237,12 +230,12 @@ judge! {
     }
 }
 
-/// What a custodian's log says of one order: who said what, when, in which entry.
+/// The logged statements about each order, with entry index and time.
 type Papers = BTreeMap<(CustodianId, OrderId), Vec<(u64, WallMs, Said)>>;
 /// Epochs of one chat that a custodian stored: number and time.
 type Epochs = BTreeMap<(CustodianId, ChatId), Vec<(EpochNo, WallMs)>>;
 
-/// Whether `papers` (before entry `entry`, at `now_ms`) let shares of `chat` out, and for which dates.
+/// Returns the dates for which an order permits releases from `chat`, as of `entry`.
 fn approved(
     papers: &[(u64, WallMs, Said)],
     officers: &BTreeSet<OfficerId>,
@@ -287,9 +280,9 @@ fn approved(
 }
 
 judge! {
-    /// No share leaves a custodian under an order unless two of its own officers, and not who
-    /// asked, approved it before the release in that custodian's own log, it cooled off and had
-    /// not expired, and it names the chat and a time of the epoch, which was over.
+    /// A release under an order needs earlier approvals from two of the custodian's officers other
+    /// than the submitter. The order must have cooled off, be unexpired, and cover the chat and a
+    /// closed epoch.
     NothingWithoutOrder {
         officers: BTreeMap<CustodianId, BTreeSet<OfficerId>>,
         papers: Papers,
@@ -339,10 +332,8 @@ judge! {
     }
 }
 judge! {
-    /// No share leaves a custodian under a deletion statement unless it names the chat and the
-    /// epoch and was signed, within the last day, by a device that was live, of an account that
-    /// was a member, before the release in that custodian's own log; to each lease key once, and
-    /// to a few only.
+    /// A release under a mandate needs a statement from the last day that names the chat and epoch,
+    /// signed by a member's live device. Releases are limited in number, with one per lease key.
     NothingWithoutMandate {
         stood: BTreeMap<(CustodianId, Subject), Stood>,
         creators: BTreeSet<(ChatId, AccountId)>,
@@ -350,7 +341,7 @@ judge! {
     } |me, fact| {
         match fact {
             Fact::Stands { custodian, entry, subject, value } => {
-                // The only ones here who may delete what others wrote: who founded the chat.
+                // In the simulation, only a chat's creator may delete other members' messages.
                 if let Subject::Member(chat, account) = subject
                     && !me.stood.keys().any(|(_, s)| matches!(s, Subject::Member(c, _) if c == chat))
                 {
@@ -394,7 +385,7 @@ judge! {
     }
 }
 
-/// Whom a statement shut out, and who released to them since.
+/// A revocation or removal, and the custodians that released shares despite it.
 struct Bar {
     chat: Option<ChatId>,
     account: AccountId,
@@ -404,8 +395,8 @@ struct Bar {
 }
 
 judge! {
-    /// Once a blocking set has acknowledged that an account was removed from a chat, or a
-    /// device revoked, no key leaves for it at a set that satisfies the policy (*no rollback*).
+    /// After a blocking set has acknowledged a removal or revocation, no authorised set releases a
+    /// key to that account or device (*no rollback*).
     RevokedReadsNothing { bars: Vec<Bar>, excused: BTreeSet<CustodianId> } |me, fact| {
         match fact {
             Fact::RolledBack { custodian } => {
@@ -437,10 +428,8 @@ judge! {
     }
 }
 judge! {
-    /// What is tombstoned is not stored again, nor released by any later log
-    /// entry, and the tombstone stays (*no rollback*). The log's order decides: a
-    /// release committed before the tombstone may still be on its way when that
-    /// commits, but not when it is confirmed: `ConfirmedIsFinal`.
+    /// A tombstone is permanent, and no later entry stores or releases its key (*no rollback*).
+    /// `ConfirmedIsFinal` covers earlier releases that are still in flight.
     TombstonesStand { stones: BTreeMap<(CustodianId, KeyId), u64>, excused: BTreeSet<CustodianId> } |me, fact| {
         let (custodian, key_id, at, what) = match fact {
             Fact::RolledBack { custodian } => {
@@ -503,7 +492,7 @@ judge! {
     }
 }
 judge! {
-    /// What a client meant once is there at most once.
+    /// Each idempotency key causes at most one write.
     AtMostOnce { first: BTreeMap<(ChatId, String), (MessageId, Revision)> } |me, fact| {
         if let Fact::Remembered { chat, idempotency, id, revision } = fact {
             let first = me.first.entry((*chat, idempotency.clone())).or_insert((*id, *revision));
@@ -512,7 +501,7 @@ judge! {
     }
 }
 judge! {
-    /// An acknowledged write stands in the shard's state where the client was told, and stays.
+    /// An acknowledged write stays at the position reported to the client.
     NothingAcknowledgedIsLost { there: BTreeMap<(ChatId, String), (MessageId, Revision)>, rows: BTreeMap<(ChatId, MessageId), Revision> } |me, fact| {
         match fact {
             Fact::Remembered { chat, idempotency, id, revision } => {
@@ -533,7 +522,7 @@ judge! {
     }
 }
 judge! {
-    /// A reader gets, byte for byte, what a client meant for that record and revision.
+    /// A reader gets exactly the bytes that were written for that record and revision.
     ReadsAreTrue { meant: BTreeMap<(ChatId, String), Vec<u8>>, by: BTreeMap<(ChatId, MessageId, Revision), String> } |me, fact| {
         match fact {
             Fact::Meant { chat, idempotency, content } => drop(me.meant.insert((*chat, idempotency.clone()), content.clone())),
@@ -557,7 +546,7 @@ judge! {
     }
 }
 judge! {
-    /// Whoever gave a false share is blamed by name, and nobody else is.
+    /// Exactly the custodians that sent wrong shares are blamed.
     LiarsAreBlamed {} |me, fact| {
         if let Fact::Collected { blamed, lied } = fact {
             must(blamed == lied, || format!("{lied:?} lied and {blamed:?} are blamed"))?;
@@ -573,7 +562,7 @@ judge! {
     }
 }
 judge! {
-    /// After everything is healed, everything is finished.
+    /// All work finishes once the faults have ended.
     ComesToRest {} |me, fact| {
         if let Fact::Unfinished { what } = fact {
             return Err(what.clone());

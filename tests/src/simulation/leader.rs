@@ -1,5 +1,4 @@
-//! A home shard's leader: sessions, openings, leases and the clients it serves,
-//! all volatile. A deposed one goes on until it notices.
+//! The volatile state of a home shard's leader, which keeps running until it notices a new term.
 
 use super::Mutant;
 use super::facts::Fact;
@@ -22,40 +21,30 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A store without an answer is sent again after so long, in milliseconds.
+/// The retry interval for an unanswered store.
 const STORE_WAIT_MS: u64 = 1_000;
-/// Between two looks at a custodian's feed, in milliseconds.
+/// The polling interval for a custodian's feed.
 const FEED_EVERY_MS: u64 = 4_000;
 
-/// What waits for a proposal.
+/// The work that waits for a proposal's outcome.
 pub enum Ticket {
-    /// New sessions, for an opening of this chat.
     Sessions(ChatId, Vec<UncommittedSession>),
-    /// An intent.
     Intent(Box<Prepared>, Arc<Policy>, Mono),
-    /// The running opening of this chat.
     Opening(ChatId),
-    /// A client's operation.
     Op(u64),
-    /// Nobody.
     Nobody,
 }
 
-/// What waits for a custodian's answer.
+/// A request that waits for a custodian's answer.
 pub enum Call {
-    /// A share on its way.
     Store { key: KeyRef, custodian: CustodianId, since: Mono },
-    /// A release.
     Release { collect: u64, ask: Ask, request: RequestId },
-    /// Abandonments.
     Abandon { custodian: CustodianId, keys: Vec<KeyRef> },
-    /// A feed.
     Feed { custodian: CustodianId },
 }
 
-/// A leader's opening.
+/// An epoch that is being opened.
 pub struct Running {
-    /// The engine's machine.
     pub opening: Opening,
     asked: Mono,
     own: bool,
@@ -63,20 +52,14 @@ pub struct Running {
 
 /// A shard's leader, present or deposed.
 pub struct Leader {
-    /// Its name.
     pub id: u64,
-    /// Its shard.
     pub shard: usize,
-    /// Its replica.
     pub node: usize,
-    /// Its term.
     pub term: u64,
-    /// Its wall clock, off by so much.
+    /// The offset of its wall clock.
     pub skew_ms: i64,
     sessions: BTreeMap<CustodianId, DealSession>,
-    /// Its leases.
     pub leases: LeaseTable<DataKey>,
-    /// Releases are sealed to it.
     pub lease_key: RecipientKey,
     pub(super) receivers: BTreeMap<Vec<u8>, Receiver>,
     openings: BTreeMap<ChatId, Running>,
@@ -87,7 +70,7 @@ pub struct Leader {
     pub ops: BTreeMap<u64, (u32, bool)>,
     pub(super) tickets: BTreeMap<u64, Ticket>,
     pub(super) calls: BTreeMap<u64, Call>,
-    /// What it was told, kept apart from the lease table under test.
+    /// Received feeds, tracked independently of the lease table under test.
     heard: BTreeMap<CustodianId, (Mono, Feed)>,
     born: BTreeMap<KeyId, (Mono, Arc<Policy>)>,
     hoard: BTreeMap<KeyId, DataKey>,
@@ -95,7 +78,6 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Nothing but its name.
     pub fn new(
         id: u64,
         shard: usize,
@@ -127,7 +109,7 @@ impl Leader {
         }
     }
 
-    /// Whether it is busy with an opening of this chat.
+    /// Whether the leader is opening an epoch of this chat.
     pub fn opens(&self, chat: &ChatId) -> bool {
         self.openings.contains_key(chat) || self.dealing.contains(chat)
     }
@@ -139,7 +121,6 @@ impl World {
         &self.shards[l.shard].replicas[l.node].kv
     }
 
-    /// Proposes to the shard.
     pub fn shard_propose(&mut self, l: &mut Leader, command: Command, ticket: Ticket) {
         let id = self.next_id();
         l.tickets.insert(id, ticket);
@@ -147,7 +128,7 @@ impl World {
         self.propose(l.shard, l.id, id, proposal.encode());
     }
 
-    /// A data key from a lease, judged by what this leader was told.
+    /// Returns a leased key, and records whether the received feeds justify its use.
     pub fn leased<'l>(&mut self, l: &'l mut Leader, key: &KeyRef) -> Option<&'l DataKey> {
         let now = self.now;
         l.leases.sweep(now);
@@ -170,7 +151,7 @@ impl World {
         l.leases.get(now, key).map(|(key, _)| key)
     }
 
-    /// Leases a key. Whether it was taken.
+    /// Leases a key and returns whether the table accepted it.
     pub fn lease(
         &mut self,
         l: &mut Leader,
@@ -190,7 +171,7 @@ impl World {
         taken
     }
 
-    /// Begins to open the chat's next epoch, or to finish what is begun.
+    /// Starts or resumes opening the chat's next epoch.
     pub fn open_epoch(&mut self, l: &mut Leader, chat: ChatId) {
         if l.opens(&chat) {
             return;
@@ -241,7 +222,7 @@ impl World {
         };
         let sessions: BTreeMap<_, _> = l.sessions.iter().map(|(c, s)| (c.clone(), s)).collect();
         let policy = self.policy.clone();
-        // The same draws as the dealing's: so the simulation knows what nobody may find.
+        // Repeat the key split's random draws to learn the secrets that must never be stored.
         let mut twin = self.rng.clone();
         let Ok(prepared) = opening::prepare(&cx, &policy, &sessions, &mut self.rng) else {
             return;
@@ -300,7 +281,6 @@ impl World {
         self.call(l, custodian, call, CustodianRequest::Store(request));
     }
 
-    /// Calls a custodian.
     pub fn call(
         &mut self,
         l: &mut Leader,
@@ -321,7 +301,7 @@ impl World {
         });
     }
 
-    /// Carries out what an opening asks for.
+    /// Executes the actions of the chat's `Opening`.
     pub fn drive(&mut self, l: &mut Leader, chat: ChatId) {
         while let Some(running) = l.openings.get_mut(&chat) {
             let effects = running.opening.take_effects();
@@ -358,7 +338,6 @@ impl World {
         }
     }
 
-    /// A proposal's outcome arrived at its proposer.
     pub fn shard_outcome(&mut self, l: &mut Leader, ticket: u64, reply: Option<Reply>) {
         let now = self.now;
         let Some(ticket) = l.tickets.remove(&ticket) else {
@@ -404,7 +383,6 @@ impl World {
         }
     }
 
-    /// A custodian's answer arrived.
     pub fn leader_answer(&mut self, l: &mut Leader, call: u64, reply: CustodianReply, lie: bool) {
         let now = self.now;
         let Some(call) = l.calls.remove(&call) else {
@@ -458,7 +436,7 @@ impl World {
             }
             return self.drive(l, key.chat);
         }
-        // Late: it shrinks the outbox and restores a margin.
+        // A late acknowledgement shrinks the outbox and restores fault tolerance.
         let good = matches!(outcome, StoreOutcome::Stored | StoreOutcome::AlreadyStored);
         let (acked, lost) = if good {
             (vec![custodian.clone()], vec![])
@@ -469,7 +447,7 @@ impl World {
         self.shard_propose(l, Command::EpochAcks(vec![ack]), Ticket::Nobody);
     }
 
-    /// Time has passed: everything that waits is looked at.
+    /// Handles timeouts and retries.
     pub fn tick(&mut self, l: &mut Leader) {
         let now = self.now;
         l.leases.sweep(now);
@@ -500,7 +478,7 @@ impl World {
         }
     }
 
-    /// Feeds, and what lies undelivered.
+    /// Polls feeds and sends undelivered shares.
     fn poll(&mut self, l: &mut Leader) {
         for custodian in self.policy.custodians() {
             let ask = CustodianRequest::Feed { since: 0 };

@@ -1,28 +1,24 @@
-//! A whole deployment in one process, without a network, from one seed.
+//! A deterministic simulation of a whole deployment, driven by one seed.
 //!
 //! ```text
 //!  seed ─▶ run ─▶ World { shards, leaders, custodians, people, clients, queue }
 //!                   │ rows written, messages sent, answers given
 //!                   ▼
-//!                 Fact ─▶ invariants (one judge each) ─▶ Outcome { hash, broken, tail }
+//!                 Fact ─▶ invariants ─▶ Outcome { hash, broken, tail }
 //! ```
 //!
-//! The engine's own code decides: both state machines on replicas in memory,
-//! openings, leases, feeds, collectors, sealing, sharing. What `node` adds
-//! (sockets, disks, raft, tasks) is modelled: consensus is a committed log per
-//! cluster whose proposals commit, commit unreported or vanish; leaders die
-//! between any two steps and deposed ones go on until they notice; messages
-//! are lost, repeated, late; wall clocks are an hour off; custodians stop, lie,
-//! restart or are set back to older disks. People come into chats and go, their
-//! devices are revoked; officers decide on orders, and alone thaw and shred; custodians cosign one
-//! another's logs, some late, and permissions wait for it; and whoever took
-//! the home asks with grants, deletion statements and orders that do not hold.
+//! The engine's real code makes all decisions. Sockets, disks, raft and tasks are modelled.
 //!
-//! The form (weighted random actions, recorded events, named invariants after
-//! each, then liveness) is learnt from Oxide's trust-quorum cluster test and
-//! openraft's turmoil invariants. Not simulated: raft itself, disks, TLS, HTTP,
-//! key rotation, expiry, closing of epochs by age or number, changes of policy,
-//! forked chains, and whom the home itself turns away.
+//! Proposals commit, commit unreported or vanish. Leaders crash or keep running after being
+//! deposed. Messages are lost, duplicated and delayed, and wall clocks are up to an hour off.
+//! Custodians stop, lie, restart, cosign late or are rolled back. Meanwhile users join and leave
+//! chats and revoke devices, and officers decide on orders, thaws and shreds. An attacker who
+//! controls the home presents invalid grants, deletion statements and orders.
+//!
+//! The design (weighted random actions, invariants after each, then liveness) follows Oxide's
+//! trust-quorum cluster test and openraft's turmoil tests. Not simulated: raft itself, disks, TLS,
+//! HTTP, key rotation, expiry, closing epochs by age or size, policy changes, forked chains, and
+//! the home's own access checks.
 
 pub mod clients;
 pub mod cluster;
@@ -64,7 +60,7 @@ pub enum Mutant {
     ReleasesLate,
     /// A new custodian leader begins without tombstones.
     ForgetsTombstones,
-    /// One replica passes an entry by.
+    /// One replica skips an entry.
     ReplicaDrifts,
     /// Leases outlive their age, freezes and silence.
     KeepsLeases,
@@ -74,28 +70,28 @@ pub enum Mutant {
     StoresInTheClear,
     /// Clients are answered before their write is committed.
     AcknowledgesEarly,
-    /// Custodians take everyone for a member.
+    /// Custodians treat every account as a member.
     SkipsMembers,
-    /// Custodians take a revoked device for a live one.
+    /// Custodians treat a revoked device as live.
     SkipsDevices,
-    /// Custodians take a grant for one of all epochs of its chats.
+    /// Custodians ignore a grant's epoch ranges.
     SkipsEpochs,
-    /// Custodians forget what was spent of a grant.
+    /// Custodians forget how much of a grant's ceiling is used.
     SkipsCeilings,
-    /// People call a removal done as soon as one custodian acknowledged it.
+    /// Clients report a removal as done after one acknowledgement.
     DoneTooEarly,
-    /// Custodians take an order for approved by all of their officers.
+    /// Custodians treat an order as approved by all officers.
     SkipsApprovals,
-    /// Custodians take an order's approvals for old ones.
+    /// Custodians ignore an order's cool-off.
     SkipsCoolOff,
-    /// Custodians take an order for one of all times.
+    /// Custodians ignore an order's date range.
     SkipsDates,
     /// Custodians forget how often a deletion's mandate was used.
     SkipsMandates,
 }
 
 impl Mutant {
-    /// All, with the invariant that is to catch each.
+    /// Every planted fault, with the invariant that must catch it.
     pub const ALL: [(Mutant, &'static str); 21] = [
         (Mutant::SendsBeforeCommit, "IntentBeforeSend"),
         (Mutant::OpensTooEarly, "OpensWithEnough"),

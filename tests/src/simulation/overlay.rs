@@ -1,5 +1,4 @@
-//! Planted bugs of custodians' state machines: what `apply` reads, or the command
-//! it is given, is changed on its way, on every replica alike.
+//! Plants faults in custodians by altering the rows or commands that `apply` sees on all replicas.
 
 use super::Mutant;
 use super::watch::custody_table;
@@ -16,14 +15,14 @@ use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{Secret, codec};
 use quorate_custody::{AccountRow, Command, Proposal};
 
-/// Rows as a custodian with the planted bug sees them while it decides about releases.
+/// A view of the store that falsifies rows during a release.
 pub struct Blind<'a, K: Kv> {
     kv: &'a mut K,
     mutant: Option<Mutant>,
 }
 
 impl<'a, K: Kv> Blind<'a, K> {
-    /// Sees everything, unless `mutant` is about what it sees and `bytes` ask for releases.
+    /// Wraps `kv`. Rows change only if the fault concerns them and `bytes` contains a release.
     pub fn new(kv: &'a mut K, mutant: Option<Mutant>, bytes: &[u8]) -> Self {
         let about = matches!(
             mutant,
@@ -53,7 +52,7 @@ impl<'a, K: Kv> Blind<'a, K> {
 }
 
 impl<K: Kv> Blind<'_, K> {
-    /// An order whose approvals are all there, or are old, or which is about all times.
+    /// Rewrites an order as fully approved, cooled off, or unlimited in its dates.
     fn wider(&self, row: &[u8]) -> Result<Vec<u8>, KvError> {
         let mut order: OrderState = codec::decode("order", 1, row).expect("applied rows decode");
         if self.mutant == Some(Mutant::SkipsCoolOff) {
@@ -61,7 +60,7 @@ impl<K: Kv> Blind<'_, K> {
         } else if self.mutant == Some(Mutant::SkipsDates) {
             let mut asked = order.order().expect("kept orders read");
             (asked.scope.from_ms, asked.scope.to_ms) = (0, u64::MAX);
-            // Nobody looks at the signature once it was taken in.
+            // The signature is checked only on submission.
             let key = SigningKey::from_seed(&Secret::take(&mut [1; 32]));
             let asked = Statement::Order(asked);
             order.envelope = Envelope::sign(SIGN_OFFICER, &DEPLOYMENT, &asked, &[&key]);
@@ -122,7 +121,7 @@ impl<K: Kv> Kv for Blind<'_, K> {
     }
 }
 
-/// The proposal with the epochs of its grants forgotten.
+/// Removes the epoch limits from a proposal's grants.
 pub fn all_epochs(bytes: &[u8]) -> Vec<u8> {
     let Ok(mut proposal) = Proposal::decode(bytes) else {
         return bytes.to_vec();
@@ -141,7 +140,7 @@ pub fn all_epochs(bytes: &[u8]) -> Vec<u8> {
         if claims == *grant.claims() {
             continue;
         }
-        // Nobody looks at the signature once the leader did.
+        // Only the leader checks the signature, before it proposes.
         let key = SigningKey::from_seed(&Secret::take(&mut [1; 32]));
         let wide = Grant::sign(*grant.device(), &key, claims).expect("well-formed claims");
         release.grant = wide.compact().to_owned();

@@ -1,5 +1,6 @@
-//! Papers that open without a reader's grant: people's deletion statements, and orders that
-//! each custodian's officers decide on. Whoever took the home shows both as it likes.
+//! Permissions other than grants: deletion statements and officers' decisions.
+//!
+//! An attacker who controls the home tries to misuse both.
 
 use super::custodian::{Custodian, HOME_CA, Ticket};
 use super::people::PERSONS;
@@ -30,9 +31,9 @@ use std::collections::BTreeSet;
 const OFFICERS: usize = 3;
 const HOUR_MS: u64 = 3_600_000;
 
-/// What was signed so far.
+/// The officers' keys and everything signed so far.
 pub struct Papers {
-    /// Of each custodian, by its number.
+    /// Indexed by custodian.
     officers: Vec<Vec<SigningKey>>,
     /// Keys that shares under mandates are sealed to.
     readers: Vec<RecipientKey>,
@@ -41,7 +42,6 @@ pub struct Papers {
 }
 
 impl Papers {
-    /// Officers for every custodian, and nothing signed yet.
     pub fn new(custodians: usize, rng: &mut ChaCha20Rng) -> Self {
         let mut officers = Vec::new();
         for _ in 0..custodians {
@@ -110,7 +110,6 @@ impl World {
         hand_in(&statement, &[&keys[0], &keys[1]])
     }
 
-    /// A custodian's operators stop what `scope` says.
     pub fn freeze(&mut self, number: usize, scope: FreezeScope) {
         let forbidden = match scope {
             FreezeScope::All => (None, None),
@@ -120,7 +119,6 @@ impl World {
         self.custodian_propose(number, vec![Custodian::freezes(scope)], 0, 0, ticket);
     }
 
-    /// Its officers let it go on.
     pub fn thaw(&mut self, number: usize, scope: FreezeScope) {
         let scope = match scope {
             FreezeScope::All => ThawScope::All,
@@ -130,7 +128,6 @@ impl World {
         self.custodian_propose(number, vec![command], 0, 0, Ticket::Nobody);
     }
 
-    /// Its officers have keys destroyed.
     pub fn shreds(&mut self, number: usize, keys: &[KeyRef]) {
         let forbidden = keys.iter().map(|k| (None, Some(k.key_id))).collect();
         let keys = keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id });
@@ -140,8 +137,9 @@ impl World {
         self.custodian_propose(number, vec![command], 0, 0, ticket);
     }
 
-    /// An order comes to every custodian, and officers decide on it: most for it, some against,
-    /// some of another custodian, and the submitter, who may not. Hours `pass` then.
+    /// Submits an order to every custodian, with random valid and invalid decisions.
+    ///
+    /// With `pass`, the clock then advances by hours.
     pub fn order(&mut self, pass: bool) {
         if self.chats == 0 {
             return;
@@ -159,7 +157,7 @@ impl World {
             from_ms,
             to_ms,
         };
-        // An officer of the first custodian; elsewhere an unknown clerk.
+        // An officer of the first custodian, unknown to the others.
         let clerk = &self.papers.officers[0][0];
         let order = Order {
             issuer: "district court".into(),
@@ -198,7 +196,7 @@ impl World {
             self.custodian_propose(number, commands, 0, 0, Ticket::Nobody);
         }
         if self.chance(75) {
-            // Some wait for the cool-off, some wait until it is too late.
+            // Wait for the cool-off, or sometimes until the order has expired.
             let delay = match self.pick(5) {
                 0 => COOL_OFF_MS_MIN / 2,
                 1 => 4 * COOL_OFF_MS_MIN,
@@ -207,7 +205,7 @@ impl World {
             for _ in 0..200 {
                 self.step();
             }
-            // A statement that comes hours late is refused, and people do not sign it anew here.
+            // A pending statement would become too old, and simulated users do not sign again.
             if pass && self.people.all_done() {
                 self.now += delay;
                 // The others cosign the approvals meanwhile.
@@ -219,10 +217,10 @@ impl World {
         }
     }
 
-    /// Whoever took the home asks under an order, often for what it does not name.
+    /// The attacker requests shares under an order, often outside its scope.
     pub fn disclose(&mut self) {
         let newest = self.papers.orders.len().saturating_sub(1);
-        // Most often under the one that was waited for.
+        // Prefer the order whose cool-off was awaited.
         let at = match self.chance(75) {
             true => newest,
             false => self.pick(newest + 1),
@@ -252,7 +250,7 @@ impl World {
         }
     }
 
-    /// Somebody has messages deleted, and whoever took the home makes what it can of that.
+    /// A user deletes messages, and the attacker tries to exploit the mandate.
     pub fn rewrite(&mut self) {
         if self.chats == 0 {
             return;
@@ -301,7 +299,7 @@ impl World {
         }
     }
 
-    /// A deletion that anybody signs, a member or not, for some of a chat's epochs.
+    /// Signs a deletion for some epochs of a chat, as a random user who may not be a member.
     fn deletion(&mut self) -> Option<(Envelope, u64)> {
         let n = self.pick(self.people.chats.len()) as u64 + 1;
         let chat = self.chat_id(n);

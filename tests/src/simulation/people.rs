@@ -1,6 +1,6 @@
-//! People: their accounts, devices and chats, what they sign, and when they may
-//! call it done. Their signed statements reach custodians one by one, late, twice
-//! or not at all; custodians also tell one another.
+//! Simulated users, with their accounts, devices, chats and signed statements.
+//!
+//! Statements reach each custodian late, twice or never. Custodians also exchange them.
 
 use super::Mutant;
 use super::custodian::Ticket;
@@ -27,17 +27,15 @@ use rand::RngExt;
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// People in the deployment; the first creates chat 1, the second chat 2, and so on.
+/// The number of users. The first creates chat 1, the second chat 2, and so on.
 pub const PERSONS: usize = 4;
-/// Devices one person ever has.
+/// The limit per user, including revoked devices.
 const DEVICES_MAX: usize = 4;
-/// The last person comes into chats of others from this epoch on only.
+/// The last user joins other users' chats only from this epoch on.
 const LATE_EPOCH: EpochNo = 1;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// A device of a person.
 pub struct Device {
-    /// Its id.
     pub id: DeviceId,
     key: SigningKey,
     revoked: bool,
@@ -55,29 +53,26 @@ impl Device {
     }
 }
 
-/// Someone, by what was signed so far.
+/// A user's state according to the statements signed so far.
 pub struct Person {
-    /// The account.
     pub account: AccountId,
     /// The first is never revoked and signs statements.
     pub devices: Vec<Device>,
     head: (u64, StatementHash),
 }
 
-/// A chat, by what was signed so far.
+/// A chat's state according to the statements signed so far.
 pub struct Chat {
-    /// Its id.
     pub id: ChatId,
-    /// What founds it.
     genesis: Envelope,
-    /// Who created it; is never removed.
+    /// The creator is never removed.
     pub creator: usize,
-    /// Who is in it, from which epoch on.
+    /// Each member's first readable epoch.
     pub members: BTreeMap<usize, EpochNo>,
     head: (u64, StatementHash),
 }
 
-/// Whom a statement shuts out, once it is done: of one chat, or (`None`) with a device.
+/// The access that a statement revokes.
 #[derive(Clone, Copy)]
 enum Shuts {
     Nobody,
@@ -94,10 +89,8 @@ pub struct Statement {
     done: bool,
 }
 
-/// All of them.
 pub struct People {
     authority: SigningKey,
-    /// In order.
     pub persons: Vec<Person>,
     /// In order; chat `n` is at `n - 1`.
     pub chats: Vec<Chat>,
@@ -108,7 +101,6 @@ pub struct People {
 }
 
 impl People {
-    /// An authority and its people.
     pub fn new(rng: &mut ChaCha20Rng) -> Self {
         let authority = SigningKey::generate(rng);
         let id = AuthorityId::new("bank").expect("a name");
@@ -157,23 +149,22 @@ impl People {
         }
     }
 
-    /// What every custodian has committed before anything begins.
+    /// Returns the commands that create the accounts at every custodian.
     pub fn founding(&self) -> Vec<Command> {
         self.founding.clone()
     }
 
-    /// Whether every statement stands at a blocking set of custodians.
+    /// Whether a blocking set has acknowledged every statement.
     pub fn all_done(&self) -> bool {
         self.statements.values().all(|s| s.done)
     }
 
-    /// A deletion, signed with one of someone's devices, whatever became of it.
+    /// Signs a deletion with a user's device, even a revoked one.
     pub fn signs(&self, who: usize, device: usize, deletion: &Deletion) -> Envelope {
         let key = &self.persons[who].devices[device].key;
         deletion.sign(key).expect("a well-formed deletion")
     }
 
-    /// The key of a device, whoever has it.
     pub fn public_of(&self, id: &DeviceId) -> Option<[u8; 32]> {
         let all = self.persons.iter().flat_map(|p| &p.devices);
         let found = all.into_iter().find(|d| d.id == *id);
@@ -188,12 +179,11 @@ impl People {
 }
 
 impl World {
-    /// The id of chat `n`.
     pub fn chat_id(&self, n: u64) -> ChatId {
         self.people.chats[n as usize - 1].id
     }
 
-    /// What creates chat `n` at the home.
+    /// Returns the command that creates chat `n` at the home.
     pub fn creates(&self, n: u64) -> quorate_home::Command {
         let chat = &self.people.chats[n as usize - 1];
         let creator = &self.people.persons[chat.creator];
@@ -205,7 +195,7 @@ impl World {
         })
     }
 
-    /// The next chat is founded; returns its number.
+    /// Creates the next chat and returns its number.
     pub fn found(&mut self) -> u64 {
         let creator = self.people.chats.len() % PERSONS;
         let nonce = Nonce(self.bytes());
@@ -233,7 +223,7 @@ impl World {
         self.people.chats.len() as u64
     }
 
-    /// Someone comes into a chat or goes, gets a device or loses one.
+    /// Adds or removes a random member or device.
     pub fn change_people(&mut self) {
         if self.people.chats.is_empty() || self.chance(30) {
             return self.change_devices();
@@ -265,7 +255,7 @@ impl World {
             }
         }
         if matches!(shuts, Shuts::Nobody) {
-            // What shut them out before promises nothing any more, also when they are shut out again.
+            // Rejoining cancels the guarantee of earlier removals, even if another removal follows.
             for earlier in self.people.statements.values_mut() {
                 if matches!(earlier.shuts, Shuts::Member(of, out) if (of, out) == (n, who)) {
                     earlier.shuts = Shuts::Nobody;
@@ -344,14 +334,14 @@ impl World {
         if !self.chance(40) {
             return self.pass_on(id);
         }
-        // Whoever passes it on keeps it from all custodians but one, for a while.
+        // For a while, only one custodian receives the statement.
         let custodian = self.pick(self.custodians.len());
         self.send(Event::Tell { custodian, statement: id });
         let delay = self.rng.random_range(1_000..6_000);
         self.later(delay, Event::PassOn { statement: id });
     }
 
-    /// A statement goes to every custodian that did not acknowledge it, again and again.
+    /// Keeps sending a statement to the custodians that have not acknowledged it.
     pub fn pass_on(&mut self, statement: u64) {
         let mut open = false;
         for custodian in 0..self.custodians.len() {
@@ -367,7 +357,7 @@ impl World {
         }
     }
 
-    /// Everything is passed on anew: custodians were set back.
+    /// Sends all statements again after a rollback.
     pub fn pass_everything_on(&mut self) {
         let all: Vec<u64> = self.people.statements.keys().copied().collect();
         for id in all {
@@ -376,14 +366,14 @@ impl World {
                 s.acks.clear();
                 open
             });
-            // One that is still open is on its way already.
+            // An unfinished statement is already being sent.
             if open == Some(false) {
                 self.pass_on(id);
             }
         }
     }
 
-    /// A custodian is told of a statement.
+    /// Delivers a statement to a custodian.
     pub fn told(&mut self, number: usize, statement: u64) {
         if !self.custodians[number].stopped {
             let s = &self.people.statements[&statement];
@@ -393,7 +383,7 @@ impl World {
         }
     }
 
-    /// A custodian's acknowledgement reached whoever signed: a blocking set of them is enough.
+    /// Counts an acknowledgement. The statement is done once a blocking set has answered.
     pub fn acknowledged(&mut self, number: usize, statement: u64) {
         let custodian = self.custodians[number].place.custodian.clone();
         let all = self.policy.custodians();
@@ -412,7 +402,7 @@ impl World {
         let persons = &self.people.persons;
         let barred = match shuts {
             Shuts::Nobody => return,
-            // In again meanwhile: nothing is promised about it.
+            // The account has rejoined, so the removal guarantees nothing.
             Shuts::Member(n, who) if self.people.chats[n].members.contains_key(&who) => return,
             Shuts::Member(n, who) => Fact::Barred {
                 chat: Some(self.people.chats[n].id),
@@ -428,7 +418,7 @@ impl World {
             },
         };
         self.recorder.fact(barred);
-        // Whoever is out tries it at once.
+        // The removed account or device immediately tries to read.
         match shuts {
             Shuts::Device(who, id) => {
                 let devices = &self.people.persons[who].devices;
@@ -443,7 +433,7 @@ impl World {
         }
     }
 
-    /// A custodian looks what the others have that it lacks.
+    /// Lets a custodian fetch missing statements from its peers.
     pub fn exchange(&mut self, number: usize) {
         let delay = self.rng.random_range(1_000..4_000);
         self.later(delay, Event::Exchange { custodian: number });
@@ -477,7 +467,7 @@ impl World {
         }
     }
 
-    /// Who asks for what concerns a chat: `wish` while it may, else the creator.
+    /// Returns the preferred user if that user may use chat `n`, otherwise its creator.
     pub fn asker(&mut self, n: u64, wish: usize) -> usize {
         let chat = &self.people.chats[n as usize - 1];
         match chat.members.get(&wish) {
@@ -486,7 +476,7 @@ impl World {
         }
     }
 
-    /// What `who` would grant for chat `n`: all of it, from a minute ago.
+    /// Builds claims for the whole of chat `n`, valid from a minute ago.
     pub fn claims(&mut self, who: usize, n: u64) -> Claims {
         let range = ChatRange { chat: self.chat_id(n), from: 0, to: None };
         let now_s = self.wall(0) / 1000;
@@ -503,7 +493,7 @@ impl World {
         }
     }
 
-    /// A grant of someone with a device that was not revoked.
+    /// Signs a grant with an unrevoked device.
     pub fn grant(&mut self, who: usize, n: u64) -> String {
         let claims = self.claims(who, n);
         let devices = &self.people.persons[who].devices;
@@ -512,14 +502,14 @@ impl World {
         self.signed(who, device, claims)
     }
 
-    /// Claims signed with one of someone's devices, whatever became of it.
+    /// Signs claims with a user's device, even a revoked one.
     pub fn signed(&self, who: usize, device: usize, claims: Claims) -> String {
         let device = &self.people.persons[who].devices[device];
         let grant = Grant::sign(device.id, &device.key, claims).expect("well-formed claims");
         grant.compact().to_owned()
     }
 
-    /// Claims under the name of one of someone's devices, signed by nobody known.
+    /// Signs claims in the name of a user's device, but with an unknown key.
     pub fn forged(&mut self, who: usize, device: usize, claims: Claims) -> String {
         let id = self.people.persons[who].devices[device].id;
         let key = SigningKey::generate(&mut self.rng);
@@ -540,7 +530,7 @@ fn chained(
     }
 }
 
-/// When a grant is good, by what it says.
+/// Returns a grant's validity period.
 pub fn window(claims: &Claims) -> (WallMs, WallMs) {
     (claims.not_before_s * 1000, claims.expires_s * 1000)
 }

@@ -1,4 +1,4 @@
-//! The event log of one run: hashed for reproduction, judged fact by fact.
+//! Records the facts of a run, hashes them for reproducibility and checks the invariants.
 
 use super::facts::Fact;
 use super::invariants::{self, Invariant};
@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 /// Facts kept for the report of a failure.
 const TAIL: usize = 60;
 
-/// Judges facts and remembers the last ones.
 pub struct Recorder {
     judges: Vec<Box<dyn Invariant>>,
     hasher: blake3::Hasher,
     tail: VecDeque<String>,
     secrets: BTreeMap<[u8; 8], ([u8; 32], String)>,
-    /// Which first two bytes secrets have: nearly all places are passed by on them.
+    /// Indexed by the first two bytes of secrets, so that a search skips most offsets.
     begin: Vec<bool>,
-    /// The first refusal: invariant and reason.
+    /// The first violated invariant and the reason.
     pub broken: Option<(&'static str, String)>,
     /// How often each kind of fact was seen.
     pub counts: BTreeMap<String, u64>,
@@ -36,7 +35,6 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// Something happened.
     pub fn fact(&mut self, fact: Fact) {
         if self.broken.is_some() {
             return;
@@ -56,22 +54,22 @@ impl Recorder {
             }
         }
     }
-    /// The scheduler did something.
+    /// Records a scheduler action.
     pub fn did(&mut self, what: impl Into<String>) {
         self.fact(Fact::Did { what: what.into(), policy: None });
     }
-    /// These bytes may never be found in the clear.
+    /// Registers bytes that must never appear unencrypted.
     pub fn keep_secret(&mut self, bytes: &[u8; 32], what: String) {
         let mut first = [0; 8];
         first.copy_from_slice(&bytes[..8]);
         self.begin[usize::from(u16::from_be_bytes([first[0], first[1]]))] = true;
         self.secrets.insert(first, (*bytes, what));
     }
-    /// Some secret, for a planted bug.
+    /// Returns a secret for a planted fault to leak.
     pub fn any_secret(&self) -> Option<[u8; 32]> {
         self.secrets.values().next().map(|(bytes, _)| *bytes)
     }
-    /// A secret that stands in `bytes`.
+    /// Describes a secret contained in `bytes`, if there is one.
     pub fn secret_in(&self, bytes: &[u8]) -> Option<String> {
         bytes.windows(32).find_map(|w| {
             if !self.begin[usize::from(u16::from_be_bytes([w[0], w[1]]))] {
@@ -85,7 +83,6 @@ impl Recorder {
     pub fn hash(&self) -> String {
         self.hasher.finalize().to_hex().to_string()
     }
-    /// The last facts.
     pub fn tail(&self) -> Vec<String> {
         self.tail.iter().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! What leaves a custodian once its release is committed, and under what.
+//! Sends the shares of committed releases and records their permission.
 
 use super::custodian::Lie;
 use super::facts::{Fact, Mandated, Shown};
@@ -19,30 +19,22 @@ use quorate_log::{Entry, KeyOutcome, entry_bytes};
 use quorate_protocol::peer::*;
 use rand_chacha::ChaCha20Rng;
 
-/// A request for shares, under whatever it came.
+/// A request for shares under any kind of permission.
 pub struct Asked {
-    /// Binds it.
     pub request: RequestId,
-    /// What shares are sealed to.
     pub lease_key: RecipientPublic,
-    /// Which.
     pub keys: Vec<KeyRef>,
-    /// Why they may go.
     pub under: Under,
 }
 
-/// What shares are asked for under.
 pub enum Under {
-    /// A reader's grant.
     Grant(String),
-    /// An order that officers approved.
     Order(OrderId),
-    /// A deletion statement.
     Mandate(Box<Envelope>),
 }
 
 impl World {
-    /// The shares of a committed release leave, and what they left under is told.
+    /// Sends the shares of a committed release and records the facts.
     pub fn release(
         &mut self,
         number: usize,
@@ -132,7 +124,7 @@ impl World {
     }
 }
 
-/// What a deletion statement says, read by whoever looks on.
+/// Reads a deletion statement independently of the custodian.
 fn mandated(people: &People, statement: &Envelope) -> Option<Mandated> {
     let mandate = Mandate::read(statement).ok()?;
     let d = mandate.deletion();
@@ -151,7 +143,7 @@ fn mandated(people: &People, statement: &Envelope) -> Option<Mandated> {
     })
 }
 
-/// What a grant says of a key, read by whoever looks on.
+/// Reads a grant independently of the custodian.
 fn shown(people: &People, grant: &str, key: &KeyRef) -> Option<Shown> {
     let grant = Grant::parse(grant).ok()?;
     let claims = grant.claims();
@@ -171,7 +163,7 @@ fn shown(people: &People, grant: &str, key: &KeyRef) -> Option<Shown> {
     })
 }
 
-/// Puts random shares, well sealed, in place of the true ones.
+/// Replaces the shares with random ones that are correctly sealed.
 fn falsify(
     place: &Place,
     request: &Asked,

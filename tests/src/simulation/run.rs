@@ -1,4 +1,4 @@
-//! One seed: random actions, then everything is healed and must come to rest.
+//! Runs one seed: random actions and faults, then recovery, after which all work must finish.
 
 use super::Mutant;
 use super::clients::Want;
@@ -14,12 +14,11 @@ use quorate_review::{Finding, Period, Replay};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far custodians' clocks are off at most, and the life of a grant.
+/// The largest clock offset plus the lifetime of a grant.
 const CLOCKS_CATCH_UP_MS: u64 = 2 * 600_000;
-/// Events within which a healed deployment must come to rest.
+/// The number of events within which a recovered deployment must become idle.
 const REST_EVENTS_MAX: usize = 60_000;
 
-/// How a seed ended.
 pub struct Outcome {
     /// Hash of the event log.
     pub hash: String,
@@ -90,7 +89,7 @@ fn outcome(world: World) -> Outcome {
     }
 }
 
-/// One random action of a client, an operator or bad luck.
+/// Performs one random client action, operator action or fault.
 fn act(w: &mut World, rollbacks: bool) {
     let (shard, number) = (w.pick(w.shards.len()), w.pick(w.custodians.len()));
     match w.rng.random_range(0..130) {
@@ -159,7 +158,7 @@ fn act(w: &mut World, rollbacks: bool) {
         97..100 if rollbacks => roll_back(w, number),
         100..108 => w.change_people(),
         108..116 => w.intrude(),
-        // Nor does a custodian that was set back learn hours later what most of them forgot.
+        // No time jumps with rollbacks: lost statements would be too old to submit again.
         116..123 => w.order(!rollbacks),
         123..126 => w.disclose(),
         126.. => w.rewrite(),
@@ -182,7 +181,7 @@ fn scope(w: &mut World) -> FreezeScope {
     FreezeScope::Chat(w.chat_id(n))
 }
 
-/// Somebody may be releasing just then.
+/// Tries to start a concurrent release.
 fn hurry(w: &mut World) {
     if w.chats > 0 && w.chance(50) {
         let n = w.pick(w.people.chats.len());
@@ -227,7 +226,7 @@ fn lag(w: &mut World) {
 fn roll_back(w: &mut World, number: usize) {
     w.elect_custodian(number);
     let c = &mut w.custodians[number];
-    // Every node is started anew from its old disks.
+    // Every node restarts from its old disk.
     c.former.clear();
     let custodian: CustodianId = c.place.custodian.clone();
     w.recorder.fact(Fact::RolledBack { custodian });
@@ -240,7 +239,7 @@ fn roll_back(w: &mut World, number: usize) {
     w.recorder.fact(Fact::Cut { custodian, entries });
 }
 
-/// A leader whose clock is right: one that is slow takes a chat's genesis for one of the future.
+/// Elects a leader with a correct clock. A slow one would reject a genesis as future-dated.
 fn elect_well(w: &mut World, shard: usize, node: usize) {
     w.elect(shard, node);
     let leader = w.leading[shard];
@@ -249,10 +248,10 @@ fn elect_well(w: &mut World, shard: usize, node: usize) {
     }
 }
 
-/// Faults end. Nothing that was lost is given back.
+/// Ends all faults, without restoring lost data.
 fn heal(w: &mut World) {
     w.lossy = false;
-    // Log time may be ahead by as much as a clock was: grants count from there on.
+    // Log time may be ahead by a clock offset, and grants are checked against it.
     w.now += CLOCKS_CATCH_UP_MS;
     for n in 0..w.custodians.len() {
         w.custodians[n].stopped = false;
@@ -273,7 +272,7 @@ fn heal(w: &mut World) {
     w.recorder.did("healed");
 }
 
-/// Lets everything that is under way end, and asks for what must succeed then.
+/// Finishes pending work, then runs operations that must succeed.
 fn rest(w: &mut World) {
     let open: Vec<u64> = w
         .ops
@@ -291,7 +290,7 @@ fn rest(w: &mut World) {
             w.recorder.fact(Fact::Unfinished { what });
         }
     }
-    // Cold: nobody has a lease.
+    // Start without leases.
     for shard in 0..w.shards.len() {
         let old = w.leading[shard];
         elect_well(w, shard, 0);
@@ -336,7 +335,7 @@ fn settle(w: &mut World, ops: &[u64]) {
             if waiting.is_empty() && !pending {
                 return;
             }
-            // A read of what nobody holds is refused for ever: it is asked a few times only.
+            // A read of a lost key always fails, so limit its retries.
             let hopeless = |o: &u64| matches!(w.ops[o].want, Want::Read) && event > 6_000;
             if waiting.iter().all(hopeless) && !pending {
                 return;
@@ -354,7 +353,7 @@ fn settle(w: &mut World, ops: &[u64]) {
     });
 }
 
-/// Replicas catch up, and every log's root is computed anew.
+/// Lets replicas catch up and recomputes every log's root.
 fn finally(w: &mut World) {
     let (recorder, mutant) = (&mut w.recorder, w.mutant);
     for cluster in w.shards.iter_mut().chain(w.custodians.iter_mut().map(|c| &mut c.cluster)) {

@@ -1,6 +1,5 @@
-//! Watching replicated state: every row that is written or removed becomes a
-//! fact, a digest of the whole state is kept, and what is written is searched
-//! for secrets that may never be there.
+//! Observes replicated state: turns row changes into facts, keeps a digest, and searches for
+//! secrets.
 
 use super::facts::{Fact, Said, Subject};
 use super::record::Recorder;
@@ -32,11 +31,10 @@ pub struct Watched<'a> {
 }
 
 impl<'a> Watched<'a> {
-    /// Watches `kv`.
     pub fn new(kv: &'a mut MemKv, digest: &'a mut [u8; 32], keep: bool) -> Self {
         Self { kv, digest, keep, changes: Vec::new() }
     }
-    /// What changed, in order.
+    /// Returns the changes in order.
     pub fn finish(self) -> Vec<Change> {
         self.changes
     }
@@ -94,21 +92,18 @@ pub fn custody_table(name: &str) -> u8 {
     found.expect("the table is listed under its name").0
 }
 
-/// Whose state it is.
+/// The owner of a replicated state.
 pub enum Side {
-    /// A home shard.
     Home,
-    /// A custodian.
     Custodian(CustodianId),
 }
 
 impl Side {
-    /// Whether it is a home shard.
     pub fn is_home(&self) -> bool {
         matches!(self, Side::Home)
     }
 
-    /// Tells what the changes mean.
+    /// Converts row changes into facts.
     pub fn facts(
         &self,
         cluster: usize,
@@ -135,7 +130,7 @@ impl Side {
                 changes.iter().filter(|(k, v, b)| k[0] == head && v.is_some() && !b).count() as u64;
             let proposal = Proposal::decode(entry);
             let all = proposal.iter().flat_map(|p| &p.commands);
-            // What is said of heads of logs leaves no entry.
+            // Commands about checkpoints create no log entry.
             let recorded: Vec<_> = all.filter(|s| s.command.kind().is_some()).collect();
             let commands = recorded.len() as u64;
             let before = log.size() - grown;
@@ -154,7 +149,7 @@ impl Side {
     }
 }
 
-/// What a paper of officers says, if whom it names signed it.
+/// Reads an officer's statement if its claimed signer signed it.
 fn officers_said(
     custodian: &CustodianId,
     kv: &MemKv,
@@ -302,7 +297,7 @@ fn custodian_row(
     }
 }
 
-/// What a statement says of whom, of those that people here sign.
+/// Returns the subject and effect of the kinds of statement that simulated users sign.
 fn says(of_account: bool, row: &LinkRow) -> Option<(Subject, Option<u64>)> {
     let envelope = &row.envelope;
     let one = if of_account {

@@ -1,4 +1,4 @@
-//! Custodians that cosign one another's logs: what permissions and confirmations wait for.
+//! Cosigning between custodians, which permissions and confirmations wait for.
 
 use super::custodian::Ticket;
 use super::world::{DEPLOYMENT, Event, World};
@@ -10,8 +10,9 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 
 impl World {
-    /// A custodian shows its newest checkpoint to the others. Some do not answer; where its disks
-    /// were set back, their people accept what is left at once.
+    /// Sends a custodian's newest checkpoint to its peers, some of which do not answer.
+    ///
+    /// After a rollback, the peers accept the remaining log immediately.
     pub fn cosign(&mut self, number: usize) {
         let delay = self.rng.random_range(300..1_500);
         self.later(delay, Event::Cosign { custodian: number });

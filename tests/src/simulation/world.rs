@@ -1,5 +1,4 @@
-//! The deployment in one process: clusters, leaders, clients, and a queue of
-//! everything that is on its way between them.
+//! The simulated deployment: clusters, leaders, clients and the event queue.
 
 use super::Mutant;
 use super::clients::Op;
@@ -23,75 +22,63 @@ use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The deployment.
 pub const DEPLOYMENT: DeploymentId = DeploymentId([7; 16]);
 /// Wall time at the start.
 pub const T0_MS: WallMs = 1_700_000_000_000;
 
-/// The home.
 pub fn home() -> HomeId {
     HomeId::new("ae").expect("a name")
 }
 
-/// Something on its way.
 pub enum Event {
-    /// A proposal reaches its cluster; `by` is who leads if it is to commit.
+    /// A proposal reaches its cluster. It commits only if `by` still leads.
     Commit { cluster: usize, by: u64, ticket: u64, bytes: Vec<u8> },
-    /// Its outcome reaches whoever proposed it; `None`: not known.
+    /// An outcome reaches the proposer; `None` means unknown.
     Outcome { cluster: usize, by: u64, ticket: u64, result: Option<(Position, Vec<u8>)> },
     /// A home node's request.
     Request { leader: u64, call: u64, custodian: usize, node: u64, request: Box<CustodianRequest> },
-    /// A custodian's answer. `lie` is known to the simulation alone.
+    /// A custodian's answer. Only the simulation sees `lie`.
     Answer { leader: u64, call: u64, custodian: usize, reply: Box<CustodianReply>, lie: bool },
-    /// A custodian looks whether a restriction may be confirmed.
+    /// A custodian checks whether it can confirm a restriction.
     Confirm { number: usize, waits: Unconfirmed },
-    /// A leader looks at what waits.
+    /// A leader handles its timeouts.
     Tick { leader: u64 },
     /// A client's request.
     Submit { op: u64 },
     /// A statement reaches a custodian.
     Tell { custodian: usize, statement: u64 },
-    /// A custodian's acknowledgement of a statement reaches who signed it.
+    /// An acknowledgement reaches the statement's signer.
     Acknowledged { custodian: usize, statement: u64 },
-    /// A statement is sent again to whoever has not acknowledged it.
+    /// A statement is resent to the custodians that have not acknowledged it.
     PassOn { statement: u64 },
     /// A custodian has its log cosigned.
     Cosign { custodian: usize },
-    /// A custodian asks the others what they have.
+    /// A custodian fetches missing statements from its peers.
     Exchange { custodian: usize },
 }
 
-/// Everything.
 pub struct World {
     /// Milliseconds since the start.
     pub now: Mono,
-    /// All chance there is.
+    /// The only source of randomness.
     pub rng: ChaCha20Rng,
-    /// The planted bug, if any.
     pub mutant: Option<Mutant>,
-    /// Judges.
     pub recorder: Recorder,
-    /// Home shards.
     pub shards: Vec<Cluster>,
     /// Custodians, in order of id.
     pub custodians: Vec<Custodian>,
     /// Home leaders, deposed ones that have not noticed included.
     pub leaders: BTreeMap<u64, Leader>,
-    /// Who leads each shard.
+    /// The current leader of each shard.
     pub leading: Vec<u64>,
-    /// Clients' operations.
     pub ops: BTreeMap<u64, Op>,
-    /// Chats begun.
+    /// The number of chats started.
     pub chats: u64,
-    /// Everyone.
     pub people: People,
-    /// What opens without a reader's grant.
     pub papers: Papers,
-    /// Of whoever took the home: releases are sealed to it.
+    /// The lease key of the attacker who controls the home.
     pub thief: RecipientKey,
-    /// The policy.
     pub policy: Arc<Policy>,
-    /// Its margins.
     pub margins: Margins,
     /// Messages are dropped, repeated and delayed.
     pub lossy: bool,
@@ -120,7 +107,7 @@ fn structure(rng: &mut ChaCha20Rng) -> Structure {
 }
 
 impl World {
-    /// A deployment drawn from the seed, set up and quiet.
+    /// Generates an idle, fully set up deployment from the seed.
     pub fn new(seed: u64, mutant: Option<Mutant>) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let structure = structure(&mut rng);
@@ -186,7 +173,7 @@ impl World {
         world
     }
 
-    /// True once in so many percent.
+    /// Returns `true` with a probability of `percent`.
     pub fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
@@ -194,26 +181,22 @@ impl World {
     pub fn pick(&mut self, n: usize) -> usize {
         self.rng.random_range(0..n.max(1))
     }
-    /// A wall clock that is off by so much.
     pub fn wall(&self, skew_ms: i64) -> WallMs {
         (T0_MS + self.now).saturating_add_signed(skew_ms)
     }
-    /// A fresh number.
     pub fn next_id(&mut self) -> u64 {
         self.ids += 1;
         self.ids
     }
-    /// A custodian's number.
     pub fn number_of(&self, id: &CustodianId) -> usize {
         let found = self.custodians.iter().position(|c| c.place.custodian == *id);
         found.expect("every custodian of the policy is there")
     }
-    /// The shard of a chat.
     pub fn shard_of(&self, chat: &ChatId) -> usize {
         usize::from(chat.0[0]) % self.shards.len()
     }
 
-    /// Puts something on its way; the network may lose, repeat or delay it.
+    /// Sends an event over the network, which may lose, duplicate or delay it.
     pub fn send(&mut self, event: Event) {
         let copy = match &event {
             Event::Request { leader, call, custodian, node, request }
@@ -250,13 +233,12 @@ impl World {
             self.later(delay, event);
         }
     }
-    /// Lets something happen later on the same machine.
+    /// Schedules a local event.
     pub fn later(&mut self, delay: u64, event: Event) {
         let id = self.next_id();
         self.queue.insert((self.now + delay, id), event);
     }
 
-    /// Hands a proposal to a cluster.
     pub fn propose(&mut self, cluster: usize, by: u64, ticket: u64, bytes: Vec<u8>) {
         let delay = self.rng.random_range(1..30);
         self.later(delay, Event::Commit { cluster, by, ticket, bytes });
@@ -277,11 +259,11 @@ impl World {
         self.leading[shard] = id;
         self.later(1, Event::Tick { leader: id });
     }
-    /// How long a proposer waits to be told: now and then it stands still.
+    /// Returns the delay until a proposer learns its outcome, with occasional long pauses.
     fn outcome_delay(&mut self, usual: u64) -> u64 {
         if self.lossy && self.chance(6) { self.rng.random_range(100..12_000) } else { usual }
     }
-    /// What a former leader had proposed reached a majority or is gone for ever.
+    /// Commits or drops each pending proposal of the previous leader.
     fn settle_in_flight(&mut self, cluster: usize) {
         let flying = |e: &Event| matches!(e, Event::Commit { cluster: c, .. } if *c == cluster);
         let keys: Vec<_> = self.queue.iter().filter(|(_, e)| flying(e)).map(|(k, _)| *k).collect();
@@ -312,7 +294,7 @@ impl World {
         c.skew_ms = skew;
         c.cluster.catch_up(node, &mut self.recorder, self.mutant);
     }
-    /// A custodian's leader whose clock is seconds off proposes nothing, unless its peers' are as far off.
+    /// Picks a clock offset. A leader proposes only if its peers' clocks agree with its own.
     pub fn custodian_skew(&mut self) -> i64 {
         let most = if self.chance(75) { 5_000 } else { 600_000 };
         self.rng.random_range(-most..most)
@@ -334,7 +316,7 @@ impl World {
         }
     }
 
-    /// The next event happens. False: nothing is on its way.
+    /// Runs the next event. Returns `false` if the queue is empty.
     pub fn step(&mut self) -> bool {
         let Some(((at, _), event)) = self.queue.pop_first() else {
             return false;
@@ -402,7 +384,6 @@ impl World {
         }
     }
 
-    /// Random bytes for a test's own use.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut out = [0; N];
         self.rng.fill_bytes(&mut out);

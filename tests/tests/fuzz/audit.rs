@@ -1,11 +1,11 @@
-//! What an auditor is handed: entries and proofs.
+//! Fuzzes log entries and proofs.
 
 use super::codec::name;
 use super::mutate::{Dice, Kind};
 use super::run::Target;
 use quorate_log::*;
 
-/// An entry that is read is written the same way again: one form to hash.
+/// An accepted entry survives a round trip.
 pub(crate) fn log_entry() -> Target {
     let mut store = Entry::new(name("ch"), 7, 1_800_000_000_000, EntryKind::Release, [3; 16]);
     store.refused = Some("why \"quoted\"".into());
@@ -31,7 +31,7 @@ pub(crate) fn log_entry() -> Target {
     }
 }
 
-/// Proofs are numbers and hashes: `kind a b hash…`. None but the true ones hold.
+/// The input is `kind a b hash…`. Only correct proofs may verify.
 pub(crate) fn log_proofs() -> Target {
     let hashes: Vec<Hash> = (0..40u8).map(|n| leaf_hash(&[n])).collect();
     let root = |size: usize| {
@@ -68,7 +68,7 @@ pub(crate) fn log_proofs() -> Target {
         let b = u64::from_le_bytes(head[9..17].try_into().expect("eight bytes"));
         let proof: Vec<Hash> = rest.as_chunks::<32>().0.to_vec();
         let of = |n: u64| usize::try_from(n).ok().and_then(|n| roots.get(n)).copied();
-        // Sizes nobody has a root for are checked against a root all the same.
+        // Sizes without a known root are checked against a dummy root.
         let root_b = of(b).unwrap_or([0; 32]);
         if head[0] == 0 {
             let leaf =

@@ -20,7 +20,7 @@ fn json<T: Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).expect("statements serialise")
 }
 
-/// What is read is written so that it is read the same.
+/// Checks that an accepted value survives a round trip.
 fn reads<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = serde_json::from_slice::<T>(bytes) else {
         return false;
@@ -138,7 +138,7 @@ pub(crate) fn statements() -> Target {
     }
 }
 
-/// Envelopes: none but the one that was signed holds, however it is written.
+/// Only the envelope that was signed verifies, however it is formatted.
 pub(crate) fn envelopes() -> Target {
     let deployment = DeploymentId([1; 16]);
     let seed = Secret::from_slice(&[9; 32]).expect("32 bytes");

@@ -1,4 +1,4 @@
-//! What travels over the peer plane and through the raft logs.
+//! Fuzzes peer messages and raft commands.
 
 use super::mutate::{Dice, Kind};
 use super::run::Target;
@@ -24,8 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// A hostile byte length may cost one buffer of the codec's limit before the
-/// input turns out to be short; nothing beyond that and some room for the rest.
+/// A hostile length may allocate one buffer of the codec's limit, plus some headroom.
 const ALLOCATION_BYTES_MAX: usize = DECODE_BYTES_MAX + (4 << 20);
 
 /// A machine's prepared state is copied twice for every input.
@@ -360,7 +359,7 @@ pub(crate) fn home_command() -> Target {
     }
     let check = move |bytes: &[u8]| {
         let accepted = Proposal::decode(bytes).is_ok();
-        // Which state it meets depends on the input, so that a failure reproduces.
+        // The input selects the state, so that failures are reproducible.
         let mut a =
             states[bytes.iter().fold(0, |n, b| (n * 31 + *b as usize) % states.len())].clone();
         let mut b = a.clone();

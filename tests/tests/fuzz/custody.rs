@@ -30,7 +30,7 @@ const EPOCH: EpochNo = 3;
 /// Hash of the home's CA.
 const CA: [u8; 32] = [0xca; 32];
 
-/// A person whose one device created one chat, and what custodians were told of both.
+/// An account with one device and one chat, and their statements.
 struct Member {
     device: SigningKey,
     account: AccountId,
@@ -370,9 +370,8 @@ pub(crate) fn custody_command() -> Target {
     }
 }
 
-/// Grants and requests as a hostile home changes them, against one custodian: nothing is
-/// granted but keys that the good grant covers, at most as many as it allows, and what is
-/// granted stands in the entry; and the good grant still gets its key after whatever came.
+/// Fuzzes releases as a hostile home would. Only keys that the valid grant covers may be released,
+/// within its ceiling and with a log entry. The valid grant must still work afterwards.
 pub(crate) fn release_command() -> Target {
     let operator = Operator { name: "officer".into(), certificate: [3; 32] };
     let member = member(&operator);
@@ -383,7 +382,7 @@ pub(crate) fn release_command() -> Target {
         let reply = machine.apply(kv, at, bytes).expect("memory");
         committed(at, &reply)
     };
-    // All before the first release, and its store is of keys 0 to 3.
+    // Apply the commands before the first release, which store keys 0 to 3.
     for (i, bytes) in script().iter().take(5).enumerate() {
         apply(&mut held, i as u64 + 1, bytes).expect("committed");
     }
@@ -411,7 +410,7 @@ pub(crate) fn release_command() -> Target {
         let Ok((mut asked, claims)) = decoded else {
             return false;
         };
-        // By node: the grant as it came, or changed claims that the device signed.
+        // The node id selects the raw grant, or mutated claims signed by the device.
         let id = device_id(&PublicKey(member.device.public()));
         if asked.node.is_multiple_of(2)
             && let Ok(claims) = serde_json::from_str::<Claims>(&claims)
@@ -456,7 +455,7 @@ pub(crate) fn release_command() -> Target {
         let proposal = Proposal::new(START_MS + 100, commands, dice.rng()).encode();
         let done = apply(&mut kv, 200, &proposal).expect("committed").remove(0);
         let release = done.granted().expect("a release");
-        // The same device may have used the good grant's name, or spent it.
+        // The mutated request may have reused the valid grant's id or exhausted its ceiling.
         let told = &release.value().results[0];
         let named = parsed.is_ok_and(|g| g.claims().id == member.claims().id);
         assert!(told.is_ok() || named, "{told:?}");

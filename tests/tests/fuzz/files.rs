@@ -1,5 +1,4 @@
-//! What people and other entities write: policies, configurations, topologies,
-//! descriptors, request bodies.
+//! Fuzzes policies, configurations, topologies, descriptors and request bodies.
 
 use super::codec::name;
 use super::mutate::Kind;
@@ -46,7 +45,7 @@ fn policies() -> Vec<Policy> {
     .collect()
 }
 
-/// One encoding per policy: what is read back is written the same.
+/// An accepted policy encodes to the same bytes.
 pub(crate) fn policy_canonical() -> Target {
     let corpus = policies().iter().map(Policy::canonical).collect();
     target(Kind::Binary, corpus, 200_000, |bytes| match Policy::from_canonical(bytes) {
@@ -86,8 +85,7 @@ one-cloud = ["sg", "br"]
 "#,
 ];
 
-/// A file that is accepted holds no policy that one custodian, or one declared
-/// bloc, satisfies alone.
+/// No accepted policy is satisfied by one custodian or one declared failure domain.
 pub(crate) fn policy_file() -> Target {
     let custodians = ["ch", "is", "sg", "br", "de", "nl"].iter().enumerate().map(|(i, c)| {
         let facts = CustodianFacts {
@@ -155,7 +153,7 @@ pub(crate) fn topology() -> Target {
     })
 }
 
-/// A descriptor that is accepted is one that was signed: mutation never makes another.
+/// No mutation yields a valid descriptor other than the signed one.
 pub(crate) fn descriptor() -> Target {
     let texts: Vec<Vec<u8>> = [
         descriptor_of(ClusterRole::Custodian, "ch"),
@@ -215,7 +213,7 @@ fn descriptor_of(role: ClusterRole, id: &str) -> Vec<u8> {
     Descriptor::sign(body, &key(1)).expect("valid").to_json().into_bytes()
 }
 
-/// Bodies of the client plane: whatever is accepted keeps its content as it was.
+/// Accepted request bodies preserve their message content.
 pub(crate) fn client_bodies() -> Target {
     let corpus = [
         r#"{"idempotency_key":"k1","profile":{"title":"plan","x":[1,2.5,null]},"genesis":{"payload":"{}","signatures":[{"key":"8a","signature":"00"}]}}"#,

@@ -1,4 +1,4 @@
-//! Grants: text that any home may hand to any custodian.
+//! Fuzzes grants, which custodians receive from untrusted homes.
 
 use super::mutate::{Dice, Kind};
 use super::run::Target;
@@ -8,9 +8,8 @@ use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::*;
 
-/// Mutated as text `header LF payload`, which is then encoded and rightly
-/// signed, and as the compact text itself: neither an unknown form nor
-/// anything but the very text that was signed may pass.
+/// Mutates either `header LF payload`, which is then correctly signed, or the compact text. Only
+/// well-formed grants may parse, and only the signed text may verify.
 pub(crate) fn grant() -> Target {
     let mut dice = Dice::new(0, "grant", 0);
     let key = SigningKey::generate(dice.rng());
@@ -48,7 +47,7 @@ pub(crate) fn grant() -> Target {
                 return false;
             };
             assert_eq!(grant.verify(&key.public()), Ok(()));
-            // Whatever was accepted can be said by us in the same words.
+            // Accepted claims can be signed again.
             let again = Grant::sign(*grant.device(), &key, grant.claims().clone());
             let again = again.expect("accepted claims can be signed");
             assert_eq!(again.claims(), grant.claims());

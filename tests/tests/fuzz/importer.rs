@@ -1,4 +1,4 @@
-//! What exporters write, and what they should not have written.
+//! Fuzzes the reader of Telegram exports.
 
 use super::mutate::Kind;
 use super::run::Target;
@@ -29,7 +29,7 @@ const EXPORTS: &[&str] = &[
     r#"{"name": null, "type": "saved_messages", "id": 7, "messages": [{"id": 1, "document_id": 123456789012345678901234567890, "text": "\u00e9"}]}"#,
 ];
 
-/// A value that is read is the same after it was written.
+/// An accepted value survives a round trip.
 pub(crate) fn import_value() -> Target {
     Target {
         corpus: EXPORTS.iter().map(|t| t.as_bytes().to_vec()).collect(),
@@ -50,7 +50,7 @@ pub(crate) fn import_value() -> Target {
     }
 }
 
-/// A whole file: surveyed, then every message read and put together again.
+/// Scans a whole file, then reads and reassembles every message.
 pub(crate) fn import_file() -> Target {
     Target {
         corpus: EXPORTS.iter().map(|t| t.as_bytes().to_vec()).collect(),

@@ -1,5 +1,4 @@
-//! Counts what the current thread allocates, so that "a hostile length must not
-//! become an allocation" is something a test can see.
+//! Counts the current thread's allocations, to detect readers that trust a hostile length.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -35,7 +34,7 @@ fn shrank(bytes: usize) {
     let _ = NOW.try_with(|now| now.set(now.get().saturating_sub(bytes)));
 }
 
-/// Says where, without allocating, and ends the process.
+/// Prints the iteration without allocating, and ends the process.
 #[cold]
 fn refuse(_bytes: usize) {
     use std::io::Write;

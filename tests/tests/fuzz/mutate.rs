@@ -1,9 +1,8 @@
-//! The mutator: takes valid inputs apart and puts them together wrongly.
+//! Mutates valid inputs.
 //!
-//! Binary inputs get flipped bits, telling bytes, cuts, repetitions, splices of
-//! two inputs, and *length bombs*: large numbers in the encodings that our
-//! readers take for lengths. Text inputs get swapped tokens and lines, numbers
-//! at the edges, deep nesting and long strings.
+//! Binary inputs get bit flips, special bytes, truncation, repetition, splices and *length bombs*:
+//! large numbers encoded like lengths. Text inputs get swapped tokens and lines, boundary numbers,
+//! deep nesting and long strings.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -24,7 +23,7 @@ pub(crate) enum Kind {
 pub(crate) struct Dice(ChaCha8Rng);
 
 impl Dice {
-    /// The dice of one iteration: a function of run, target and number alone.
+    /// Seeds the generator from the run, the target and the iteration only.
     pub(crate) fn new(seed: u64, target: &str, iteration: u64) -> Self {
         let mut key = [0u8; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
@@ -80,7 +79,7 @@ pub(crate) fn mutate(dice: &mut Dice, corpus: &[Vec<u8>], kind: Kind) -> Vec<u8>
     out
 }
 
-/// Bytes that mean something: ends of ranges, varint markers of the codec.
+/// Boundary values and the codec's varint markers.
 const TELLING: &[u8] = &[0, 1, 2, 3, 0x7f, 0x80, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff];
 /// Numbers at the edges of limits and of types.
 const LENGTHS: &[u64] = &[
@@ -150,7 +149,7 @@ fn binary(dice: &mut Dice, out: &mut Vec<u8>, other: &[u8]) {
         7 => {
             let bomb = length_bomb(dice);
             let at = dice.below(out.len() + 1);
-            // Over what stands there, or pushed in between.
+            // Either insert or overwrite.
             let end = if dice.one_in(2) { at } else { (at + bomb.len()).min(out.len()) };
             out.splice(at..end, bomb);
         }
@@ -162,7 +161,7 @@ fn binary(dice: &mut Dice, out: &mut Vec<u8>, other: &[u8]) {
     }
 }
 
-/// Words that readers of text stumble over.
+/// Tokens that often break text parsers.
 const WORDS: &[&str] = &[
     "0",
     "-1",

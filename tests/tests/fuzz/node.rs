@@ -1,4 +1,4 @@
-//! What a node reads from its peers and from its own disk.
+//! Fuzzes network frames and the write-ahead log.
 
 use super::mutate::{Dice, Kind};
 use super::run::Target;
@@ -7,7 +7,7 @@ use quorate_net::peer::frame;
 use quorate_raft::wal::{EntryKind, LogPos, Wal, WalOptions};
 use std::path::{Path, PathBuf};
 
-/// A stream of frames: what is read was sent, and written again gives the same bytes.
+/// Accepted frames encode to the bytes that were sent.
 pub(crate) fn frames() -> Target {
     let mut dice = Dice::new(0, "frames", 0);
     let mut stream = BytesMut::new();
@@ -31,7 +31,7 @@ pub(crate) fn frames() -> Target {
         corpus: vec![stream.to_vec(), error.to_vec()],
         kind: Kind::Binary,
         iterations: 60_000,
-        // Memory is taken as bytes arrive: a step beyond what is there.
+        // Buffers grow as bytes arrive, at most one step ahead.
         allocation_bytes_max: 1 << 20,
         check: Box::new(check),
     }
@@ -62,7 +62,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     out
 }
 
-/// A folder in memory where there is one: recovery syncs.
+/// Prefers a directory in memory, because recovery calls fsync.
 fn scratch() -> tempfile::TempDir {
     let shm = Path::new("/dev/shm");
     let here = if shm.is_dir() { tempfile::tempdir_in(shm) } else { tempfile::tempdir() };
@@ -88,8 +88,7 @@ fn closed_log() -> Vec<(PathBuf, Vec<u8>)> {
     files(&dir.path().join("wal"))
 }
 
-/// One damaged file of a log: either a refusal, or for every group an exact
-/// prefix of what was appended, short of the torn tail at most.
+/// With one damaged file, recovery either fails or loses at most the torn tail.
 pub(crate) fn wal_recovery() -> Target {
     let pristine = closed_log();
     assert!(pristine.len() >= 2, "a segment and a ledger");
@@ -134,8 +133,7 @@ pub(crate) fn wal_recovery() -> Target {
                     "group {group}, {index}: other bytes"
                 );
             }
-            // Each append was acknowledged, one after the other: nothing but the very last
-            // record, which nothing after it vouches for, may be taken for a torn tail.
+            // Appends were acknowledged in sequence, so only the last record can be a torn tail.
             let lost = ENTRIES as usize - entries.len();
             assert!(lost <= 1, "group {group}: {lost} acknowledged entries lost in silence");
             assert!(!unchanged || lost == 0, "an undamaged log lost entries");

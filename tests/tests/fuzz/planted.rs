@@ -1,5 +1,4 @@
-//! Planted bugs that the fuzzer must find: a fuzzer that finds nothing anywhere
-//! proves nothing.
+//! Planted faults that show that the fuzzer can find bugs.
 
 use super::mutate::Kind;
 use super::run::{Failure, Target, once};
@@ -11,7 +10,7 @@ fn find(name: &'static str, target: &Target) -> Option<Failure> {
     (0..FIND_WITHIN).find_map(|i| once(name, target, 1, i).err())
 }
 
-/// `length (4 bytes) body`, read by someone who trusts the length.
+/// A target for readers of `length (4 bytes) body`.
 fn framed(check: impl Fn(&[u8]) -> bool + 'static) -> Target {
     Target {
         corpus: vec![[&5u32.to_le_bytes()[..], b"hello"].concat(), vec![0, 0, 0, 0]],
@@ -29,7 +28,7 @@ fn an_allocation_by_a_hostile_length_is_found() {
             return false;
         };
         let len = u32::from_le_bytes(*head) as usize;
-        // As a reader does that allocates first; capped so that the test stays small.
+        // Allocate before validating, with a cap to keep the test small.
         let mut out = Vec::<u8>::with_capacity(len.min(8 << 20));
         out.extend_from_slice(body);
         out.len() == len

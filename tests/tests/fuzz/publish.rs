@@ -1,4 +1,4 @@
-//! What a log publishes, and the policy file that says what of it is believed.
+//! Fuzzes the published log formats and log policies.
 
 use super::mutate::Kind;
 use super::run::Target;
@@ -29,7 +29,7 @@ fn note() -> Note {
     note
 }
 
-/// A note that is read is written the same way again, and no other text bears its signatures.
+/// An accepted note survives a round trip, and its signatures verify no other text.
 pub(crate) fn published_notes() -> Target {
     let true_note = note();
     let keys = [
@@ -63,7 +63,7 @@ pub(crate) fn published_notes() -> Target {
     }
 }
 
-/// A proof is read and written the same way again, and proves one leaf at most.
+/// An accepted proof survives a round trip and proves at most one leaf.
 pub(crate) fn proof_files() -> Target {
     let proof = |extra: Option<&[u8]>, path: usize| TlogProof {
         extra: extra.map(<[u8]>::to_vec),
@@ -92,7 +92,7 @@ pub(crate) fn proof_files() -> Target {
     }
 }
 
-/// A policy is read or refused; what it believes, its quorum saw.
+/// An accepted policy trusts only checkpoints that meet its quorum.
 pub(crate) fn log_policies() -> Target {
     let log = log_vkey(&DEPLOYMENT, &name("ch"), key(1).public());
     let [a, b, c] = ["is", "sg", "br"].map(|n| {

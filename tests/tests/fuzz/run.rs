@@ -5,12 +5,10 @@ use super::mutate::{Dice, Kind, mutate};
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The run that is made when none is chosen.
 const SEED_DEFAULT: u64 = 0x5175_6f72_6174_6500;
 /// Bytes of a failing input that are printed.
 const SHOWN_BYTES_MAX: usize = 8192;
 
-/// What is fuzzed.
 pub(crate) struct Target {
     /// Valid inputs to start from.
     pub(crate) corpus: Vec<Vec<u8>>,
@@ -20,11 +18,11 @@ pub(crate) struct Target {
     pub(crate) iterations: u64,
     /// Most bytes one input may make the target hold at once.
     pub(crate) allocation_bytes_max: usize,
-    /// Takes one input; says whether it was accepted; panics when a promise is broken.
+    /// Returns whether the input was accepted. Panics if a property is violated.
     pub(crate) check: Box<dyn Fn(&[u8]) -> bool>,
 }
 
-/// One failure, in words.
+/// The description of a failure.
 pub(crate) type Failure = String;
 
 pub(crate) fn env(name: &str) -> Option<u64> {
@@ -36,13 +34,13 @@ pub(crate) fn seed() -> u64 {
     env("QUORATE_FUZZ_SEED").unwrap_or(SEED_DEFAULT)
 }
 
-/// How often a check that makes its own inputs should run, and from where.
+/// Returns the iterations for a check that generates its own inputs.
 pub(crate) fn iterations(default: u64) -> std::ops::Range<u64> {
     let from = env("QUORATE_FUZZ_FROM").unwrap_or(0);
     from..from + env("QUORATE_FUZZ_ITERATIONS").unwrap_or(default)
 }
 
-/// Fuzzes `target`; panics with the way to reproduce.
+/// Fuzzes `target`. A failure panics with instructions to reproduce it.
 pub(crate) fn fuzz(name: &'static str, target: &Target) {
     for (i, input) in target.corpus.iter().enumerate() {
         assert!((target.check)(input), "{name}: corpus input {i} is refused as it is");
@@ -56,7 +54,7 @@ pub(crate) fn fuzz(name: &'static str, target: &Target) {
             Err(failure) => panic!("{failure}"),
         }
     }
-    // Neither side may be empty over a real run: it would test half of the reader.
+    // A full run must exercise both the accepting and the rejecting paths.
     if range.end - range.start >= 200 {
         assert!(accepted > 0 && refused > 0, "{name}: {accepted} accepted, {refused} refused");
     }

@@ -1,4 +1,4 @@
-//! Hostile shares: an error by type or the right secret, never a wrong one.
+//! Hostile shares yield a typed error or the right secret, never a wrong one.
 
 use super::codec::name;
 use super::meter;
@@ -77,7 +77,7 @@ fn tree(dice: &mut Dice, depth: usize, next: &mut u32) -> Structure {
     Structure::Gate { threshold, children }
 }
 
-/// Written again from the definition, as the judge.
+/// An independent reference implementation.
 fn satisfied(s: &Structure, have: &BTreeSet<&CustodianId>) -> bool {
     match s {
         Structure::Leaf(c) => have.contains(c),
@@ -87,7 +87,7 @@ fn satisfied(s: &Structure, have: &BTreeSet<&CustodianId>) -> bool {
     }
 }
 
-/// Splits along random trees and combines what a hostile network makes of the shares.
+/// Splits along random trees, then combines tampered sets of shares.
 pub(crate) fn combine_along_structures() {
     const NAME: &str = "combine_along_structures";
     let (mut right, mut refused) = (0u64, 0u64);
@@ -99,7 +99,7 @@ pub(crate) fn combine_along_structures() {
             let structure = tree(&mut dice, depth, &mut 0);
             let key = DataKey::generate(dice.rng());
             let Ok(shares) = split(&structure, &key, dice.rng()) else {
-                // What cannot be split cannot be combined either.
+                // A tree that `split` refuses must also be refused by `combine`.
                 let share = Share::generate(dice.rng());
                 let all: Vec<_> =
                     structure.leaves().into_iter().map(|c| (c.clone(), &share)).collect();

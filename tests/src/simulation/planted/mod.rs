@@ -1,4 +1,4 @@
-//! For each invariant a history that it must refuse, and refuse only at its end.
+//! Histories that violate each invariant in their last fact.
 
 mod papers;
 
@@ -41,7 +41,7 @@ fn left_at(entry: u64, recorded: bool) -> Fact {
 const WHO: AccountId = AccountId([3; 32]);
 const PHONE: DeviceId = DeviceId([4; 32]);
 
-/// Under a grant of epoch 5 alone, for one key, good from 10 until 20.
+/// A grant for one key of epoch 5, valid from 10 until 20.
 fn shown() -> Shown {
     Shown {
         hash: [5; 32],
@@ -65,7 +65,6 @@ fn granted_at(custodian: &str, entry: u64, epoch: u32, shown: Option<Shown>) -> 
         shown,
     }
 }
-/// Another such grant.
 fn other() -> Shown {
     let hash = [6; 32];
     Shown { hash, ..shown() }
@@ -79,7 +78,7 @@ fn stands(entry: u64, subject: Subject, value: Option<u64>) -> Fact {
 const DEVICE: Subject = Subject::Device(WHO, PHONE);
 const MEMBER: Subject = Subject::Member(KEY.chat, WHO);
 
-/// Everything a release needs, by entries 1 and 2, and one that is fine.
+/// The prerequisites of a release in entries 1 and 2, then one valid release.
 fn known() -> Vec<Fact> {
     vec![stands(1, DEVICE, Some(100)), stands(2, MEMBER, Some(5)), granted(shown())]
 }
@@ -129,7 +128,7 @@ fn root(naive: u8) -> Fact {
     Fact::Root { custodian: id("ch"), stated: [1; 32], naive: [naive; 32] }
 }
 
-/// Invariant and a history whose last fact, and no other, it refuses.
+/// Pairs each history with the invariant that must reject it.
 fn histories() -> Vec<(&'static str, Vec<Fact>)> {
     let abandoned = || Fact::Abandoned { key_id: KEY.key_id };
     vec![
@@ -147,7 +146,7 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         ("RecordedFirst", vec![left(true), left(false)]),
         ("NothingWithoutGrant", vec![stands(1, DEVICE, Some(100)), granted(shown())]),
         ("NothingWithoutGrant", vec![stands(2, MEMBER, Some(5)), granted(shown())]),
-        // The statements count from their own entry on, and from there on only.
+        // A statement takes effect at its own entry, not earlier.
         (
             "NothingWithoutGrant",
             and(
@@ -168,7 +167,7 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         ("NothingWithoutGrant", and(known(), vec![granted(Shown { until_ms: 15, ..shown() })])),
         ("NothingWithoutGrant", and(known(), vec![granted(Shown { range: None, ..shown() })])),
         ("NothingWithoutGrant", and(known(), vec![granted_at("ch", 9, 6, Some(shown()))])),
-        // Repeated it counts once; asked for anew it counts again, unless that was cut off.
+        // A retry counts once. A new request counts again, unless a rollback removed the first.
         (
             "NothingWithoutGrant",
             and(
@@ -214,7 +213,7 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
             "TombstonesStand",
             vec![stone(), Fact::StoneGone { custodian: id("ch"), key_id: KEY.key_id }],
         ),
-        // Before the confirmation it may leave; a release after a thaw may, too.
+        // A share may leave before the confirmation, or after a thaw.
         (
             "ConfirmedIsFinal",
             vec![

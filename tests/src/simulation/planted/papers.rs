@@ -1,4 +1,4 @@
-//! Planted histories for what opens without a reader's grant: orders and deletions.
+//! Histories that violate the invariants for orders and deletions.
 
 use super::super::facts::{Fact, Mandated, Said, Subject};
 use super::{DEVICE, KEY, MEMBER, PHONE, WHO, and, id, stands};
@@ -24,8 +24,8 @@ fn disclosed(time_ms: u64, epoch: u32) -> Fact {
 /// When the second approval has cooled off.
 const COOL_MS: u64 = 30 + COOL_OFF_MS_MIN;
 
-/// Officers 1, 2 and 3, an order of the first for what ran from 40 until 60, approved by the
-/// others, and two epochs: 5 ran from 50 until 70, 6 runs. `said` is in entry 5.
+/// Officer 1 submits an order for times 40 to 60, for officers 2 and 3 to decide. Epoch 5 ran from
+/// 50 to 70, and epoch 6 is open. `said` is in entry 5.
 fn court(said: Said) -> Vec<Fact> {
     let by = officer(1);
     let (chats, from_ms, to_ms) = (BTreeSet::from([KEY.chat]), 40, 60);
@@ -43,14 +43,14 @@ fn court(said: Said) -> Vec<Fact> {
         stored(6, 70),
     ]
 }
-/// One that is fine, and then `last`.
+/// A valid release under an order, followed by `last`.
 fn in_court(last: Vec<Fact>) -> Vec<Fact> {
     let mut all = court(Said::For(officer(3)));
     all.push(disclosed(COOL_MS, 5));
     and(all, last)
 }
 
-/// Names epoch 5, was made at 10.
+/// A mandate for epoch 5, signed at time 10.
 fn mandated() -> Mandated {
     Mandated {
         hash: [7; 32],
@@ -77,7 +77,7 @@ fn rewritten_at(entry: u64, time_ms: u64, lease_key: u8, epoch: u32, m: Option<M
 fn rewritten(m: Mandated) -> Fact {
     rewritten_at(9, 15, 1, 5, Some(m))
 }
-/// Everything a deletion needs, by entries 1 and 2, and one that is fine.
+/// The prerequisites in entries 1 and 2, a valid release under a mandate, then `last`.
 fn deleted(last: Vec<Fact>) -> Vec<Fact> {
     let mut all =
         vec![stands(1, DEVICE, Some(u64::MAX)), stands(2, MEMBER, Some(5)), rewritten(mandated())];
@@ -85,7 +85,6 @@ fn deleted(last: Vec<Fact>) -> Vec<Fact> {
     all
 }
 
-/// Invariant and a history whose last fact, and no other, it refuses.
 pub(super) fn histories() -> Vec<(&'static str, Vec<Fact>)> {
     let order = "NothingWithoutOrder";
     let mandate = "NothingWithoutMandate";
@@ -97,7 +96,7 @@ pub(super) fn histories() -> Vec<(&'static str, Vec<Fact>)> {
     let seven = (2..=8).map(|n| rewritten_at(9 + u64::from(n), 15, n, 5, Some(mandated())));
     vec![
         (order, vec![disclosed(COOL_MS, 5)]),
-        // The submitter, a stranger, the same one again; a refusal, and a withdrawal.
+        // Approval by the submitter, an outsider or the same officer; rejection; withdrawal.
         short(Said::For(officer(1))),
         short(Said::For(officer(4))),
         short(Said::For(officer(2))),
@@ -111,12 +110,12 @@ pub(super) fn histories() -> Vec<(&'static str, Vec<Fact>)> {
                 disclosed(COOL_MS, 5),
             ]),
         ),
-        // Too early, too late; an epoch that is not over, or of another time.
+        // Too early, too late, an open epoch, and an epoch outside the dates.
         (order, in_court(vec![disclosed(COOL_MS - 1, 5)])),
         (order, in_court(vec![disclosed(COOL_MS + 10, 5)])),
         (order, in_court(vec![disclosed(COOL_MS, 6)])),
         (order, in_court(vec![stored(7, 90), disclosed(COOL_MS, 6)])),
-        // What was cut off counts no more.
+        // Entries lost in a rollback no longer count.
         (
             order,
             in_court(vec![Fact::Cut { custodian: id("ch"), entries: 5 }, disclosed(COOL_MS, 5)]),
@@ -132,7 +131,7 @@ pub(super) fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         (mandate, deleted(vec![rewritten(Mandated { chat: ChatId([9; 32]), ..mandated() })])),
         (mandate, deleted(vec![stands(8, DEVICE, None), rewritten(mandated())])),
         (mandate, deleted(vec![stands(8, MEMBER, Some(6)), rewritten(mandated())])),
-        // Not the one who founded the chat: its first member here did.
+        // The signer is not the creator, who is the chat's first member.
         (
             mandate,
             vec![
@@ -143,7 +142,7 @@ pub(super) fn histories() -> Vec<(&'static str, Vec<Fact>)> {
                 rewritten_at(10, 15, 2, 5, Some(Mandated { of_anyone: true, ..mandated() })),
             ],
         ),
-        // To one lease key twice; to a ninth.
+        // Two releases to one lease key, and a ninth release.
         (
             mandate,
             deleted(vec![
