@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use quorate_review::{Code, Finding};
-use quorate_tests::simulation::{Mutant, Outcome, run, run_and_audit};
+use quorate_tests::simulation::{Outcome, PlantedFault, run, run_and_audit};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Seeds run by default.
 const SEEDS: u64 = 2_000;
 /// Seeds within which a planted bug must be caught.
-const MUTANT_SEEDS: u64 = 1_000;
+const PLANTED_FAULT_SEEDS: u64 = 1_000;
 /// Seeds whose custodians' logs are audited.
 const AUDITED_SEEDS: u64 = 60;
 /// Threads that run seeds.
@@ -89,7 +89,7 @@ fn seeded_deployments_keep_every_invariant_and_come_to_rest() {
             "Read",
             "Rewritten",
             "RolledBack",
-            "Stone",
+            "Tombstone",
         ] {
             let kind_seen = counts.get(kind).copied().unwrap_or(0);
             assert!(kind_seen >= count / 40, "{kind} was reached {kind_seen} times only");
@@ -108,15 +108,15 @@ fn a_seed_gives_the_same_event_log_every_time() {
 
 #[test]
 fn planted_bugs_are_caught_by_the_invariant_meant_for_them() {
-    for (mutant, invariant) in Mutant::ALL {
-        let caught = (0..MUTANT_SEEDS).find_map(|seed| {
-            let (name, why) = run(seed, Some(mutant)).broken?;
+    for (fault, invariant) in PlantedFault::ALL {
+        let caught = (0..PLANTED_FAULT_SEEDS).find_map(|seed| {
+            let (name, why) = run(seed, Some(fault)).broken?;
             (name == invariant).then_some((seed, why))
         });
         let (seed, why) = caught.unwrap_or_else(|| {
-            panic!("{mutant:?} was not caught by {invariant} in {MUTANT_SEEDS} seeds")
+            panic!("{fault:?} was not caught by {invariant} in {PLANTED_FAULT_SEEDS} seeds")
         });
-        println!("{mutant:?}: {invariant} at seed {seed}: {why}");
+        println!("{fault:?}: {invariant} at seed {seed}: {why}");
     }
 }
 
@@ -131,16 +131,17 @@ fn an_audit_of_the_logs_finds_patched_custodians_and_no_others() {
         found.retain(|f| f.code != Code::OrderDatesDoubtful);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
-    for (mutant, code) in [
-        (Mutant::SkipsMembers, Code::ReleaseToStranger),
-        (Mutant::SkipsDevices, Code::ReleaseToStranger),
-        (Mutant::SkipsApprovals, Code::OrderNotInForce),
-        (Mutant::SkipsCoolOff, Code::OrderNotInForce),
-        (Mutant::SkipsMandates, Code::MandateExceeded),
+    for (fault, code) in [
+        (PlantedFault::SkipsMembers, Code::ReleaseToStranger),
+        (PlantedFault::SkipsDevices, Code::ReleaseToStranger),
+        (PlantedFault::SkipsApprovals, Code::OrderNotInForce),
+        (PlantedFault::SkipsCoolOff, Code::OrderNotInForce),
+        (PlantedFault::SkipsMandates, Code::MandateExceeded),
     ] {
         let has = |f: &Finding| f.code == code;
-        let caught = (0..MUTANT_SEEDS).find(|s| run_and_audit(*s, Some(mutant)).iter().any(has));
-        println!("{mutant:?}: {code} at seed {caught:?}");
-        assert!(caught.is_some(), "{mutant:?} was not found in {MUTANT_SEEDS} seeds");
+        let caught =
+            (0..PLANTED_FAULT_SEEDS).find(|s| run_and_audit(*s, Some(fault)).iter().any(has));
+        println!("{fault:?}: {code} at seed {caught:?}");
+        assert!(caught.is_some(), "{fault:?} was not found in {PLANTED_FAULT_SEEDS} seeds");
     }
 }

@@ -1,7 +1,7 @@
 //! A deterministic simulation of a whole deployment, driven by one seed.
 //!
 //! ```text
-//!  seed ─▶ run ─▶ World { shards, leaders, custodians, people, clients, queue }
+//!  seed ─▶ run ─▶ World { shards, leaders, custodians, accounts, clients, queue }
 //!                   │ rows written, messages sent, answers given
 //!                   ▼
 //!                 Fact ─▶ invariants ─▶ Outcome { hash, broken, tail }
@@ -20,32 +20,20 @@
 //! HTTP, key rotation, expiry, closing epochs by age or size, policy changes, forked chains, and
 //! the home's own access checks.
 
-pub mod clients;
-pub mod cluster;
-pub mod collect;
-pub mod custodian;
-pub mod facts;
-mod intruder;
-pub mod invariants;
-pub mod leader;
-mod overlay;
-pub mod papers;
-pub mod people;
+pub mod actors;
+pub mod checks;
+pub mod nodes;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod planted;
-pub mod record;
-pub mod releases;
 pub mod run;
-pub mod watch;
-mod witnesses;
 pub mod world;
 
 pub use run::{Outcome, run, run_and_audit};
 
 /// A bug planted in the simulation's own glue, which an invariant must catch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
+pub enum PlantedFault {
     /// Shares leave before their intent is committed.
     SendsBeforeCommit,
     /// Openings count custodians that never answered.
@@ -90,29 +78,29 @@ pub enum Mutant {
     SkipsMandates,
 }
 
-impl Mutant {
+impl PlantedFault {
     /// Every planted fault, with the invariant that must catch it.
-    pub const ALL: [(Mutant, &'static str); 21] = [
-        (Mutant::SendsBeforeCommit, "IntentBeforeSend"),
-        (Mutant::OpensTooEarly, "OpensWithEnough"),
-        (Mutant::ReleasesBeforeCommit, "RecordedFirst"),
-        (Mutant::ForgetsIdempotency, "AtMostOnce"),
-        (Mutant::ConfirmsAtCommit, "ConfirmedIsFinal"),
-        (Mutant::ReleasesLate, "ConfirmedIsFinal"),
-        (Mutant::ForgetsTombstones, "TombstonesStand"),
-        (Mutant::ReplicaDrifts, "ReplicasAgree"),
-        (Mutant::KeepsLeases, "LeasesEnd"),
-        (Mutant::HidesLiars, "LiarsAreBlamed"),
-        (Mutant::StoresInTheClear, "OnlySealed"),
-        (Mutant::AcknowledgesEarly, "NothingAcknowledgedIsLost"),
-        (Mutant::SkipsMembers, "NothingWithoutGrant"),
-        (Mutant::SkipsDevices, "NothingWithoutGrant"),
-        (Mutant::SkipsEpochs, "NothingWithoutGrant"),
-        (Mutant::SkipsCeilings, "NothingWithoutGrant"),
-        (Mutant::DoneTooEarly, "RevokedReadsNothing"),
-        (Mutant::SkipsApprovals, "NothingWithoutOrder"),
-        (Mutant::SkipsCoolOff, "NothingWithoutOrder"),
-        (Mutant::SkipsDates, "NothingWithoutOrder"),
-        (Mutant::SkipsMandates, "NothingWithoutMandate"),
+    pub const ALL: [(PlantedFault, &'static str); 21] = [
+        (PlantedFault::SendsBeforeCommit, "IntentBeforeSend"),
+        (PlantedFault::OpensTooEarly, "OpensWithEnough"),
+        (PlantedFault::ReleasesBeforeCommit, "RecordedFirst"),
+        (PlantedFault::ForgetsIdempotency, "AtMostOnce"),
+        (PlantedFault::ConfirmsAtCommit, "ConfirmedIsFinal"),
+        (PlantedFault::ReleasesLate, "ConfirmedIsFinal"),
+        (PlantedFault::ForgetsTombstones, "TombstonesStand"),
+        (PlantedFault::ReplicaDrifts, "ReplicasAgree"),
+        (PlantedFault::KeepsLeases, "LeasesEnd"),
+        (PlantedFault::HidesLiars, "LiarsAreBlamed"),
+        (PlantedFault::StoresInTheClear, "OnlySealed"),
+        (PlantedFault::AcknowledgesEarly, "NothingAcknowledgedIsLost"),
+        (PlantedFault::SkipsMembers, "NothingWithoutGrant"),
+        (PlantedFault::SkipsDevices, "NothingWithoutGrant"),
+        (PlantedFault::SkipsEpochs, "NothingWithoutGrant"),
+        (PlantedFault::SkipsCeilings, "NothingWithoutGrant"),
+        (PlantedFault::DoneTooEarly, "RevokedReadsNothing"),
+        (PlantedFault::SkipsApprovals, "NothingWithoutOrder"),
+        (PlantedFault::SkipsCoolOff, "NothingWithoutOrder"),
+        (PlantedFault::SkipsDates, "NothingWithoutOrder"),
+        (PlantedFault::SkipsMandates, "NothingWithoutMandate"),
     ];
 }

@@ -1,10 +1,10 @@
 //! Runs one seed: random actions and faults, then recovery, after which all work must finish.
 
-use super::Mutant;
-use super::clients::Want;
-use super::custodian::{Custodian, Lie};
-use super::facts::Fact;
-use super::world::World;
+use crate::simulation::PlantedFault;
+use crate::simulation::actors::clients::OpKind;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::nodes::custodian::{Custodian, Lie};
+use crate::simulation::world::World;
 use quorate_core::types::CustodianId;
 use quorate_custody::{Held, freezes, orders, share};
 use quorate_home::read;
@@ -31,22 +31,22 @@ pub struct Outcome {
 }
 
 /// Runs one seed.
-pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
-    outcome(play(seed, mutant))
+pub fn run(seed: u64, fault: Option<PlantedFault>) -> Outcome {
+    outcome(play(seed, fault))
 }
 
 /// Runs one seed, and then has an auditor read every custodian's log.
-pub fn run_and_audit(seed: u64, mutant: Option<Mutant>) -> Vec<Finding> {
-    let world = play(seed, mutant);
+pub fn run_and_audit(seed: u64, fault: Option<PlantedFault>) -> Vec<Finding> {
+    let world = play(seed, fault);
     world.custodians.iter().flat_map(audited).collect()
 }
 
 fn audited(c: &Custodian) -> Vec<Finding> {
     let kv = c.cluster.kv();
     let fine = "memory does not fail, and what was applied reads";
-    let papers = orders(kv).expect(fine).into_iter();
-    let papers = papers.map(|o| (o.id(), o.order().expect(fine))).collect();
-    let mut replay = Replay::new(&c.place.custodian, papers, Period::ALL);
+    let permissions = orders(kv).expect(fine).into_iter();
+    let permissions = permissions.map(|o| (o.id(), o.order().expect(fine))).collect();
+    let mut replay = Replay::new(&c.place.custodian, permissions, Period::ALL);
     for index in 0..Log::load(kv).expect(fine).size() {
         let bytes = entry_bytes(kv, index).expect(fine).unwrap_or_default();
         let entry = Entry::from_json(&bytes).expect(fine);
@@ -56,8 +56,8 @@ fn audited(c: &Custodian) -> Vec<Finding> {
     replay.findings()
 }
 
-fn play(seed: u64, mutant: Option<Mutant>) -> World {
-    let mut world = World::new(seed, mutant);
+fn play(seed: u64, fault: Option<PlantedFault>) -> World {
+    let mut world = World::new(seed, fault);
     let liar = world.pick(world.custodians.len() * 2);
     if let Some(c) = world.custodians.get_mut(liar) {
         c.lie = Some(if seed.is_multiple_of(2) { Lie::FalseShares } else { Lie::FalseAcks });
@@ -75,7 +75,7 @@ fn play(seed: u64, mutant: Option<Mutant>) -> World {
             }
         }
     }
-    heal(&mut world);
+    recover(&mut world);
     rest(&mut world);
     world
 }
@@ -95,14 +95,14 @@ fn act(w: &mut World, rollbacks: bool) {
     match w.rng.random_range(0..130) {
         0..8 if w.chats < 4 => {
             w.chats = w.found();
-            w.begin(w.chats, Want::Create);
+            w.begin(w.chats, OpKind::Create);
         }
-        0..30 => client(w, Want::Append),
+        0..30 => client(w, OpKind::Append),
         30..37 => {
             let (id, revision) = (w.rng.random_range(0..6), w.rng.random_range(0..2));
-            client(w, Want::Edit(id, revision));
+            client(w, OpKind::Edit(id, revision));
         }
-        37..48 => client(w, Want::Read),
+        37..48 => client(w, OpKind::Read),
         48..60 => {
             let open: Vec<u64> = w.ops.iter().filter(|(_, o)| !o.done).map(|(id, _)| *id).collect();
             if let Some(op) = open.get(w.pick(open.len())) {
@@ -156,7 +156,7 @@ fn act(w: &mut World, rollbacks: bool) {
             w.recorder.did(format!("{jump} ms pass"));
         }
         97..100 if rollbacks => roll_back(w, number),
-        100..108 => w.change_people(),
+        100..108 => w.change_access(),
         108..116 => w.intrude(),
         // No time jumps with rollbacks: lost statements would be too old to submit again.
         116..123 => w.order(!rollbacks),
@@ -166,7 +166,7 @@ fn act(w: &mut World, rollbacks: bool) {
     }
 }
 
-fn client(w: &mut World, want: Want) {
+fn client(w: &mut World, want: OpKind) {
     if w.chats > 0 {
         let chat = w.rng.random_range(1..=w.chats);
         w.begin(chat, want);
@@ -184,8 +184,8 @@ fn scope(w: &mut World) -> FreezeScope {
 /// Tries to start a concurrent release.
 fn hurry(w: &mut World) {
     if w.chats > 0 && w.chance(50) {
-        let n = w.pick(w.people.chats.len());
-        let creator = w.people.chats[n].creator;
+        let n = w.pick(w.accounts.chats.len());
+        let creator = w.accounts.chats[n].creator;
         w.try_again(n, creator, 0);
         for _ in 0..w.rng.random_range(0..12) {
             w.step();
@@ -199,7 +199,7 @@ fn shred(w: &mut World, number: usize) {
     }
     let n = w.rng.random_range(1..=w.chats);
     let chat = w.chat_id(n);
-    let keys = w.dealings(&chat);
+    let keys = w.keys_of_chat(&chat);
     hurry(w);
     let everywhere = w.chance(30);
     for n in 0..w.custodians.len() {
@@ -212,12 +212,12 @@ fn shred(w: &mut World, number: usize) {
 
 /// A replica that lags applies a little more.
 fn lag(w: &mut World) {
-    let (recorder, mutant) = (&mut w.recorder, w.mutant);
+    let (recorder, fault) = (&mut w.recorder, w.fault);
     for cluster in w.shards.iter_mut().chain(w.custodians.iter_mut().map(|c| &mut c.cluster)) {
         let n = w.rng.random_range(0..cluster.replicas.len());
         for _ in 0..w.rng.random_range(0..8) {
             if cluster.replicas[n].applied < cluster.log.len() {
-                cluster.apply_one(n, recorder, mutant);
+                cluster.apply_one(n, recorder, fault);
             }
         }
     }
@@ -240,7 +240,7 @@ fn roll_back(w: &mut World, number: usize) {
 }
 
 /// Elects a leader with a correct clock. A slow one would reject a genesis as future-dated.
-fn elect_well(w: &mut World, shard: usize, node: usize) {
+fn elect_with_correct_clock(w: &mut World, shard: usize, node: usize) {
     w.elect(shard, node);
     let leader = w.leading[shard];
     if let Some(l) = w.leaders.get_mut(&leader) {
@@ -249,7 +249,7 @@ fn elect_well(w: &mut World, shard: usize, node: usize) {
 }
 
 /// Ends all faults, without restoring lost data.
-fn heal(w: &mut World) {
+fn recover(w: &mut World) {
     w.lossy = false;
     // Log time may be ahead by a clock offset, and grants are checked against it.
     w.now += CLOCKS_CATCH_UP_MS;
@@ -263,11 +263,11 @@ fn heal(w: &mut World) {
             w.thaw(n, scope);
         }
     }
-    w.pass_everything_on();
+    w.rebroadcast_all();
     w.leaders.clear();
     for shard in 0..w.shards.len() {
         let node = w.pick(3);
-        elect_well(w, shard, node);
+        elect_with_correct_clock(w, shard, node);
     }
     w.recorder.did("healed");
 }
@@ -277,12 +277,12 @@ fn rest(w: &mut World) {
     let open: Vec<u64> = w
         .ops
         .iter()
-        .filter(|(_, o)| !o.done && !matches!(o.want, Want::Edit(..)))
+        .filter(|(_, o)| !o.done && !matches!(o.want, OpKind::Edit(..)))
         .map(|(id, _)| *id)
         .collect();
     settle(w, &open);
     let chats: Vec<u64> = (1..=w.chats).collect();
-    let writes: Vec<u64> = chats.iter().map(|c| w.begin(*c, Want::Append)).collect();
+    let writes: Vec<u64> = chats.iter().map(|c| w.begin(*c, OpKind::Append)).collect();
     settle(w, &writes);
     for op in &writes {
         if !w.ops[op].ok {
@@ -293,13 +293,13 @@ fn rest(w: &mut World) {
     // Start without leases.
     for shard in 0..w.shards.len() {
         let old = w.leading[shard];
-        elect_well(w, shard, 0);
+        elect_with_correct_clock(w, shard, 0);
         w.leaders.remove(&old);
     }
     for chat in chats {
         let id = w.chat_id(chat);
-        let readable = w.dealings(&id).iter().all(|k| obtainable(w, k));
-        let op = w.begin(chat, Want::Read);
+        let readable = w.keys_of_chat(&id).iter().all(|k| obtainable(w, k));
+        let op = w.begin(chat, OpKind::Read);
         settle(w, &[op]);
         if readable && !w.ops[&op].ok {
             let frozen: Vec<usize> = (w.custodians.iter())
@@ -336,7 +336,7 @@ fn settle(w: &mut World, ops: &[u64]) {
                 return;
             }
             // A read of a lost key always fails, so limit its retries.
-            let hopeless = |o: &u64| matches!(w.ops[o].want, Want::Read) && event > 6_000;
+            let hopeless = |o: &u64| matches!(w.ops[o].want, OpKind::Read) && event > 6_000;
             if waiting.iter().all(hopeless) && !pending {
                 return;
             }
@@ -355,10 +355,10 @@ fn settle(w: &mut World, ops: &[u64]) {
 
 /// Lets replicas catch up and recomputes every log's root.
 fn finally(w: &mut World) {
-    let (recorder, mutant) = (&mut w.recorder, w.mutant);
+    let (recorder, fault) = (&mut w.recorder, w.fault);
     for cluster in w.shards.iter_mut().chain(w.custodians.iter_mut().map(|c| &mut c.cluster)) {
         for n in 0..cluster.replicas.len() {
-            cluster.catch_up(n, recorder, mutant);
+            cluster.catch_up(n, recorder, fault);
         }
     }
     for c in &w.custodians {

@@ -1,14 +1,14 @@
 //! The simulated deployment: clusters, leaders, clients and the event queue.
 
-use super::Mutant;
-use super::clients::Op;
-use super::cluster::Cluster;
-use super::custodian::{Custodian, Unconfirmed};
-use super::leader::Leader;
-use super::papers::Papers;
-use super::people::People;
-use super::record::Recorder;
-use super::watch::Side;
+use crate::simulation::PlantedFault;
+use crate::simulation::actors::accounts::Accounts;
+use crate::simulation::actors::clients::Op;
+use crate::simulation::actors::permissions::Permissions;
+use crate::simulation::checks::record::Recorder;
+use crate::simulation::checks::watch::Side;
+use crate::simulation::nodes::cluster::Cluster;
+use crate::simulation::nodes::custodian::{Custodian, Unconfirmed};
+use crate::simulation::nodes::leader::Leader;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::{Margins, Policy};
@@ -50,7 +50,7 @@ pub enum Event {
     /// An acknowledgement reaches the statement's signer.
     Acknowledged { custodian: usize, statement: u64 },
     /// A statement is resent to the custodians that have not acknowledged it.
-    PassOn { statement: u64 },
+    Broadcast { statement: u64 },
     /// A custodian has its log cosigned.
     Cosign { custodian: usize },
     /// A custodian fetches missing statements from its peers.
@@ -62,7 +62,7 @@ pub struct World {
     pub now: Mono,
     /// The only source of randomness.
     pub rng: ChaCha20Rng,
-    pub mutant: Option<Mutant>,
+    pub fault: Option<PlantedFault>,
     pub recorder: Recorder,
     pub shards: Vec<Cluster>,
     /// Custodians, in order of id.
@@ -74,10 +74,10 @@ pub struct World {
     pub ops: BTreeMap<u64, Op>,
     /// The number of chats started.
     pub chats: u64,
-    pub people: People,
-    pub papers: Papers,
+    pub accounts: Accounts,
+    pub permissions: Permissions,
     /// The lease key of the attacker who controls the home.
-    pub thief: RecipientKey,
+    pub intruder_key: RecipientKey,
     pub policy: Arc<Policy>,
     pub margins: Margins,
     /// Messages are dropped, repeated and delayed.
@@ -108,7 +108,7 @@ fn structure(rng: &mut ChaCha20Rng) -> Structure {
 
 impl World {
     /// Generates an idle, fully set up deployment from the seed.
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> Self {
+    pub fn new(seed: u64, fault: Option<PlantedFault>) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let structure = structure(&mut rng);
         let names: BTreeSet<CustodianId> = structure.leaves().into_iter().cloned().collect();
@@ -123,23 +123,23 @@ impl World {
             write_margin: rng.random_range(0..=1),
             require_margin: rng.random_range(0..5) == 0,
         };
-        let people = People::new(&mut rng);
-        let papers = Papers::new(identities.len(), &mut rng);
+        let accounts = Accounts::new(&mut rng);
+        let permissions = Permissions::new(identities.len(), &mut rng);
         let mut recorder = Recorder::default();
         let mut custodians = Vec::new();
         for (n, (id, key)) in identities.iter().enumerate() {
             let replicas = rng.random_range(1..=3);
             let mut c = Custodian::new(id.clone(), shards + n, replicas, key, &mut rng);
             let mut setup = c.setup();
-            setup.extend(papers.set_up(n, id, &policy, people.record.clone()));
-            setup.extend(people.founding());
+            setup.extend(permissions.set_up(n, id, &policy, accounts.record.clone()));
+            setup.extend(accounts.founding());
             let bytes = quorate_custody::Proposal::new(T0_MS, setup, &mut rng).encode();
             c.cluster.commit(bytes, &mut recorder, None);
             custodians.push(c);
         }
         let mut world = Self {
             now: 0,
-            mutant,
+            fault,
             recorder,
             shards: (0..shards)
                 .map(|n| Cluster::new(n, Side::Home, Box::new(HomeMachine), 3))
@@ -149,9 +149,9 @@ impl World {
             leading: vec![0; shards],
             ops: BTreeMap::new(),
             chats: 0,
-            people,
-            papers,
-            thief: RecipientKey::generate(&mut rng),
+            accounts,
+            permissions,
+            intruder_key: RecipientKey::generate(&mut rng),
             policy: Arc::new(policy),
             margins,
             lossy: true,
@@ -250,7 +250,7 @@ impl World {
         let cluster = &mut self.shards[shard];
         cluster.term += 1;
         cluster.leader = node;
-        cluster.catch_up(node, &mut self.recorder, self.mutant);
+        cluster.catch_up(node, &mut self.recorder, self.fault);
         let term = cluster.term;
         let id = self.next_id();
         let skew = self.skew();
@@ -292,7 +292,7 @@ impl World {
         let c = &mut self.custodians[number];
         c.depose(node, self.now, dies);
         c.skew_ms = skew;
-        c.cluster.catch_up(node, &mut self.recorder, self.mutant);
+        c.cluster.catch_up(node, &mut self.recorder, self.fault);
     }
     /// Picks a clock offset. A leader proposes only if its peers' clocks agree with its own.
     pub fn custodian_skew(&mut self) -> i64 {
@@ -309,10 +309,10 @@ impl World {
         }
     }
     fn commit(&mut self, cluster: usize, bytes: Vec<u8>) -> (Position, Vec<u8>) {
-        let (recorder, mutant) = (&mut self.recorder, self.mutant);
+        let (recorder, fault) = (&mut self.recorder, self.fault);
         match cluster.checked_sub(self.shards.len()) {
-            None => self.shards[cluster].commit(bytes, recorder, mutant),
-            Some(n) => self.custodians[n].cluster.commit(bytes, recorder, mutant),
+            None => self.shards[cluster].commit(bytes, recorder, fault),
+            Some(n) => self.custodians[n].cluster.commit(bytes, recorder, fault),
         }
     }
 
@@ -348,7 +348,7 @@ impl World {
             Event::Confirm { number, waits } => self.confirm(number, waits),
             Event::Tell { custodian, statement } => self.told(custodian, statement),
             Event::Acknowledged { custodian, statement } => self.acknowledged(custodian, statement),
-            Event::PassOn { statement } => self.pass_on(statement),
+            Event::Broadcast { statement } => self.broadcast(statement),
             Event::Exchange { custodian } => self.exchange(custodian),
             Event::Cosign { custodian } => self.cosign(custodian),
             Event::Request { leader, call, custodian, node, request } => {

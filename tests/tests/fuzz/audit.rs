@@ -1,7 +1,7 @@
 //! Fuzzes log entries and proofs.
 
 use super::codec::name;
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_log::*;
 
@@ -51,10 +51,10 @@ pub(crate) fn log_proofs() -> Target {
     };
     let source = Leaves(hashes.clone());
     let mut corpus = vec![];
-    let mut dice = Dice::new(0, "proofs", 0);
+    let mut rng = FuzzRng::new(0, "proofs", 0);
     for _ in 0..40 {
-        let size = 1 + dice.below(hashes.len()) as u64;
-        let index = dice.below(size as usize) as u64;
+        let size = 1 + rng.below(hashes.len()) as u64;
+        let index = rng.below(size as usize) as u64;
         let path = inclusion_proof(&source, index, size).expect("within the tree");
         corpus.push(encode(0, index, size, &path));
         let path = consistency_proof(&source, index, size).expect("within the tree");

@@ -1,6 +1,6 @@
 //! Fuzzes peer messages and raft commands.
 
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -67,24 +67,24 @@ fn key(n: u8) -> KeyRef {
     KeyRef { chat: ChatId([n; 32]), key_id: KeyId([n; 16]) }
 }
 
-fn session(dice: &mut Dice, custodian: &str) -> SealSession {
+fn session(rng: &mut FuzzRng, custodian: &str) -> SealSession {
     SealSession {
         id: SessionId([3; 16]),
         custodian: name(custodian),
         version: 7,
         expires_ms: 1_900_000_000_000,
-        encapsulated: dice.bytes(1120),
+        encapsulated: rng.bytes(1120),
     }
 }
 
-fn receipt(dice: &mut Dice) -> Receipt {
+fn receipt(rng: &mut FuzzRng) -> Receipt {
     Receipt {
         custodian: name("ch"),
         entry: 300,
         leaf: [5; 32],
         time_ms: 1_800_000_000_000,
         request: RequestId([6; 16]),
-        signature: dice.bytes(64),
+        signature: rng.bytes(64),
     }
 }
 
@@ -99,14 +99,14 @@ fn statement() -> StatementRequest {
 }
 
 pub(crate) fn custodian_request() -> Target {
-    let mut dice = Dice::new(0, "corpus", 0);
-    let item = |dice: &mut Dice, n: u8| SealedItem {
+    let mut rng = FuzzRng::new(0, "corpus", 0);
+    let item = |rng: &mut FuzzRng, n: u8| SealedItem {
         chat: ChatId([n; 32]),
         epoch: u32::from(n) << 9,
         key_id: KeyId([n; 16]),
         policy: PolicyId([4; 32]),
         commitment: [8; 32],
-        sealed: dice.bytes(72),
+        sealed: rng.bytes(72),
         expires_ms: n.is_multiple_of(2).then_some(1 << 41),
     };
     let deployment = DeploymentId([1; 16]);
@@ -115,15 +115,15 @@ pub(crate) fn custodian_request() -> Target {
         CustodianRequest::Store(StoreRequest {
             home: home(),
             deployment,
-            session: session(&mut dice, "is"),
-            items: (0..3).map(|n| item(&mut dice, n)).collect(),
+            session: session(&mut rng, "is"),
+            items: (0..3).map(|n| item(&mut rng, n)).collect(),
         }),
         CustodianRequest::Release(ReleaseRequest {
             request: RequestId([9; 16]),
             home: home(),
             node: 2,
             deployment,
-            lease_key: RecipientPublic(dice.bytes(1216)),
+            lease_key: RecipientPublic(rng.bytes(1216)),
             reason: Reason::Read,
             grant: "eyJhbGciOiJFZERTQSJ9.e30.AAAA".into(),
             keys: (0..5).map(key).collect(),
@@ -133,7 +133,7 @@ pub(crate) fn custodian_request() -> Target {
             home: home(),
             node: 2,
             deployment,
-            lease_key: RecipientPublic(dice.bytes(1216)),
+            lease_key: RecipientPublic(rng.bytes(1216)),
             order: OrderId([7; 32]),
             keys: (0..5).map(key).collect(),
         }),
@@ -142,7 +142,7 @@ pub(crate) fn custodian_request() -> Target {
             home: home(),
             node: 2,
             deployment,
-            lease_key: RecipientPublic(dice.bytes(1216)),
+            lease_key: RecipientPublic(rng.bytes(1216)),
             statement: statement().statement,
             keys: (0..5).map(key).collect(),
         }),
@@ -163,14 +163,14 @@ pub(crate) fn custodian_request() -> Target {
 }
 
 pub(crate) fn custodian_reply() -> Target {
-    let mut dice = Dice::new(0, "corpus", 1);
+    let mut rng = FuzzRng::new(0, "corpus", 1);
     let replies = [
         CustodianReply::SealingKey(SealingKeyStatement {
             custodian: name("br"),
             version: 3,
-            public: RecipientPublic(dice.bytes(1216)),
+            public: RecipientPublic(rng.bytes(1216)),
             expires_ms: 1 << 41,
-            signature: dice.bytes(64),
+            signature: rng.bytes(64),
         }),
         CustodianReply::Store(vec![
             StoreOutcome::Stored,
@@ -178,10 +178,10 @@ pub(crate) fn custodian_reply() -> Target {
             StoreOutcome::BadShare,
         ]),
         CustodianReply::Release(ReleaseReply {
-            receipt: receipt(&mut dice),
-            encapsulated: dice.bytes(1120),
+            receipt: receipt(&mut rng),
+            encapsulated: rng.bytes(1120),
             shares: vec![
-                ShareResult::Share { sealed: dice.bytes(72) },
+                ShareResult::Share { sealed: rng.bytes(72) },
                 ShareResult::Refused(Refusal::Frozen),
                 ShareResult::Refused(Refusal::Order),
                 ShareResult::Refused(Refusal::Mandate(MandateRefusal::LeaseKeyUsed)),
@@ -201,7 +201,7 @@ pub(crate) fn custodian_reply() -> Target {
             hash: [4; 32],
             entry: 300,
             time_ms: 1_800_000_000_000,
-            signature: dice.bytes(64),
+            signature: rng.bytes(64),
         })),
         CustodianReply::Statement(Err(StatementRefused {
             code: "behind".into(),
@@ -224,13 +224,13 @@ pub(crate) fn custodian_reply() -> Target {
     target(corpus, round_trips::<CustodianReply>)
 }
 
-fn record(dice: &mut Dice, n: u8) -> NewRecord {
+fn record(rng: &mut FuzzRng, n: u8) -> NewRecord {
     NewRecord {
         device: "phone".into(),
         idempotency: format!("m{n}"),
         digest: [n; 32],
         kind: if n == 0 { RecordKind::Profile } else { RecordKind::Message },
-        sealed: dice.bytes(60),
+        sealed: rng.bytes(60),
     }
 }
 
@@ -267,7 +267,7 @@ fn chat_statements() -> [ChatStatement; 2] {
 
 /// Commands that build on one another: each applies to the state the former ones made.
 fn script() -> Vec<Command> {
-    let mut dice = Dice::new(0, "corpus", 2);
+    let mut rng = FuzzRng::new(0, "corpus", 2);
     let structure = Structure::Gate {
         threshold: 2,
         children: ["br", "ch", "is"].map(|c| Structure::Leaf(name(c))).into(),
@@ -285,10 +285,10 @@ fn script() -> Vec<Command> {
         expires_ms: 1_800_000_001_000,
     };
     let ended = service_id(&service.public);
-    let leaf = |dice: &mut Dice, c: &str| DealtLeaf {
+    let leaf = |rng: &mut FuzzRng, c: &str| DealtLeaf {
         custodian: name(c),
         commitment: [7; 32],
-        sealed: Some(SealedLeaf { session: SessionId([3; 16]), bytes: dice.bytes(72) }),
+        sealed: Some(SealedLeaf { session: SessionId([3; 16]), bytes: rng.bytes(72) }),
     };
     let acks = |waited| EpochAck {
         key,
@@ -307,9 +307,9 @@ fn script() -> Vec<Command> {
         Command::Service(ServiceChange::Enrol { key: service, by: "1".into() }),
         Command::Service(ServiceChange::End { service: ended }),
         Command::SealSessions(vec![
-            session(&mut dice, "br"),
-            session(&mut dice, "ch"),
-            session(&mut dice, "is"),
+            session(&mut rng, "br"),
+            session(&mut rng, "ch"),
+            session(&mut rng, "is"),
         ]),
         Command::EpochIntent(EpochIntent {
             chat: key.chat,
@@ -318,22 +318,22 @@ fn script() -> Vec<Command> {
             key_id: key.key_id,
             policy: policy.id(),
             check: [9; 32],
-            leaves: ["br", "ch", "is"].map(|c| leaf(&mut dice, c)).into(),
+            leaves: ["br", "ch", "is"].map(|c| leaf(&mut rng, c)).into(),
             expires_ms: None,
         }),
         Command::EpochAcks(vec![acks(true)]),
         Command::WriteMessages(WriteMessages {
             key,
             first: 0,
-            records: (0..3).map(|n| record(&mut dice, n)).collect(),
+            records: (0..3).map(|n| record(&mut rng, n)).collect(),
         }),
         Command::EditMessage(EditMessage {
             key,
             message: 1,
             revision: 0,
-            record: record(&mut dice, 9),
+            record: record(&mut rng, 9),
         }),
-        Command::Journal(vec![receipt(&mut dice)]),
+        Command::Journal(vec![receipt(&mut rng)]),
         Command::Abandon(key),
         Command::AbandonAcks(vec![(name("ch"), key.key_id)]),
         Command::CloseEpoch(key),

@@ -1,7 +1,7 @@
 //! A custodian's replicated state machine.
 
 use super::codec::name;
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_authz::deletion::{Deletion, Whose};
 use quorate_authz::envelope::Envelope;
@@ -156,7 +156,7 @@ fn key(member: &Member, n: u8) -> KeyRef {
 
 /// Commands that build on one another.
 fn script() -> Vec<Vec<u8>> {
-    let mut dice = Dice::new(0, "custody", 0);
+    let mut rng = FuzzRng::new(0, "custody", 0);
     let structure = Structure::Gate {
         threshold: 2,
         children: ["br", "ch", "is"].map(|c| Structure::Leaf(name(c))).into(),
@@ -169,18 +169,18 @@ fn script() -> Vec<Vec<u8>> {
     let member = member(&operator);
     let key = |n: u8| key(&member, n);
     let (kind, version, fingerprint) = (KeyKind::Wrapping, 1, [4; 32]);
-    let item = |dice: &mut Dice, n: u8| StoreItem {
+    let item = |rng: &mut FuzzRng, n: u8| StoreItem {
         chat: key(n).chat,
         epoch: EPOCH + u32::from(n == 3),
         key_id: key(n).key_id,
         policy: policy.id(),
         commitment: [n; 32],
-        wrapped: Wrapped(dice.bytes(72)),
+        wrapped: Wrapped(rng.bytes(72)),
         expires_ms: (n == 2).then_some(START_MS + 1000),
     };
     let reason = || "why".to_owned();
     let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
-    let mut by_officers = said_by_officers(&operator, key(0));
+    let mut by_officers = officer_commands(&operator, key(0));
     let mut commands = vec![
         vec![Command::Voters(Voters { voters: [1, 2, 3].into() }), attest(1), attest(2)],
         vec![Command::UseVersion(UseVersion { kind, version, fingerprint, statement: None })],
@@ -193,7 +193,7 @@ fn script() -> Vec<Vec<u8>> {
             home: home.clone(),
             ca: CA,
             version,
-            items: (0..4).map(|n| item(&mut dice, n)).collect(),
+            items: (0..4).map(|n| item(&mut rng, n)).collect(),
         })],
         member.told.clone(),
         vec![Command::Release(release(&member, 5, 0..5))],
@@ -223,7 +223,7 @@ fn script() -> Vec<Vec<u8>> {
     commands.push(vec![Command::Unapproved(Unapproved { operator, party, entity })]);
     commands.extend(by_officers);
     let propose =
-        |(i, c): (usize, Vec<Command>)| Proposal::new(START_MS + i as u64, c, dice.rng()).encode();
+        |(i, c): (usize, Vec<Command>)| Proposal::new(START_MS + i as u64, c, rng.inner()).encode();
     commands.into_iter().enumerate().map(propose).collect()
 }
 
@@ -245,7 +245,7 @@ fn approved(custodian: &str, identity: u8) -> (CustodianId, ApprovedCustodian) {
 }
 
 /// First officers, proposals that two of them sign, an order, its approval, a release under it.
-fn said_by_officers(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
+fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
     let signer = |n| SigningKey::from_seed(&Secret::take(&mut [n; 32]));
     let public = |n| OfficerKey(signer(n).public());
     let hand_in = |statement: &Statement, by: &[u8]| {
@@ -397,7 +397,7 @@ pub(crate) fn release_command() -> Target {
     }
     // Unchanged, it gets the keys that it covers.
     let commands = vec![Command::Release(release(&member, 98, 0..4))];
-    let proposal = Proposal::new(START_MS + 100, commands, Dice::new(0, "good", 0).rng());
+    let proposal = Proposal::new(START_MS + 100, commands, FuzzRng::new(0, "good", 0).inner());
     let done = apply(&mut held.clone(), 99, &proposal.encode()).expect("committed");
     let done = done.into_iter().next().expect("one command").granted();
     let done = done.expect("a release");
@@ -422,12 +422,12 @@ pub(crate) fn release_command() -> Target {
         let public = member.device.public();
         asked.signature_holds = parsed.as_ref().is_ok_and(|g| g.verify(&public).is_ok());
         let mut kv = held.clone();
-        let mut dice = Dice::new(0, "release", bytes.len() as u64);
+        let mut rng = FuzzRng::new(0, "release", bytes.len() as u64);
         let mut total = 0;
         for (i, request) in [1, 2].into_iter().enumerate() {
             asked.request = RequestId([request; 16]);
             let commands = vec![Command::Release(asked.clone())];
-            let proposal = Proposal::new(START_MS + 100, commands, dice.rng()).encode();
+            let proposal = Proposal::new(START_MS + 100, commands, rng.inner()).encode();
             let done = apply(&mut kv, 100 + i as u64, &proposal).expect("committed");
             let Ok(release) = done.into_iter().next().expect("one command").granted() else {
                 continue;
@@ -452,7 +452,7 @@ pub(crate) fn release_command() -> Target {
         let ceiling = parsed.as_ref().map_or(0, |g| g.claims().ceiling);
         assert!(total <= ceiling, "{total} keys, {ceiling} allowed");
         let commands = vec![Command::Release(good.clone())];
-        let proposal = Proposal::new(START_MS + 100, commands, dice.rng()).encode();
+        let proposal = Proposal::new(START_MS + 100, commands, rng.inner()).encode();
         let done = apply(&mut kv, 200, &proposal).expect("committed").remove(0);
         let release = done.granted().expect("a release");
         // The mutated request may have reused the valid grant's id or exhausted its ceiling.

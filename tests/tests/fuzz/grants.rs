@@ -1,6 +1,6 @@
 //! Fuzzes grants, which custodians receive from untrusted homes.
 
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,8 +11,8 @@ use quorate_core::types::*;
 /// Mutates either `header LF payload`, which is then correctly signed, or the compact text. Only
 /// well-formed grants may parse, and only the signed text may verify.
 pub(crate) fn grant() -> Target {
-    let mut dice = Dice::new(0, "grant", 0);
-    let key = SigningKey::generate(dice.rng());
+    let mut rng = FuzzRng::new(0, "grant", 0);
+    let key = SigningKey::generate(rng.inner());
     let chats =
         [(1, None), (2, Some(9))].map(|(n, to)| ChatRange { chat: ChatId([n; 32]), from: 3, to });
     let claims = Claims {

@@ -20,9 +20,9 @@ pub(crate) enum Kind {
 }
 
 /// Reproducible choices of one iteration.
-pub(crate) struct Dice(ChaCha8Rng);
+pub(crate) struct FuzzRng(ChaCha8Rng);
 
-impl Dice {
+impl FuzzRng {
     /// Seeds the generator from the run, the target and the iteration only.
     pub(crate) fn new(seed: u64, target: &str, iteration: u64) -> Self {
         let mut key = [0u8; 32];
@@ -53,7 +53,7 @@ impl Dice {
         out
     }
     /// The generator itself, for functions that take one.
-    pub(crate) fn rng(&mut self) -> &mut ChaCha8Rng {
+    pub(crate) fn inner(&mut self) -> &mut ChaCha8Rng {
         &mut self.0
     }
     /// A range within `len`, often short.
@@ -65,14 +65,14 @@ impl Dice {
 }
 
 /// A mutated input; once in a while the valid one itself.
-pub(crate) fn mutate(dice: &mut Dice, corpus: &[Vec<u8>], kind: Kind) -> Vec<u8> {
-    let mut out = dice.pick(corpus).clone();
-    for _ in 0..dice.below(MUTATIONS_MAX + 1) {
-        let other = dice.pick(corpus).clone();
+pub(crate) fn mutate(rng: &mut FuzzRng, corpus: &[Vec<u8>], kind: Kind) -> Vec<u8> {
+    let mut out = rng.pick(corpus).clone();
+    for _ in 0..rng.below(MUTATIONS_MAX + 1) {
+        let other = rng.pick(corpus).clone();
         match kind {
-            Kind::Binary => binary(dice, &mut out, &other),
-            Kind::Text if dice.one_in(6) => binary(dice, &mut out, &other),
-            Kind::Text => text(dice, &mut out, &other),
+            Kind::Binary => binary(rng, &mut out, &other),
+            Kind::Text if rng.one_in(6) => binary(rng, &mut out, &other),
+            Kind::Text => text(rng, &mut out, &other),
         }
         out.truncate(INPUT_BYTES_MAX);
     }
@@ -80,7 +80,7 @@ pub(crate) fn mutate(dice: &mut Dice, corpus: &[Vec<u8>], kind: Kind) -> Vec<u8>
 }
 
 /// Boundary values and the codec's varint markers.
-const TELLING: &[u8] = &[0, 1, 2, 3, 0x7f, 0x80, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff];
+const SPECIAL_BYTES: &[u8] = &[0, 1, 2, 3, 0x7f, 0x80, 0xfa, 0xfb, 0xfc, 0xfd, 0xfe, 0xff];
 /// Numbers at the edges of limits and of types.
 const LENGTHS: &[u64] = &[
     0,
@@ -105,9 +105,9 @@ const LENGTHS: &[u64] = &[
     u64::MAX,
 ];
 
-fn length_bomb(dice: &mut Dice) -> Vec<u8> {
-    let n = *dice.pick(LENGTHS);
-    match dice.below(6) {
+fn length_bomb(rng: &mut FuzzRng) -> Vec<u8> {
+    let n = *rng.pick(LENGTHS);
+    match rng.below(6) {
         0 => [&[0xfb][..], &(n as u16).to_le_bytes()].concat(),
         1 => [&[0xfc][..], &(n as u32).to_le_bytes()].concat(),
         2 => [&[0xfd][..], &n.to_le_bytes()].concat(),
@@ -117,45 +117,45 @@ fn length_bomb(dice: &mut Dice) -> Vec<u8> {
     }
 }
 
-fn binary(dice: &mut Dice, out: &mut Vec<u8>, other: &[u8]) {
-    match dice.below(9) {
+fn binary(rng: &mut FuzzRng, out: &mut Vec<u8>, other: &[u8]) {
+    match rng.below(9) {
         0 if !out.is_empty() => {
-            let at = dice.below(out.len());
-            out[at] ^= 1 << dice.below(8);
+            let at = rng.below(out.len());
+            out[at] ^= 1 << rng.below(8);
         }
         1 if !out.is_empty() => {
-            let at = dice.below(out.len());
-            out[at] = *dice.pick(TELLING);
+            let at = rng.below(out.len());
+            out[at] = *rng.pick(SPECIAL_BYTES);
         }
-        2 => out.truncate(dice.below(out.len() + 1)),
+        2 => out.truncate(rng.below(out.len() + 1)),
         3 => {
-            let n = dice.below(17);
-            out.extend(dice.bytes(n));
+            let n = rng.below(17);
+            out.extend(rng.bytes(n));
         }
         4 => {
-            out.drain(dice.range(out.len()));
+            out.drain(rng.range(out.len()));
         }
         5 => {
-            let range = dice.range(out.len());
+            let range = rng.range(out.len());
             let piece = out[range.clone()].to_vec();
-            for _ in 0..=dice.below(4) {
+            for _ in 0..=rng.below(4) {
                 out.splice(range.end..range.end, piece.iter().copied());
             }
         }
         6 => {
-            out.truncate(dice.below(out.len() + 1));
-            out.extend_from_slice(&other[dice.below(other.len() + 1)..]);
+            out.truncate(rng.below(out.len() + 1));
+            out.extend_from_slice(&other[rng.below(other.len() + 1)..]);
         }
         7 => {
-            let bomb = length_bomb(dice);
-            let at = dice.below(out.len() + 1);
+            let bomb = length_bomb(rng);
+            let at = rng.below(out.len() + 1);
             // Either insert or overwrite.
-            let end = if dice.one_in(2) { at } else { (at + bomb.len()).min(out.len()) };
+            let end = if rng.one_in(2) { at } else { (at + bomb.len()).min(out.len()) };
             out.splice(at..end, bomb);
         }
         _ => {
-            let piece = other[dice.range(other.len())].to_vec();
-            let range = dice.range(out.len());
+            let piece = other[rng.range(other.len())].to_vec();
+            let range = rng.range(out.len());
             out.splice(range, piece);
         }
     }
@@ -213,31 +213,31 @@ fn tokens(text: &[u8]) -> Vec<std::ops::Range<usize>> {
     out
 }
 
-fn text(dice: &mut Dice, out: &mut Vec<u8>, other: &[u8]) {
+fn text(rng: &mut FuzzRng, out: &mut Vec<u8>, other: &[u8]) {
     let lines = |bytes: &[u8]| -> Vec<Vec<u8>> {
         bytes.split_inclusive(|b| *b == b'\n').map(<[u8]>::to_vec).collect()
     };
     let mine = tokens(out);
-    match dice.below(8) {
+    match rng.below(8) {
         0 | 1 if !mine.is_empty() => {
-            let at = dice.pick(&mine).clone();
-            out.splice(at, dice.pick(WORDS).bytes());
+            let at = rng.pick(&mine).clone();
+            out.splice(at, rng.pick(WORDS).bytes());
         }
         2 if !mine.is_empty() => {
             let theirs = tokens(other);
-            let at = dice.pick(&mine).clone();
+            let at = rng.pick(&mine).clone();
             if !theirs.is_empty() {
-                out.splice(at, other[dice.pick(&theirs).clone()].to_vec());
+                out.splice(at, other[rng.pick(&theirs).clone()].to_vec());
             }
         }
         3 if !mine.is_empty() => {
-            out.drain(dice.pick(&mine).clone());
+            out.drain(rng.pick(&mine).clone());
         }
         4 => {
             let mut l = lines(out);
             if l.len() > 1 {
-                let (a, b) = (dice.below(l.len()), dice.below(l.len()));
-                match dice.below(3) {
+                let (a, b) = (rng.below(l.len()), rng.below(l.len()));
+                match rng.below(3) {
                     0 => l.swap(a, b),
                     1 => l.insert(a, l[b].clone()),
                     _ => {
@@ -249,19 +249,19 @@ fn text(dice: &mut Dice, out: &mut Vec<u8>, other: &[u8]) {
         }
         5 => {
             let theirs = lines(other);
-            let at = dice.below(out.len() + 1);
+            let at = rng.below(out.len() + 1);
             if !theirs.is_empty() {
-                out.splice(at..at, dice.pick(&theirs).clone());
+                out.splice(at..at, rng.pick(&theirs).clone());
             }
         }
-        6 if dice.one_in(8) => {
-            let (open, deep) = (*dice.pick(b"[{(\"a"), 1 << dice.below(14));
-            let at = dice.below(out.len() + 1);
+        6 if rng.one_in(8) => {
+            let (open, deep) = (*rng.pick(b"[{(\"a"), 1 << rng.below(14));
+            let at = rng.below(out.len() + 1);
             out.splice(at..at, std::iter::repeat_n(open, deep));
         }
         _ => {
-            let at = dice.below(out.len() + 1);
-            out.splice(at..at, dice.pick(WORDS).bytes());
+            let at = rng.below(out.len() + 1);
+            out.splice(at..at, rng.pick(WORDS).bytes());
         }
     }
 }

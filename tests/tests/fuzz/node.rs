@@ -1,6 +1,6 @@
 //! Fuzzes network frames and the write-ahead log.
 
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use bytes::BytesMut;
 use quorate_net::peer::frame;
@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 /// Accepted frames encode to the bytes that were sent.
 pub(crate) fn frames() -> Target {
-    let mut dice = Dice::new(0, "frames", 0);
+    let mut rng = FuzzRng::new(0, "frames", 0);
     let mut stream = BytesMut::new();
-    frame::put(&mut stream, frame::Kind::Request, 3, 7, &dice.bytes(40));
-    frame::put(&mut stream, frame::Kind::Reply, 0, 7, &dice.bytes(300));
+    frame::put(&mut stream, frame::Kind::Request, 3, 7, &rng.bytes(40));
+    frame::put(&mut stream, frame::Kind::Reply, 0, 7, &rng.bytes(300));
     frame::put(&mut stream, frame::Kind::Ping, 0, 8, &[]);
     let mut error = BytesMut::new();
     frame::put(&mut error, frame::Kind::Error, 0, 9, b"busy");
@@ -42,7 +42,7 @@ const ENTRIES: u64 = 30;
 
 fn payload(group: u32, index: u64) -> Vec<u8> {
     let len = 20 + (index as usize * 37 + group as usize * 11) % 200;
-    Dice::new(u64::from(group), "payload", index).bytes(len)
+    FuzzRng::new(u64::from(group), "payload", index).bytes(len)
 }
 
 fn options() -> WalOptions {

@@ -1,7 +1,7 @@
 //! Runs one target over its iterations and tells how to reproduce a failure.
 
 use super::meter;
-use super::mutate::{Dice, Kind, mutate};
+use super::mutate::{FuzzRng, Kind, mutate};
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -67,8 +67,8 @@ pub(crate) fn once(
     seed: u64,
     i: u64,
 ) -> Result<bool, Failure> {
-    let mut dice = Dice::new(seed, name, i);
-    let input = mutate(&mut dice, &target.corpus, target.kind);
+    let mut rng = FuzzRng::new(seed, name, i);
+    let input = mutate(&mut rng, &target.corpus, target.kind);
     let (outcome, peak) =
         meter::peak_of(name, i, || catch_unwind(AssertUnwindSafe(|| (target.check)(&input))));
     match outcome {

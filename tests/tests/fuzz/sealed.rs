@@ -1,7 +1,7 @@
 //! Ciphertext from a hostile disk or peer: nothing but the original opens.
 
 use super::codec::name;
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_core::crypto::blob::{self, BlobKey, Manifest};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
@@ -24,9 +24,9 @@ fn binding() -> ShareBinding {
 
 /// Every kind of sealed bytes we store or send, tried at every reader.
 pub(crate) fn sealed_bytes() -> Target {
-    let mut dice = Dice::new(0, "sealed", 0);
+    let mut rng = FuzzRng::new(0, "sealed", 0);
     let b = binding();
-    let keys = Subkeys::derive(&DataKey::generate(dice.rng()));
+    let keys = Subkeys::derive(&DataKey::generate(rng.inner()));
     let record = RecordBinding {
         deployment: b.deployment,
         chat: b.chat,
@@ -35,18 +35,19 @@ pub(crate) fn sealed_bytes() -> Target {
         key_id: b.key_id,
         kind: RecordKind::Message,
     };
-    let share = Share::generate(dice.rng());
-    let recipient = RecipientKey::generate(dice.rng());
-    let (sender, encapsulated) = Sender::new(&recipient.public(), b"i", dice.rng()).expect("a key");
+    let share = Share::generate(rng.inner());
+    let recipient = RecipientKey::generate(rng.inner());
+    let (sender, encapsulated) =
+        Sender::new(&recipient.public(), b"i", rng.inner()).expect("a key");
     let receiver = Receiver::new(&recipient, &encapsulated, b"i").expect("an encapsulation");
-    let wrapping = WrappingKey::generate(dice.rng());
-    let root = RootKey::generate(dice.rng());
-    let blob_key = BlobKey::generate(dice.rng());
+    let wrapping = WrappingKey::generate(rng.inner());
+    let root = RootKey::generate(rng.inner());
+    let blob_key = BlobKey::generate(rng.inner());
     let id = BlobId([5; 16]);
     let chunk = blob::seal_chunk(&blob_key, &id, 0, true, [6; 24], b"chunk");
     let manifest =
         Manifest::new(5, 16, vec![blob::chunk_tag(&chunk).expect("a tag")]).expect("adds up");
-    let signing = sign::SigningKey::generate(dice.rng());
+    let signing = sign::SigningKey::generate(rng.inner());
     let originals = vec![
         message::seal(&keys, &record, [7; 24], b"a record"),
         sender.seal(&b, None, [8; 24], &share),
@@ -88,10 +89,11 @@ pub(crate) fn sealed_bytes() -> Target {
 /// Public keys and encapsulations of a peer: errors, or a session in which only
 /// the true recipient's share opens.
 pub(crate) fn recipient_keys() -> Target {
-    let mut dice = Dice::new(0, "sealed", 1);
-    let recipient = RecipientKey::generate(dice.rng());
-    let (sender, encapsulated) = Sender::new(&recipient.public(), b"i", dice.rng()).expect("a key");
-    let share = Share::generate(dice.rng());
+    let mut rng = FuzzRng::new(0, "sealed", 1);
+    let recipient = RecipientKey::generate(rng.inner());
+    let (sender, encapsulated) =
+        Sender::new(&recipient.public(), b"i", rng.inner()).expect("a key");
+    let share = Share::generate(rng.inner());
     let sealed = sender.seal(&binding(), None, [1; 24], &share);
     let corpus = vec![recipient.public().0, encapsulated.clone()];
     let check = move |bytes: &[u8]| {
@@ -99,8 +101,8 @@ pub(crate) fn recipient_keys() -> Target {
         if bytes.len() == PUBLIC_LEN {
             let to = RecipientPublic(bytes.to_vec());
             let valid = to.validate().is_ok();
-            let mut rng = Dice::new(1, "sealed", 2);
-            assert_eq!(Sender::new(&to, b"i", rng.rng()).is_ok(), valid);
+            let mut rng = FuzzRng::new(1, "sealed", 2);
+            assert_eq!(Sender::new(&to, b"i", rng.inner()).is_ok(), valid);
             accepted |= valid;
         } else {
             assert!(RecipientPublic(bytes.to_vec()).validate().is_err());

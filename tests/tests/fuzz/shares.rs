@@ -2,7 +2,7 @@
 
 use super::codec::name;
 use super::meter;
-use super::mutate::{Dice, Kind};
+use super::mutate::{FuzzRng, Kind};
 use super::run::{Target, iterations, seed};
 use quorate_core::sharing::{combine, combine_bytes, split};
 use quorate_core::types::{CustodianId, DataKey, Share, Structure};
@@ -13,11 +13,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub(crate) fn combine_points() -> Target {
     let mut corpus = vec![];
     for (threshold, shares, len) in [(2u8, 3u8, 4usize), (3, 5, 32), (1, 1, 1)] {
-        let mut dice = Dice::new(0, "points", threshold.into());
+        let mut rng = FuzzRng::new(0, "points", threshold.into());
         let secret = vec![0x42; len];
         let valid = quorate_core::sharing::ValidThreshold::new(threshold.into(), shares.into())
             .expect("valid");
-        let points = quorate_core::sharing::split_bytes(valid, &secret, dice.rng()).expect("valid");
+        let points =
+            quorate_core::sharing::split_bytes(valid, &secret, rng.inner()).expect("valid");
         let mut bytes = vec![threshold, len as u8];
         for (x, y) in &points {
             bytes.push(*x);
@@ -56,23 +57,23 @@ pub(crate) fn combine_points() -> Target {
 
 /// A tree of any shape: valid, or with thresholds of 0 and above, empty gates,
 /// bare leaves, repeated custodians, too deep.
-fn tree(dice: &mut Dice, depth: usize, next: &mut u32) -> Structure {
-    if depth == 0 || dice.one_in(2) {
-        if dice.one_in(40) {
+fn tree(rng: &mut FuzzRng, depth: usize, next: &mut u32) -> Structure {
+    if depth == 0 || rng.one_in(2) {
+        if rng.one_in(40) {
             return Structure::Leaf(name("c0"));
         }
         let leaf = Structure::Leaf(CustodianId::new(&format!("c{next}")).expect("a valid name"));
         *next += 1;
         return leaf;
     }
-    let children: Vec<Structure> = match dice.below(20) {
+    let children: Vec<Structure> = match rng.below(20) {
         0 => vec![],
-        _ => (0..=dice.below(5)).map(|_| tree(dice, depth - 1, next)).collect(),
+        _ => (0..=rng.below(5)).map(|_| tree(rng, depth - 1, next)).collect(),
     };
-    let threshold = match dice.below(20) {
+    let threshold = match rng.below(20) {
         0 => 0,
         1 => children.len() as u8 + 1,
-        _ => 1 + dice.below(children.len().max(1)) as u8,
+        _ => 1 + rng.below(children.len().max(1)) as u8,
     };
     Structure::Gate { threshold, children }
 }
@@ -94,19 +95,19 @@ pub(crate) fn combine_along_structures() {
     let range = iterations(120_000);
     for i in range.clone() {
         let run = || {
-            let mut dice = Dice::new(seed(), NAME, i);
-            let depth = if dice.one_in(50) { 12 } else { 1 + dice.below(3) };
-            let structure = tree(&mut dice, depth, &mut 0);
-            let key = DataKey::generate(dice.rng());
-            let Ok(shares) = split(&structure, &key, dice.rng()) else {
+            let mut rng = FuzzRng::new(seed(), NAME, i);
+            let depth = if rng.one_in(50) { 12 } else { 1 + rng.below(3) };
+            let structure = tree(&mut rng, depth, &mut 0);
+            let key = DataKey::generate(rng.inner());
+            let Ok(shares) = split(&structure, &key, rng.inner()) else {
                 // A tree that `split` refuses must also be refused by `combine`.
-                let share = Share::generate(dice.rng());
+                let share = Share::generate(rng.inner());
                 let all: Vec<_> =
                     structure.leaves().into_iter().map(|c| (c.clone(), &share)).collect();
                 assert!(combine(&structure, &all).is_err(), "combined along a meaningless tree");
                 return false;
             };
-            one(&mut dice, &structure, &key, &shares)
+            one(&mut rng, &structure, &key, &shares)
         };
         let (outcome, peak) = meter::peak_of(NAME, i, || catch_unwind(AssertUnwindSafe(run)));
         let reproduce =
@@ -124,27 +125,27 @@ pub(crate) fn combine_along_structures() {
 }
 
 fn one(
-    dice: &mut Dice,
+    rng: &mut FuzzRng,
     structure: &Structure,
     key: &DataKey,
     shares: &[(CustodianId, Share)],
 ) -> bool {
-    let stray = Share::generate(dice.rng());
+    let stray = Share::generate(rng.inner());
     let mut given: Vec<(CustodianId, &Share)> =
-        shares.iter().filter(|_| !dice.one_in(3)).map(|(c, s)| (c.clone(), s)).collect();
+        shares.iter().filter(|_| !rng.one_in(3)).map(|(c, s)| (c.clone(), s)).collect();
     let mut sound = true;
-    if dice.one_in(8) && !given.is_empty() {
-        let again = given[dice.below(given.len())].clone();
+    if rng.one_in(8) && !given.is_empty() {
+        let again = given[rng.below(given.len())].clone();
         given.push(again);
         sound = false;
     }
-    if dice.one_in(8) {
+    if rng.one_in(8) {
         given.push((name("stranger"), &stray));
         sound = false;
     }
     // Order must not matter.
     if !given.is_empty() {
-        let by = dice.below(given.len());
+        let by = rng.below(given.len());
         given.rotate_left(by);
     }
     let have: BTreeSet<&CustodianId> = given.iter().map(|(c, _)| c).collect();

@@ -226,7 +226,7 @@ fn a_revoked_device_never_comes_back() {
     assert_eq!(w.act(revoke(1), &[103]), "ok");
     assert_eq!(w.act(revoke(2), &[2]), "ok");
     assert_eq!(w.act(revoke(9), &[100]), "no_device");
-    // Before its revocation it could sign, for whoever judges that time.
+    // The device counts as live at times before its revocation.
     let then = w.state.device_then(&id(2), w.now - 1);
     assert_eq!(then.live(), Some(&public(2).0));
     assert_eq!(w.state.device_then(&id(2), w.now), DeviceStanding::Revoked);
@@ -299,7 +299,7 @@ fn recovery_takes_two_independent_authorities_and_the_wait() {
     w.now += RECOVERY_OPEN_MS + 1;
     assert_eq!(w.finish(2, &[101, 2]), "too_late");
 
-    // A second beginning starts the wait anew.
+    // A second `RecoverBegin` restarts the waiting period.
     w.state = waiting;
     assert_eq!(w.begin(2, &[100, 101, 2]), "ok");
     assert_eq!(w.finish(2, &[100, 2]), "too_early");

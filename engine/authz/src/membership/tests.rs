@@ -34,7 +34,7 @@ struct Rows {
     hashes: BTreeMap<u64, StatementHash>,
     revoked: BTreeMap<AccountId, u64>,
     expired: BTreeMap<AccountId, u64>,
-    people: u32,
+    accounts: u32,
 }
 
 impl MembershipReads for Rows {
@@ -61,7 +61,7 @@ impl MembershipReads for Rows {
         }
         let n = u32::from_be_bytes(of.0[..4].try_into().unwrap());
         let public = public(n);
-        Ok(if n < self.people && device_id(&public) == *device {
+        Ok(if n < self.accounts && device_id(&public) == *device {
             DeviceStanding::Live { public: public.0 }
         } else {
             DeviceStanding::Unknown
@@ -97,7 +97,7 @@ impl World {
             nonce: Nonce([3; 16]),
         };
         let genesis = sign(&ChatPayload::Genesis(g), &[1]);
-        let rows = Rows { people: 10_000_000, ..Rows::default() };
+        let rows = Rows { accounts: 10_000_000, ..Rows::default() };
         let ctx =
             MembershipContext { deployment: &D, now_ms: T0, source: Source::Client, reads: &rows };
         let delta = super::genesis(&genesis, &ctx).unwrap().unwrap();

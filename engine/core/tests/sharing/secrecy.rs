@@ -305,7 +305,7 @@ fn the_walk_accepts_the_definition_and_rejects_every_mutant() {
         Quirk::FirstChildAtZero,
         Quirk::InnerGatesCopy,
     ] {
-        let found = run(quirk).expect_err("a mutant must be found");
+        let found = run(quirk).expect_err("a planted fault must be found");
         assert!(found.contains("learns the secret"), "{quirk:?}: {found}");
     }
     // One draw used for two coefficients needs a gate that has two.
@@ -324,7 +324,7 @@ fn no_child_of_an_all_of_gate_holds_its_secret() {
         assert_ne!(y, secret, "{id} holds the whole secret");
         assert_ne!(y, [0; 32], "{id} holds nothing");
     }
-    let mutant =
+    let faulty =
         naive_split(Quirk::AndGivesFirstChildAll, &structure, &secret, &mut Tape::new(random));
-    assert_eq!(mutant[0].1, secret, "the mutant does what the test is about");
+    assert_eq!(faulty[0].1, secret, "the planted fault does what the test is about");
 }

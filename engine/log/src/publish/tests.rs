@@ -192,7 +192,7 @@ fn a_policy_believes_what_its_quorum_saw() {
     ] {
         assert_eq!(policy(quorum).verify(&fewer, None).is_ok(), holds, "{quorum}");
     }
-    // A log that is not named, or one under another's name, is not believed.
+    // A log that is not named, or one under another's name, is not trusted.
     let other = policy_text("quorum none\n").replace(REAL_LOG, NOTE_KEY);
     let other = TlogPolicy::parse(other.as_bytes()).unwrap();
     assert!(matches!(other.verify(&note, None), Err(TrustError::Log { .. })));

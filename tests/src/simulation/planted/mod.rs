@@ -1,9 +1,9 @@
 //! Histories that violate each invariant in their last fact.
 
-mod papers;
+mod permissions;
 
-use super::facts::{Fact, Shown, Subject};
-use super::invariants::all;
+use crate::simulation::checks::facts::{Fact, ObservedGrant, Subject};
+use crate::simulation::checks::invariants::all;
 use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, KeyId, RequestId};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
@@ -28,9 +28,9 @@ fn held(commitment: u8) -> Fact {
         stored_ms: 50,
     }
 }
-fn opened(margin: Option<usize>, thin: bool) -> Fact {
+fn opened(margin: Option<usize>, under_replicated: bool) -> Fact {
     let acked = BTreeSet::from([id("ch")]);
-    Fact::Opened { key: KEY, acked, margin, wanted: 1, required: false, thin }
+    Fact::Opened { key: KEY, acked, margin, wanted: 1, required: false, under_replicated }
 }
 fn left(recorded: bool) -> Fact {
     left_at(5, recorded)
@@ -42,8 +42,8 @@ const WHO: AccountId = AccountId([3; 32]);
 const PHONE: DeviceId = DeviceId([4; 32]);
 
 /// A grant for one key of epoch 5, valid from 10 until 20.
-fn shown() -> Shown {
-    Shown {
+fn shown() -> ObservedGrant {
+    ObservedGrant {
         hash: [5; 32],
         account: WHO,
         device: PHONE,
@@ -54,7 +54,7 @@ fn shown() -> Shown {
         ceiling: 1,
     }
 }
-fn granted_at(custodian: &str, entry: u64, epoch: u32, shown: Option<Shown>) -> Fact {
+fn granted_at(custodian: &str, entry: u64, epoch: u32, shown: Option<ObservedGrant>) -> Fact {
     Fact::Granted {
         custodian: id(custodian),
         key: KEY,
@@ -65,11 +65,11 @@ fn granted_at(custodian: &str, entry: u64, epoch: u32, shown: Option<Shown>) -> 
         shown,
     }
 }
-fn other() -> Shown {
+fn other() -> ObservedGrant {
     let hash = [6; 32];
-    Shown { hash, ..shown() }
+    ObservedGrant { hash, ..shown() }
 }
-fn granted(shown: Shown) -> Fact {
+fn granted(shown: ObservedGrant) -> Fact {
     granted_at("ch", 9, 5, Some(shown))
 }
 fn stands(entry: u64, subject: Subject, value: Option<u64>) -> Fact {
@@ -95,7 +95,7 @@ fn barred(chat: Option<ChatId>, device: Option<DeviceId>) -> Fact {
     }
 }
 fn stone() -> Fact {
-    Fact::Stone { custodian: id("ch"), key_id: KEY.key_id, entry: 4 }
+    Fact::Tombstone { custodian: id("ch"), key_id: KEY.key_id, entry: 4 }
 }
 fn confirmed(chat: Option<ChatId>, key_id: Option<KeyId>) -> Fact {
     Fact::Confirmed { custodian: id("ch"), chat, key_id, entry: 4 }
@@ -136,8 +136,8 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         ("OneEntryPerCommand", vec![grew(5), grew(4)]),
         ("RootsAreTrue", vec![root(1), root(2)]),
         ("IntentBeforeSend", vec![Fact::Sent { key: KEY }]),
-        ("OneDealingPerKey", vec![dealt(1), held(1), held(2)]),
-        ("OneDealingPerKey", vec![dealt(1), dealt(1), dealt(2)]),
+        ("OneSplitPerKey", vec![dealt(1), held(1), held(2)]),
+        ("OneSplitPerKey", vec![dealt(1), dealt(1), dealt(2)]),
         ("OpensWithEnough", vec![held(1), opened(None, true)]),
         ("OpensWithEnough", vec![held(1), opened(Some(0), true), opened(Some(0), false)]),
         ("OpensWithEnough", vec![opened(Some(1), false)]),
@@ -162,10 +162,22 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         ("NothingWithoutGrant", and(known(), vec![stands(3, DEVICE, Some(15)), granted(shown())])),
         ("NothingWithoutGrant", and(known(), vec![stands(3, MEMBER, Some(6)), granted(shown())])),
         ("NothingWithoutGrant", and(known(), vec![granted_at("ch", 9, 5, None)])),
-        ("NothingWithoutGrant", and(known(), vec![granted(Shown { signed: false, ..shown() })])),
-        ("NothingWithoutGrant", and(known(), vec![granted(Shown { from_ms: 16, ..shown() })])),
-        ("NothingWithoutGrant", and(known(), vec![granted(Shown { until_ms: 15, ..shown() })])),
-        ("NothingWithoutGrant", and(known(), vec![granted(Shown { range: None, ..shown() })])),
+        (
+            "NothingWithoutGrant",
+            and(known(), vec![granted(ObservedGrant { signed: false, ..shown() })]),
+        ),
+        (
+            "NothingWithoutGrant",
+            and(known(), vec![granted(ObservedGrant { from_ms: 16, ..shown() })]),
+        ),
+        (
+            "NothingWithoutGrant",
+            and(known(), vec![granted(ObservedGrant { until_ms: 15, ..shown() })]),
+        ),
+        (
+            "NothingWithoutGrant",
+            and(known(), vec![granted(ObservedGrant { range: None, ..shown() })]),
+        ),
         ("NothingWithoutGrant", and(known(), vec![granted_at("ch", 9, 6, Some(shown()))])),
         // A retry counts once. A new request counts again, unless a rollback removed the first.
         (
@@ -211,7 +223,7 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
         ("TombstonesStand", vec![held(1), stone(), held(1)]),
         (
             "TombstonesStand",
-            vec![stone(), Fact::StoneGone { custodian: id("ch"), key_id: KEY.key_id }],
+            vec![stone(), Fact::TombstoneGone { custodian: id("ch"), key_id: KEY.key_id }],
         ),
         // A share may leave before the confirmation, or after a thaw.
         (
@@ -256,7 +268,7 @@ fn histories() -> Vec<(&'static str, Vec<Fact>)> {
 #[test]
 fn every_invariant_refuses_what_was_planted_for_it() {
     let mut tried = BTreeSet::new();
-    for (name, history) in histories().into_iter().chain(papers::histories()) {
+    for (name, history) in histories().into_iter().chain(permissions::histories()) {
         let mut judge = all().into_iter().find(|j| j.name() == name).unwrap();
         let (last, before) = history.split_last().unwrap();
         for fact in before {

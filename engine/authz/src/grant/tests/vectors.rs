@@ -4,7 +4,7 @@ use super::*;
 
 const PAGE: &str = include_str!("../../../../../docs/grants.md");
 
-/// What stands in `docs/grants.md` for authors of other clients.
+/// The test vector in `docs/grants.md` for authors of other clients.
 fn vectors() -> String {
     let accepted = |name: &str, c: Claims| {
         let g = Grant::sign(device(1), &key(1), c).unwrap();

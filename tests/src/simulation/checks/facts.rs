@@ -18,7 +18,7 @@ pub enum Subject {
 
 /// An independent reading of a grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ObservedGrant {
     pub hash: [u8; 32],
     pub account: AccountId,
     pub device: DeviceId,
@@ -33,7 +33,7 @@ pub struct Shown {
 
 /// An independent reading of a deletion statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mandated {
+pub struct ObservedMandate {
     pub hash: [u8; 32],
     pub account: AccountId,
     pub device: DeviceId,
@@ -48,7 +48,7 @@ pub struct Mandated {
 
 /// An officer's statement about an order, as found in a custodian's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum OrderEvent {
     Asked {
         by: OfficerId,
         chats: BTreeSet<ChatId>,
@@ -65,13 +65,30 @@ pub enum Said {
 #[derive(Clone, Debug)]
 pub enum Fact {
     /// A replica applied entry `index` and its whole state has this digest now.
-    Applied { cluster: usize, replica: usize, index: usize, digest: [u8; 32] },
+    Applied {
+        cluster: usize,
+        replica: usize,
+        index: usize,
+        digest: [u8; 32],
+    },
     /// Applying a proposal grew the log from `before` to `after` entries.
-    LogGrew { custodian: CustodianId, commands: u64, before: u64, after: u64 },
+    LogGrew {
+        custodian: CustodianId,
+        commands: u64,
+        before: u64,
+        after: u64,
+    },
     /// The root a custodian states, and the one computed from its entries.
-    Root { custodian: CustodianId, stated: [u8; 32], naive: [u8; 32] },
+    Root {
+        custodian: CustodianId,
+        stated: [u8; 32],
+        naive: [u8; 32],
+    },
     /// The home committed a key split, with each leaf's commitment.
-    Dealt { key: KeyRef, leaves: Vec<(CustodianId, [u8; 32])> },
+    Dealt {
+        key: KeyRef,
+        leaves: Vec<(CustodianId, [u8; 32])>,
+    },
     /// An epoch opened, with these acknowledgements and this fault tolerance.
     Opened {
         key: KeyRef,
@@ -79,12 +96,16 @@ pub enum Fact {
         margin: Option<usize>,
         wanted: usize,
         required: bool,
-        thin: bool,
+        under_replicated: bool,
     },
     /// The home abandoned a key split.
-    Abandoned { key_id: KeyId },
+    Abandoned {
+        key_id: KeyId,
+    },
     /// A share left the home for a custodian.
-    Sent { key: KeyRef },
+    Sent {
+        key: KeyRef,
+    },
     /// A custodian stored a share.
     Held {
         custodian: CustodianId,
@@ -94,10 +115,22 @@ pub enum Fact {
         stored_ms: WallMs,
     },
     /// Log entry `entry` created a tombstone.
-    Stone { custodian: CustodianId, key_id: KeyId, entry: u64 },
-    StoneGone { custodian: CustodianId, key_id: KeyId },
+    Tombstone {
+        custodian: CustodianId,
+        key_id: KeyId,
+        entry: u64,
+    },
+    TombstoneGone {
+        custodian: CustodianId,
+        key_id: KeyId,
+    },
     /// The release at `entry` sent a share. `recorded` tells whether that entry was committed.
-    Left { custodian: CustodianId, key: KeyRef, entry: u64, recorded: bool },
+    Left {
+        custodian: CustodianId,
+        key: KeyRef,
+        entry: u64,
+        recorded: bool,
+    },
     /// The share that just left did so under this grant.
     Granted {
         custodian: CustodianId,
@@ -106,7 +139,7 @@ pub enum Fact {
         entry: u64,
         time_ms: WallMs,
         request: RequestId,
-        shown: Option<Shown>,
+        shown: Option<ObservedGrant>,
     },
     /// The share that just left did so under this order.
     Disclosed {
@@ -125,16 +158,33 @@ pub enum Fact {
         entry: u64,
         time_ms: WallMs,
         lease_key: [u8; 32],
-        mandated: Option<Mandated>,
+        mandated: Option<ObservedMandate>,
     },
     /// A custodian's first officers were installed.
-    Officers { custodian: CustodianId, officers: BTreeSet<OfficerId> },
+    Officers {
+        custodian: CustodianId,
+        officers: BTreeSet<OfficerId>,
+    },
     /// A log entry has a validly signed statement about an order. It may lack authority.
-    Ordered { custodian: CustodianId, entry: u64, time_ms: WallMs, order: OrderId, said: Said },
+    Ordered {
+        custodian: CustodianId,
+        entry: u64,
+        time_ms: WallMs,
+        order: OrderId,
+        said: OrderEvent,
+    },
     /// A logged statement set a device's expiry or a member's first epoch; `None` revokes.
-    Stands { custodian: CustodianId, entry: u64, subject: Subject, value: Option<u64> },
+    Stands {
+        custodian: CustodianId,
+        entry: u64,
+        subject: Subject,
+        value: Option<u64>,
+    },
     /// A rollback truncated a custodian's log to `entries`.
-    Cut { custodian: CustodianId, entries: u64 },
+    Cut {
+        custodian: CustodianId,
+        entries: u64,
+    },
     /// A revocation or removal was reported as done. `would` lists the minimal authorised sets.
     Barred {
         chat: Option<ChatId>,
@@ -143,33 +193,87 @@ pub enum Fact {
         would: Vec<BTreeSet<CustodianId>>,
     },
     /// A statement that adds an account to a chat was signed.
-    Welcomed { chat: ChatId, account: AccountId },
+    Welcomed {
+        chat: ChatId,
+        account: AccountId,
+    },
     /// A shred or freeze was confirmed for a key, a chat, or everything if both are `None`.
-    Confirmed { custodian: CustodianId, chat: Option<ChatId>, key_id: Option<KeyId>, entry: u64 },
+    Confirmed {
+        custodian: CustodianId,
+        chat: Option<ChatId>,
+        key_id: Option<KeyId>,
+        entry: u64,
+    },
     /// The custodian is dishonest for the whole run.
-    Liar { custodian: CustodianId },
+    Liar {
+        custodian: CustodianId,
+    },
     /// All nodes of a custodian were restored from old disks.
-    RolledBack { custodian: CustodianId },
+    RolledBack {
+        custodian: CustodianId,
+    },
     /// A client intends to write this content under this idempotency key.
-    Meant { chat: ChatId, idempotency: String, content: Vec<u8> },
+    Meant {
+        chat: ChatId,
+        idempotency: String,
+        content: Vec<u8>,
+    },
     /// The home remembers this result for the idempotency key.
-    Remembered { chat: ChatId, idempotency: String, id: MessageId, revision: Revision },
+    Remembered {
+        chat: ChatId,
+        idempotency: String,
+        id: MessageId,
+        revision: Revision,
+    },
     /// A record's row was written.
-    Record { chat: ChatId, id: MessageId, revision: Revision },
+    Record {
+        chat: ChatId,
+        id: MessageId,
+        revision: Revision,
+    },
     /// A record's row was removed.
-    RecordGone { chat: ChatId, id: MessageId },
+    RecordGone {
+        chat: ChatId,
+        id: MessageId,
+    },
     /// A client was told that its write is done.
-    Acknowledged { chat: ChatId, idempotency: String, id: MessageId, revision: Revision },
+    Acknowledged {
+        chat: ChatId,
+        idempotency: String,
+        id: MessageId,
+        revision: Revision,
+    },
     /// A reader received this content.
-    Read { chat: ChatId, key_id: KeyId, id: MessageId, revision: Revision, content: Vec<u8> },
+    Read {
+        chat: ChatId,
+        key_id: KeyId,
+        id: MessageId,
+        revision: Revision,
+        content: Vec<u8>,
+    },
     /// A lease was used. `usable`: the recently heard, unfrozen custodians satisfy the policy.
-    Leased { key_id: KeyId, age_ms: u64, usable: bool },
+    Leased {
+        key_id: KeyId,
+        age_ms: u64,
+        usable: bool,
+    },
     /// A collection ended. `lied` lists the custodians whose wrong share arrived in time.
-    Collected { blamed: BTreeSet<CustodianId>, lied: BTreeSet<CustodianId> },
+    Collected {
+        blamed: BTreeSet<CustodianId>,
+        lied: BTreeSet<CustodianId>,
+    },
     /// Secret bytes were found where only sealed ones may be.
-    Secret { cluster: usize, what: String },
+    Secret {
+        cluster: usize,
+        what: String,
+    },
     /// Work is still pending at the end of the run.
-    Unfinished { what: String },
+    Unfinished {
+        what: String,
+    },
     /// A scheduler action, for failure reports only.
-    Did { what: String, policy: Option<PolicyId> },
+    Did {
+        what: String,
+        policy: Option<PolicyId>,
+    },
 }

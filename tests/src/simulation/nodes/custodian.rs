@@ -1,11 +1,11 @@
 //! A custodian: its cluster, its leader's volatile state, and how it misbehaves.
 
-use super::Mutant;
-use super::cluster::Cluster;
-use super::facts::Fact;
-use super::releases::{Asked, Under};
-use super::watch::Side;
-use super::world::{DEPLOYMENT, Event, T0_MS, World, home};
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::checks::watch::Side;
+use crate::simulation::nodes::cluster::Cluster;
+use crate::simulation::nodes::releases::{Permission, ShareRequest};
+use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::grant::Afresh;
 use quorate_authz::standing::DeviceStanding;
 use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
@@ -33,9 +33,9 @@ pub enum Lie {
 }
 
 /// The work that waits for a proposal's outcome.
-pub enum Ticket {
+pub enum CustodianTicket {
     Store(Box<PreparedStore>),
-    Release(Box<Asked>, Departure),
+    Release(Box<ShareRequest>, Departure),
     /// A shred or a freeze: the chats and keys it forbids.
     Restriction(Vec<Forbidden>),
     Abandon,
@@ -57,7 +57,7 @@ pub struct Unconfirmed {
     pub statement: Option<u64>,
 }
 
-pub(super) struct Vault(WrappingKey);
+pub(crate) struct Vault(WrappingKey);
 impl WrappingKeys for Vault {
     fn wrapping_key(&self, version: u32) -> Option<&WrappingKey> {
         (version == 1).then_some(&self.0)
@@ -67,7 +67,7 @@ impl WrappingKeys for Vault {
 pub struct Custodian {
     pub place: Place,
     pub cluster: Cluster,
-    pub(super) vault: Vault,
+    pub(crate) vault: Vault,
     sealing: RecipientKey,
     /// Signs receipts.
     pub log_key: SigningKey,
@@ -79,11 +79,11 @@ pub struct Custodian {
     /// Increases with each new leader, which invalidates the previous one's work.
     pub incarnation: u64,
     receivers: BTreeMap<SessionId, Receiver>,
-    pub(super) senders: BTreeMap<[u8; 32], LeaseSender>,
-    tickets: BTreeMap<u64, (u64, u64, Ticket)>,
+    pub(crate) senders: BTreeMap<[u8; 32], LeaseSender>,
+    tickets: BTreeMap<u64, (u64, u64, CustodianTicket)>,
     departures: Departures,
     /// Pending releases of leaders that have not noticed that they are deposed.
-    pub former: BTreeMap<u64, (u64, u64, Ticket)>,
+    pub former: BTreeMap<u64, (u64, u64, CustodianTicket)>,
 }
 
 fn operator() -> Operator {
@@ -128,7 +128,7 @@ impl Custodian {
         }
     }
 
-    /// What it must have committed before it serves.
+    /// Returns the commands that must be committed before the custodian serves requests.
     pub fn setup(&self) -> Vec<Command> {
         let voters: BTreeSet<u64> = (1..=self.cluster.replicas.len() as u64).collect();
         let keys = [
@@ -154,7 +154,8 @@ impl Custodian {
     pub fn depose(&mut self, leader: usize, now: Mono, dies: bool) {
         let tickets = std::mem::take(&mut self.tickets);
         if !dies {
-            let release = |t: &(u64, u64, Ticket)| matches!(t.2, Ticket::Release(..));
+            let release =
+                |t: &(u64, u64, CustodianTicket)| matches!(t.2, CustodianTicket::Release(..));
             self.former.extend(tickets.into_iter().filter(|(_, t)| release(t)));
         }
         self.departures = Departures::default();
@@ -235,7 +236,7 @@ impl World {
                         vec![command],
                         leader,
                         call,
-                        Ticket::Store(Box::new(prepared)),
+                        CustodianTicket::Store(Box::new(prepared)),
                     ),
                     (early, None) => {
                         let early = early.unwrap_or_default();
@@ -245,12 +246,12 @@ impl World {
             }
             CustodianRequest::Release(request) => {
                 // The planted fault that ignores revocations needs the revoked device's key.
-                let forgets = self.mutant == Some(Mutant::SkipsDevices);
+                let forgets = self.fault == Some(PlantedFault::SkipsDevices);
                 let looked_up = |account: &_, id: &_| {
                     let kv = c.cluster.kv();
                     let at = Log::load(kv).expect("the log loads").time_for(now);
                     let standing = device(kv, account, id, at).expect("memory does not fail");
-                    Ok(match self.people.public_of(id).filter(|_| forgets) {
+                    Ok(match self.accounts.public_of(id).filter(|_| forgets) {
                         Some(public) => DeviceStanding::Live { public },
                         None => standing,
                     })
@@ -265,13 +266,13 @@ impl World {
                         }
                         Err(e) => unreachable!("the home sends well-formed releases: {e}"),
                     };
-                let asked = Asked {
+                let asked = ShareRequest {
                     request: request.request,
                     lease_key: request.lease_key.clone(),
                     keys: request.keys.clone(),
-                    under: Under::Grant(request.grant.clone()),
+                    under: Permission::Grant(request.grant.clone()),
                 };
-                if self.mutant == Some(Mutant::ReleasesBeforeCommit) {
+                if self.fault == Some(PlantedFault::ReleasesBeforeCommit) {
                     // Decided on a copy of the state, and answered at once.
                     let mut copy = c.cluster.kv().clone();
                     let bytes = Proposal::new(now, vec![command], rng).encode();
@@ -288,29 +289,35 @@ impl World {
             CustodianRequest::OrderRelease(request) => {
                 let command = prepare_order_release(&c.place, &who, request)
                     .expect("whoever took the home sends well-formed requests");
-                let asked = Asked {
+                let asked = ShareRequest {
                     request: request.request,
                     lease_key: request.lease_key.clone(),
                     keys: request.keys.clone(),
-                    under: Under::Order(request.order),
+                    under: Permission::Order(request.order),
                 };
                 self.propose_release(number, leader, call, command, asked);
             }
             CustodianRequest::MandateRelease(request) => {
                 let command = prepare_mandate_release(&c.place, &who, request)
                     .expect("whoever took the home sends well-formed requests");
-                let asked = Asked {
+                let asked = ShareRequest {
                     request: request.request,
                     lease_key: request.lease_key.clone(),
                     keys: request.keys.clone(),
-                    under: Under::Mandate(Box::new(request.statement.clone())),
+                    under: Permission::Mandate(Box::new(request.statement.clone())),
                 };
                 self.propose_release(number, leader, call, command, asked);
             }
             CustodianRequest::Abandon(request) => {
                 let command = prepare_abandon(&c.place, &who, request)
                     .expect("the home sends well-formed abandons");
-                self.custodian_propose(number, vec![command], leader, call, Ticket::Abandon);
+                self.custodian_propose(
+                    number,
+                    vec![command],
+                    leader,
+                    call,
+                    CustodianTicket::Abandon,
+                );
             }
             CustodianRequest::ChatStatement(_)
             | CustodianRequest::AccountStatement(_)
@@ -333,10 +340,10 @@ impl World {
         leader: u64,
         call: u64,
         command: Command,
-        asked: Asked,
+        asked: ShareRequest,
     ) {
         let departure = self.custodians[number].departures.begin(self.now);
-        let ticket = Ticket::Release(Box::new(asked), departure);
+        let ticket = CustodianTicket::Release(Box::new(asked), departure);
         self.custodian_propose(number, vec![command], leader, call, ticket);
     }
 
@@ -347,7 +354,7 @@ impl World {
         commands: Vec<Command>,
         leader: u64,
         call: u64,
-        ticket: Ticket,
+        ticket: CustodianTicket,
     ) {
         let now = self.wall(self.custodians[number].skew_ms);
         let id = self.next_id();
@@ -368,7 +375,7 @@ impl World {
     ) {
         let c = &mut self.custodians[number];
         let found = c.tickets.remove(&ticket);
-        if let Some((_, _, Ticket::Release(_, departure))) = &found {
+        if let Some((_, _, CustodianTicket::Release(_, departure))) = &found {
             // Nothing happens between here and the answer.
             c.departures.end(departure);
         }
@@ -381,22 +388,22 @@ impl World {
         };
         let mut done = committed(at, &reply).expect("replies decode");
         match ticket {
-            Ticket::Store(prepared) => {
+            CustodianTicket::Store(prepared) => {
                 if let StoreDecision::Outcomes(outcomes) = prepared.decide(&done.remove(0)) {
                     self.answer(number, leader, call, CustodianReply::Store(outcomes), false);
                 }
             }
-            Ticket::Abandon => {
+            CustodianTicket::Abandon => {
                 if let Effect::Abandoned(outcomes) = done.remove(0).into_value().effect {
                     self.answer(number, leader, call, CustodianReply::Abandon(outcomes), false);
                 }
             }
-            Ticket::Release(request, departure) => {
-                if departure.may_leave(self.now) || self.mutant == Some(Mutant::ReleasesLate) {
+            CustodianTicket::Release(request, departure) => {
+                if departure.may_leave(self.now) || self.fault == Some(PlantedFault::ReleasesLate) {
                     self.release(number, leader, call, &request, at, &reply);
                 }
             }
-            Ticket::Restriction(forbidden) => {
+            CustodianTicket::Restriction(forbidden) => {
                 let applied = done.remove(0).into_value();
                 if let Effect::Done | Effect::Unchanged | Effect::Shredded(_) = applied.effect {
                     let c = &mut self.custodians[number];
@@ -410,7 +417,7 @@ impl World {
                     self.confirm(number, waits);
                 }
             }
-            Ticket::Statement(statement) => {
+            CustodianTicket::Statement(statement) => {
                 let applied = done.remove(0).into_value();
                 if let Effect::Chained { .. } | Effect::Unchanged = applied.effect {
                     let c = &mut self.custodians[number];
@@ -424,7 +431,7 @@ impl World {
                     self.confirm(number, waits);
                 }
             }
-            Ticket::Nobody => {}
+            CustodianTicket::Nobody => {}
         }
     }
 
@@ -434,7 +441,7 @@ impl World {
         if waits.incarnation != c.incarnation {
             return;
         }
-        if self.mutant != Some(Mutant::ConfirmsAtCommit)
+        if self.fault != Some(PlantedFault::ConfirmsAtCommit)
             && let Some(at) = c.departures.confirmable_at(&waits.restricted, self.now)
         {
             // Sometimes check early, because the pending releases may have ended.
@@ -443,7 +450,7 @@ impl World {
         }
         // Too few others have cosigned it.
         let witnesses = waits_for(c.cluster.kv()).expect("memory does not fail");
-        if !witnesses.saw(waits.entry) && self.mutant != Some(Mutant::ConfirmsAtCommit) {
+        if !witnesses.saw(waits.entry) && self.fault != Some(PlantedFault::ConfirmsAtCommit) {
             let delay = self.rng.random_range(100..600);
             return self.later(delay, Event::Confirm { number, waits });
         }
@@ -462,7 +469,7 @@ impl World {
     }
 
     /// Sends an answer. Only the simulation sees `lie`.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &mut self,
         number: usize,
         leader: u64,

@@ -1,8 +1,8 @@
 //! The volatile state of a home shard's leader, which keeps running until it notices a new term.
 
-use super::Mutant;
-use super::facts::Fact;
-use super::world::{DEPLOYMENT, Event, World, home};
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::world::{DEPLOYMENT, Event, World, home};
 use quorate_core::crypto::seal::{Receiver, RecipientKey};
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
@@ -27,7 +27,7 @@ const STORE_WAIT_MS: u64 = 1_000;
 const FEED_EVERY_MS: u64 = 4_000;
 
 /// The work that waits for a proposal's outcome.
-pub enum Ticket {
+pub enum LeaderTicket {
     Sessions(ChatId, Vec<UncommittedSession>),
     Intent(Box<Prepared>, Arc<Policy>, Mono),
     Opening(ChatId),
@@ -44,7 +44,7 @@ pub enum Call {
 }
 
 /// An epoch that is being opened.
-pub struct Running {
+pub struct PendingEpoch {
     pub opening: Opening,
     asked: Mono,
     own: bool,
@@ -61,15 +61,15 @@ pub struct Leader {
     sessions: BTreeMap<CustodianId, DealSession>,
     pub leases: LeaseTable<DataKey>,
     pub lease_key: RecipientKey,
-    pub(super) receivers: BTreeMap<Vec<u8>, Receiver>,
-    openings: BTreeMap<ChatId, Running>,
+    pub(crate) receivers: BTreeMap<Vec<u8>, Receiver>,
+    openings: BTreeMap<ChatId, PendingEpoch>,
     /// Chats with a session or intent proposed.
-    dealing: BTreeSet<ChatId>,
-    pub(super) collects: BTreeMap<u64, super::collect::Collect>,
+    splitting: BTreeSet<ChatId>,
+    pub(crate) collects: BTreeMap<u64, crate::simulation::nodes::collect::Collect>,
     /// Operations it works on: id, turns taken, waiting for a proposal.
     pub ops: BTreeMap<u64, (u32, bool)>,
-    pub(super) tickets: BTreeMap<u64, Ticket>,
-    pub(super) calls: BTreeMap<u64, Call>,
+    pub(crate) tickets: BTreeMap<u64, LeaderTicket>,
+    pub(crate) calls: BTreeMap<u64, Call>,
     /// Received feeds, tracked independently of the lease table under test.
     heard: BTreeMap<CustodianId, (Mono, Feed)>,
     born: BTreeMap<KeyId, (Mono, Arc<Policy>)>,
@@ -97,7 +97,7 @@ impl Leader {
             lease_key,
             receivers: BTreeMap::new(),
             openings: BTreeMap::new(),
-            dealing: BTreeSet::new(),
+            splitting: BTreeSet::new(),
             collects: BTreeMap::new(),
             ops: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -111,7 +111,7 @@ impl Leader {
 
     /// Whether the leader is opening an epoch of this chat.
     pub fn opens(&self, chat: &ChatId) -> bool {
-        self.openings.contains_key(chat) || self.dealing.contains(chat)
+        self.openings.contains_key(chat) || self.splitting.contains(chat)
     }
 }
 
@@ -121,7 +121,7 @@ impl World {
         &self.shards[l.shard].replicas[l.node].kv
     }
 
-    pub fn shard_propose(&mut self, l: &mut Leader, command: Command, ticket: Ticket) {
+    pub fn shard_propose(&mut self, l: &mut Leader, command: Command, ticket: LeaderTicket) {
         let id = self.next_id();
         l.tickets.insert(id, ticket);
         let proposal = quorate_home::Proposal { now_ms: self.wall(l.skew_ms), command };
@@ -132,7 +132,8 @@ impl World {
     pub fn leased<'l>(&mut self, l: &'l mut Leader, key: &KeyRef) -> Option<&'l DataKey> {
         let now = self.now;
         l.leases.sweep(now);
-        let hoarded = self.mutant == Some(Mutant::KeepsLeases) && l.hoard.contains_key(&key.key_id);
+        let hoarded =
+            self.fault == Some(PlantedFault::KeepsLeases) && l.hoard.contains_key(&key.key_id);
         if !hoarded {
             l.leases.get(now, key)?;
         }
@@ -182,7 +183,7 @@ impl World {
         {
             let policy = (*self.policy).clone();
             if let Some(opening) = Opening::resume(pending, policy, self.margins, now) {
-                l.openings.insert(chat, Running { opening, asked: now, own: false });
+                l.openings.insert(chat, PendingEpoch { opening, asked: now, own: false });
                 self.drive(l, chat);
             }
             return;
@@ -201,10 +202,10 @@ impl World {
             );
         }
         if !fresh.is_empty() {
-            l.dealing.insert(chat);
+            l.splitting.insert(chat);
             let command =
                 Command::SealSessions(fresh.iter().map(|s| s.session().clone()).collect());
-            return self.shard_propose(l, command, Ticket::Sessions(chat, fresh));
+            return self.shard_propose(l, command, LeaderTicket::Sessions(chat, fresh));
         }
         self.deal(l, chat);
     }
@@ -223,14 +224,14 @@ impl World {
         let sessions: BTreeMap<_, _> = l.sessions.iter().map(|(c, s)| (c.clone(), s)).collect();
         let policy = self.policy.clone();
         // Repeat the key split's random draws to learn the secrets that must never be stored.
-        let mut twin = self.rng.clone();
+        let mut replay_rng = self.rng.clone();
         let Ok(prepared) = opening::prepare(&cx, &policy, &sessions, &mut self.rng) else {
             return;
         };
-        let key = DataKey::generate(&mut twin);
-        twin.fill_bytes(&mut [0; KeyId::LEN]);
+        let key = DataKey::generate(&mut replay_rng);
+        replay_rng.fill_bytes(&mut [0; KeyId::LEN]);
         let shares =
-            sharing::split(policy.structure(), &key, &mut twin).expect("the policy is valid");
+            sharing::split(policy.structure(), &key, &mut replay_rng).expect("the policy is valid");
         self.recorder.keep_secret(key.expose(), format!("data key {}", prepared.key().key_id));
         for (custodian, share) in &shares {
             self.recorder.keep_secret(
@@ -238,9 +239,9 @@ impl World {
                 format!("share of {} for {custodian}", prepared.key().key_id),
             );
         }
-        l.dealing.insert(chat);
+        l.splitting.insert(chat);
         let command = prepared.command();
-        if self.mutant == Some(Mutant::SendsBeforeCommit)
+        if self.fault == Some(PlantedFault::SendsBeforeCommit)
             && let Command::EpochIntent(intent) = &command
         {
             for leaf in &intent.leaves {
@@ -258,7 +259,7 @@ impl World {
             }
         }
         let asked = self.now;
-        self.shard_propose(l, command, Ticket::Intent(Box::new(prepared), policy, asked));
+        self.shard_propose(l, command, LeaderTicket::Intent(Box::new(prepared), policy, asked));
     }
 
     /// Sends a share, if its session is known.
@@ -314,7 +315,7 @@ impl World {
                         self.store(l, &custodian, session, item)
                     }
                     Effect::Propose(command) => {
-                        self.shard_propose(l, command, Ticket::Opening(chat))
+                        self.shard_propose(l, command, LeaderTicket::Opening(chat))
                     }
                     Effect::Finished(end) => {
                         let running = l.openings.remove(&chat).expect("it just ended");
@@ -326,8 +327,8 @@ impl World {
         }
     }
 
-    fn opened(&mut self, l: &mut Leader, running: Running, end: &End) {
-        let Running { opening, asked, own } = running;
+    fn opened(&mut self, l: &mut Leader, running: PendingEpoch, end: &End) {
+        let PendingEpoch { opening, asked, own } = running;
         let (key, epoch) = (opening.key(), opening.epoch());
         if matches!(end, End::Opened { .. })
             && own
@@ -344,8 +345,8 @@ impl World {
             return;
         };
         match (ticket, reply) {
-            (Ticket::Sessions(chat, fresh), reply) => {
-                l.dealing.remove(&chat);
+            (LeaderTicket::Sessions(chat, fresh), reply) => {
+                l.splitting.remove(&chat);
                 if let Some(reply) = reply {
                     for session in fresh {
                         let custodian = session.session().custodian.clone();
@@ -356,20 +357,20 @@ impl World {
                     self.deal(l, chat);
                 }
             }
-            (Ticket::Intent(prepared, policy, asked), reply) => {
+            (LeaderTicket::Intent(prepared, policy, asked), reply) => {
                 let chat = prepared.key().chat;
-                l.dealing.remove(&chat);
+                l.splitting.remove(&chat);
                 let Some(reply) = reply else { return };
                 if let Ok(opening) =
                     prepared.committed(&reply, (*policy).clone(), self.margins, now)
                 {
-                    l.openings.insert(chat, Running { opening, asked, own: true });
+                    l.openings.insert(chat, PendingEpoch { opening, asked, own: true });
                     self.drive(l, chat);
                 } else {
                     self.wake(l, &chat);
                 }
             }
-            (Ticket::Opening(chat), reply) => {
+            (LeaderTicket::Opening(chat), reply) => {
                 if let Some(running) = l.openings.get_mut(&chat) {
                     match reply {
                         Some(reply) => running.opening.on_reply(now, &reply),
@@ -378,8 +379,8 @@ impl World {
                 }
                 self.drive(l, chat);
             }
-            (Ticket::Op(op), reply) => self.op_outcome(l, op, reply),
-            (Ticket::Nobody, _) => {}
+            (LeaderTicket::Op(op), reply) => self.op_outcome(l, op, reply),
+            (LeaderTicket::Nobody, _) => {}
         }
     }
 
@@ -402,7 +403,7 @@ impl World {
             }
             (Call::Abandon { custodian, keys }, CustodianReply::Abandon(_)) => {
                 let acks = keys.iter().map(|k| (custodian.clone(), k.key_id)).collect();
-                self.shard_propose(l, Command::AbandonAcks(acks), Ticket::Nobody);
+                self.shard_propose(l, Command::AbandonAcks(acks), LeaderTicket::Nobody);
             }
             (Call::Feed { custodian }, CustodianReply::Feed(feed)) => {
                 let newer =
@@ -429,7 +430,7 @@ impl World {
         let now = self.now;
         if let Some(running) = l.openings.get_mut(&key.chat).filter(|r| r.opening.key() == key) {
             running.opening.on_outcome(now, custodian, outcome);
-            if self.mutant == Some(Mutant::OpensTooEarly) {
+            if self.fault == Some(PlantedFault::OpensTooEarly) {
                 for other in self.policy.custodians() {
                     running.opening.on_outcome(now, &other, StoreOutcome::Stored);
                 }
@@ -444,7 +445,7 @@ impl World {
             (vec![], vec![(custodian.clone(), outcome)])
         };
         let ack = EpochAck { key, acked, lost, waited: false };
-        self.shard_propose(l, Command::EpochAcks(vec![ack]), Ticket::Nobody);
+        self.shard_propose(l, Command::EpochAcks(vec![ack]), LeaderTicket::Nobody);
     }
 
     /// Handles timeouts and retries.

@@ -2,10 +2,10 @@
 //!
 //! Statements reach each custodian late, twice or never. Custodians also exchange them.
 
-use super::Mutant;
-use super::custodian::Ticket;
-use super::facts::Fact;
-use super::world::{self, DEPLOYMENT, Event, T0_MS, World};
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::nodes::custodian::CustodianTicket;
+use crate::simulation::world::{self, DEPLOYMENT, Event, T0_MS, World};
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::deletion::Deletion;
 use quorate_authz::envelope::Envelope;
@@ -28,7 +28,7 @@ use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of users. The first creates chat 1, the second chat 2, and so on.
-pub const PERSONS: usize = 4;
+pub const USERS: usize = 4;
 /// The limit per user, including revoked devices.
 const DEVICES_MAX: usize = 4;
 /// The last user joins other users' chats only from this epoch on.
@@ -54,7 +54,7 @@ impl Device {
 }
 
 /// A user's state according to the statements signed so far.
-pub struct Person {
+pub struct User {
     pub account: AccountId,
     /// The first is never revoked and signs statements.
     pub devices: Vec<Device>,
@@ -74,7 +74,7 @@ pub struct Chat {
 
 /// The access that a statement revokes.
 #[derive(Clone, Copy)]
-enum Shuts {
+enum Revocation {
     Nobody,
     Member(usize, usize),
     Device(usize, DeviceId),
@@ -84,14 +84,14 @@ enum Shuts {
 pub struct Statement {
     chain: ChainId,
     envelope: Envelope,
-    shuts: Shuts,
+    shuts: Revocation,
     acks: BTreeSet<CustodianId>,
     done: bool,
 }
 
-pub struct People {
+pub struct Accounts {
     authority: SigningKey,
-    pub persons: Vec<Person>,
+    pub users: Vec<User>,
     /// In order; chat `n` is at `n - 1`.
     pub chats: Vec<Chat>,
     statements: BTreeMap<u64, Statement>,
@@ -100,7 +100,7 @@ pub struct People {
     pub record: AuthorityRecord,
 }
 
-impl People {
+impl Accounts {
     pub fn new(rng: &mut ChaCha20Rng) -> Self {
         let authority = SigningKey::generate(rng);
         let id = AuthorityId::new("bank").expect("a name");
@@ -118,8 +118,8 @@ impl People {
             keys: vec![key],
         };
         let mut founding = Vec::new();
-        let mut persons = Vec::new();
-        for n in 0..PERSONS {
+        let mut users = Vec::new();
+        for n in 0..USERS {
             let device = Device::new(rng);
             let genesis = AccountPayload::Genesis(AccountGenesis {
                 deployment: DEPLOYMENT,
@@ -132,21 +132,14 @@ impl People {
             });
             let by = [&device.key, &authority];
             let envelope = Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &by);
-            persons.push(Person {
+            users.push(User {
                 account: account_id(&envelope),
                 devices: vec![device],
                 head: (0, StatementHash(envelope.hash())),
             });
             founding.push(Command::AccountStatement(Chained::by_client(envelope)));
         }
-        Self {
-            authority,
-            persons,
-            chats: Vec::new(),
-            statements: BTreeMap::new(),
-            founding,
-            record,
-        }
+        Self { authority, users, chats: Vec::new(), statements: BTreeMap::new(), founding, record }
     }
 
     /// Returns the commands that create the accounts at every custodian.
@@ -161,18 +154,18 @@ impl People {
 
     /// Signs a deletion with a user's device, even a revoked one.
     pub fn signs(&self, who: usize, device: usize, deletion: &Deletion) -> Envelope {
-        let key = &self.persons[who].devices[device].key;
+        let key = &self.users[who].devices[device].key;
         deletion.sign(key).expect("a well-formed deletion")
     }
 
     pub fn public_of(&self, id: &DeviceId) -> Option<[u8; 32]> {
-        let all = self.persons.iter().flat_map(|p| &p.devices);
+        let all = self.users.iter().flat_map(|p| &p.devices);
         let found = all.into_iter().find(|d| d.id == *id);
         found.map(|d| d.key.public())
     }
 
     fn chains(&self) -> Vec<ChainId> {
-        let accounts = self.persons.iter().map(|p| ChainId::Account(p.account));
+        let accounts = self.users.iter().map(|p| ChainId::Account(p.account));
         let chats = self.chats.iter().map(|c| ChainId::Chat(c.id));
         accounts.chain(chats).collect()
     }
@@ -180,13 +173,13 @@ impl People {
 
 impl World {
     pub fn chat_id(&self, n: u64) -> ChatId {
-        self.people.chats[n as usize - 1].id
+        self.accounts.chats[n as usize - 1].id
     }
 
     /// Returns the command that creates chat `n` at the home.
     pub fn creates(&self, n: u64) -> quorate_home::Command {
-        let chat = &self.people.chats[n as usize - 1];
-        let creator = &self.people.persons[chat.creator];
+        let chat = &self.accounts.chats[n as usize - 1];
+        let creator = &self.accounts.users[chat.creator];
         quorate_home::Command::CreateChat(quorate_home::command::ChatStatement {
             deployment: DEPLOYMENT,
             statement: chat.genesis.clone(),
@@ -197,10 +190,10 @@ impl World {
 
     /// Creates the next chat and returns its number.
     pub fn found(&mut self) -> u64 {
-        let creator = self.people.chats.len() % PERSONS;
+        let creator = self.accounts.chats.len() % USERS;
         let nonce = Nonce(self.bytes());
         let made = self.wall(0);
-        let person = &self.people.persons[creator];
+        let person = &self.accounts.users[creator];
         let payload = ChatPayload::Genesis(ChatGenesis {
             deployment: DEPLOYMENT,
             creator: person.account,
@@ -212,39 +205,39 @@ impl World {
         let by = [&person.devices[0].key];
         let genesis = Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, &payload, &by);
         let id = chat_id(&genesis);
-        self.people.chats.push(Chat {
+        self.accounts.chats.push(Chat {
             id,
             genesis: genesis.clone(),
             creator,
             members: BTreeMap::from([(creator, 0)]),
             head: (0, StatementHash(genesis.hash())),
         });
-        self.tell(ChainId::Chat(id), genesis, Shuts::Nobody);
-        self.people.chats.len() as u64
+        self.tell(ChainId::Chat(id), genesis, Revocation::Nobody);
+        self.accounts.chats.len() as u64
     }
 
     /// Adds or removes a random member or device.
-    pub fn change_people(&mut self) {
-        if self.people.chats.is_empty() || self.chance(30) {
+    pub fn change_access(&mut self) {
+        if self.accounts.chats.is_empty() || self.chance(30) {
             return self.change_devices();
         }
-        let n = self.pick(self.people.chats.len());
-        let who = self.pick(PERSONS);
-        let chat = &self.people.chats[n];
+        let n = self.pick(self.accounts.chats.len());
+        let who = self.pick(USERS);
+        let chat = &self.accounts.chats[n];
         if who == chat.creator {
             return;
         }
-        let account = self.people.persons[who].account;
+        let account = self.accounts.users[who].account;
         let (change, shuts) = if chat.members.contains_key(&who) {
-            (ChatChange::Remove { account }, Shuts::Member(n, who))
+            (ChatChange::Remove { account }, Revocation::Member(n, who))
         } else {
-            let from_epoch = if who == PERSONS - 1 { LATE_EPOCH } else { 0 };
+            let from_epoch = if who == USERS - 1 { LATE_EPOCH } else { 0 };
             let role = Role::Member;
             let add = ChatChange::Add { account, role, from_epoch };
-            (add, Shuts::Nobody)
+            (add, Revocation::Nobody)
         };
         let made = self.wall(0);
-        let chat = &mut self.people.chats[n];
+        let chat = &mut self.accounts.chats[n];
         let id = chat.id;
         match &change {
             ChatChange::Add { from_epoch, .. } => {
@@ -254,16 +247,16 @@ impl World {
                 chat.members.remove(&who);
             }
         }
-        if matches!(shuts, Shuts::Nobody) {
+        if matches!(shuts, Revocation::Nobody) {
             // Rejoining cancels the guarantee of earlier removals, even if another removal follows.
-            for earlier in self.people.statements.values_mut() {
-                if matches!(earlier.shuts, Shuts::Member(of, out) if (of, out) == (n, who)) {
-                    earlier.shuts = Shuts::Nobody;
+            for earlier in self.accounts.statements.values_mut() {
+                if matches!(earlier.shuts, Revocation::Member(of, out) if (of, out) == (n, who)) {
+                    earlier.shuts = Revocation::Nobody;
                 }
             }
             self.recorder.fact(Fact::Welcomed { chat: id, account });
         }
-        let creator = &self.people.persons[chat.creator];
+        let creator = &self.accounts.users[chat.creator];
         let payload = ChatPayload::Statement(ChatStatement {
             chat: id,
             number: chat.head.0 + 1,
@@ -280,10 +273,10 @@ impl World {
     }
 
     fn change_devices(&mut self) {
-        let who = self.pick(PERSONS);
+        let who = self.pick(USERS);
         let made = self.wall(0);
-        let people = &mut self.people;
-        let person = &mut people.persons[who];
+        let accounts = &mut self.accounts;
+        let person = &mut accounts.users[who];
         let spare = person.devices.iter().position(|d| !d.revoked);
         let spare = spare.and_then(|first| {
             let later = person.devices.iter().skip(first + 1);
@@ -293,7 +286,7 @@ impl World {
         let (change, shuts) = match spare {
             Some(device) if full || self.rng.random_range(0..2) == 0 => {
                 let change = AccountChange::Revoke { device };
-                (change, Shuts::Device(who, device))
+                (change, Revocation::Device(who, device))
             }
             _ if full => return,
             _ => {
@@ -301,13 +294,13 @@ impl World {
                 let public = person.devices[person.devices.len() - 1].public();
                 let expires_ms = made + 20 * DAY_MS;
                 let change = AccountChange::AddDevice { public, expires_ms };
-                (change, Shuts::Nobody)
+                (change, Revocation::Nobody)
             }
         };
         let mut by = vec![&person.devices[0].key];
-        if matches!(shuts, Shuts::Nobody) {
+        if matches!(shuts, Revocation::Nobody) {
             by.push(&person.devices[person.devices.len() - 1].key);
-            by.push(&people.authority);
+            by.push(&accounts.authority);
         }
         let payload = AccountPayload::Statement(AccountStatement {
             account: person.account,
@@ -318,7 +311,7 @@ impl World {
         });
         let envelope = Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &payload, &by);
         person.head = (person.head.0 + 1, StatementHash(envelope.hash()));
-        if let Shuts::Device(_, gone) = shuts {
+        if let Revocation::Device(_, gone) = shuts {
             for device in person.devices.iter_mut().filter(|d| d.id == gone) {
                 device.revoked = true;
             }
@@ -327,48 +320,48 @@ impl World {
         self.tell(chain, envelope, shuts);
     }
 
-    fn tell(&mut self, chain: ChainId, envelope: Envelope, shuts: Shuts) {
+    fn tell(&mut self, chain: ChainId, envelope: Envelope, shuts: Revocation) {
         let id = self.next_id();
         let statement = Statement { chain, envelope, shuts, acks: BTreeSet::new(), done: false };
-        self.people.statements.insert(id, statement);
+        self.accounts.statements.insert(id, statement);
         if !self.chance(40) {
-            return self.pass_on(id);
+            return self.broadcast(id);
         }
         // For a while, only one custodian receives the statement.
         let custodian = self.pick(self.custodians.len());
         self.send(Event::Tell { custodian, statement: id });
         let delay = self.rng.random_range(1_000..6_000);
-        self.later(delay, Event::PassOn { statement: id });
+        self.later(delay, Event::Broadcast { statement: id });
     }
 
     /// Keeps sending a statement to the custodians that have not acknowledged it.
-    pub fn pass_on(&mut self, statement: u64) {
+    pub fn broadcast(&mut self, statement: u64) {
         let mut open = false;
         for custodian in 0..self.custodians.len() {
             let name = &self.custodians[custodian].place.custodian;
-            if !self.people.statements[&statement].acks.contains(name) {
+            if !self.accounts.statements[&statement].acks.contains(name) {
                 open = true;
                 self.send(Event::Tell { custodian, statement });
             }
         }
         if open {
             let delay = self.rng.random_range(800..4_000);
-            self.later(delay, Event::PassOn { statement });
+            self.later(delay, Event::Broadcast { statement });
         }
     }
 
     /// Sends all statements again after a rollback.
-    pub fn pass_everything_on(&mut self) {
-        let all: Vec<u64> = self.people.statements.keys().copied().collect();
+    pub fn rebroadcast_all(&mut self) {
+        let all: Vec<u64> = self.accounts.statements.keys().copied().collect();
         for id in all {
-            let open = self.people.statements.get_mut(&id).map(|s| {
+            let open = self.accounts.statements.get_mut(&id).map(|s| {
                 let open = s.acks.len() < self.custodians.len();
                 s.acks.clear();
                 open
             });
             // An unfinished statement is already being sent.
             if open == Some(false) {
-                self.pass_on(id);
+                self.broadcast(id);
             }
         }
     }
@@ -376,9 +369,9 @@ impl World {
     /// Delivers a statement to a custodian.
     pub fn told(&mut self, number: usize, statement: u64) {
         if !self.custodians[number].stopped {
-            let s = &self.people.statements[&statement];
+            let s = &self.accounts.statements[&statement];
             let command = chained(&s.chain, (Source::Client, BTreeMap::new()), s.envelope.clone());
-            let ticket = Ticket::Statement(statement);
+            let ticket = CustodianTicket::Statement(statement);
             self.custodian_propose(number, vec![command], 0, 0, ticket);
         }
     }
@@ -387,32 +380,34 @@ impl World {
     pub fn acknowledged(&mut self, number: usize, statement: u64) {
         let custodian = self.custodians[number].place.custodian.clone();
         let all = self.policy.custodians();
-        let Some(s) = self.people.statements.get_mut(&statement) else {
+        let Some(s) = self.accounts.statements.get_mut(&statement) else {
             return;
         };
         s.acks.insert(custodian);
         let others: BTreeSet<_> = all.difference(&s.acks).cloned().collect();
-        let early = self.mutant == Some(Mutant::DoneTooEarly);
+        let early = self.fault == Some(PlantedFault::DoneTooEarly);
         if s.done || (self.policy.satisfied_by(&others) && !early) {
             return;
         }
         s.done = true;
         let shuts = s.shuts;
         let would = self.policy.what_would_suffice(&BTreeSet::new(), &BTreeSet::new());
-        let persons = &self.people.persons;
+        let users = &self.accounts.users;
         let barred = match shuts {
-            Shuts::Nobody => return,
+            Revocation::Nobody => return,
             // The account has rejoined, so the removal guarantees nothing.
-            Shuts::Member(n, who) if self.people.chats[n].members.contains_key(&who) => return,
-            Shuts::Member(n, who) => Fact::Barred {
-                chat: Some(self.people.chats[n].id),
-                account: persons[who].account,
+            Revocation::Member(n, who) if self.accounts.chats[n].members.contains_key(&who) => {
+                return;
+            }
+            Revocation::Member(n, who) => Fact::Barred {
+                chat: Some(self.accounts.chats[n].id),
+                account: users[who].account,
                 device: None,
                 would,
             },
-            Shuts::Device(who, device) => Fact::Barred {
+            Revocation::Device(who, device) => Fact::Barred {
                 chat: None,
-                account: persons[who].account,
+                account: users[who].account,
                 device: Some(device),
                 would,
             },
@@ -420,16 +415,16 @@ impl World {
         self.recorder.fact(barred);
         // The removed account or device immediately tries to read.
         match shuts {
-            Shuts::Device(who, id) => {
-                let devices = &self.people.persons[who].devices;
+            Revocation::Device(who, id) => {
+                let devices = &self.accounts.users[who].devices;
                 let device = devices.iter().position(|d| d.id == id).unwrap_or(0);
                 let member = |c: &Chat| c.members.contains_key(&who);
-                if let Some(n) = self.people.chats.iter().position(member) {
+                if let Some(n) = self.accounts.chats.iter().position(member) {
                     self.try_again(n, who, device);
                 }
             }
-            Shuts::Member(n, who) => self.try_again(n, who, 0),
-            Shuts::Nobody => {}
+            Revocation::Member(n, who) => self.try_again(n, who, 0),
+            Revocation::Nobody => {}
         }
     }
 
@@ -441,7 +436,7 @@ impl World {
             return;
         }
         let mut missing = Vec::new();
-        for chain in self.people.chains() {
+        for chain in self.accounts.chains() {
             let own = self.custodians[number].cluster.kv();
             let head = chain_head(own, &chain).expect("memory does not fail");
             let next = head.map_or(0, |h| h.number + 1);
@@ -463,15 +458,15 @@ impl World {
             missing.extend(found.map(|envelope| chained(&chain, (source, told_by), envelope)));
         }
         if !missing.is_empty() {
-            self.custodian_propose(number, missing, 0, 0, Ticket::Nobody);
+            self.custodian_propose(number, missing, 0, 0, CustodianTicket::Nobody);
         }
     }
 
     /// Returns the preferred user if that user may use chat `n`, otherwise its creator.
-    pub fn asker(&mut self, n: u64, wish: usize) -> usize {
-        let chat = &self.people.chats[n as usize - 1];
-        match chat.members.get(&wish) {
-            Some(0) => wish,
+    pub fn asker(&mut self, n: u64, preferred: usize) -> usize {
+        let chat = &self.accounts.chats[n as usize - 1];
+        match chat.members.get(&preferred) {
+            Some(0) => preferred,
             _ => chat.creator,
         }
     }
@@ -481,7 +476,7 @@ impl World {
         let range = ChatRange { chat: self.chat_id(n), from: 0, to: None };
         let now_s = self.wall(0) / 1000;
         Claims {
-            account: self.people.persons[who].account,
+            account: self.accounts.users[who].account,
             deployment: DEPLOYMENT,
             home: world::home(),
             actions: vec![Action::Write],
@@ -496,7 +491,7 @@ impl World {
     /// Signs a grant with an unrevoked device.
     pub fn grant(&mut self, who: usize, n: u64) -> String {
         let claims = self.claims(who, n);
-        let devices = &self.people.persons[who].devices;
+        let devices = &self.accounts.users[who].devices;
         let live: Vec<usize> = (0..devices.len()).filter(|d| !devices[*d].revoked).collect();
         let device = live[self.rng.random_range(0..live.len())];
         self.signed(who, device, claims)
@@ -504,14 +499,14 @@ impl World {
 
     /// Signs claims with a user's device, even a revoked one.
     pub fn signed(&self, who: usize, device: usize, claims: Claims) -> String {
-        let device = &self.people.persons[who].devices[device];
+        let device = &self.accounts.users[who].devices[device];
         let grant = Grant::sign(device.id, &device.key, claims).expect("well-formed claims");
         grant.compact().to_owned()
     }
 
     /// Signs claims in the name of a user's device, but with an unknown key.
     pub fn forged(&mut self, who: usize, device: usize, claims: Claims) -> String {
-        let id = self.people.persons[who].devices[device].id;
+        let id = self.accounts.users[who].devices[device].id;
         let key = SigningKey::generate(&mut self.rng);
         let grant = Grant::sign(id, &key, claims).expect("well-formed claims");
         grant.compact().to_owned()

@@ -1,10 +1,10 @@
 //! The invariants that must hold after every step.
 //!
-//! Each one sees the facts in order and rejects the first violation. `histories` has a violating
+//! Each one sees the facts in order and rejects the first violation. `planted` has a violating
 //! history for each, to show that it can fail. Invariants marked *no rollback* exempt rolled-back
 //! custodians, which may have lost shares, tombstones and freezes.
 
-use super::facts::{Fact, Said, Subject};
+use crate::simulation::checks::facts::{Fact, OrderEvent, Subject};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::orders::{COOL_OFF_MS_MIN, EPOCH_RUN_MS_MAX};
@@ -29,7 +29,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<OneEntryPerCommand>::default(),
         Box::<RootsAreTrue>::default(),
         Box::<IntentBeforeSend>::default(),
-        Box::<OneDealingPerKey>::default(),
+        Box::<OneSplitPerKey>::default(),
         Box::<OpensWithEnough>::default(),
         Box::<AbandonedStaysShut>::default(),
         Box::<RecordedFirst>::default(),
@@ -116,11 +116,11 @@ judge! {
 }
 judge! {
     /// Each key id has one key split: every stored share matches the committed intent.
-    OneDealingPerKey { dealt: BTreeMap<KeyId, Vec<(CustodianId, [u8; 32])>> } |me, fact| {
+    OneSplitPerKey { dealt: BTreeMap<KeyId, Vec<(CustodianId, [u8; 32])>> } |me, fact| {
         match fact {
             Fact::Dealt { key, leaves } => {
                 let first = me.dealt.entry(key.key_id).or_insert_with(|| leaves.clone());
-                must(first == leaves, || format!("two dealings under {}", key.key_id))?;
+                must(first == leaves, || format!("two key splits under {}", key.key_id))?;
             }
             Fact::Held { custodian, key, commitment, .. } => {
                 let leaf = (custodian.clone(), *commitment);
@@ -139,12 +139,12 @@ judge! {
         match fact {
             Fact::Held { custodian, key, .. } => drop(me.held.insert((custodian.clone(), key.key_id))),
             Fact::Liar { custodian } | Fact::RolledBack { custodian } => drop(me.excused.insert(custodian.clone())),
-            Fact::Opened { key, acked, margin, wanted, required, thin } => {
+            Fact::Opened { key, acked, margin, wanted, required, under_replicated } => {
                 let Some(margin) = margin else {
                     return Err(format!("{} is open with an unauthorised set", key.key_id));
                 };
-                must(*thin == (margin < wanted), || format!("{} has margin {margin} of {wanted} and thin is {thin}", key.key_id))?;
-                must(!(*thin && *required), || format!("{} is thin and the margin was required", key.key_id))?;
+                must(*under_replicated == (margin < wanted), || format!("{} has margin {margin} of {wanted} and under_replicated is {under_replicated}", key.key_id))?;
+                must(!(*under_replicated && *required), || format!("{} is under_replicated and the margin was required", key.key_id))?;
                 for custodian in acked {
                     let there = me.held.contains(&(custodian.clone(), key.key_id)) || me.excused.contains(custodian);
                     must(there, || format!("{custodian} counts for {} and never held its share", key.key_id))?;
@@ -180,13 +180,13 @@ judge! {
     }
 }
 /// The status changes of one subject in one custodian's log, oldest first.
-type Stood = Vec<(u64, Option<u64>)>;
+type StatusHistory = Vec<(u64, Option<u64>)>;
 
 judge! {
     /// A release needs an unexpired, unexhausted grant that covers the chat and epoch. According to
     /// the custodian's own log, a member's live device must have signed it.
     NothingWithoutGrant {
-        stood: BTreeMap<(CustodianId, Subject), Stood>,
+        stood: BTreeMap<(CustodianId, Subject), StatusHistory>,
         spent: BTreeMap<(CustodianId, [u8; 32]), BTreeSet<(u64, RequestId, KeyId)>>,
     } |me, fact| {
         match fact {
@@ -231,34 +231,36 @@ judge! {
 }
 
 /// The logged statements about each order, with entry index and time.
-type Papers = BTreeMap<(CustodianId, OrderId), Vec<(u64, WallMs, Said)>>;
+type OrderHistory = BTreeMap<(CustodianId, OrderId), Vec<(u64, WallMs, OrderEvent)>>;
 /// Epochs of one chat that a custodian stored: number and time.
 type Epochs = BTreeMap<(CustodianId, ChatId), Vec<(EpochNo, WallMs)>>;
 
 /// Returns the dates for which an order permits releases from `chat`, as of `entry`.
 fn approved(
-    papers: &[(u64, WallMs, Said)],
+    history: &[(u64, WallMs, OrderEvent)],
     officers: &BTreeSet<OfficerId>,
     (entry, now_ms, chat): (u64, WallMs, &ChatId),
 ) -> Result<(WallMs, WallMs), &'static str> {
     let mut asked = None;
     let mut approvals: BTreeMap<OfficerId, WallMs> = BTreeMap::new();
     let mut against = BTreeSet::new();
-    for (_, time_ms, said) in papers.iter().filter(|(at, ..)| *at < entry) {
+    for (_, time_ms, said) in history.iter().filter(|(at, ..)| *at < entry) {
         let Some((by, _, from_ms, to_ms, expires_ms)) = asked else {
-            if let Said::Asked { by, chats, from_ms, to_ms, expires_ms } = said {
+            if let OrderEvent::Asked { by, chats, from_ms, to_ms, expires_ms } = said {
                 asked = Some((*by, chats, *from_ms, *to_ms, *expires_ms));
             }
             continue;
         };
         let _ = (from_ms, to_ms, expires_ms);
         match said {
-            Said::Asked { .. } => {}
-            Said::TakenBack(who) if *who == by => return Err("it was taken back"),
-            Said::For(who) if *who != by && officers.contains(who) && !against.contains(who) => {
+            OrderEvent::Asked { .. } => {}
+            OrderEvent::TakenBack(who) if *who == by => return Err("it was taken back"),
+            OrderEvent::For(who)
+                if *who != by && officers.contains(who) && !against.contains(who) =>
+            {
                 approvals.entry(*who).or_insert(*time_ms);
             }
-            Said::Against(who) if *who != by && officers.contains(who) => {
+            OrderEvent::Against(who) if *who != by && officers.contains(who) => {
                 approvals.remove(who);
                 against.insert(*who);
             }
@@ -285,7 +287,7 @@ judge! {
     /// closed epoch.
     NothingWithoutOrder {
         officers: BTreeMap<CustodianId, BTreeSet<OfficerId>>,
-        papers: Papers,
+        history: OrderHistory,
         epochs: Epochs,
     } |me, fact| {
         match fact {
@@ -293,25 +295,25 @@ judge! {
                 me.officers.entry(custodian.clone()).or_insert_with(|| officers.clone());
             }
             Fact::Ordered { custodian, entry, time_ms, order, said } => {
-                let papers = me.papers.entry((custodian.clone(), *order)).or_default();
-                papers.push((*entry, *time_ms, said.clone()));
+                let history = me.history.entry((custodian.clone(), *order)).or_default();
+                history.push((*entry, *time_ms, said.clone()));
             }
             Fact::Held { custodian, key, epoch, stored_ms, .. } => {
                 let epochs = me.epochs.entry((custodian.clone(), key.chat)).or_default();
                 epochs.push((*epoch, *stored_ms));
             }
             Fact::Cut { custodian, entries } => {
-                for (_, papers) in me.papers.iter_mut().filter(|((c, _), _)| c == custodian) {
-                    papers.retain(|(entry, ..)| entry < entries);
+                for (_, history) in me.history.iter_mut().filter(|((c, _), _)| c == custodian) {
+                    history.retain(|(entry, ..)| entry < entries);
                 }
             }
             Fact::Disclosed { custodian, key, epoch, entry, time_ms, order } => {
                 let what = format!("{custodian} released {} at entry {entry} under order {order}", key.key_id);
                 let none = BTreeSet::new();
                 let officers = me.officers.get(custodian).unwrap_or(&none);
-                let papers = me.papers.get(&(custodian.clone(), *order));
-                let papers = papers.map_or(&[][..], Vec::as_slice);
-                let (from_ms, to_ms) = approved(papers, officers, (*entry, *time_ms, &key.chat))
+                let history = me.history.get(&(custodian.clone(), *order));
+                let history = history.map_or(&[][..], Vec::as_slice);
+                let (from_ms, to_ms) = approved(history, officers, (*entry, *time_ms, &key.chat))
                     .map_err(|why| format!("{what}, and {why}"))?;
                 let epochs = me.epochs.get(&(custodian.clone(), key.chat));
                 let epochs = epochs.map_or(&[][..], Vec::as_slice);
@@ -335,7 +337,7 @@ judge! {
     /// A release under a mandate needs a statement from the last day that names the chat and epoch,
     /// signed by a member's live device. Releases are limited in number, with one per lease key.
     NothingWithoutMandate {
-        stood: BTreeMap<(CustodianId, Subject), Stood>,
+        stood: BTreeMap<(CustodianId, Subject), StatusHistory>,
         creators: BTreeSet<(ChatId, AccountId)>,
         served: BTreeMap<(CustodianId, [u8; 32], EpochNo), BTreeMap<[u8; 32], u64>>,
     } |me, fact| {
@@ -436,13 +438,13 @@ judge! {
                 me.excused.insert(custodian.clone());
                 return Ok(());
             }
-            Fact::Stone { custodian, key_id, entry } => {
+            Fact::Tombstone { custodian, key_id, entry } => {
                 me.stones.insert((custodian.clone(), *key_id), *entry);
                 return Ok(());
             }
             Fact::Held { custodian, key, .. } => (custodian, key.key_id, u64::MAX, "stored"),
             Fact::Left { custodian, key, entry, .. } => (custodian, key.key_id, *entry, "released"),
-            Fact::StoneGone { custodian, key_id } => (custodian, *key_id, u64::MAX, "forgotten"),
+            Fact::TombstoneGone { custodian, key_id } => (custodian, *key_id, u64::MAX, "forgotten"),
             _ => return Ok(()),
         };
         let stone = me.stones.get(&(custodian.clone(), key_id));

@@ -2,11 +2,11 @@
 //!
 //! Only the current leader's proposals commit.
 
-use super::Mutant;
-use super::facts::Fact;
-use super::overlay::{self, Blind};
-use super::record::Recorder;
-use super::watch::{Side, Watched};
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::checks::record::Recorder;
+use crate::simulation::checks::watch::{Side, Watched};
+use crate::simulation::nodes::overlay::{self, FaultyKv};
 use quorate_core::types::kv::{Kv, KvRead, Machine, MemKv, Position};
 
 #[derive(Clone)]
@@ -55,10 +55,10 @@ impl Cluster {
         &mut self,
         bytes: Vec<u8>,
         recorder: &mut Recorder,
-        mutant: Option<Mutant>,
+        fault: Option<PlantedFault>,
     ) -> (Position, Vec<u8>) {
         self.log.push((self.term, bytes));
-        let reply = self.catch_up(self.leader, recorder, mutant);
+        let reply = self.catch_up(self.leader, recorder, fault);
         let index = self.log.len() as u64;
         (Position { term: self.term, index }, reply)
     }
@@ -68,11 +68,11 @@ impl Cluster {
         &mut self,
         replica: usize,
         recorder: &mut Recorder,
-        mutant: Option<Mutant>,
+        fault: Option<PlantedFault>,
     ) -> Vec<u8> {
         let mut reply = Vec::new();
         while self.replicas[replica].applied < self.log.len() {
-            reply = self.apply_one(replica, recorder, mutant);
+            reply = self.apply_one(replica, recorder, fault);
         }
         reply
     }
@@ -82,7 +82,7 @@ impl Cluster {
         &mut self,
         number: usize,
         recorder: &mut Recorder,
-        mutant: Option<Mutant>,
+        fault: Option<PlantedFault>,
     ) -> Vec<u8> {
         let replica = &mut self.replicas[number];
         let Some((term, bytes)) = self.log.get(replica.applied) else {
@@ -93,12 +93,12 @@ impl Cluster {
         let first = replica.applied > self.watched;
         self.watched = self.watched.max(replica.applied);
         let at = Position { term: *term, index: replica.applied as u64 };
-        let drift = mutant == Some(Mutant::ReplicaDrifts) && number == 1 && at.index == 9;
+        let drift = fault == Some(PlantedFault::ReplicaDrifts) && number == 1 && at.index == 9;
         let mut kv = Watched::new(&mut replica.kv, &mut replica.digest, first);
         if before.is_some_and(|b| b != *term) {
-            forget(&mut kv, self.side.is_home(), mutant);
+            forget(&mut kv, self.side.is_home(), fault);
         }
-        if mutant == Some(Mutant::StoresInTheClear)
+        if fault == Some(PlantedFault::StoresInTheClear)
             && let Some(secret) = recorder.any_secret()
         {
             kv.put(&[0x7f], &secret).expect("memory does not fail");
@@ -106,10 +106,11 @@ impl Cluster {
         let reply = if drift {
             Vec::new()
         } else {
-            let wide = (mutant == Some(Mutant::SkipsEpochs)).then(|| overlay::all_epochs(bytes));
+            let wide =
+                (fault == Some(PlantedFault::SkipsEpochs)).then(|| overlay::all_epochs(bytes));
             let bytes = wide.as_ref().unwrap_or(bytes);
             self.machine
-                .apply(&mut Blind::new(&mut kv, mutant, bytes), at, bytes)
+                .apply(&mut FaultyKv::new(&mut kv, fault, bytes), at, bytes)
                 .expect("memory does not fail")
         };
         let changes = kv.finish();
@@ -137,10 +138,12 @@ impl Cluster {
 }
 
 /// Planted faults in which a new leader loses a table.
-fn forget(kv: &mut Watched<'_>, home: bool, mutant: Option<Mutant>) {
-    let table = match (mutant, home) {
-        (Some(Mutant::ForgetsIdempotency), true) => quorate_home::rows::table::IDEMPOTENCY,
-        (Some(Mutant::ForgetsTombstones), false) => super::watch::custody_table("tombstone"),
+fn forget(kv: &mut Watched<'_>, home: bool, fault: Option<PlantedFault>) {
+    let table = match (fault, home) {
+        (Some(PlantedFault::ForgetsIdempotency), true) => quorate_home::rows::table::IDEMPOTENCY,
+        (Some(PlantedFault::ForgetsTombstones), false) => {
+            crate::simulation::checks::watch::custody_table("tombstone")
+        }
         _ => return,
     };
     for (key, _) in

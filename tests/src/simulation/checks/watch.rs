@@ -1,9 +1,9 @@
 //! Observes replicated state: turns row changes into facts, keeps a digest, and searches for
 //! secrets.
 
-use super::facts::{Fact, Said, Subject};
-use super::record::Recorder;
-use super::world::DEPLOYMENT;
+use crate::simulation::checks::facts::{Fact, OrderEvent, Subject};
+use crate::simulation::checks::record::Recorder;
+use crate::simulation::world::DEPLOYMENT;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
 use quorate_authz::membership::{ChatChange, ChatPayload, chat_id};
@@ -136,7 +136,7 @@ impl Side {
             let before = log.size() - grown;
             for (at, stamped) in (before..).zip(recorded) {
                 if let Command::Officers(c) = &stamped.command {
-                    officers_said(id, kv, at, &c.statement, recorder);
+                    officer_fact(id, kv, at, &c.statement, recorder);
                 }
             }
             recorder.fact(Fact::LogGrew {
@@ -150,39 +150,39 @@ impl Side {
 }
 
 /// Reads an officer's statement if its claimed signer signed it.
-fn officers_said(
+fn officer_fact(
     custodian: &CustodianId,
     kv: &MemKv,
     entry: u64,
-    paper: &Envelope,
+    envelope: &Envelope,
     recorder: &mut Recorder,
 ) {
-    let signers = paper.signers(SIGN_OFFICER, &DEPLOYMENT).unwrap_or_default();
+    let signers = envelope.signers(SIGN_OFFICER, &DEPLOYMENT).unwrap_or_default();
     let signers: Vec<OfficerId> = signers.into_iter().map(|k| OfficerKey(k).id()).collect();
-    let (order, said) = match Statement::read(paper) {
+    let (order, said) = match Statement::read(envelope) {
         Ok(Statement::Bootstrap(b)) if b.custodian == *custodian => {
             let officers = b.officers.iter().map(|o| o.public.id()).collect();
             let custodian = custodian.clone();
             return recorder.fact(Fact::Officers { custodian, officers });
         }
         Ok(Statement::Order(o)) if signers == [o.submitted_by.id()] => {
-            let asked = Said::Asked {
+            let asked = OrderEvent::Asked {
                 by: o.submitted_by.id(),
                 chats: o.scope.chats,
                 from_ms: o.scope.from_ms,
                 to_ms: o.scope.to_ms,
                 expires_ms: o.expires_ms,
             };
-            (order_id(paper), asked)
+            (order_id(envelope), asked)
         }
         Ok(Statement::Decision(d)) if signers == [d.officer] && d.custodian == *custodian => {
             let officers::Subject::Order(order) = d.subject else {
                 return;
             };
             let said = match d.verdict {
-                Verdict::Approve => Said::For(d.officer),
-                Verdict::Reject => Said::Against(d.officer),
-                Verdict::Withdraw => Said::TakenBack(d.officer),
+                Verdict::Approve => OrderEvent::For(d.officer),
+                Verdict::Reject => OrderEvent::Against(d.officer),
+                Verdict::Withdraw => OrderEvent::TakenBack(d.officer),
             };
             (order, said)
         }
@@ -208,14 +208,14 @@ fn home_row(kv: &MemKv, key: &[u8], value: Option<&[u8]>, recorder: &mut Recorde
             recorder.fact(Fact::Dealt { key: of, leaves });
             if row.opened_ms.is_some() {
                 let found = read::policy(kv, &row.policy).expect("memory does not fail");
-                let (policy, margins) = found.expect("a dealing's policy is known");
+                let (policy, margins) = found.expect("a key split's policy is known");
                 recorder.fact(Fact::Opened {
                     key: of,
                     margin: policy.margin_of(&row.acked()),
                     acked: row.acked(),
                     wanted: usize::from(margins.write_margin),
                     required: margins.require_margin,
-                    thin: row.under_replicated,
+                    under_replicated: row.under_replicated,
                 });
             }
         }
@@ -277,9 +277,9 @@ fn custodian_row(
             Some(value) => {
                 let stone: Tombstone =
                     codec::decode("tombstone", 1, value).expect("applied rows decode");
-                Fact::Stone { custodian, key_id, entry: stone.entry }
+                Fact::Tombstone { custodian, key_id, entry: stone.entry }
             }
-            None => Fact::StoneGone { custodian, key_id },
+            None => Fact::TombstoneGone { custodian, key_id },
         });
     } else if key[0] == custody_table("share")
         && let Some(value) = value

@@ -1,10 +1,10 @@
 //! Simulated clients, and how a leader serves their operations.
 
-use super::Mutant;
-use super::facts::Fact;
-use super::leader::{Leader, Ticket};
-use super::people::PERSONS;
-use super::world::{DEPLOYMENT, Event, World};
+use crate::simulation::PlantedFault;
+use crate::simulation::actors::accounts::USERS;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::nodes::leader::{Leader, LeaderTicket};
+use crate::simulation::world::{DEPLOYMENT, Event, World};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::types::{ChatId, MessageId, Revision};
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const TURNS_MAX: u32 = 8;
 
 #[derive(Clone, Debug)]
-pub enum Want {
+pub enum OpKind {
     /// A new chat, whose profile is record 0.
     Create,
     Append,
@@ -36,7 +36,7 @@ pub struct Op {
     pub chat: ChatId,
     pub idempotency: String,
     pub content: Vec<u8>,
-    pub want: Want,
+    pub want: OpKind,
     /// The index of the requesting user.
     pub who: usize,
     /// The grant signed for the latest attempt.
@@ -47,7 +47,7 @@ pub struct Op {
 }
 
 /// A leader's reply to a client.
-pub enum Said {
+pub enum ClientReply {
     Written(MessageId, Revision),
     ReadAll,
     /// A permanent failure.
@@ -62,14 +62,14 @@ fn device() -> String {
 
 impl World {
     /// Starts a client operation and returns its id.
-    pub fn begin(&mut self, number: u64, want: Want) -> u64 {
+    pub fn begin(&mut self, number: u64, want: OpKind) -> u64 {
         let id = self.next_id();
         let chat = self.chat_id(number);
-        let who = self.pick(PERSONS);
+        let who = self.pick(USERS);
         let mut content = vec![0; 24];
         self.rng.fill_bytes(&mut content);
         let idempotency = format!("op{id}");
-        if !matches!(want, Want::Read) {
+        if !matches!(want, OpKind::Read) {
             self.recorder.fact(Fact::Meant {
                 chat,
                 idempotency: idempotency.clone(),
@@ -123,39 +123,41 @@ impl World {
         };
         *turns += 1;
         if *turns > TURNS_MAX {
-            return self.say(l, id, Said::NotNow);
+            return self.say(l, id, ClientReply::NotNow);
         }
         let op = self.ops[&id].clone();
         let row = read::chat(self.view(l), &op.chat).expect("memory does not fail");
         let Some(row) = row else {
             return match op.want {
-                Want::Create => {
+                OpKind::Create => {
                     let command = self.creates(op.number);
                     self.op_propose(l, id, command)
                 }
-                _ => self.say(l, id, Said::NotNow),
+                _ => self.say(l, id, ClientReply::NotNow),
             };
         };
-        if matches!(op.want, Want::Read) {
+        if matches!(op.want, OpKind::Read) {
             return self.pump_read(l, id, &op);
         }
         let first = read::first_result(self.view(l), &op.chat, &device(), &op.idempotency);
         if let Some(first) = first.expect("memory does not fail") {
-            return self.say(l, id, Said::Written(first.id, first.revision));
+            return self.say(l, id, ClientReply::Written(first.id, first.revision));
         }
         let (message, revision) = match op.want {
-            Want::Create if row.next > 0 => return self.say(l, id, Said::Never),
-            Want::Create => (0, 0),
-            Want::Append if row.next == 0 => return self.say(l, id, Said::NotNow),
-            Want::Append => (row.next, 0),
-            Want::Edit(message, revision) => {
+            OpKind::Create if row.next > 0 => return self.say(l, id, ClientReply::Never),
+            OpKind::Create => (0, 0),
+            OpKind::Append if row.next == 0 => return self.say(l, id, ClientReply::NotNow),
+            OpKind::Append => (row.next, 0),
+            OpKind::Edit(message, revision) => {
                 match read::record(self.view(l), &op.chat, message).expect("memory does not fail") {
-                    None => return self.say(l, id, Said::NotNow),
-                    Some(r) if r.revision != revision => return self.say(l, id, Said::Never),
+                    None => return self.say(l, id, ClientReply::NotNow),
+                    Some(r) if r.revision != revision => {
+                        return self.say(l, id, ClientReply::Never);
+                    }
                     Some(_) => (message, revision + 1),
                 }
             }
-            Want::Read => return,
+            OpKind::Read => return,
         };
         let Some(open) = row.open.filter(|_| row.intent.is_none()) else {
             return self.open_epoch(l, op.chat);
@@ -189,16 +191,16 @@ impl World {
             sealed: message::seal(&keys, &binding, nonce, &op.content),
         };
         let command = match op.want {
-            Want::Edit(message, revision) => {
+            OpKind::Edit(message, revision) => {
                 Command::EditMessage(EditMessage { key, message, revision, record })
             }
             _ => {
                 Command::WriteMessages(WriteMessages { key, first: message, records: vec![record] })
             }
         };
-        if self.mutant == Some(Mutant::AcknowledgesEarly) {
-            self.shard_propose(l, command, Ticket::Nobody);
-            return self.say(l, id, Said::Written(message, revision));
+        if self.fault == Some(PlantedFault::AcknowledgesEarly) {
+            self.shard_propose(l, command, LeaderTicket::Nobody);
+            return self.say(l, id, ClientReply::Written(message, revision));
         }
         self.op_propose(l, id, command);
     }
@@ -207,13 +209,13 @@ impl World {
         if let Some((_, busy)) = l.ops.get_mut(&id) {
             *busy = true;
         }
-        self.shard_propose(l, command, Ticket::Op(id));
+        self.shard_propose(l, command, LeaderTicket::Op(id));
     }
 
     fn pump_read(&mut self, l: &mut Leader, id: u64, op: &Op) {
         // ReadIndex: a deposed leader serves no reads.
         if self.shards[l.shard].term != l.term {
-            return self.say(l, id, Said::NotNow);
+            return self.say(l, id, ClientReply::NotNow);
         }
         let page = read::page(self.view(l), &op.chat, 0, 256).expect("memory does not fail");
         let keys: BTreeSet<KeyRef> =
@@ -227,7 +229,7 @@ impl World {
         if !missing.is_empty() {
             let tries = l.ops.get(&id).map_or(0, |(turns, _)| *turns);
             if tries > 4 || !self.collect(l, &missing, &op.grant) {
-                self.say(l, id, Said::NotNow);
+                self.say(l, id, ClientReply::NotNow);
             }
             return;
         }
@@ -252,7 +254,7 @@ impl World {
                 content,
             });
         }
-        self.say(l, id, Said::ReadAll);
+        self.say(l, id, ClientReply::ReadAll);
     }
 
     /// Handles the outcome of an operation's proposal, which may be unknown.
@@ -264,24 +266,24 @@ impl World {
         match reply {
             None => drop(l.ops.remove(&id)), // The client is not told anything and asks again.
             Some(Reply::Written(results)) => {
-                self.say(l, id, Said::Written(results[0].id, results[0].revision))
+                self.say(l, id, ClientReply::Written(results[0].id, results[0].revision))
             }
             Some(Reply::Chat { .. } | Reply::Conflict(_)) => self.pump(l, id),
-            Some(Reply::RevisionMismatch { .. }) => self.say(l, id, Said::Never),
-            Some(_) => self.say(l, id, Said::NotNow),
+            Some(Reply::RevisionMismatch { .. }) => self.say(l, id, ClientReply::Never),
+            Some(_) => self.say(l, id, ClientReply::NotNow),
         }
     }
 
     /// Answers a client. The network may lose the answer.
-    fn say(&mut self, l: &mut Leader, id: u64, said: Said) {
+    fn say(&mut self, l: &mut Leader, id: u64, said: ClientReply) {
         l.ops.remove(&id);
         let lost = self.lossy && self.chance(5);
         let Some(op) = self.ops.get_mut(&id).filter(|o| !o.done && !lost) else {
             return;
         };
-        op.done = !matches!(said, Said::NotNow);
-        op.ok = matches!(said, Said::Written(..) | Said::ReadAll);
-        if let Said::Written(message, revision) = said {
+        op.done = !matches!(said, ClientReply::NotNow);
+        op.ok = matches!(said, ClientReply::Written(..) | ClientReply::ReadAll);
+        if let ClientReply::Written(message, revision) = said {
             let fact = Fact::Acknowledged {
                 chat: op.chat,
                 idempotency: op.idempotency.clone(),

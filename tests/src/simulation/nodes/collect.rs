@@ -1,9 +1,9 @@
 //! A home leader's collection of shares for keys that it has not leased.
 
-use super::Mutant;
-use super::facts::Fact;
-use super::leader::{Call, Leader};
-use super::world::{DEPLOYMENT, World, home};
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::facts::Fact;
+use crate::simulation::nodes::leader::{Call, Leader};
+use crate::simulation::world::{DEPLOYMENT, World, home};
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{Receiver, ReleaseBinding, ShareBinding, release_info};
 use quorate_core::crypto::subkeys;
@@ -195,7 +195,7 @@ impl World {
         // The collector ignores answers after their timeout.
         if lie && ask.deadline > collect.timed {
             collect.lied.insert(ask.custodian.clone());
-            if self.mutant == Some(Mutant::HidesLiars) {
+            if self.fault == Some(PlantedFault::HidesLiars) {
                 answers = ask.keys.iter().map(|_| Answer::Refused(Refusal::NotHeld)).collect();
             }
         }

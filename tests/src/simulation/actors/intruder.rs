@@ -2,15 +2,15 @@
 //!
 //! They come from removed members or revoked devices, do not cover the key, or are exhausted.
 
-use super::people::PERSONS;
-use super::world::{DEPLOYMENT, Event, World, home};
+use crate::simulation::actors::accounts::USERS;
+use crate::simulation::world::{DEPLOYMENT, Event, World, home};
 use quorate_core::types::{ChatId, RequestId};
 use quorate_home::read;
 use quorate_protocol::peer::{CustodianRequest, KeyRef, Reason, ReleaseRequest};
 
 impl World {
     /// Returns all keys of a chat that the home knows.
-    pub fn dealings(&self, chat: &ChatId) -> Vec<KeyRef> {
+    pub fn keys_of_chat(&self, chat: &ChatId) -> Vec<KeyRef> {
         let kv = self.shards[self.shard_of(chat)].kv();
         let next = read::chat(kv, chat)
             .expect("memory does not fail")
@@ -27,15 +27,15 @@ impl World {
         if self.chats == 0 {
             return;
         }
-        let n = self.pick(self.people.chats.len()) as u64 + 1;
+        let n = self.pick(self.accounts.chats.len()) as u64 + 1;
         let Some(key) = self.some_key(n) else {
             return;
         };
         let shard = self.shards[self.shard_of(&key.chat)].kv();
         let (epoch, _) =
             read::epoch_of(shard, &key).expect("memory does not fail").expect("it was dealt");
-        let who = self.pick(PERSONS);
-        let device = self.pick(self.people.persons[who].devices.len());
+        let who = self.pick(USERS);
+        let device = self.pick(self.accounts.users[who].devices.len());
         let mut claims = self.claims(who, n);
         let mut requests = 1;
         let trick = self.pick(8);
@@ -73,7 +73,7 @@ impl World {
     }
 
     fn some_key(&mut self, n: u64) -> Option<KeyRef> {
-        let keys = self.dealings(&self.chat_id(n));
+        let keys = self.keys_of_chat(&self.chat_id(n));
         let at = self.pick(keys.len());
         keys.get(at).copied()
     }
@@ -85,7 +85,7 @@ impl World {
                 home: home(),
                 node: 1,
                 deployment: DEPLOYMENT,
-                lease_key: self.thief.public(),
+                lease_key: self.intruder_key.public(),
                 reason: Reason::Read,
                 grant: grant.to_owned(),
                 keys: vec![key],

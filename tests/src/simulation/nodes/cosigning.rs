@@ -1,7 +1,7 @@
 //! Cosigning between custodians, which permissions and confirmations wait for.
 
-use super::custodian::Ticket;
-use super::world::{DEPLOYMENT, Event, World};
+use crate::simulation::nodes::custodian::CustodianTicket;
+use crate::simulation::world::{DEPLOYMENT, Event, World};
 use quorate_core::types::CustodianId;
 use quorate_custody::{Command, Cosigned, cosigned};
 use quorate_log::Log;
@@ -49,7 +49,7 @@ impl World {
         if !by.is_empty() {
             let note = note.to_string();
             let command = Command::Cosigned(Cosigned { note, by });
-            self.custodian_propose(number, vec![command], 0, 0, Ticket::Nobody);
+            self.custodian_propose(number, vec![command], 0, 0, CustodianTicket::Nobody);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Plants faults in custodians by altering the rows or commands that `apply` sees on all replicas.
 
-use super::Mutant;
-use super::watch::custody_table;
-use super::world::DEPLOYMENT;
+use crate::simulation::PlantedFault;
+use crate::simulation::checks::watch::custody_table;
+use crate::simulation::world::DEPLOYMENT;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
 use quorate_authz::membership::Member;
@@ -16,24 +16,24 @@ use quorate_core::types::{Secret, codec};
 use quorate_custody::{AccountRow, Command, Proposal};
 
 /// A view of the store that falsifies rows during a release.
-pub struct Blind<'a, K: Kv> {
+pub struct FaultyKv<'a, K: Kv> {
     kv: &'a mut K,
-    mutant: Option<Mutant>,
+    fault: Option<PlantedFault>,
 }
 
-impl<'a, K: Kv> Blind<'a, K> {
+impl<'a, K: Kv> FaultyKv<'a, K> {
     /// Wraps `kv`. Rows change only if the fault concerns them and `bytes` contains a release.
-    pub fn new(kv: &'a mut K, mutant: Option<Mutant>, bytes: &[u8]) -> Self {
+    pub fn new(kv: &'a mut K, fault: Option<PlantedFault>, bytes: &[u8]) -> Self {
         let about = matches!(
-            mutant,
+            fault,
             Some(
-                Mutant::SkipsMembers
-                    | Mutant::SkipsDevices
-                    | Mutant::SkipsCeilings
-                    | Mutant::SkipsApprovals
-                    | Mutant::SkipsCoolOff
-                    | Mutant::SkipsDates
-                    | Mutant::SkipsMandates
+                PlantedFault::SkipsMembers
+                    | PlantedFault::SkipsDevices
+                    | PlantedFault::SkipsCeilings
+                    | PlantedFault::SkipsApprovals
+                    | PlantedFault::SkipsCoolOff
+                    | PlantedFault::SkipsDates
+                    | PlantedFault::SkipsMandates
             )
         );
         let releases = |p: Proposal| {
@@ -46,18 +46,18 @@ impl<'a, K: Kv> Blind<'a, K> {
             p.commands.iter().any(|s| release(&s.command))
         };
         let blind = about && Proposal::decode(bytes).is_ok_and(releases);
-        let mutant = mutant.filter(|_| blind);
-        Self { kv, mutant }
+        let fault = fault.filter(|_| blind);
+        Self { kv, fault }
     }
 }
 
-impl<K: Kv> Blind<'_, K> {
+impl<K: Kv> FaultyKv<'_, K> {
     /// Rewrites an order as fully approved, cooled off, or unlimited in its dates.
     fn wider(&self, row: &[u8]) -> Result<Vec<u8>, KvError> {
         let mut order: OrderState = codec::decode("order", 1, row).expect("applied rows decode");
-        if self.mutant == Some(Mutant::SkipsCoolOff) {
+        if self.fault == Some(PlantedFault::SkipsCoolOff) {
             order.approvals.values_mut().for_each(|at| *at = 0);
-        } else if self.mutant == Some(Mutant::SkipsDates) {
+        } else if self.fault == Some(PlantedFault::SkipsDates) {
             let mut asked = order.order().expect("kept orders read");
             (asked.scope.from_ms, asked.scope.to_ms) = (0, u64::MAX);
             // The signature is checked only on submission.
@@ -74,16 +74,16 @@ impl<K: Kv> Blind<'_, K> {
     }
 }
 
-impl<K: Kv> KvRead for Blind<'_, K> {
+impl<K: Kv> KvRead for FaultyKv<'_, K> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         let row = self.kv.get(key)?;
         let of = |name| key.first() == Some(&custody_table(name));
-        Ok(match self.mutant {
-            Some(Mutant::SkipsMembers) if of("member") => {
+        Ok(match self.fault {
+            Some(PlantedFault::SkipsMembers) if of("member") => {
                 let anyone = Member { role: Role::Member, from_epoch: 0 };
                 Some(codec::encode(1, &anyone))
             }
-            Some(Mutant::SkipsDevices) if of("account") => row.map(|row| {
+            Some(PlantedFault::SkipsDevices) if of("account") => row.map(|row| {
                 let mut row: AccountRow =
                     codec::decode("account", 1, &row).expect("applied rows decode");
                 for (id, gone) in std::mem::take(&mut row.state.revoked) {
@@ -91,13 +91,13 @@ impl<K: Kv> KvRead for Blind<'_, K> {
                 }
                 codec::encode(1, &row)
             }),
-            Some(Mutant::SkipsCeilings) if of("grant") => None,
-            Some(Mutant::SkipsMandates) if of("mandate") => None,
-            Some(Mutant::SkipsApprovals | Mutant::SkipsCoolOff | Mutant::SkipsDates)
-                if of("order") =>
-            {
-                row.map(|row| self.wider(&row)).transpose()?
-            }
+            Some(PlantedFault::SkipsCeilings) if of("grant") => None,
+            Some(PlantedFault::SkipsMandates) if of("mandate") => None,
+            Some(
+                PlantedFault::SkipsApprovals
+                | PlantedFault::SkipsCoolOff
+                | PlantedFault::SkipsDates,
+            ) if of("order") => row.map(|row| self.wider(&row)).transpose()?,
             _ => row,
         })
     }
@@ -112,7 +112,7 @@ impl<K: Kv> KvRead for Blind<'_, K> {
     }
 }
 
-impl<K: Kv> Kv for Blind<'_, K> {
+impl<K: Kv> Kv for FaultyKv<'_, K> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.kv.put(key, value)
     }

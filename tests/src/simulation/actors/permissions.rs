@@ -2,9 +2,9 @@
 //!
 //! An attacker who controls the home tries to misuse both.
 
-use super::custodian::{Custodian, HOME_CA, Ticket};
-use super::people::PERSONS;
-use super::world::{DEPLOYMENT, Event, T0_MS, World, home};
+use crate::simulation::actors::accounts::USERS;
+use crate::simulation::nodes::custodian::{Custodian, CustodianTicket, HOME_CA};
+use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, Whose};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
@@ -32,7 +32,7 @@ const OFFICERS: usize = 3;
 const HOUR_MS: u64 = 3_600_000;
 
 /// The officers' keys and everything signed so far.
-pub struct Papers {
+pub struct Permissions {
     /// Indexed by custodian.
     officers: Vec<Vec<SigningKey>>,
     /// Keys that shares under mandates are sealed to.
@@ -41,7 +41,7 @@ pub struct Papers {
     deletions: Vec<(Envelope, u64)>,
 }
 
-impl Papers {
+impl Permissions {
     pub fn new(custodians: usize, rng: &mut ChaCha20Rng) -> Self {
         let mut officers = Vec::new();
         for _ in 0..custodians {
@@ -85,10 +85,10 @@ fn decision(custodian: &CustodianId, by: &SigningKey, order: OrderId, verdict: V
         officer: OfficerKey(by.public()).id(),
         reason: "considered".into(),
     });
-    hand_in(&statement, &[by])
+    submit_statement(&statement, &[by])
 }
 
-fn hand_in(statement: &Statement, by: &[&SigningKey]) -> Command {
+fn submit_statement(statement: &Statement, by: &[&SigningKey]) -> Command {
     Command::Officers(Officers {
         operator: Custodian::operator(),
         statement: Envelope::sign(SIGN_OFFICER, &DEPLOYMENT, statement, by),
@@ -98,7 +98,7 @@ fn hand_in(statement: &Statement, by: &[&SigningKey]) -> Command {
 impl World {
     fn carried(&mut self, number: usize, act: Act) -> Command {
         let fresh = self.next_id();
-        let keys = &self.papers.officers[number];
+        let keys = &self.permissions.officers[number];
         let statement = Statement::Proposal(Proposal {
             custodian: self.custodians[number].place.custodian.clone(),
             number: fresh,
@@ -107,7 +107,7 @@ impl World {
             by: OfficerKey(keys[0].public()).id(),
             expires_ms: self.wall(0) + 24 * HOUR_MS,
         });
-        hand_in(&statement, &[&keys[0], &keys[1]])
+        submit_statement(&statement, &[&keys[0], &keys[1]])
     }
 
     pub fn freeze(&mut self, number: usize, scope: FreezeScope) {
@@ -115,7 +115,7 @@ impl World {
             FreezeScope::All => (None, None),
             FreezeScope::Chat(chat) => (Some(chat), None),
         };
-        let ticket = Ticket::Restriction(vec![forbidden]);
+        let ticket = CustodianTicket::Restriction(vec![forbidden]);
         self.custodian_propose(number, vec![Custodian::freezes(scope)], 0, 0, ticket);
     }
 
@@ -125,7 +125,7 @@ impl World {
             FreezeScope::Chat(chat) => ThawScope::Chat(chat),
         };
         let command = self.carried(number, Act::Thaw { scope });
-        self.custodian_propose(number, vec![command], 0, 0, Ticket::Nobody);
+        self.custodian_propose(number, vec![command], 0, 0, CustodianTicket::Nobody);
     }
 
     pub fn shreds(&mut self, number: usize, keys: &[KeyRef]) {
@@ -133,7 +133,7 @@ impl World {
         let keys = keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id });
         let act = Act::Shred { keys: keys.collect() };
         let command = self.carried(number, act);
-        let ticket = Ticket::Restriction(forbidden);
+        let ticket = CustodianTicket::Restriction(forbidden);
         self.custodian_propose(number, vec![command], 0, 0, ticket);
     }
 
@@ -144,7 +144,7 @@ impl World {
         if self.chats == 0 {
             return;
         }
-        let n = self.pick(self.people.chats.len()) as u64 + 1;
+        let n = self.pick(self.accounts.chats.len()) as u64 + 1;
         let now = self.wall(0);
         let (from_ms, to_ms) = match self.pick(4) {
             0 => (now - 30_000, now + 1),
@@ -158,7 +158,7 @@ impl World {
             to_ms,
         };
         // An officer of the first custodian, unknown to the others.
-        let clerk = &self.papers.officers[0][0];
+        let clerk = &self.permissions.officers[0][0];
         let order = Order {
             issuer: "district court".into(),
             legal_basis: "act 7, file 12".into(),
@@ -169,12 +169,12 @@ impl World {
             expires_ms: now + 3 * HOUR_MS,
             recipient: "ab".repeat(32),
         };
-        let submit = hand_in(&Statement::Order(order), &[clerk]);
+        let submit = submit_statement(&Statement::Order(order), &[clerk]);
         let Command::Officers(Officers { statement, .. }) = &submit else {
             unreachable!("just made");
         };
         let id = order_id(statement);
-        self.papers.orders.push((id, n));
+        self.permissions.orders.push((id, n));
         self.recorder.did(format!("order {id} about chat {n}"));
         for number in 0..self.custodians.len() {
             let custodian = self.custodians[number].place.custodian.clone();
@@ -189,11 +189,11 @@ impl World {
                 (0, 0, 5, Verdict::Withdraw),
             ] {
                 if self.chance(percent) {
-                    let by = &self.papers.officers[of][officer];
+                    let by = &self.permissions.officers[of][officer];
                     commands.push(decision(&custodian, by, id, verdict));
                 }
             }
-            self.custodian_propose(number, commands, 0, 0, Ticket::Nobody);
+            self.custodian_propose(number, commands, 0, 0, CustodianTicket::Nobody);
         }
         if self.chance(75) {
             // Wait for the cool-off, or sometimes until the order has expired.
@@ -206,7 +206,7 @@ impl World {
                 self.step();
             }
             // A pending statement would become too old, and simulated users do not sign again.
-            if pass && self.people.all_done() {
+            if pass && self.accounts.all_done() {
                 self.now += delay;
                 // The others cosign the approvals meanwhile.
                 for _ in 0..200 {
@@ -219,20 +219,20 @@ impl World {
 
     /// The attacker requests shares under an order, often outside its scope.
     pub fn disclose(&mut self) {
-        let newest = self.papers.orders.len().saturating_sub(1);
+        let newest = self.permissions.orders.len().saturating_sub(1);
         // Prefer the order whose cool-off was awaited.
         let at = match self.chance(75) {
             true => newest,
             false => self.pick(newest + 1),
         };
-        let Some((order, of)) = self.papers.orders.get(at).copied() else {
+        let Some((order, of)) = self.permissions.orders.get(at).copied() else {
             return;
         };
         let n = match self.chance(80) {
             true => of,
-            false => self.pick(self.people.chats.len()) as u64 + 1,
+            false => self.pick(self.accounts.chats.len()) as u64 + 1,
         };
-        let keys = self.dealings(&self.chat_id(n));
+        let keys = self.keys_of_chat(&self.chat_id(n));
         self.recorder.did(format!("someone asks under order {order} for chat {n}"));
         for key in keys.into_iter().rev().take(4) {
             for custodian in 0..self.custodians.len() {
@@ -241,7 +241,7 @@ impl World {
                     home: home(),
                     node: 1,
                     deployment: DEPLOYMENT,
-                    lease_key: self.thief.public(),
+                    lease_key: self.intruder_key.public(),
                     order,
                     keys: vec![key],
                 };
@@ -255,42 +255,42 @@ impl World {
         if self.chats == 0 {
             return;
         }
-        let fresh = self.papers.deletions.is_empty() || self.chance(60);
+        let fresh = self.permissions.deletions.is_empty() || self.chance(60);
         let (statement, n) = match fresh {
             true => match self.deletion() {
                 Some(made) => made,
                 None => return,
             },
             false => {
-                let at = self.pick(self.papers.deletions.len());
-                self.papers.deletions[at].clone()
+                let at = self.pick(self.permissions.deletions.len());
+                self.permissions.deletions[at].clone()
             }
         };
         let n = match self.chance(90) {
             true => n,
-            false => self.pick(self.people.chats.len()) as u64 + 1,
+            false => self.pick(self.accounts.chats.len()) as u64 + 1,
         };
-        let keys = self.dealings(&self.chat_id(n));
+        let keys = self.keys_of_chat(&self.chat_id(n));
         let at = self.pick(keys.len());
         let Some(key) = keys.get(at).copied() else {
             return;
         };
         let readers = match self.chance(15) {
-            true => self.papers.readers.len(),
+            true => self.permissions.readers.len(),
             false => self.rng.random_range(1..=2),
         };
-        let first = self.pick(self.papers.readers.len());
+        let first = self.pick(self.permissions.readers.len());
         self.recorder
             .did(format!("someone asks {readers} times under a deletion for {}", key.key_id));
         for reader in 0..readers {
-            let reader = (first + reader) % self.papers.readers.len();
+            let reader = (first + reader) % self.permissions.readers.len();
             for custodian in 0..self.custodians.len() {
                 let request = MandateReleaseRequest {
                     request: RequestId(self.bytes()),
                     home: home(),
                     node: 1,
                     deployment: DEPLOYMENT,
-                    lease_key: self.papers.readers[reader].public(),
+                    lease_key: self.permissions.readers[reader].public(),
                     statement: statement.clone(),
                     keys: vec![key],
                 };
@@ -301,10 +301,10 @@ impl World {
 
     /// Signs a deletion for some epochs of a chat, as a random user who may not be a member.
     fn deletion(&mut self) -> Option<(Envelope, u64)> {
-        let n = self.pick(self.people.chats.len()) as u64 + 1;
+        let n = self.pick(self.accounts.chats.len()) as u64 + 1;
         let chat = self.chat_id(n);
         let shard = self.shards[self.shard_of(&chat)].kv();
-        let dealt = self.dealings(&chat);
+        let dealt = self.keys_of_chat(&chat);
         let epoch = |k: &KeyRef| read::epoch_of(shard, k).ok().flatten().map(|(e, _)| e);
         let all: BTreeSet<_> = dealt.iter().filter_map(epoch).collect();
         let mut epochs = Vec::new();
@@ -317,10 +317,10 @@ impl World {
             return None;
         }
         let who = match self.chance(70) {
-            true => self.people.chats[n as usize - 1].creator,
-            false => self.pick(PERSONS),
+            true => self.accounts.chats[n as usize - 1].creator,
+            false => self.pick(USERS),
         };
-        let device = self.pick(self.people.persons[who].devices.len());
+        let device = self.pick(self.accounts.users[who].devices.len());
         let at_ms = match self.pick(12) {
             0 => self.wall(0) - MANDATE_LIFE_MS,
             1 => self.wall(0) + HOUR_MS,
@@ -330,8 +330,8 @@ impl World {
             deployment: DEPLOYMENT,
             home: home(),
             chat,
-            account: self.people.persons[who].account,
-            device: self.people.persons[who].devices[device].id,
+            account: self.accounts.users[who].account,
+            device: self.accounts.users[who].devices[device].id,
             whose: match self.chance(30) {
                 true => Whose::Anyone,
                 false => Whose::Own,
@@ -341,8 +341,8 @@ impl World {
             at_ms,
             nonce: Nonce(self.bytes()),
         };
-        let made = (self.people.signs(who, device, &deletion), n);
-        self.papers.deletions.push(made.clone());
+        let made = (self.accounts.signs(who, device, &deletion), n);
+        self.permissions.deletions.push(made.clone());
         Some(made)
     }
 

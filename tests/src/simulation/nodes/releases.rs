@@ -1,9 +1,9 @@
 //! Sends the shares of committed releases and records their permission.
 
-use super::custodian::Lie;
-use super::facts::{Fact, Mandated, Shown};
-use super::people::{People, window};
-use super::world::{DEPLOYMENT, World, home};
+use crate::simulation::actors::accounts::{Accounts, window};
+use crate::simulation::checks::facts::{Fact, ObservedGrant, ObservedMandate};
+use crate::simulation::nodes::custodian::Lie;
+use crate::simulation::world::{DEPLOYMENT, World, home};
 use quorate_authz::deletion::{Mandate, Whose};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
@@ -20,14 +20,14 @@ use quorate_protocol::peer::*;
 use rand_chacha::ChaCha20Rng;
 
 /// A request for shares under any kind of permission.
-pub struct Asked {
+pub struct ShareRequest {
     pub request: RequestId,
     pub lease_key: RecipientPublic,
     pub keys: Vec<KeyRef>,
-    pub under: Under,
+    pub under: Permission,
 }
 
-pub enum Under {
+pub enum Permission {
     Grant(String),
     Order(OrderId),
     Mandate(Box<Envelope>),
@@ -40,7 +40,7 @@ impl World {
         number: usize,
         leader: u64,
         call: u64,
-        request: &Asked,
+        request: &ShareRequest,
         at: Position,
         reply: &[u8],
     ) {
@@ -95,26 +95,26 @@ impl World {
                 if let (Some(entry), Some((epoch, _))) = (&entry, dealt) {
                     let (key, entry, time_ms) = (*key, number, entry.time_ms);
                     self.recorder.fact(match &request.under {
-                        Under::Grant(grant) => Fact::Granted {
+                        Permission::Grant(grant) => Fact::Granted {
                             custodian,
                             key,
                             epoch,
                             entry,
                             time_ms,
                             request: request.request,
-                            shown: shown(&self.people, grant, &key),
+                            shown: shown(&self.accounts, grant, &key),
                         },
-                        Under::Order(order) => {
+                        Permission::Order(order) => {
                             Fact::Disclosed { custodian, key, epoch, entry, time_ms, order: *order }
                         }
-                        Under::Mandate(statement) => Fact::Rewritten {
+                        Permission::Mandate(statement) => Fact::Rewritten {
                             custodian,
                             key,
                             epoch,
                             entry,
                             time_ms,
                             lease_key: request.lease_key.hash(),
-                            mandated: mandated(&self.people, statement),
+                            mandated: mandated(&self.accounts, statement),
                         },
                     });
                 }
@@ -125,13 +125,13 @@ impl World {
 }
 
 /// Reads a deletion statement independently of the custodian.
-fn mandated(people: &People, statement: &Envelope) -> Option<Mandated> {
+fn mandated(accounts: &Accounts, statement: &Envelope) -> Option<ObservedMandate> {
     let mandate = Mandate::read(statement).ok()?;
     let d = mandate.deletion();
     let ours = d.home == home() && d.deployment == DEPLOYMENT;
     let signers = statement.signers(SIGN_DELETION, &DEPLOYMENT).ok();
-    let public = people.public_of(&d.device);
-    Some(Mandated {
+    let public = accounts.public_of(&d.device);
+    Some(ObservedMandate {
         hash: statement.hash(),
         account: d.account,
         device: d.device,
@@ -144,14 +144,14 @@ fn mandated(people: &People, statement: &Envelope) -> Option<Mandated> {
 }
 
 /// Reads a grant independently of the custodian.
-fn shown(people: &People, grant: &str, key: &KeyRef) -> Option<Shown> {
+fn shown(accounts: &Accounts, grant: &str, key: &KeyRef) -> Option<ObservedGrant> {
     let grant = Grant::parse(grant).ok()?;
     let claims = grant.claims();
     let ours = claims.home == home() && claims.deployment == DEPLOYMENT;
-    let public = people.public_of(grant.device());
+    let public = accounts.public_of(grant.device());
     let (from_ms, until_ms) = window(claims);
     let range = claims.chats.iter().find(|c| c.chat == key.chat);
-    Some(Shown {
+    Some(ObservedGrant {
         hash: grant.hash().0,
         account: claims.account,
         device: *grant.device(),
@@ -166,7 +166,7 @@ fn shown(people: &People, grant: &str, key: &KeyRef) -> Option<Shown> {
 /// Replaces the shares with random ones that are correctly sealed.
 fn falsify(
     place: &Place,
-    request: &Asked,
+    request: &ShareRequest,
     granted: &Committed<ReleaseGranted>,
     answer: &mut ReleaseReply,
     rng: &mut ChaCha20Rng,

@@ -1,0 +1,6 @@
+//! Observes a run and checks its invariants.
+
+pub mod facts;
+pub mod invariants;
+pub mod record;
+pub mod watch;
