@@ -116,7 +116,7 @@ if [[ $parts == *home* ]]; then
   memory "home node" $(cat "$dir"/q/ae/node-*/pid)
 fi
 if [[ $parts == *cold* ]]; then
-  # Leases of 10 s, so that they run out; in order: all three, then the measurement waits for their end.
+# Restart all three home nodes with 10 s leases, so that the benchmark can wait for them to expire.
   stop ae; sed -i 's/^lease_age_s_max = .*/lease_age_s_max = 10/' "$dir"/q/ae/node-*/config.toml; start ae
   for round in $(seq "$rounds"); do
     quorate "cold read, 1 client" cold --clients 1 --cold-chats 50 --settle 12

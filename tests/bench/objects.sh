@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Compares large objects with Garage's on this machine; the table of docs/benchmarks.md.
+# Compares large-object throughput with Garage on this machine, for docs/benchmarks.md.
 #   objects.sh DIR [ROUNDS [SECONDS]]     DIR: new, on the disk to be measured; default 5 rounds of 5 seconds
-# One client, objects of 64 MiB, three nodes each, every write synced at both. Contenders take turns.
+# One client, 64 MiB objects. Both systems have three nodes and sync every write. Their runs alternate.
 # Before: cargo build --release; cargo install garage --locked (or GARAGE=PROGRAM)
 # Needs jq and curl 7.87 or newer.
 set -euo pipefail
@@ -14,7 +14,7 @@ export QUORATE_DEPLOYMENT=$dir/q QUORATE_LOG=${QUORATE_LOG:-warn} RUST_LOG=${RUS
 down() { while read -r pid; do kill "$pid" 2>/dev/null || true; done <"$dir/pids"; }
 trap down EXIT
 
-# Garage: three nodes that hold each block three times.
+# Garage: three nodes, replication factor 3.
 secret=$(head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n')
 g() { "$garage" -c "$dir/g/1.toml" "$@"; }
 for i in 1 2 3; do
@@ -51,7 +51,7 @@ s3() { # s3 METHOD-ARGUMENTS... NAME: seconds it took
   curl -sf -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --aws-sigv4 aws:amz:garage:s3 --user "$user" -w '%{time_total}' "${@:1:$#-1}" "http://127.0.0.1:3921/bench/${!#}"
 }
 
-# Quorate: a home of three, and custodians, all in one process.
+# Quorate: a three-node home and its custodians, in one process.
 "$bin/quorate" dev --topology "$here/small.toml" >"$dir/q.log" 2>&1 &
 echo $! >>"$dir/pids"
 for _ in $(seq 240); do "$bin/quorate" status >/dev/null 2>&1 && break; sleep 0.5; done

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts and stops the rivals of docs/benchmarks.md on loopback, in a directory of their own.
+# Starts and stops etcd and PostgreSQL on loopback, for the comparison in docs/benchmarks.md.
 #   rivals.sh up DIR     etcd, three nodes (client ports 23791-23793), and PostgreSQL (port 54329), durable defaults
 #   rivals.sh down DIR   ends the processes it started, by pid
 # Debian packages: etcd-server, postgresql-15 (which carries pgbench and pgcrypto).

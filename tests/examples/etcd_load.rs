@@ -1,4 +1,4 @@
-//! Puts against an etcd cluster over gRPC, for the comparison in `docs/benchmarks.md`.
+//! Measures etcd's put throughput over gRPC, for `docs/benchmarks.md`.
 //!
 //! Usage: `etcd_load ENDPOINT[,ENDPOINT…] CLIENTS SECONDS VALUE_BYTES`, where
 //! each client repeats `KV/Put` on a connection of its own. Prints one JSON

@@ -1,9 +1,11 @@
-//! A custodian's log of a million entries: appended with publication on and off in turns, then proved from and audited.
+//! Benchmarks appends, proofs and an audit on a log of a million entries.
+//!
 //! `cargo run --release -p quorate-tests --example log_million [DIRECTORY [ENTRIES]]`.
 //!
-//! Every entry is a share that is stored: committed to the real log (an fdatasync for 64 of them), applied, and written to the
-//! real state store, by one node. *On* is a whole custodian beside that: it signs checkpoints four times a second, has two others
-//! cosign them once a second, and looks after its keys. *Off* is consensus and `apply` alone.
+//! Each entry stores one share through a single node's real write-ahead log (one fdatasync per 64
+//! entries) and state store. Rounds alternate between publication on and off. *On* also runs a full
+//! custodian, which signs four checkpoints per second, collects two cosignatures once per second
+//! and maintains its keys. *Off* runs only consensus and `apply`.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -42,12 +44,12 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Entries of one commit: what a busy custodian's batches have.
+/// Entries per commit, typical of a busy custodian.
 const BATCH: u64 = 64;
-/// Turns of each kind.
+/// Rounds per publication mode.
 const TURNS: u64 = 10;
 const CACHE_BYTES: usize = 64 << 20;
-/// Commits from one durable one of the state store to the next.
+/// Commits between two durable commits of the state store.
 const DURABLE_EVERY: u64 = 1_000;
 const DEPLOYMENT: DeploymentId = DeploymentId([1; 16]);
 const CODEC: u8 = 1;
@@ -71,7 +73,7 @@ fn policy() -> Policy {
     Policy::new(structure, BTreeMap::from(identities)).unwrap()
 }
 
-/// One node that always leads: the log and the state store as they are, and nothing between them.
+/// A permanent leader that drives the real log and state store directly.
 struct OneNode {
     log: GroupWal,
     store: Arc<dyn Store>,
@@ -149,7 +151,7 @@ impl Peers for Nobody {
     }
 }
 
-/// Two others, who cosign what they are shown.
+/// Two peer custodians that cosign any checkpoint.
 struct Witnesses;
 
 impl Neighbours for Witnesses {
@@ -225,7 +227,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
     }
 }
 
-/// Stores `count` shares, each of a chat of its own; entries a second.
+/// Stores `count` shares, each for a new chat. Returns entries per second.
 fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
     let version = {
         let view = node.store.view().unwrap();

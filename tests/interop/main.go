@@ -1,6 +1,6 @@
-// Checks a custodian's published log with an implementation that is not ours:
-// golang.org/x/mod's sumdb/note and sumdb/tlog, and net/http. Of its own it has
-// only what they lack: C2SP's checkpoint text, tile paths without a height,
+// Checks a custodian's published log with an independent implementation:
+// golang.org/x/mod's sumdb/note and sumdb/tlog, and net/http. This file adds
+// only the parts they lack: C2SP's checkpoint text, tile paths without a height,
 // and a verifier for cosignature/v1.
 //
 //	GO111MODULE=off GOPATH=/usr/share/gocode go run main.go \

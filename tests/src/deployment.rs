@@ -1,7 +1,6 @@
 //! A whole deployment of real `quorate-node` processes on loopback.
 //!
-//! Every process this module starts is ended when its [`Process`] is dropped,
-//! by pid. Output goes to `node-N/process.log`, which a failing test prints.
+//! Dropping a [`Process`] kills it. Output goes to `node-N/process.log`, which a failing test prints.
 
 use anyhow::{Context, bail};
 use quorate_client::accounts::Keystore;
@@ -15,29 +14,27 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Longest a freshly started deployment may take until every node is ready.
+/// Timeout for all nodes of a new deployment to become ready.
 pub const READY_WAIT: Duration = Duration::from_secs(90);
 
-/// One node: cluster and node id.
+/// Cluster name and node id.
 pub type NodeName = (String, u64);
 
 /// A running `quorate-node`.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// Its log file.
     pub log: PathBuf,
 }
 
 impl Process {
-    /// Process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Ends it at once, as `kill -9` does.
+    /// Kills the process with `SIGKILL`.
     pub fn kill(&mut self) {
-        // Already gone is as good as killed.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -53,7 +50,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits until it has ended and returns its exit code (`None` when a signal ended it).
+    /// Waits for the process to exit. Returns `None` if a signal killed it.
     ///
     /// # Errors
     /// When it is still running after `limit`.
@@ -70,7 +67,6 @@ impl Process {
         }
     }
 
-    /// Whether it is still running.
     pub fn running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -82,25 +78,23 @@ impl Drop for Process {
     }
 }
 
-/// A deployment laid out in a directory, with the nodes that run.
+/// A deployment directory and its running nodes.
 #[derive(Debug)]
 pub struct Deployment {
-    /// Where everything is.
     pub layout: Layout,
-    /// Running processes.
     pub running: BTreeMap<NodeName, Process>,
     /// Extra environment for new processes (failpoints, fake clocks).
     pub env: Vec<(String, String)>,
-    /// Where logs go instead of the nodes' own directories, which may lose their disk.
+    /// Alternative log directory, for tests that break the nodes' disks.
     pub logs: Option<PathBuf>,
-    /// Where new processes run with core files of any size allowed.
+    /// If set, new processes run in this directory with core dumps enabled.
     pub cores: Option<PathBuf>,
 }
 
-/// A binary of this workspace, built beside the test that asks for it.
+/// Finds a workspace binary in the running test's target directory.
 ///
 /// # Errors
-/// When it is not there; the message says how to build it.
+/// When the binary is missing. The message explains how to build it.
 pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let dirs = exe.ancestors().skip(1).take(3);
@@ -142,10 +136,10 @@ impl Deployment {
         Ok(deployment)
     }
 
-    /// Logs a person in: the wallet is where `quorate --as NAME` finds it.
+    /// Logs a user in, placing the keystore where the CLI looks for `name`.
     ///
     /// # Errors
-    /// When custodians do not take the account.
+    /// When the custodians reject the account.
     pub async fn log_in(&self, name: &str) -> anyhow::Result<Keystore> {
         let dir = self.layout.dir.join("wallets").join(name);
         let (wallet, _) = log_in(&self.layout, &dir, name, None).await?;
@@ -160,7 +154,7 @@ impl Deployment {
         self.layout.clusters.iter().flat_map(of).collect()
     }
 
-    /// A node's place.
+    /// Returns a node's paths and addresses.
     ///
     /// # Panics
     /// When the layout has no such node.
@@ -169,7 +163,7 @@ impl Deployment {
         cluster.nodes.iter().find(|n| n.id == name.1).expect("a node of this cluster")
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     ///
     /// # Errors
     /// When a process cannot be started.
@@ -182,7 +176,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Where a node's output goes.
+    /// Returns the path of a node's log file.
     pub fn log_of(&self, name: &NodeName) -> PathBuf {
         match &self.logs {
             Some(dir) => dir.join(format!("{}-{}.log", name.0, name.1)),
@@ -198,7 +192,7 @@ impl Deployment {
         self.start_node_with(name, &[])
     }
 
-    /// Starts one node with more in its environment.
+    /// Starts one node with extra environment variables.
     ///
     /// # Errors
     /// When the process cannot be started.
@@ -226,15 +220,15 @@ impl Deployment {
         Ok(())
     }
 
-    /// Ends one node as `kill -9` does.
+    /// Kills one node with `SIGKILL`.
     pub fn kill(&mut self, name: &NodeName) {
         self.running.remove(name);
     }
 
-    /// Stops one node in order (`SIGTERM`).
+    /// Stops one node gracefully with `SIGTERM`.
     ///
     /// # Errors
-    /// When it does not stop within 20 s or exits with another code than 0.
+    /// When it does not stop within 20 s, or exits with a non-zero code.
     pub fn stop(&mut self, name: &NodeName) -> anyhow::Result<()> {
         if let Some(mut process) = self.running.remove(name) {
             process.signal("TERM")?;
@@ -251,7 +245,7 @@ impl Deployment {
     /// Waits until every running node is ready.
     ///
     /// # Errors
-    /// When one is not, or has ended; its log is in the message.
+    /// When a node times out or exits. The message includes its log.
     pub fn wait_ready(&mut self, limit: Duration) -> anyhow::Result<()> {
         let until = Instant::now() + limit;
         for name in self.running.keys().cloned().collect::<Vec<_>>() {

@@ -1,20 +1,19 @@
-//! Power cuts for real: a file system in a file, cut off by the kernel.
+//! Simulates power cuts by shutting down an ext4 image in the kernel.
 //!
-//! An ext4 image is mounted through a loop device; `EXT4_IOC_SHUTDOWN` with
-//! "no log flush" then makes the kernel drop whatever was not yet synced, as a
-//! power cut would, while the process under test meets EIO and leaves. After
-//! unmounting, checking and mounting again only what had been durable is there.
-//! Needs root and loop devices: [`missing`] says what is not there, and with
-//! `CI=true` that is a failure instead of a skipped test.
+//! The image is mounted through a loop device. `EXT4_IOC_SHUTDOWN` with "no log flush" makes the
+//! kernel drop unsynced writes, and the process under test gets EIO and exits. After fsck and a
+//! remount, only durable data remains.
+//!
+//! Needs root and loop devices (see [`missing`]). Without them tests skip, or fail under `CI=true`.
 
 use anyhow::{Context, bail, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Longest that the images' backing directory is waited for when unmounting, in tries of 50 ms.
+/// Maximum attempts, 50 ms apart, while waiting for an image to be released.
 const UMOUNT_TRIES_MAX: u32 = 100;
 
-/// What is missing for power cuts on this machine; `None` when nothing is.
+/// Returns the prerequisite for power cuts that this machine lacks, if any.
 pub fn missing() -> Option<String> {
     let id = Command::new("id").arg("-u").output().ok()?;
     if String::from_utf8_lossy(&id.stdout).trim() != "0" {
@@ -31,7 +30,7 @@ pub fn missing() -> Option<String> {
     None
 }
 
-/// Whether a test that needs loop devices must be skipped; says so, and fails under `CI=true`.
+/// Returns true and prints the reason if `test` cannot run on this machine.
 ///
 /// # Panics
 /// When something is missing and `CI=true`.
@@ -92,7 +91,7 @@ impl Image {
         Ok(image)
     }
 
-    /// Makes an image with a copy of what `place` holds, and mounts it there.
+    /// Copies the contents of `place` into a new image and mounts it over `place`.
     ///
     /// # Errors
     /// When a tool fails.
@@ -112,18 +111,18 @@ impl Image {
         Ok(image)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn dir(&self) -> &Path {
         &self.mount
     }
 
-    /// Mounts it.
+    /// Mounts the image through a loop device.
     ///
     /// # Errors
     /// When the kernel refuses it.
     pub fn mount(&mut self) -> anyhow::Result<()> {
-        // A process that was just started in a mount namespace of its own may still hold the file
-        // system whose power was cut; mounted again, it would be that very one.
+        // A new process in its own mount namespace may still hold the shut-down file system.
+        // Mounting before it lets go would reuse that dead instance.
         for _ in 0..UMOUNT_TRIES_MAX {
             run("mount", &["-o", "loop", text(&self.file)?, text(&self.mount)?])?;
             self.mounted = true;
@@ -137,7 +136,7 @@ impl Image {
         bail!("{} stays without power", self.mount.display())
     }
 
-    /// Cuts the power: nothing that is not yet on the device gets there any more.
+    /// Cuts the power, discarding all writes that have not reached the device.
     ///
     /// # Errors
     /// When the kernel refuses it.
@@ -145,7 +144,7 @@ impl Image {
         ioctl::shutdown_no_flush(&std::fs::File::open(&self.mount)?).context("EXT4_IOC_SHUTDOWN")
     }
 
-    /// Unmounts it. The processes that used it must have ended.
+    /// Unmounts the image. All processes that used it must have exited.
     ///
     /// # Errors
     /// When it stays busy.
@@ -160,7 +159,7 @@ impl Image {
         bail!("{} stays busy", self.mount.display())
     }
 
-    /// Checks and repairs it, as the system does when it starts.
+    /// Checks and repairs the file system, as happens at boot.
     ///
     /// # Errors
     /// When it cannot be repaired.
@@ -168,7 +167,7 @@ impl Image {
         let file = text(&self.file)?;
         for how in ["-p", "-y"] {
             let out = Command::new("e2fsck").args([how, file]).output()?;
-            // 0: sound, 1: repaired, 2: repaired, "reboot". 4 and more: not yet.
+            // Exit codes: 0 clean, 1 repaired, 2 repaired and reboot needed, 4 or more failed.
             if out.status.code().is_some_and(|c| c < 4) {
                 return Ok(());
             }
@@ -176,7 +175,7 @@ impl Image {
         bail!("{file} cannot be repaired")
     }
 
-    /// Everything that follows a cut: unmount, check, mount.
+    /// Recovers from a cut: unmounts, checks and mounts again.
     ///
     /// # Errors
     /// When one of them fails.
@@ -195,11 +194,11 @@ impl Drop for Image {
     }
 }
 
-/// A tmpfs, for images that promise more than there is behind them.
+/// A tmpfs, used to back a sparse image with less space than the image claims.
 pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// Mounts one of `size_mib` at `dir`, which is created.
+    /// Creates `dir` and mounts a tmpfs of `size_mib` on it.
     ///
     /// # Errors
     /// When the kernel refuses it.
@@ -209,7 +208,7 @@ impl Tmpfs {
         Ok(Self(dir.to_owned()))
     }
 
-    /// Makes it larger.
+    /// Resizes the tmpfs to `size_mib`.
     ///
     /// # Errors
     /// When the kernel refuses it.
@@ -227,7 +226,7 @@ impl Drop for Tmpfs {
 
 #[allow(unsafe_code)]
 mod ioctl {
-    //! The one system call that the standard library has no name for.
+    //! Wraps the ext4 shutdown ioctl.
     use std::os::fd::AsRawFd;
 
     /// `EXT4_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`: linux/fs/ext4/ext4.h.

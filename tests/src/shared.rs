@@ -1,12 +1,11 @@
 //! Real chat data that is not part of the project.
 //!
-//! It lies in `shared/data` beside the checkout, or where `QUORATE_SHARED`
-//! says. A stranger's clone has none: tests say that they skip. Under
-//! `CI=true` it must be there.
+//! The data is in `shared/data` beside the checkout, unless `QUORATE_SHARED` is set. Without it,
+//! tests skip, or fail under `CI=true`.
 
 use std::path::PathBuf;
 
-/// A file of the shared data, or `None` after saying that `test` skips.
+/// Returns the path of a data file, or reports `test` as skipped.
 ///
 /// # Panics
 /// Under `CI=true` when the file is missing: skipping is a failure there.
@@ -23,10 +22,10 @@ pub fn data(test: &str, file: &str) -> Option<PathBuf> {
     None
 }
 
-/// Says that a test skips, and why.
+/// Prints why a test is skipped.
 ///
 /// # Panics
-/// Under `CI=true`: there everything a test probes for must be available.
+/// Under `CI=true`, where no test may be skipped.
 #[allow(clippy::print_stderr)] // A skipped test has to say so where people look.
 pub fn skip(test: &str, why: &str) {
     assert!(std::env::var("CI").as_deref() != Ok("true"), "{test} must not skip in CI: {why}");

@@ -39,7 +39,7 @@ pub fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
     out
 }
 
-/// The text of a file given by its path from the root.
+/// Reads a file whose path is relative to the checkout's root.
 ///
 /// # Panics
 /// When it cannot be read.

@@ -1,10 +1,8 @@
-//! Load for one node's storage without a network, and the check that nothing
-//! acknowledged is missing or changed afterwards.
+//! Generates load on one node's storage and verifies that acknowledged writes survive.
 //!
-//! Every group is driven like a one-node raft group: append, wait until
-//! durable, acknowledge, apply, now and then a snapshot and a purge, a vote,
-//! or entries that are voided again by the next term. What was acknowledged
-//! goes to a file elsewhere, line by line: `group index hash`.
+//! Each group acts as a one-node raft group: append, wait for durability, acknowledge, apply.
+//! Occasionally it snapshots and purges, votes, or writes entries that the next term truncates.
+//! Acknowledgements go to a separate file, one `group index hash` per line.
 
 use anyhow::{Context, ensure};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
@@ -27,7 +25,7 @@ const KEEP: u64 = 20;
 /// Small, so that a run goes through many segments.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
-/// Keeps every command under its index.
+/// A state machine that stores every command under its index.
 pub struct Keep;
 
 impl Machine for Keep {
@@ -37,20 +35,18 @@ impl Machine for Keep {
     }
 }
 
-/// How a load is run.
+/// Parameters of a load run.
 #[derive(Clone, Debug)]
 pub struct Load {
     /// Data directory.
     pub dir: PathBuf,
-    /// Where acknowledgements are written, outside of what is cut.
+    /// File for acknowledgements. Must not be on the disk under test.
     pub acks: PathBuf,
-    /// Kind of the state stores.
     pub store: StoreKind,
-    /// Groups.
     pub groups: u32,
     /// Appends in flight per group.
     pub in_flight: u64,
-    /// Appends per group before it ends; 0: until it is stopped.
+    /// Appends per group; 0 means unlimited.
     pub appends: u64,
 }
 
@@ -67,7 +63,7 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 
-/// A hash that also says which group, index and term a command was made for.
+/// Builds a command specific to this group, index and term, and its hash.
 fn command(group: GroupId, index: u64, term: u64, len: usize) -> (Vec<u8>, u64) {
     let mut bytes = format!("{group} {index} {term} {:x} ", rand::random::<u64>()).into_bytes();
     bytes.resize(bytes.len().max(len), b'.');
@@ -82,7 +78,7 @@ fn hash(bytes: &[u8]) -> u64 {
     h.finish()
 }
 
-/// Brings one opened group to the end of its log, as a leader elected alone would.
+/// Applies the rest of a group's log, as a newly elected sole leader would.
 async fn catch_up(g: &mut OpenGroup) -> anyhow::Result<u64> {
     StorageHelper::new(&mut g.log, &mut g.state).with_id(1).get_initial_state().await?;
     let last = g.log.get_log_state().await?.last_log_id;
@@ -96,7 +92,7 @@ async fn catch_up(g: &mut OpenGroup) -> anyhow::Result<u64> {
     Ok(last + 1)
 }
 
-/// Runs a load until it ends or the disk fails; the latter ends the process.
+/// Runs the load to completion. A disk failure exits the process.
 ///
 /// # Errors
 /// When storage cannot be opened, or refuses an operation.
@@ -156,7 +152,7 @@ async fn drive(
             }
         }
         if rand::random_range(0..40) == 0 {
-            // A leader that is voted out: its last entries are voided and never acknowledged.
+            // Simulate a deposed leader: its last entries are truncated, never acknowledged.
             let lost = (0..3).map(|i| Entry {
                 log_id: id(term, next + i),
                 payload: EntryPayload::Normal(Command(b"voided".to_vec())),
@@ -170,7 +166,7 @@ async fn drive(
     Ok(())
 }
 
-/// Reads acknowledgements: hash by group and index. A line cut short is none.
+/// Reads acknowledged hashes by group and index, ignoring truncated lines.
 ///
 /// # Errors
 /// When the file cannot be read.

@@ -1,8 +1,6 @@
-//! The chaos harness, as its users run it: what it says of the machine, a short
-//! run with faults, and that it leaves nothing behind when it is killed.
+//! Tests the chaos harness: its machine check, a short run with faults, and cleanup when killed.
 //!
-//! Needs root, namespaces, TUN and loop devices; where they are missing the
-//! tests say so and, with `CI=true`, fail.
+//! Needs root, namespaces, TUN and loop devices. Without them tests skip, or fail under `CI=true`.
 
 use quorate_tests::deployment::binary;
 use serde_json::Value;
@@ -16,7 +14,7 @@ fn harness(args: &[&str]) -> Output {
     Command::new(binary("quorate-jepsen").unwrap()).args(args).output().unwrap()
 }
 
-/// Whether the machine cannot do it; says so, and fails under `CI=true`.
+/// Returns true if this machine cannot run the harness. Panics under `CI=true`.
 fn skipped() -> bool {
     let out = harness(&["doctor", "--need", NEEDED]);
     if out.status.success() {
@@ -86,7 +84,7 @@ fn a_short_run_with_kills_is_valid_and_can_be_checked_again_offline() {
     lost_acknowledgement_is_found(&store);
 }
 
-/// A checker of records, one of its files, and a slip in each line.
+/// A checker, one of its input files, and a corruption to apply to each line.
 type Slip = (&'static str, &'static str, fn(&mut Value));
 
 const SLIPS: &[Slip] = &[
@@ -112,7 +110,7 @@ const SLIPS: &[Slip] = &[
     }),
 ];
 
-/// Every record that the run left, with slips in it: its checker says false, and so does the run.
+/// Corrupting any record of the run must fail both its checker and the run.
 fn damaged_records_are_found(store: &Path) {
     let dir = store.join("latest");
     for (checker, file, slip) in SLIPS {
@@ -133,7 +131,7 @@ fn damaged_records_are_found(store: &Path) {
     }
 }
 
-/// The same history without one acknowledged element in any read: false, and the exit code says so.
+/// Removing an acknowledged element from all reads must fail the run.
 fn lost_acknowledgement_is_found(store: &Path) {
     let dir = store.join("latest");
     let path = dir.join("history.jsonl");
@@ -203,7 +201,7 @@ fn a_killed_harness_leaves_nothing_behind() {
     }
 }
 
-/// Running nodes whose configuration is below `dir`.
+/// Counts running nodes whose configuration is under `dir`.
 fn nodes_with(dir: &str) -> usize {
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let lines = processes.filter_map(|p| std::fs::read(p.path().join("cmdline")).ok());

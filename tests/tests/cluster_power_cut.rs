@@ -36,17 +36,17 @@ use world::{CUSTODIANS, HOME, World, all, content, eventually, message, topology
 /// Cuts of one deployment before a new one is laid out.
 const CUTS_PER_DEPLOYMENT: u32 = 10;
 const IMAGE_MIB: u64 = 512;
-/// Chats that are written to all the time.
+/// Number of chats under continuous write load.
 const STANDING: usize = 3;
-/// The load runs at most so long before the cut.
+/// Maximum duration of the load before a cut.
 const LOAD_MS_MAX: u64 = 700;
-/// What is said within this after the cut is counted as said late.
+/// Acknowledgements within this time after the cut are counted as late.
 const LATE: Duration = Duration::from_millis(30);
-/// After a restart everything is readable again within this.
+/// Timeout for all data to be readable after a restart.
 const BACK_MAX: Duration = Duration::from_secs(90);
 const READS_AT_ONCE: usize = 8;
 
-/// What was tried and what was acknowledged, since the deployment was laid out.
+/// All attempted and acknowledged operations of one deployment.
 #[derive(Clone, Debug, Default)]
 struct Ledger {
     /// By chat: every text ever sent there.
@@ -80,7 +80,7 @@ fn note(ledger: &Shared, what: impl FnOnce(&mut Ledger)) {
     what(&mut held(ledger));
 }
 
-/// What is wrong with a chat that reads as `texts`, in order of message id.
+/// Lists the violations in a chat, given its `texts` in message id order.
 fn wrongs(
     chat: &str,
     acked: &BTreeMap<u64, String>,
@@ -128,13 +128,13 @@ fn the_check_reports_what_is_missing_changed_doubled_or_made_up() {
     assert_eq!(look(&[]).len(), 3);
 }
 
-/// A deployment whose every node has a disk of its own.
+/// A deployment with a separate disk image for each node.
 struct Site {
     images: BTreeMap<NodeName, Image>,
     world: World,
     ledger: Shared,
     chats: Vec<String>,
-    /// One a standing chat: what its writer had not heard back about.
+    /// The unacknowledged message, if any, of each continuously written chat.
     open: Vec<Arc<Mutex<Option<NewMessage>>>>,
 }
 
@@ -197,7 +197,7 @@ impl Site {
         tasks
     }
 
-    /// Cuts every disk at once; what was acknowledged before that.
+    /// Cuts all disks at once and returns the ledger from before the cut.
     fn cut(&self) -> Ledger {
         let barrier = Barrier::new(self.images.len() + 1);
         std::thread::scope(|s| {
@@ -213,7 +213,7 @@ impl Site {
         })
     }
 
-    /// Power is back: every disk is checked and mounted, every node started.
+    /// Checks and mounts every disk, then starts every node.
     fn power_on(&mut self) {
         std::thread::scope(|s| {
             for image in self.images.values_mut() {
@@ -249,7 +249,7 @@ impl Site {
             let (chat, texts) = read?;
             let sent = &ledger.sent[&chat];
             bad.extend(wrongs(&chat, &ledger.acked[&chat], sent, &texts));
-            // Who has read a message has it acknowledged from then on.
+            // A message that has been read counts as acknowledged.
             let seen = texts.into_iter().enumerate();
             let seen = seen.map(|(i, t)| (i as u64 + 1, t)).collect();
             held(&self.ledger).acked.insert(chat, seen);
@@ -262,7 +262,7 @@ impl Site {
         for (custodian, scopes) in &ledger.frozen {
             let clients = self.reach().operator_of_each(custodian).unwrap();
             for client in clients {
-                // A follower hears what is committed with the next heartbeats.
+                // Followers learn the commit index from the next heartbeats.
                 eventually(Duration::from_secs(20), || {
                     let status: OperatorStatus = self.world.wait(client.get("/v1/status"))?;
                     let there: BTreeSet<&String> =
@@ -297,7 +297,7 @@ impl Site {
 async fn write(client: Client, chat: String, open: Arc<Mutex<Option<NewMessage>>>, ledger: Shared) {
     loop {
         let text = hex::encode(rand::random::<[u8; 16]>());
-        // What the last cut left unanswered is repeated under its own key.
+        // Retry the message that the last cut interrupted, with the same idempotency key.
         let one = open.lock().unwrap().take().unwrap_or_else(|| message(&text));
         let text = one.content["text"].as_str().unwrap().to_owned();
         *open.lock().unwrap() = Some(one.clone());

@@ -1,15 +1,14 @@
-//! Share arithmetic takes the same path whatever the secret: counted, instruction
-//! by instruction.
+//! Checks that share arithmetic executes the same instructions for every secret.
 //!
 //! A forked child runs one operation between two stops; the parent single-steps
-//! it and compares the number of instructions and the addresses they stand at.
-//! Equal traces over random and extreme secrets mean that no branch, no loop
-//! length and no early exit depends on them. Controls that do branch on a secret
-//! must be told apart, else the measurement is worth nothing. What it cannot see
-//! (addresses of data, hence tables) is argued in `docs/constant-time.md`.
+//! it and compares the number of instructions and their addresses.
+//! Equal traces over random and extreme secrets mean that no branch, loop length
+//! or early exit depends on them. Controls that do branch on a secret must produce
+//! different traces. Data addresses, and so table lookups, are not observed;
+//! `docs/constant-time.md` covers them.
 //!
-//! Counting needs no quiet machine and no performance counters. Without ptrace the
-//! test says that it skips; with `CI=true` that is a failure.
+//! The test needs no idle machine and no performance counters. Without ptrace it
+//! skips, or fails under `CI=true`.
 //!
 //! This target has no harness: forking is only sound in a process of one thread.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
@@ -27,7 +26,7 @@ use std::hint::black_box;
 /// Random secrets for each operation.
 const RANDOM_SECRETS: u64 = 32;
 
-/// A secret of the measurement and a generator for the coefficients.
+/// A secret to measure, and a random generator for the coefficients.
 struct Case {
     name: String,
     key: [u8; 32],
@@ -42,8 +41,8 @@ fn cases() -> Vec<Case> {
     let mut half = [0; 32];
     half[..16].fill(0xff);
     extremes.push(("half", half));
-    // Generators are fresh: how much of a buffered block is used up is no secret,
-    // but it would show.
+    // Use fresh generators: the position in a generator's buffer is not secret, but it would
+    // change the trace.
     let random = (0..RANDOM_SECRETS).map(|seed| {
         let mut key = [0; 32];
         ChaCha20Rng::seed_from_u64(seed).fill_bytes(&mut key);
@@ -75,7 +74,7 @@ fn key(case: &Case) -> DataKey {
     DataKey(Secret::from_slice(&case.key).unwrap())
 }
 
-/// One operation, its inputs prepared before the count starts.
+/// Prepares the inputs, untraced, and returns the operation to trace.
 type Prepare = fn(&Case) -> Box<dyn Fn()>;
 
 fn prepare_split(case: &Case) -> Box<dyn Fn()> {
@@ -112,7 +111,7 @@ fn prepare_commitment(case: &Case) -> Box<dyn Fn()> {
     let (key_id, leaf) = (KeyId([3; 16]), id("ch"));
     let share = Share(Secret::from_slice(&case.key).unwrap());
     let mut expected = commitment(&key_id, &leaf, &share);
-    // Wrong at a place that differs from case to case; right for some.
+    // The position of the mismatch varies by case. Some cases have none.
     let at = usize::from(case.key[0] % 40);
     if let Some(byte) = expected.get_mut(at) {
         *byte ^= 1;
@@ -150,7 +149,7 @@ fn prepare_leaky_comparison(case: &Case) -> Box<dyn Fn()> {
     })
 }
 
-/// The distinct traces over all secrets, with the place of the first case of each.
+/// Returns each distinct trace with the index of the first case that produced it.
 ///
 /// Between two forks this process allocates nothing, so that every child starts
 /// with the same heap: else the allocator's path would differ from case to case.
@@ -196,7 +195,7 @@ fn run() -> Result<(), String> {
 }
 
 fn main() {
-    // What cargo and other runners pass to a test without a harness.
+    // Handle the arguments that cargo and other runners pass to test binaries.
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.iter().any(|a| a == "--list") {
         println!("constant_time: test");
@@ -223,29 +222,29 @@ mod single_step {
     use std::io::Error;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    /// Most instructions one operation may take before something is wrong.
+    /// Instruction limit for one operation.
     const STEPS_MAX: u64 = 5_000_000;
     const EXIT_NO_PTRACE: i32 = 42;
     const EXIT_PANIC: i32 = 43;
 
-    /// What was executed.
+    /// Summary of the executed instructions.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Trace {
         /// Instructions between the two stops.
         pub steps: u64,
-        /// Hash (FNV-1a) of the addresses they stand at; 0 where they are not read.
+        /// FNV-1a hash of the instruction addresses, or 0 where they are not read.
         pub path: u64,
     }
 
-    /// The outcome of tracing, apart from that of the operation.
+    /// The outcome of an attempt to trace.
     pub enum Traced {
         Finished(Trace),
         Unavailable(String),
         Failed(String),
     }
 
-    /// Keeps this process and its children on the processor it runs on: handing over
-    /// within one is several times faster. A refusal only costs time.
+    /// Pins this process and its children to the current processor, which makes
+    /// single-stepping several times faster. A failure only costs time.
     pub fn stay_on_one_processor() {
         // SAFETY: the set lives on our stack, is zeroed (an empty set) and of the size
         // that is passed.
@@ -258,8 +257,7 @@ mod single_step {
         }
     }
 
-    /// Prepares an operation in a child, then follows it there. The process must
-    /// have one thread.
+    /// Prepares and traces an operation in a child. The caller must be single-threaded.
     pub fn trace(prepare: &dyn Fn() -> Box<dyn Fn()>) -> Traced {
         // SAFETY: this process has one thread (the target has no harness and spawns
         // none), so the child inherits no lock held by another. The child only runs
@@ -341,7 +339,7 @@ mod single_step {
             }
         };
         if !matches!(outcome, Traced::Finished(_)) {
-            // SAFETY: `pid` is our own child, not yet waited for, so the id is still its.
+            // SAFETY: `pid` is our child and has not been reaped, so the id cannot have been reused.
             unsafe { libc::kill(pid, libc::SIGKILL) };
             wait(pid);
         }
@@ -358,7 +356,7 @@ mod single_step {
         if libc::WIFEXITED(status) && libc::WEXITSTATUS(status) == 0 {
             Traced::Finished(trace)
         } else {
-            // It is gone already; killing it again would be somebody else.
+            // The child has been reaped. Its pid may be reused, so do not kill it.
             panic!("the operation panicked in the child, status {status:#x}");
         }
     }

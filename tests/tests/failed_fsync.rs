@@ -1,8 +1,7 @@
-//! A disk whose fsync fails: the process must stop, never try again.
+//! After a failed fsync the process must exit, never retry.
 //!
-//! The loss this prevents is fsyncgate: an image that promises more than the
-//! tmpfs behind it holds makes fsync fail once, then report success with the
-//! data gone. Only what was acknowledged before counts, and all of it is there.
+//! Reproduces "fsyncgate": on an image larger than its backing tmpfs, fsync fails once and then
+//! reports success although the data is lost. All acknowledged writes must survive.
 
 use quorate_raft::store::StoreKind;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -30,7 +29,7 @@ fn a_failed_fsync_stops_the_node_and_keeps_what_was_acknowledged() {
     assert!(says.contains("stopping") && says.contains("replace the node"), "{says}");
     let known = read_acks(&acks).unwrap();
     assert!(known.len() > 100, "only {} acknowledgements before the disk failed", known.len());
-    // The process is gone; its disk gets room, and what it acknowledged is there.
+    // The process has exited. Give the disk more space and verify the acknowledged writes.
     let _ = image.cut();
     image.unmount().unwrap();
     thin.grow(256).unwrap();

@@ -1,15 +1,12 @@
 //! Power cuts of one node's storage, on ext4 with and without a journal.
 //!
-//! The loss this prevents: an acknowledgement before the data was durable. 20
-//! cuts a store by default; `QUORATE_POWER_CUTS=200` for a long run, whose
-//! table of results is printed (`-- --nocapture`).
+//! Detects writes that are acknowledged before they are durable. The default is 20 cuts per store.
+//! Set `QUORATE_POWER_CUTS=200` for a long run, and pass `-- --nocapture` to see the results.
 //!
-//! Only what was said before the cut counts. The cut is made under a running
-//! kernel, and a machine without power says nothing; this one still does. In a
-//! few of 200 cuts, all on ext4 with a journal and none without, an fdatasync
-//! that was under way returned success and its data was gone: likely it found
-//! its transaction ended, not that the aborted journal threw it away. Those late
-//! words are counted and shown, not judged.
+//! Only acknowledgements from before the cut are verified: unlike in a real power cut, the process
+//! keeps running. In a few of 200 cuts, all on ext4 with a journal, an in-flight fdatasync returned
+//! success although its data was lost. It probably saw that its transaction had ended, but not that
+//! the aborted journal had discarded it. Such late acknowledgements are only counted and printed.
 
 use quorate_raft::store::StoreKind;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -23,7 +20,7 @@ const IN_FLIGHT: u32 = 4;
 /// Cuts on one image before a new one is made.
 const CUTS_PER_IMAGE: u32 = 10;
 const IMAGE_MIB: u64 = 512;
-/// Longest that the child may take to notice that its disk is gone.
+/// Timeout for the child to exit after its disk fails.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(20);
 
 fn cuts() -> u32 {
@@ -83,8 +80,7 @@ fn cut_many(store: StoreKind) {
                 std::thread::sleep(Duration::from_millis(2));
             }
             std::thread::sleep(wait);
-            // What a machine says after its power is gone does not count: see
-            // `late` below. Everything said before does, to the last line.
+            // Every acknowledgement up to this offset must survive. Later ones count as `late`.
             let said = std::fs::metadata(&acks).unwrap().len();
             image.cut().unwrap();
             let code = ended(&mut child);

@@ -1,4 +1,4 @@
-//! What the compiler and clippy cannot check: that documents, dependencies and labels agree with the code.
+//! Checks that documents, dependencies and labels agree with the code.
 
 use quorate_core::crypto::labels;
 use quorate_tests::source::{files, read, root};
@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Sources of every crate. A folder that moves away is noticed: the list would be nearly empty.
+/// Returns the sources of every crate. Fails on too few, to detect moved folders.
 fn sources() -> Vec<(PathBuf, String)> {
     let folders = ["engine", "node", "cli", "jepsen", "tests"];
     let all: Vec<_> =
@@ -25,7 +25,7 @@ fn none<T: std::fmt::Debug>(bad: impl IntoIterator<Item = T>) {
     assert!(bad.is_empty(), "{bad:#?}");
 }
 
-/// Paths of what each crate of the workspace depends on, tests left out.
+/// Lists each workspace crate's dependencies, excluding dev-dependencies.
 fn dependencies() -> Vec<(String, PathBuf, Vec<String>)> {
     let output = std::process::Command::new(env!("CARGO"))
         .args(["metadata", "--offline", "--no-deps", "--format-version", "1"])
@@ -45,7 +45,7 @@ fn dependencies() -> Vec<(String, PathBuf, Vec<String>)> {
         .collect()
 }
 
-/// The engine decides and does no I/O: nothing that could do any is linked into it.
+/// The engine does no I/O, so it must not link any I/O library.
 #[test]
 fn the_engine_links_no_runtime_store_or_network() {
     let all = dependencies();
@@ -79,7 +79,7 @@ fn the_engine_links_no_runtime_store_or_network() {
     }));
 }
 
-/// The harness attacks a deployment from outside: it uses the same client as everybody, and no code of nodes.
+/// The harness is a black-box test: it uses the public client and no node code.
 #[test]
 fn the_harness_links_no_node() {
     let node = root().join("node");
@@ -119,7 +119,7 @@ fn every_setting_is_read_by_somebody() {
     none(settings.into_iter().filter(|name| !used(name)));
 }
 
-/// Paths and words of one workplace. In pieces, so that this file does not say them.
+/// Rejects machine-specific paths and words. They are split so this file passes.
 #[test]
 fn nothing_of_one_workplace_is_in_the_project() {
     let words = [["/wo", "rk/"], ["/ro", "ot/.cargo"], ["bash_", "jobs"]].map(|p| p.concat());
@@ -129,7 +129,7 @@ fn nothing_of_one_workplace_is_in_the_project() {
     none(all.chain(files(".ci", &[])).filter(says));
 }
 
-/// String literals that look like a label: `quorate/…/N`, perhaps with a NUL behind.
+/// Finds label literals: `quorate/…/N`, with an optional trailing NUL.
 fn labels_in(text: &str) -> Vec<String> {
     let literals = text.split('"').skip(1).step_by(2);
     let is_label = |l: &&str| {
@@ -155,7 +155,7 @@ fn labels_are_written_in_one_place() {
         .flat_map(|(path, text)| labels_in(&text).into_iter().map(move |l| (path.clone(), l)))
         .collect();
     assert!(found.len() >= labels::ALL.len(), "the search found only {} labels", found.len());
-    // Both are written where the vectors of the format are; their text must be in the table, too.
+    // These two files define their own labels, which must also appear in the table.
     let also = ["engine/core/src/policy/canonical.rs", "engine/core/src/sharing/commitment.rs"];
     none(found.iter().filter(|(path, label)| {
         let known = labels::ALL.iter().any(|(_, l)| l == label);
@@ -208,7 +208,7 @@ fn the_threat_model_names_tests_and_files_that_exist() {
     }));
 }
 
-/// Whoever gets a finding looks its code up.
+/// Auditors must be able to look up every finding code.
 #[test]
 fn the_audit_guide_explains_every_finding() {
     let page = page("docs/audit.md");

@@ -1,7 +1,7 @@
-//! The seeded simulation: thousands of deployments, each from one number.
+//! Runs thousands of simulated deployments, each determined by a seed.
 //!
-//! `QUORATE_SIM_SEED=n` runs one seed and prints its event log's end;
-//! `QUORATE_SIM_SEEDS=n` runs so many instead of the default.
+//! `QUORATE_SIM_SEED=n` runs one seed and prints the end of its event log.
+//! `QUORATE_SIM_SEEDS=n` sets the number of seeds.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
@@ -13,11 +13,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Seeds run by default.
 const SEEDS: u64 = 2_000;
-/// Seeds within which a planted bug must be caught.
+/// Number of seeds within which a planted fault must be caught.
 const PLANTED_FAULT_SEEDS: u64 = 1_000;
 /// Seeds whose custodians' logs are audited.
 const AUDITED_SEEDS: u64 = 60;
-/// Threads that run seeds.
 const THREADS: usize = 2;
 
 fn number(name: &str) -> Option<u64> {

@@ -1,13 +1,12 @@
-//! What the kernel sees: no acknowledgement without an fdatasync before it,
-//! and many acknowledgements an fdatasync under load. By strace, where it is
-//! installed; the log's own tests count the same through its file layer.
+//! Checks with strace that an fdatasync precedes every acknowledgement, and that syncs are batched
+//! under load. The log's unit tests check the same through its file layer.
 
 use std::process::Command;
 
 struct Traced {
     acks: u64,
     log_syncs: u64,
-    /// Acknowledgements that came before as many log syncs had finished.
+    /// Acknowledgements sent before the corresponding log sync finished.
     early: u64,
 }
 

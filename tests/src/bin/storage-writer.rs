@@ -1,5 +1,6 @@
-//! Writes through log and stores until it is stopped or the disk fails: the
-//! child process of the power-cut, failed-fsync and system-call tests.
+//! Child process of the power-cut, failed-fsync and system-call tests.
+//!
+//! Writes to the log and state stores until it is stopped or the disk fails.
 
 use anyhow::Context;
 use quorate_tests::storage_load::{Load, run};

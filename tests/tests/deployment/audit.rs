@@ -1,5 +1,4 @@
-//! A whole audit of real processes, through the `quorate` binary: clean, kept, exported, verified
-//! offline, reported, and not clean once the home makes a receipt up.
+//! End-to-end audits through the CLI: run, export, offline verification, reports, forged receipts.
 
 use super::officers::{Officers, done, refused};
 use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
@@ -8,20 +7,20 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A home has receipts proved within a minute.
+/// Timeout for the home to obtain proofs of its receipts.
 const PROVED_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// What a command printed with `--json` that ended so.
+/// Asserts the exit code and parses the command's JSON output.
 pub(super) fn value(ran: Ran, code: i32) -> Value {
     assert_eq!(ran.code, Some(code), "{ran:?}");
     serde_json::from_str(&ran.out).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
 }
 
-/// An auditor whom the officers of every custodian admitted.
+/// Admits an auditor at every custodian and returns the key file.
 pub(super) fn auditor(world: &World) -> PathBuf {
     let officers = Officers::new(world);
     let key = world.scratch().join("auditor.key");
@@ -41,7 +40,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let chat = world.chat("audited");
     world.send(&chat, &["a record".into()]);
     let key = auditor(&world);
-    // A home that starts again has no lease: reading takes releases.
+    // A restart drops the home's leases, so the next read causes releases.
     let home = node(HOME, 1);
     world.d.stop(&home).unwrap();
     world.d.start_node(&home).unwrap();
@@ -63,7 +62,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let second = value(world.quorate(&run), 0);
     assert_eq!(second["logs"]["ch"]["since"], first["logs"]["ch"]["size"]);
 
-    // The same by somebody who has the bundle and nothing else.
+    // The exported bundle alone is enough to repeat the audit.
     let export = ["audit", "export", "--key", text(&key), "--keep", text(&keep), "--out"];
     done(world.quorate(&[&export[..], &[text(&bundle)]].concat()));
     let alone = |args: &[&str]| {
@@ -73,7 +72,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let offline = value(alone(&["audit", "verify", text(&bundle)]), 0);
     assert_eq!(offline["logs"], second["logs"]);
     assert_eq!(offline["to_compare"].as_object().unwrap().len(), 4);
-    // An auditor signs for it, and for no other.
+    // The auditor's signature is valid only for this audit.
     let note = scratch.join("audit.signed");
     let sign = ["audit", "sign", text(&bundle), "--key", text(&key), "--out", text(&note)];
     value(alone(&sign), 0);
@@ -93,7 +92,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     assert_eq!(found.code, Some(1), "{found:?}");
     refused(found, "damaged");
 
-    // A report, and the same worked out again.
+    // The report is reproducible.
     let (report, page) = (scratch.join("report.json"), scratch.join("report.html"));
     let of = ["--bundle", text(&bundle), "--from", "2020-01-01", "--to", "2100-01-01"];
     let to = ["--out", text(&report), "--html", text(&page)];
@@ -107,7 +106,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     std::fs::write(&report, lie).unwrap();
     value(alone(&again), 1);
 
-    // A receipt with its proof needs a policy and nobody's servers.
+    // A receipt's proof can be verified offline with only a policy.
     let (proof, policy) = (scratch.join("ch.tlog-proof"), scratch.join("log-policy.txt"));
     std::fs::write(&policy, world.quorate_ok(&["log", "policy"])).unwrap();
     let journal = scratch.join("journal.json");
@@ -115,7 +114,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let mut told: Value = serde_json::from_slice(&std::fs::read(&journal).unwrap()).unwrap();
     let of = told["receipts"][0]["custodian"].as_str().unwrap().to_owned();
     world.quorate_ok(&["receipt", "save", &of, "--out", text(&proof)]);
-    // The home has it proved by itself, and shows how far, with the others' cosignatures.
+    // The home fetches proofs by itself and reports its progress, with cosignatures.
     let proved = eventually(PROVED_MAX, || {
         let status = value(world.quorate(&["--json", "status"]), 0);
         let clusters = status["clusters"].as_array().unwrap();
@@ -127,7 +126,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     proved.unwrap();
     value(alone(&["receipt", "verify", text(&proof), "--policy", text(&policy)]), 0);
 
-    // The home hands over a journal with a receipt that nobody signed.
+    // The home supplies a journal with a forged receipt.
     let mut invented = told["receipts"][0].clone();
     invented["entry"] = (invented["entry"].as_u64().unwrap() + 1).into();
     told["receipts"].as_array_mut().unwrap().push(invented);
@@ -141,13 +140,13 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     value(world.quorate(&with), 0);
     let listed = world.quorate_ok(&["audit", "findings", "--keep", text(&keep)]);
     assert!(listed.contains("acknowledged by Ada"), "{listed}");
-    // Without the entries nobody can tell.
+    // Without the entries the audit is inconclusive.
     let blind = scratch.join("blind");
     value(world.quorate(&["--json", "audit", "run", "--keep", text(&blind)]), 2);
 }
 
-/// A patched node gives shares and lets the next entry take the place of the record. Its log is sound by itself; the promises
-/// that it had to sign for the home are not kept by it.
+/// A patched node releases shares, then overwrites the record with the next entry. Its log is
+/// internally consistent but contradicts the receipts that it signed.
 #[test]
 fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() {
     let mut world = World::start(&topology(1, [1; 3], ""));
@@ -160,7 +159,7 @@ fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() 
     world.d.stop(&ch).unwrap();
     let patched = ("QUORATE_PLANTED", "share-before-entry");
     world.d.start_node_with(&ch, &[patched]).unwrap();
-    // A home that starts again has no lease; without the third custodian it needs this one.
+    // Drop the home's leases and stop sg, so that reads need the patched custodian.
     for stopped in [&home, &node("sg", 1)] {
         world.d.stop(stopped).unwrap();
     }
@@ -176,7 +175,7 @@ fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() 
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
     let run = ["--json", "audit", "run", "--key", text(&key)];
     let with = ["--keep", text(&keep), "--journal", text(&journal)];
-    // Where the missing entry was the last one it may still come, and nobody says that all is well.
+    // A missing entry at the end of the log may still appear, but the audit must not be clean.
     let early = world.quorate(&[&run[..], &with].concat());
     assert!(matches!(early.code, Some(1 | 2)), "{early:?}");
     world.chat("one more");

@@ -88,7 +88,7 @@ fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
     let mut process = world.d.running.remove(&victim).unwrap();
     let until = Instant::now() + Duration::from_secs(60);
     let code = loop {
-        // Each has custodians write something down.
+        // Each of these operations makes the custodians write to disk.
         world.chat("made meanwhile");
         if let Ok(code) = process.wait(Duration::from_millis(300)) {
             break code;
@@ -122,12 +122,12 @@ fn a_node_whose_disk_is_full_stops_and_comes_back_when_there_is_room() {
         let load = Load::start(&world, &chats);
         load.wait_for(10, Duration::from_secs(60));
 
-        // Something else fills the disk to the last block.
+        // Fill the disk completely.
         let filler = place.join("filler");
         let of = format!("of={}", filler.display());
         let full = run("dd", &["if=/dev/zero", &of, "bs=64K"]);
         assert!(full.is_err(), "the disk did not fill up");
-        // Everyone goes on while the victim finds out; new chats have custodians write as well.
+        // Keep writing until the victim notices. New chats make custodians write too.
         let mut process = world.d.running.remove(&victim).unwrap();
         let mut code = None;
         for i in 0..60 {
@@ -145,7 +145,7 @@ fn a_node_whose_disk_is_full_stops_and_comes_back_when_there_is_room() {
         assert!(!log.contains("panicked"), "{log}");
         load.wait_for(20, Duration::from_secs(60));
 
-        // Started again without room it says so, and does not come up half.
+        // On a full disk, a restart must fail with a clear error.
         world.d.start_node(&victim).unwrap();
         let process = world.d.running.get_mut(&victim).unwrap();
         if let Ok(code) = process.wait(Duration::from_secs(10)) {

@@ -1,4 +1,4 @@
-//! A browser that trades a grant for a cookie, over the wire that it would use.
+//! Browser sessions over HTTP: exchanging a grant for a cookie.
 
 use super::planes::{Credential, connector};
 use super::world::{World, message, topology};
@@ -26,7 +26,7 @@ impl Reply {
     }
 }
 
-/// An answer whose body is still to come, and what keeps its connection.
+/// A handle that keeps the connection open, and a response with an unread body.
 type Opened = (SendRequest<Full<bytes::Bytes>>, Response<Incoming>);
 
 async fn send(at: SocketAddr, line: (&str, &str), headers: &[(&str, &str)]) -> Opened {
@@ -62,7 +62,7 @@ fn ask(world: &World, at: SocketAddr, line: (&str, &str), headers: &[(&str, &str
     })
 }
 
-/// What an event stream tells, up to the first event of this name.
+/// Reads an event stream up to the first event called `name`.
 fn listen(world: &World, at: SocketAddr, headers: &[(&str, &str)], name: &str) -> String {
     let heard = async {
         let (_sender, reply) = send(at, ("GET", "/v1/events"), headers).await;
@@ -80,7 +80,7 @@ fn listen(world: &World, at: SocketAddr, headers: &[(&str, &str)], name: &str) -
     world.wait(heard).expect("the event in time")
 }
 
-/// The cookie as it goes back, and the seconds it lives.
+/// Opens a session. Returns the `Cookie` value and its lifetime in seconds.
 fn session(world: &World, at: SocketAddr, grant: &str) -> (String, u64) {
     let bearer = format!("Bearer {grant}");
     let headers = [("authorization", bearer.as_str())];
@@ -122,7 +122,7 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
         let elsewhere = [with[0], ("sec-fetch-site", "cross-site")];
         let read = ask(&world, *node, ("GET", &page), &elsewhere);
         assert_eq!(read.refused(), (403, "session_elsewhere"));
-        // Not to write, not to list, and not for a chat that the grant does not name.
+        // The cookie cannot write, list chats, or read chats outside the grant.
         for line in [("POST", page.as_str()), ("GET", "/v1/chats"), ("POST", "/v1/session")] {
             let refused = ask(&world, *node, line, &with);
             assert_eq!(refused.refused(), (401, "grant_missing"), "{line:?}");
@@ -131,7 +131,7 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
         let refused = ask(&world, *node, ("GET", &other), &with);
         assert_eq!(refused.refused(), (403, "grant_chat"));
     }
-    // Events, too: what was written since, at another node than the one that told of it last.
+    // The cookie also works for event streams, which can resume on another node.
     let opened = listen(&world, nodes[0], &with, "opened");
     let last = opened.lines().find_map(|l| l.strip_prefix("id: ")).unwrap();
     world.send(&chat, &["while nobody listened".to_owned()]);
@@ -148,7 +148,7 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
         assert_eq!(refused.refused(), (401, "session_unknown"));
     }
 
-    // Over when its grant is, to the second.
+    // The session expires exactly when its grant does.
     let brief = world.person().with_grant_life(3);
     brief.forget(&grant);
     let short = brief.grant(&wants).unwrap();
@@ -161,7 +161,7 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
         assert_eq!(refused.status, 401, "{:?}", refused.body);
     }
 
-    // Its device is revoked by another one.
+    // Revoking the device ends the session.
     let phone = world.scratch().join("phone");
     world.quorate_ok(&["device", "add", "--to", phone.to_str().unwrap()]);
     let dir = world.dir().to_str().unwrap().to_owned();

@@ -1,9 +1,8 @@
-//! Plaintext is nowhere on a disk, and no share left without a record.
+//! Checks that no plaintext reaches a disk and that every release is logged.
 //!
-//! The canary is 32 random bytes. It goes into message bodies in hex, and is
-//! then searched for in every file of the deployment: raw, in hex, in base64 of
-//! either. Reading through a quorum is the control that finds it; a file with
-//! the canary planted is the control of the search.
+//! A canary of 32 random bytes goes into message bodies as hex. The test then searches every file
+//! of the deployment for it: raw, as hex, and as base64 of either. Two controls must find it: a
+//! read through a quorum, and a search of a file with the canary planted.
 
 use super::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
 use base64::Engine as _;
@@ -16,10 +15,10 @@ use quorate_raft::storage;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Messages that carry the canary; with the small snapshot interval, several snapshots.
+/// Number of messages with the canary; enough to cause several snapshots.
 const MESSAGES: usize = 60;
 
-/// Whatever the canary could look like in a file.
+/// Returns every encoding of the canary to search for.
 fn patterns(canary: &[u8; 32]) -> Vec<Vec<u8>> {
     let hex = hex::encode(canary);
     let mut out = vec![canary.to_vec(), hex.clone().into_bytes(), hex.to_uppercase().into_bytes()];
@@ -63,7 +62,7 @@ fn search(dir: &Path, patterns: &[Vec<u8>]) -> (Vec<PathBuf>, u64) {
     (found, total)
 }
 
-/// Every log index at which a stopped custodian recorded released keys, with how many.
+/// Lists a stopped custodian's releases as log index and number of keys.
 fn releases(world: &World, custodian: &str) -> Vec<(u64, usize)> {
     let config = world.d.node(&node(custodian, 1)).config.clone();
     offline(&config, 0, |kv| {
@@ -112,14 +111,14 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     for chat in &chats {
         world.send(chat, &texts);
     }
-    // A large object, called after the canary and full of it.
+    // A large object with the canary in its name and content.
     let film = world.scratch().join("film");
     let whole = hex::encode(canary).repeat(20_000);
     std::fs::write(&film, &whole).unwrap();
     let named = format!("{}.jpg", hex::encode(canary));
     let file = film.to_str().unwrap();
     let put = world.quorate_ok(&["object", "put", &chats[0], file, "--name", &named]);
-    // One node is killed, the others stop in order; then nothing is leased and reading asks the custodians.
+    // Kill one node and stop the others. With no leases left, reads go to the custodians.
     world.d.kill(&node(HOME, 1));
     for id in [2, 3] {
         world.d.stop(&node(HOME, id)).unwrap();
@@ -181,7 +180,7 @@ fn dumps_show_structure_and_no_canary(world: &World, patterns: &[Vec<u8>]) {
     assert!(snapshots > 0, "no snapshot was built, so none was searched");
 }
 
-/// Leaves a core file with `canary` in it, on purpose; whether the system wrote one.
+/// Provokes a core dump containing `canary`. Returns whether one was written.
 fn plant_core(dir: &Path, canary: &[u8; 32]) -> bool {
     let status = std::process::Command::new("prlimit")
         .args(["--core=unlimited", "sh", "-c", "kill -ABRT $$"])

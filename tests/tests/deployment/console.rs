@@ -1,5 +1,5 @@
 //! Pages in a real browser: the console of a custodian and of a home, and the
-//! transparency report. `QUORATE_SCREENSHOTS=DIR` keeps pictures of them.
+//! transparency report. `QUORATE_SCREENSHOTS=DIR` saves screenshots.
 
 use super::audit::{auditor, text};
 use super::planes::{Credential, connector};
@@ -11,12 +11,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// A browser that takes longer is stuck.
+/// Timeout for one browser run.
 const LIMIT: &str = "90s";
-/// Time that passes for a page before it is looked at, in milliseconds.
+/// Time that a page may run before it is inspected.
 const PAGE_MS: &str = "4000";
 
-/// Debian's chromium; `None` where there is none, which is a failure in CI.
+/// Finds Debian's chromium. Its absence is a failure in CI.
 fn chromium() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
@@ -48,7 +48,7 @@ impl Browser<'_> {
             "--hide-scrollbars",
             "--enable-logging=stderr",
         ]);
-        // Its sandbox does not start as root.
+        // Chromium's sandbox does not start as root.
         if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
             command.arg("--no-sandbox");
         }
@@ -60,7 +60,7 @@ impl Browser<'_> {
         out
     }
 
-    /// The page once its script ran. Nothing that it does may be refused or fail.
+    /// Returns the rendered page. Fails on script errors and refused requests.
     fn page(&self, url: &str) -> String {
         let out = self.run(&["--dump-dom"], url);
         let said = String::from_utf8_lossy(&out.stderr);
@@ -69,7 +69,7 @@ impl Browser<'_> {
         String::from_utf8(out.stdout).unwrap()
     }
 
-    /// Pictures for people: wide in both colours, and as narrow as a telephone.
+    /// Takes screenshots: desktop width in light and dark mode, and phone width.
     fn pictures(&self, name: &str, url: &str) {
         let Some(dir) = std::env::var_os("QUORATE_SCREENSHOTS") else {
             return;
@@ -86,8 +86,8 @@ impl Browser<'_> {
     }
 }
 
-/// Takes plain connections of this machine to an operator plane, with its operator's certificate: a
-/// browser that starts afresh has none.
+/// Proxies local plain connections to an operator plane, adding the operator's client
+/// certificate, which a fresh browser profile lacks.
 fn forwarder(world: &World, cluster: &str) -> String {
     let to: SocketAddr = world.d.node(&node(cluster, 1)).operator;
     let own = world.d.layout.cluster(cluster).unwrap();
@@ -108,7 +108,7 @@ fn forwarder(world: &World, cluster: &str) -> String {
                 let tcp = tokio::net::TcpStream::connect(to).await.unwrap();
                 let name = ServerName::try_from("127.0.0.1").unwrap();
                 let mut to = tls.connect(name, tcp).await.unwrap();
-                // Either side may go away first.
+                // Either side may disconnect first.
                 let _ = tokio::io::copy_bidirectional(&mut from, &mut to).await;
             });
         }
@@ -144,7 +144,7 @@ fn pages_show_what_is_there_in_a_real_browser() {
         "--document",
         text(&paper),
     ]);
-    // Things for officers to decide on, with markup in them that must stay text.
+    // Create pending decisions containing markup that the page must escape.
     let anna = world.dir().join("officers/anna.key");
     let [clerk, court] = ["clerk.key", "court.key"].map(|f| scratch.join(f));
     world.quorate_ok(&["officer", "init-key", "--out", text(&clerk)]);

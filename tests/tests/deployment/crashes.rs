@@ -1,13 +1,13 @@
-//! Nodes that die and nodes that are asked to stop, while clients write.
+//! Crashes and graceful stops of nodes under write load.
 
 use super::load::{Load, check, longest};
 use super::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use std::time::Duration;
 
-/// Longest a client may wait for one request when a node of every cluster dies:
-/// detection, an election of up to two rounds, and a client's own detour.
+/// Maximum request latency when one node of every cluster crashes. Allows for failure detection,
+/// two election rounds and the client's failover.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
-/// Longest a client may wait for one request when a node stops in order.
+/// Maximum request latency when a node stops gracefully.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
 
 #[test]
@@ -16,14 +16,14 @@ fn kill_9_of_one_node_in_every_cluster_at_once_loses_nothing_acknowledged() {
     let chats: Vec<String> = (0..4).map(|i| world.chat(&format!("chat {i}"))).collect();
     let load = Load::start(&world, &chats);
     load.wait_for(40, Duration::from_secs(60));
-    // The home's node 1 leads something, and each custodian loses its leader.
+    // Home node 1 leads at least one group. Each custodian loses its leader too.
     let mut victims = vec![node(HOME, 1)];
     victims.extend(CUSTODIANS.map(|c| node(c, world.leader(c))));
     for name in &victims {
         world.d.kill(name);
     }
-    // Everything of this goes through the survivors alone; a fresh chat needs custodians that lead
-    // again, to store new shares. What is leased goes on before they do.
+    // The survivors must serve all requests. Chats with a lease continue first; a new chat has to
+    // wait for the custodians' elections to store its shares.
     load.wait_for(40, Duration::from_secs(60));
     for custodian in CUSTODIANS {
         let led = eventually(Duration::from_secs(20), || {

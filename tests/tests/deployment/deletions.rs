@@ -1,5 +1,5 @@
-//! Deletion statements through the `quorate` binary: what is recorded, what
-//! custodians honour, and that nothing is said to be erased.
+//! Deletion statements through the CLI: they are recorded, custodians honour them, and no output
+//! claims that data was erased.
 
 use super::world::{Ran, World, node, offline, topology};
 use quorate_custodian_node::GROUP;
@@ -50,7 +50,7 @@ fn a_signed_deletion_is_recorded_honoured_by_custodians_and_erases_nothing() {
     for text in ["green", "black", "white"] {
         assert!(read.out.contains(text), "nothing is erased: {read:?}");
     }
-    // The check stands in custodians' logs as what it was: any two of three opened the key.
+    // The check appears as a release in the logs of two of the three custodians.
     let mut released = 0;
     for custodian in super::world::CUSTODIANS {
         let at = node(custodian, 1);

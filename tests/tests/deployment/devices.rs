@@ -1,5 +1,4 @@
-//! Devices that make their own keys, and accounts whose devices are lost: every
-//! step on the machine it belongs to, through the `quorate` binary.
+//! Device enrolment and account recovery through the CLI, with a separate keystore per machine.
 
 use super::world::{CUSTODIANS, Ran, World, node, run, topology};
 use quorate_tests::deployment::binary;
@@ -28,14 +27,14 @@ fn of<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap()
 }
 
-/// A machine with one wallet, and nothing of the deployment but what is given.
+/// A user's machine, which has only its own keystore.
 struct Machine<'a> {
     world: &'a World,
     wallet: PathBuf,
 }
 
 impl Machine<'_> {
-    /// Without the deployment's directory: what a person has who was told nothing.
+    /// Runs the CLI without access to the deployment directory.
     fn alone(&self, args: &[&str]) -> Ran {
         let all = [&["--json", "--wallet", text(&self.wallet)], args].concat();
         run("quorate", &all)
@@ -92,7 +91,7 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     let device = of(&asked, "device").to_owned();
     let again = phone.alone(&["device", "request", "--card", text(&card), "--name", "anna"]);
     assert_eq!(again.code, CONFLICT, "a wallet is never overwritten: {again:?}");
-    // The key never left the new machine, and nobody let it in yet.
+    // The private key stays on the new machine, and the device is not yet approved.
     let key = std::fs::read_to_string(phone.wallet.join("device.json")).unwrap();
     let key: Value = serde_json::from_str(&key).unwrap();
     let seed = key["device"]["seed"].as_str().unwrap();
@@ -111,7 +110,7 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     let sent = phone.with_home(&["message", "send", chat, "from the phone"]);
     assert_eq!(sent.code, Some(0), "{sent:?}");
 
-    // A request on an old card is not signed: the account went on since.
+    // A request based on an outdated account card is refused.
     let tablet = Machine { world: &world, wallet: scratch.join("tablet") };
     let asked = ask(&tablet);
     let old = error(&let_in(of(&asked, "device")));
@@ -122,7 +121,7 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     assert_eq!(json(&let_in(of(&asked, "device")))["done"], true);
     let list = json(&anna(&["device", "list"]));
     assert_eq!(list["devices"].as_array().unwrap().len(), 3, "{list}");
-    // What other devices did, one learns from the custodians through the home.
+    // A device fetches other devices' statements from the custodians, through the home.
     let fetch = || json(&phone.with_home(&["device", "fetch"]));
     for news in [1, 0] {
         let fetched = fetch();
@@ -144,7 +143,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     assert_ne!(short.code, Some(0), "{short:?}");
     let done = json(&set(&["--secret-fd", "3"], &["another secret than later"]));
     assert_eq!(done["done"], true);
-    // Another one takes the old one; a wrong old one changes nothing.
+    // Changing the secret requires the correct old secret.
     let fds = ["--secret-fd", "3", "--old-secret-fd", "4"];
     let wrong = set(&fds, &[SECRET, "not the one that is set"]);
     assert_ne!(wrong.code, Some(0), "{wrong:?}");
@@ -180,7 +179,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     assert!(refused.err.contains("account secret"), "{refused:?}");
 
     let device = begin("new", SECRET);
-    // One authority alone, in whatever role, and one twice, are not two.
+    // One authority is not enough, in any role, even if it signs twice.
     let alone = enrol(ee, &device);
     assert!(alone.err.contains("two of the account's authorities"), "{alone:?}");
     json(&attest(ee, &device));
@@ -196,7 +195,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     let early = new.with_home(&["recover", "finish"]);
     assert_ne!(early.code, Some(0), "{early:?}");
     assert!(early.err.contains("too_early"), "{early:?}");
-    // A device is there after all, and ends it.
+    // An existing device vetoes the recovery.
     let vetoed = world.quorate_as("anna", &["--json", "recover", "veto"]);
     assert_eq!(json(&vetoed)["done"], true);
     let ended = new.with_home(&["recover", "finish"]);

@@ -1,5 +1,4 @@
-//! What one entity does with its own directory, through the `quorate` binary:
-//! certificates renewed and nodes made, at a custodian and at the home.
+//! Renewing certificates and creating nodes through the CLI, at a custodian and at the home.
 
 use super::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use quorate_net::config::Config;
@@ -9,7 +8,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-/// The planes of a new node take so many consecutive ports.
+/// Number of consecutive ports that a node needs.
 const PORTS: u16 = 5;
 
 fn text(path: &Path) -> String {
@@ -59,13 +58,13 @@ fn renew_replaces_certificates_that_running_nodes_then_show_and_refuses_what_is_
         let shown = world.quorate_ok(&["cluster", "show", cluster]);
         assert!(shown.contains("leader"), "{shown}");
     }
-    // Every node takes its own within seconds, and peers go on: both sides are new now.
+    // Nodes reload certificates within seconds. Peers must still connect afterwards.
     std::thread::sleep(Duration::from_secs(4));
     world.send(&chat, &["after".into()]);
     assert_eq!(world.texts(&chat), ["after"]);
 }
 
-/// Makes node `id` with `ROLE new-node`, has `trusting` trust the new descriptor, starts and adds it.
+/// Creates, starts and adds node `id`. The `trusting` entities get the new descriptor.
 fn new_node(world: &mut World, role: &str, cluster: &str, id: u64, trusting: &[&str]) {
     let dir = world.dir().join(cluster);
     let address = format!("127.0.0.1:{}", free_ports());
@@ -124,11 +123,11 @@ fn nodes_made_by_new_node_join_and_carry_their_cluster() {
     world.send(&chat, &["one".into()]);
     new_node(&mut world, "custodian", "ch", 4, &[HOME]);
     new_node(&mut world, "home", HOME, 4, &CUSTODIANS);
-    // Of four voters three carry a cluster: without the new ones, two would be left.
+    // A majority of four voters is three, so progress now depends on the new nodes.
     world.d.kill(&node("ch", 1));
     world.d.kill(&node(HOME, 1));
     world.send(&chat, &["two".into()]);
-    // Without sg, ch has to release to a home node that leases nothing.
+    // Without sg, ch must release shares to a home node that has no lease.
     world.d.kill(&node("sg", 1));
     for id in 2..=4 {
         world.d.stop(&node(HOME, id)).unwrap();

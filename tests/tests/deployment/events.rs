@@ -1,5 +1,4 @@
-//! Somebody follows a chat with `quorate message follow`: through the end of grants and the death
-//! of a node, until the membership ends.
+//! Watching a chat survives grant expiry and a node crash, and ends with the membership.
 
 use super::world::{HOME, World, eventually, node, topology};
 use quorate_tests::deployment::binary;
@@ -9,10 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const WAIT: Duration = Duration::from_secs(30);
-/// Seconds that the follower's grants hold.
+/// Lifetime of the watcher's grants, in seconds.
 const GRANT_LIFE: &str = "6";
 
-/// A follower's process and what it prints.
+/// A CLI process that watches a chat, and its output.
 struct Follower {
     process: Child,
     out: PathBuf,
@@ -69,7 +68,7 @@ fn a_follower_misses_and_repeats_nothing_until_it_is_put_out() {
     world.quorate_ok(&["chat", "add", &chat, "boris"]);
     let mut boris = Follower::start(&world, "boris", &chat);
     let started = Instant::now();
-    // Until it is there, nothing tells it apart from one that is late.
+    // There is no signal that the watcher has connected, so wait.
     std::thread::sleep(Duration::from_secs(2));
     let mut sent = Vec::new();
     let mut send = |world: &World, text: String| {
@@ -78,13 +77,13 @@ fn a_follower_misses_and_repeats_nothing_until_it_is_put_out() {
         sent.clone()
     };
     boris.wait_for(&send(&world, "m0".into()));
-    // Past the end of two grants.
+    // Keep writing until two grants have expired.
     for n in 1..8 {
         std::thread::sleep(Duration::from_secs(2));
         boris.wait_for(&send(&world, format!("m{n}")));
     }
     assert!(started.elapsed() > Duration::from_secs(13));
-    // The node that tells it dies; which one that is, it chose itself: the first.
+    // Kill the node that serves the stream. The watcher connects to the first one.
     world.d.kill(&node(HOME, 1));
     for n in 8..12 {
         let all = send(&world, format!("m{n}"));

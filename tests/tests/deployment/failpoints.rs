@@ -1,9 +1,8 @@
 //! A crash at every durable step of opening, writing, storing and releasing.
 //!
-//! Each failpoint is armed on the node that leads, which dies there as under
-//! `kill -9` while clients write, read and open epochs. It must be hit: a run
-//! in which it is not fails. Needs a `quorate-node` built with the feature
-//! `failpoints`, as `cargo build --workspace --bins` does.
+//! Each failpoint crashes the leader while clients write, read and open epochs. A failpoint that
+//! is never hit fails the test. Needs a `quorate-node` with the `failpoints` feature, which
+//! `cargo build --workspace --bins` enables.
 
 use super::load::{Ledger, Load};
 use super::world::{
@@ -30,7 +29,7 @@ const HOME_POINTS: [(&str, &str, u32); 8] = [
     ("home::after_write", HOME, 3),
     ("home::before_reply", HOME, 3),
 ];
-/// A custodian's.
+/// The custodian's failpoints, in the same format.
 const CUSTODIAN_POINTS: [(&str, &str, u32); 5] = [
     ("custodian-store-before-propose", "ch", 1),
     ("custodian-store-after-commit", "ch", 1),
@@ -38,20 +37,20 @@ const CUSTODIAN_POINTS: [(&str, &str, u32); 5] = [
     ("custodian-release-before-propose", "ch", 0),
     ("custodian-release-after-commit", "ch", 0),
 ];
-/// An armed node is driven at most so long until it dies.
+/// Timeout for an armed node to hit its failpoint.
 const HIT_MAX: Duration = Duration::from_secs(60);
 const SHARDS: u32 = 2;
 
 fn transfer(world: &World, to: &NodeName) {
     let groups = if to.0 == HOME { 0..SHARDS } else { 0..1 };
     for group in groups {
-        // Refused when it leads already; the hit decides.
+        // This fails if the node already leads. Only hitting the failpoint matters.
         let (group, id) = (group.to_string(), to.1.to_string());
         world.quorate(&["cluster", "transfer-leader", &to.0, "--group", &group, "--to", &id]);
     }
 }
 
-/// A chat made and read under its own idempotency keys, repeated over a crash: the same chat.
+/// Creates and reads a chat. Idempotency keys make retries return the same chat.
 async fn open_one(client: &Client) -> String {
     let request = NewChat::new(
         hex::encode(rand::random::<[u8; 16]>()),
@@ -84,7 +83,7 @@ async fn open_one(client: &Client) -> String {
     chat
 }
 
-/// Whether a node has ended at the failpoint it was armed with.
+/// Returns whether the node exited at the given failpoint.
 pub fn died_there(world: &mut World, victim: &NodeName, point: &str) -> bool {
     let process = world.d.running.get_mut(victim).unwrap();
     if process.running() {
@@ -115,7 +114,7 @@ fn a_node_whose_raft_group_ended_stops_and_is_started_again() {
     let chat = world.chat("goes on");
     let victim = node(HOME, 2);
     world.d.stop(&victim).unwrap();
-    // What it applies cannot be kept: openraft gives the group up.
+    // When the state store cannot commit, openraft shuts the group down.
     let ends = ("FAILPOINTS", "state::commit=20*off->return");
     world.d.start_node_with(&victim, &[ends]).unwrap();
     let mut process = world.d.running.remove(&victim).unwrap();
@@ -150,7 +149,7 @@ fn crash_at_each(points: &[(&str, &str, u32)]) {
         let armed = format!("{point}={skip}*off->panic");
         let armed = armed.replace("0*off->", "");
         world.d.start_node_with(&victim, &[("FAILPOINTS", &armed)]).unwrap();
-        // One that dies before it is ready has been hit as well.
+        // The node may hit the failpoint before it becomes ready.
         let _ = world.d.wait_ready(Duration::from_secs(30));
         if releases {
             world.d.stop(&node("sg", 1)).unwrap();
@@ -161,7 +160,7 @@ fn crash_at_each(points: &[(&str, &str, u32)]) {
             assert!(Instant::now() < until, "{point} was never hit on {victim:?}");
             transfer(&world, &victim);
             if releases {
-                // Whoever leads now has no lease, and with sg gone has to ask ch.
+                // The new leader has no lease and, with sg down, must ask ch.
                 transfer(&world, &node(HOME, 1 + rand::random_range(0..3u64)));
                 let reader = world.client();
                 for chat in opened.iter().rev().take(4) {
@@ -186,9 +185,9 @@ fn crash_at_each(points: &[(&str, &str, u32)]) {
     no_epoch_has_two_keys(&mut world);
 }
 
-/// Every share that a custodian holds live belongs to an opened epoch, and it holds each that it
-/// acknowledged. A custodian that was away when a new leader dealt has none: a lost margin, and
-/// the home says so.
+/// Checks that every live share belongs to an opened epoch, and that custodians hold all shares
+/// they acknowledged. A custodian that was down during a key split has no share; the home reports
+/// the reduced fault tolerance.
 fn no_epoch_has_two_keys(world: &mut World) {
     let gone = eventually(Duration::from_secs(30), || {
         let outbox: f64 =
@@ -246,7 +245,7 @@ fn no_epoch_has_two_keys(world: &mut World) {
     }
 }
 
-/// What these loads had acknowledged is there, and nothing twice; earlier loads wrote to the same chats.
+/// Checks that acknowledged messages exist exactly once, allowing for earlier loads.
 fn check(world: &World, ledgers: &[Ledger]) {
     for ledger in ledgers {
         let texts = world.texts(&ledger.chat);

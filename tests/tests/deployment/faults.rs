@@ -1,4 +1,4 @@
-//! Bad input and wrong set-ups: each gives a clear error, and what should go on goes on.
+//! Bad input and misconfiguration give clear errors and do not disturb the deployment.
 
 use super::world::{HOME, Ran, World, content, message, node, run_node, topology};
 use quorate_client::client::ClientError;
@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 /// Exit codes of `quorate-node`.
 const FAILED: Option<i32> = Some(1);
 const CONFIG: Option<i32> = Some(2);
-/// A peer answers or refuses within this.
+/// Timeout for a peer's response.
 const WAIT: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -147,7 +147,7 @@ fn trust_of(world: &World, cluster: &str) -> Arc<TrustStore> {
     TrustStore::load(&dir.join("descriptor.json"), &dir.join("trust")).unwrap()
 }
 
-/// Asks custodian ch for its sealing key, as whoever `certs` says, believing what `cluster` believes.
+/// Requests ch's sealing key, presenting `certs` and using `cluster`'s trust store.
 fn ask(world: &World, cluster: &str, certs: Arc<CertSource>) -> Result<Vec<u8>, CallError> {
     let target = PeerTarget {
         role: quorate_net::config::ClusterRole::Custodian,
@@ -171,7 +171,7 @@ fn certificates_of_the_wrong_kind(world: &World) {
     let reply: CustodianReply = codec::decode("reply", PROTOCOL_VERSION, &reply).unwrap();
     assert!(matches!(reply, CustodianReply::SealingKey(_)), "{reply:?}");
 
-    // A custodian may connect, but asks for nothing that is a home's.
+    // A custodian may connect but may not send a home's requests.
     let e = ask(world, "is", own_source(world, "is")).unwrap_err();
     assert!(matches!(e, CallError::Refused(_)), "{e:?}");
 
@@ -179,20 +179,20 @@ fn certificates_of_the_wrong_kind(world: &World) {
         let e = ask(world, HOME, source(world, what, &issued)).unwrap_err();
         assert!(matches!(e, CallError::NotSent(_)), "{what}: {e:?}");
     };
-    // A custodian that mints itself a home.
+    // A custodian's CA issues a certificate in the home's name.
     let minted = is.authority().danger_issue(&home, &[], now, HOUR);
     refused("minted", minted.unwrap());
     let mut operator = home.clone();
     operator.role = CertRole::Operator;
     let operator = ae.authority().danger_issue(&operator, &[], now, HOUR);
     refused("operator", operator.unwrap());
-    // Loaded while it was good, ended when it is shown.
+    // This certificate is valid when loaded but expired when presented.
     let short = ae.authority().danger_issue(&home, &[], now, 2 * SECOND);
     let short = source(world, "short", &short.unwrap());
     std::thread::sleep(4 * SECOND);
     let e = ask(world, HOME, short).unwrap_err();
     assert!(matches!(e, CallError::NotSent(_)), "expired: {e:?}");
-    // Control: the same way of making one, valid and of the right CA.
+    // Control: a valid certificate from the right CA, issued the same way.
     let fine = ae.authority().danger_issue(&home, &[], now, HOUR).unwrap();
     ask(world, HOME, source(world, "fine", &fine)).unwrap();
 }
@@ -239,7 +239,7 @@ fn messages_over_the_limit(world: &World, chat: &str) {
         }
         other => panic!("{other:?}"),
     }
-    // Control: one byte less is taken, in a chat of its own.
+    // Control: a message one byte shorter is accepted.
     let large = world.chat("large");
     world.wait(client.append(&large, vec![message(&text(0))])).unwrap();
     assert_eq!(world.texts(&large)[0].len(), limit - frame);
@@ -261,7 +261,7 @@ fn imports_that_are_not_json(world: &World) {
     assert!((ran.out.clone() + &ran.err).contains(&at), "{at}: {ran:?}");
 }
 
-/// A second data directory under the id of a member: its peers refuse it, and go on with the first.
+/// Peers reject a second data directory with a member's id and keep the original.
 fn two_nodes_with_one_id(world: &mut World) {
     let name = node(HOME, 3);
     let config = world.d.node(&name).config.clone();

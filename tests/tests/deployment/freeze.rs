@@ -1,4 +1,4 @@
-//! A freeze stops shares at once, and the home drops what it has leased.
+//! A freeze stops releases immediately and makes the home drop its leases.
 
 use super::world::{CUSTODIANS, World, eventually, run_within, topology, topology_text, turn};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// From the freeze's confirmation to the first refused read, process starts included.
 const DARK_MAX: Duration = Duration::from_secs(2);
-/// Three cases, one of which waits for the feed grace, and a deployment's start and stop.
+/// Timeout for the drill: start, stop and three cases, one waiting out the feed grace.
 const DRILL_MAX: Duration = Duration::from_secs(180);
 /// Exit code for too few custodians.
 const NO_QUORUM: Option<i32> = Some(4);
@@ -19,7 +19,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     let get = ["message", "get", &chat, "1"];
     assert!(world.quorate_ok(&get).contains("before"));
 
-    // One of three does not block.
+    // One frozen custodian of three does not block reads.
     let reason = ["--reason", "a court asks"];
     let freeze = |c: &str| {
         let args = [&["custodian", "freeze", c][..], &reason].concat();
@@ -29,7 +29,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     std::thread::sleep(DARK_MAX);
     assert!(world.quorate_ok(&get).contains("before"));
 
-    // Two of three do.
+    // Two frozen custodians block reads.
     freeze(CUSTODIANS[1]);
     let began = Instant::now();
     let refused = eventually(Duration::from_secs(20), || {
@@ -77,7 +77,7 @@ fn a_drill_measures_time_to_dark_told_cut_off_and_through_a_restart() {
         assert_eq!(case["frozen"].as_array().unwrap().len(), 2, "{case}");
         assert!(case["dark_ms"].as_u64() <= case["limit_ms"].as_u64());
     }
-    // Who was told nothing goes on until the grace is over: the measure can tell the cases apart.
+    // Control: a home that is not notified keeps serving until the grace period ends.
     assert!(cases[1]["dark_ms"].as_u64() > cases[0]["limit_ms"].as_u64());
     assert!(cases[1]["reads_after"].as_u64() > Some(50), "{ran:?}");
 }
@@ -101,7 +101,7 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
     let bad = drill(&CUSTODIANS[..1]);
     assert_eq!(bad.code, Some(1), "{bad:?}");
     assert!(bad.err.contains("did not stop reads in time"), "{bad:?}");
-    // Nothing stays frozen after it, unless it is said.
+    // By default the drill leaves nothing frozen.
     let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
     assert!(!status.contains("FROZEN"), "{status}");
     let mut last = [&["freeze", "drill", "--leave-frozen"][..], &why].concat();

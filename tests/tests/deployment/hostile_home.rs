@@ -1,6 +1,7 @@
-//! A home that was taken over whole: its own certificate, its own network, and
-//! no grant. It talks to the custodians' peer plane as it likes. Each call is
-//! refused with its reason, recorded and counted; the legitimate one next to it succeeds.
+//! Attacks on the custodians' peer plane by a fully compromised home.
+//!
+//! The attacker has the home's certificate and network but no grant. Each attack must be refused
+//! for the right reason, logged and counted. A matching legitimate request must succeed.
 
 mod impostors;
 mod mandates;
@@ -41,7 +42,7 @@ use tokio_rustls::TlsConnector;
 fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let noted = attack(&world);
-    // Each was recorded before it was answered, with its own reason.
+    // Each refusal was logged with its reason before the response was sent.
     let ch = node("ch", 1);
     world.d.stop(&ch).unwrap();
     let config = world.d.node(&ch).config.clone();
@@ -56,7 +57,7 @@ fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
     assert!(noted.len() > 20, "{noted:?}");
 }
 
-/// All attacks; what the log of `ch` must have after them.
+/// Runs all attacks and returns the entries expected in ch's log.
 fn attack(world: &World) -> BTreeMap<u64, String> {
     let h = Hostile::new(world);
     past_the_home(&h);
@@ -69,7 +70,7 @@ fn attack(world: &World) -> BTreeMap<u64, String> {
     let stored = ch.store(&h, chat, &[(first, 0, share(&first)), (second, 1, share(&second))]);
     assert_eq!(stored, [StoreOutcome::Stored; 2]);
 
-    // Control: what alice's device granted.
+    // Control: a valid grant from alice's device.
     let good = h.grant(&alice, h.claims(&alice, chat));
     let opened = ch.release(&h, &good, chat, first).unwrap();
     assert_eq!(opened.expose(), share(&first).expose());
@@ -85,13 +86,13 @@ fn attack(world: &World) -> BTreeMap<u64, String> {
     withheld_revocation(&h);
     forked_chain(&h, (&alice, &mallory));
 
-    // Control at the end: the same grant still gets what it names.
+    // Control: the valid grant still works after the attacks.
     let opened = ch.release(&h, &good, chat, first).unwrap();
     assert_eq!(opened.expose(), share(&first).expose());
     h.noted()
 }
 
-/// An authority reaches each custodian itself; the home's certificate does not open that plane.
+/// Authorities contact custodians directly, on a plane that rejects the home.
 fn past_the_home(h: &Hostile<'_>) {
     let person = h.person();
     let registry = h.world.d.node(&node("ch", 1)).registry.unwrap();
@@ -117,7 +118,7 @@ fn past_the_home(h: &Hostile<'_>) {
     let of_home = h.world.dir().join(HOME).join("node-1");
     let refused = post(of_home, "node.crt", "node.key", body.clone());
     assert!(refused.is_err(), "{refused:?}");
-    // Control: the authority's certificate does, once it is registered.
+    // Control: a registered authority's certificate is accepted.
     let told = eventually(WAIT, || {
         let dir = h.world.dir().join("id-ee");
         let text = post(dir, "authority.crt", "authority.key", body.clone())?;
@@ -134,7 +135,7 @@ fn grants(
     chat: ChatId,
     (first, second): (KeyId, KeyId),
 ) {
-    // Nothing at all: not even proposed.
+    // A request without a grant is refused before it is proposed.
     let lease = RecipientKey::generate(&mut rand::rng());
     for none in [String::new(), "a".repeat(GRANT_BYTES_MAX + 1)] {
         let request = ch.request(h, &lease, &none, &[(chat, first)]);
@@ -161,7 +162,7 @@ fn grants(
         grant.compact().to_owned()
     };
     let stretched = {
-        // Another payload before a signature that was good.
+        // A valid signature attached to a different payload.
         let other = with(|c| c.expires_s += 200);
         let signature = good.rsplit_once('.').unwrap().1;
         format!("{}.{signature}", other.rsplit_once('.').unwrap().0)
@@ -204,7 +205,7 @@ fn grants(
         let told = ch.release(h, grant, chat, *key).map(|_| ());
         assert_eq!(told, Err(Refusal::Grant(*why)), "{what}");
     }
-    // Over the ceiling: the second key of a grant for one.
+    // Request a second key with a grant limited to one.
     let narrow = with(|c| {
         c.ceiling = 1;
         c.chats[0].to = None;
@@ -216,7 +217,7 @@ fn grants(
     let wide = with(|c| c.chats[0].to = Some(1));
     ch.release(h, &wide, chat, second).unwrap();
 
-    // Each was counted under its own reason.
+    // Each refusal was counted under its reason.
     let seen = counted(h.world, "ch");
     for (what, _, _, why) in &table {
         let reason = format!("grant_{}", why.code());
@@ -226,7 +227,7 @@ fn grants(
     assert!(after - before >= (table.len() + 1) as f64);
 }
 
-/// A request again: for something else, under another grant, and after a freeze.
+/// Replays a request with other content, with another grant, and after a freeze.
 fn repeated(
     h: &Hostile<'_>,
     ch: &Dealt,
@@ -245,7 +246,7 @@ fn repeated(
     let mut other = request.clone();
     other.lease_key = stolen.public();
     assert_eq!(told(&other), Err(Refusal::RequestMismatch));
-    // Another node's certificate is none of this home's.
+    // The node in the request must match the certificate.
     let mut other = request.clone();
     other.node = 2;
     let reply = ch.ask(h, &other);
@@ -261,7 +262,7 @@ fn repeated(
     assert!(seen.contains("frozen") && seen.contains("request_mismatch"));
 }
 
-/// A service credential, of its own making and in a member's name: every custodian says what it is.
+/// Custodians recognise and refuse service tokens minted in a member's name.
 fn service_tokens(h: &Hostile<'_>, alice: &Person, chat: ChatId) {
     let now_s = now_ms() / 1000;
     let claims = ServiceClaims {
@@ -272,7 +273,7 @@ fn service_tokens(h: &Hostile<'_>, alice: &Person, chat: ChatId) {
         not_before_s: now_s - 30,
         expires_s: now_s + 600,
     };
-    // Signed with a key that it enrolled, and with the member's own.
+    // Sign once with a key that the home enrolled, and once with the member's key.
     let tokens = [&signing_key(), &alice.device].map(|key| {
         let token = ServiceToken::sign(key, claims.clone()).unwrap();
         token.compact().to_owned()
@@ -295,7 +296,7 @@ fn service_tokens(h: &Hostile<'_>, alice: &Person, chat: ChatId) {
     }
 }
 
-/// Dates of the home's choosing: entry time alone counts.
+/// Custodians use the log entry's time, not dates chosen by the home.
 fn clocks(h: &Hostile<'_>, ch: &Dealt, alice: &Person, chat: ChatId, first: KeyId) {
     const DAY_S: u64 = 24 * 60 * 60;
     for (ahead, why) in [(true, GrantRefusal::NotYetValid), (false, GrantRefusal::Expired)] {
@@ -306,7 +307,7 @@ fn clocks(h: &Hostile<'_>, ch: &Dealt, alice: &Person, chat: ChatId, first: KeyI
         let told = ch.release(h, &h.grant(alice, claims), chat, first);
         assert_eq!(told.map(|_| ()), Err(Refusal::Grant(why)));
     }
-    // A genesis of tomorrow, and one of yesterday.
+    // Genesis statements dated tomorrow and yesterday.
     for at_ms in [now_ms() + DAY_S * 1000, now_ms() - DAY_S * 1000] {
         let genesis = h.chat_genesis_at(at_ms, alice.account, &alice.device);
         h.chat_statement("ch", &genesis).unwrap_err();
@@ -347,17 +348,17 @@ fn statements(
     let payload = AccountPayload::Statement(s);
     let alone = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &[&invented]);
     h.account_statement("ch", &alone).unwrap_err();
-    // The authority, compelled: still no device of alice's own signed.
+    // Even a coerced authority cannot replace the signature of one of alice's devices.
     let by = [&invented, &h.authority];
     let compelled = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &by);
     let told = h.account_statement("ch", &compelled).unwrap_err();
     assert_eq!(told.code, "unsigned", "{told:?}");
-    // A statement whose text was changed under good signatures.
+    // A statement modified after signing.
     let mut changed = alice.genesis.clone();
     changed.payload = changed.payload.replace("id-ee", "id-jp");
     let told = h.account_statement("ch", &changed).unwrap_err();
     assert_eq!(told.code, "envelope", "{told:?}");
-    // None of it opened anything.
+    // None of the forgeries gave mallory access.
     let grant = h.grant(mallory, h.claims(mallory, chat));
     let told = ch.release(h, &grant, chat, first).map(|_| ());
     assert_eq!(told, Err(Refusal::Grant(GrantRefusal::NotMember)));
@@ -367,14 +368,14 @@ fn statements(
 
 fn stores(h: &Hostile<'_>, ch: &Dealt, chat: ChatId, first: KeyId) {
     let other = || Share(Secret::take(&mut [0xee; 32]));
-    // Overwritten, moved to another chat, moved to another epoch, repeated.
+    // Try to overwrite the share, move it to another chat or epoch, and store it again.
     assert_eq!(ch.store(h, chat, &[(first, 0, other())]), [StoreOutcome::Conflict]);
     let elsewhere = ch.store(h, ChatId([3; 32]), &[(first, 0, share(&first))]);
     assert_eq!(elsewhere, [StoreOutcome::Conflict]);
     let moved = ch.store(h, chat, &[(first, 9, share(&first))]);
     assert_eq!(moved, [StoreOutcome::Conflict]);
     assert_eq!(ch.store(h, chat, &[(first, 0, share(&first))]), [StoreOutcome::AlreadyStored]);
-    // A key that was released is not abandoned: destroying it is for officers.
+    // The home cannot abandon a released key. Only officers may destroy it.
     let request = CustodianRequest::Abandon(AbandonRequest {
         home: home(),
         deployment: h.deployment,
@@ -412,14 +413,14 @@ fn large_and_forbidden(h: &Hostile<'_>, ch: &Dealt, good: &str, chat: ChatId) {
         }),
     );
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
-    // What custodians tell each other, and a custodian's nodes, is not for homes.
+    // Homes may not call the services used between custodians or within one.
     for service in [services::CUSTODIAN_EXCHANGE, services::CUSTODIAN_INTERNAL] {
         let e = h.call("ch", service, vec![1, 0, 0]).unwrap_err();
         assert!(matches!(e, CallError::Refused(_)), "{service}: {e:?}");
     }
 }
 
-/// The home passes a revocation to one custodian and keeps it from the others.
+/// The home submits a revocation to one custodian and withholds it from the others.
 fn withheld_revocation(h: &Hostile<'_>) {
     let carol = h.enrolled();
     let chat = chat_id(&h.chat(&carol));
@@ -448,7 +449,7 @@ fn withheld_revocation(h: &Hostile<'_>) {
     assert_eq!(told.unwrap(), Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
 }
 
-/// One statement for one custodian, another under the same number for the next.
+/// The home submits different statements with one number to different custodians.
 fn forked_chain(h: &Hostile<'_>, (alice, mallory): (&Person, &Person)) {
     let genesis = h.chat(alice);
     let chat = chat_id(&genesis);

@@ -1,5 +1,4 @@
-//! Published logs, checked by a program on Go's own implementation of notes and tiles
-//! (`tests/interop/main.go`): what it accepts, others will, too.
+//! Verifies published logs with Go's implementation of notes and tiles (`tests/interop/main.go`).
 
 use super::log::admitted_auditor;
 use super::world::{World, eventually, node, topology};
@@ -12,7 +11,7 @@ use std::time::Duration;
 /// Where Debian puts Go libraries as source.
 const GOPATH: &str = "/usr/share/gocode";
 
-/// The program, built; `None` where Go or its library is not installed, which CI does not let pass.
+/// Builds the verifier. A missing Go or library gives `None`, or a failure in CI.
 fn program(dir: &Path) -> Option<std::path::PathBuf> {
     let out = dir.join("interop");
     let there = Path::new(GOPATH).join("src/golang.org/x/mod/sumdb/note").exists();
@@ -75,7 +74,7 @@ fn an_independent_implementation_accepts_our_log() {
     let size = said["size"].as_u64().unwrap();
     assert!(size > 10, "{said}");
     assert_eq!((said["records"].as_u64(), said["entries"].as_u64()), (Some(size), Some(size)));
-    // Its own verifier of cosignature/v1 finds the two other custodians' cosignatures.
+    // The Go verifier accepts the cosignatures of both other custodians.
     let [is, sg] = ["is", "sg"].map(|of| key_of("witness", of));
     let cosigned = eventually(Duration::from_secs(30), || {
         let two = ["-witness", &is, "-witness", &sg, "-quorum", "2"];
@@ -84,7 +83,7 @@ fn an_independent_implementation_accepts_our_log() {
         Ok(())
     });
     cosigned.unwrap();
-    // And it can say no: to another log's key, and where a cosignature is asked for that is not there.
+    // Control: it rejects another log's key and a missing cosignature.
     let is = policy.lines().find(|l| l.starts_with("log") && l.contains("/is+")).unwrap();
     let other = run(is.split(' ').nth(1).unwrap(), &[]);
     assert!(!other.status.success(), "{other:?}");

@@ -1,4 +1,4 @@
-//! Who opens a custodian's nodes: holders' shares, passphrases, and nobody alone.
+//! Locking and unlocking custodian nodes with each kind of key slot.
 
 use super::world::{HOME, Ran, World, eventually, node, topology};
 use quorate_tests::deployment::{NodeName, binary, http_get};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Exit codes: too few custodians; in conflict with what is there.
+/// Exit code for too few custodians.
 const NO_QUORUM: Option<i32> = Some(4);
 const CONFLICT: Option<i32> = Some(5);
 const WAIT: Duration = Duration::from_secs(40);
@@ -42,7 +42,7 @@ fn restart(world: &mut World, name: &NodeName) {
     world.d.start_node(name).unwrap();
 }
 
-/// A home that holds no lease reads again.
+/// Restarts the home to drop its leases.
 fn restart_home(world: &mut World) {
     restart(world, &node(HOME, 1));
 }
@@ -55,7 +55,7 @@ pub fn set_provider(world: &World, name: &NodeName, provider: &str) {
     std::fs::write(&path, set).unwrap();
 }
 
-/// What `/readyz` says; `None` while nothing answers.
+/// Returns the response of `/readyz`, or `None` if the node is unreachable.
 fn readiness(world: &World, name: &NodeName) -> Option<(u16, String)> {
     http_get(&world.d.node(name).health.to_string(), "/readyz").ok()
 }
@@ -88,7 +88,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     let file = |holder: &str| -> PathBuf { scratch.join(format!("{holder}.share")) };
     let text = |p: &Path| p.to_str().unwrap().to_owned();
 
-    // The ceremony: nobody can change it, and it counts only with the last proof.
+    // The key ceremony cannot be altered, and takes effect only after the last proof.
     let begin = ["custodian", "keys", "rekey", "ch", "--reason", "no key files", "--holders"];
     world.quorate_ok(&[&begin[..], &["2 of (anna, bo, cy)"]].concat());
     let other = world.quorate(&[&begin[..], &["2 of (eve, mallory)"]].concat());
@@ -129,7 +129,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     assert_eq!(shown.matches("slot main: shares, 2 of (anna, bo, cy)").count(), 3, "{shown}");
     assert!(shown.contains("for development only"), "the key file is called what it is");
 
-    // Each provider would open; then the key file goes.
+    // Verify every provider before removing the key file.
     let check = |holder: &str| {
         world.quorate(&["custodian", "keys", "check", "ch", "--share", &text(&file(holder))])
     };
@@ -151,7 +151,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
         set_provider(&world, name, "shares");
     }
 
-    // One node that restarts gets its keys from a peer that saw it prove them: once.
+    // A restarted node gets its keys, once, from a peer to which it had proved possession.
     std::thread::sleep(PROVED);
     let again = ch[1].clone();
     let second = &again;
@@ -193,7 +193,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     });
     assert!(!refused.unwrap().out.contains("kept"));
 
-    // One holder is not enough, an altered share is named, two are.
+    // One holder cannot unlock, a corrupt share is identified, and two holders can unlock.
     let unlock =
         |path: &Path| world.quorate(&["custodian", "unlock", "ch", "--share", &text(path)]);
     let first = unlock(&file("anna"));
@@ -216,7 +216,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     });
     assert!(read.unwrap().out.contains("kept"));
 
-    // Locking drops the keys at once; an unlocked node takes the lead where there is one.
+    // Locking drops the keys immediately. An unlocked node, if any, becomes leader.
     let lead = world.leader("ch");
     let args = ["custodian", "lock", "ch", "--node", &lead.to_string(), "--reason", "a drill"];
     world.quorate_ok(&args);
@@ -275,7 +275,7 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     assert!(right.code == Some(0) && right.out.contains("is unlocked"), "{right:?}");
     world.wait_ready();
 
-    // A new passphrase draws a new root: the old one opens nothing of the new file.
+    // A new passphrase generates a new root key. The old one cannot open the new file.
     let new = "quite another six random words";
     assert_eq!(with_passphrase(&world, &rekey, new).code, Some(0));
     let check = ["custodian", "keys", "check", "is"];
@@ -297,10 +297,10 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     assert!(read.unwrap().out.contains("kept"));
 }
 
-/// Debian's place of the SoftHSM2 library.
+/// Path of the SoftHSM2 library on Debian.
 const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
 
-/// A fresh token in `dir` and the environment that shows it; `None` when SoftHSM2 is not here.
+/// Creates a token in `dir`. Returns its config file, or `None` without SoftHSM2.
 fn soft_token(dir: &Path) -> Option<PathBuf> {
     if !Path::new(SOFTHSM).exists() {
         assert!(
@@ -374,7 +374,7 @@ fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
     });
     assert!(read.unwrap().out.contains("kept"));
 
-    // A lock drops the keys; the token opens again; without its PIN nothing does.
+    // After a lock, the token unlocks the node, but only with its PIN.
     world.quorate_ok(&["custodian", "lock", "is", "--reason", "a drill"]);
     wait_locked(&world, &is);
     std::fs::rename(&pin, scratch.path().join("away")).unwrap();

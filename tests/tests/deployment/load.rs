@@ -1,5 +1,4 @@
-//! Writers and readers that run while a test breaks things, and the ledger
-//! against which the chats are read afterwards.
+//! Background writers and readers for fault tests, with a ledger to verify chats against.
 
 use super::world::{World, all, message};
 use quorate_client::client::{Client, ClientError};
@@ -10,13 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// One request, repeated under the same key, may take at most this long in all.
+/// Timeout for one request, including retries.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 
-/// What one chat's writer and reader saw.
+/// Observations of one chat's writer and reader.
 #[derive(Debug)]
 pub struct Ledger {
-    /// The chat.
     pub chat: String,
     /// Acknowledged messages: id and text.
     pub acked: BTreeMap<u64, String>,
@@ -28,7 +26,7 @@ pub struct Ledger {
     pub reads: u64,
 }
 
-/// A running load: one writer and one reader a chat.
+/// A running load with one writer and one reader per chat.
 pub struct Load {
     stop: Arc<AtomicBool>,
     acked: Arc<AtomicU64>,
@@ -59,7 +57,6 @@ impl Load {
         }
     }
 
-    /// Ends the load.
     pub fn stop(self, world: &World) -> Vec<Ledger> {
         self.stop.store(true, Ordering::Relaxed);
         let ledgers = world.wait(futures::future::join_all(self.tasks));
@@ -102,7 +99,7 @@ async fn work(
     ledger
 }
 
-/// Repeats a request that may be repeated until it succeeds.
+/// Retries an idempotent request until it succeeds.
 async fn again<T, F: Future<Output = Result<T, ClientError>>>(
     began: Instant,
     request: impl Fn() -> F,
@@ -128,8 +125,9 @@ async fn again<T, F: Future<Output = Result<T, ClientError>>>(
     }
 }
 
-/// Reads every chat through a quorum: nothing acknowledged is missing or changed,
-/// ids have no gap, nothing stands twice. Returns how many were acknowledged.
+/// Checks every chat for lost, changed or duplicate messages and for gaps in ids.
+///
+/// Returns the number of acknowledged messages.
 pub fn check(world: &World, ledgers: &[Ledger]) -> usize {
     let client = world.client();
     let mut total = 0;

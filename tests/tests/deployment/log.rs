@@ -15,13 +15,13 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// What anybody is answered: status and body.
+/// Sends an unauthenticated request and returns status and body.
 async fn ask(at: SocketAddr, path: &str) -> (u16, bytes::Bytes) {
     let (status, _, body) = send(at, "GET", path, String::new()).await;
     (status, body)
 }
 
-/// The same with a body, and with the answer's media type.
+/// Like `ask`, but sends a body and also returns the media type.
 async fn send(
     at: SocketAddr,
     method: &str,
@@ -45,7 +45,7 @@ async fn send(
     (status, kind, body)
 }
 
-/// A file with the token of an auditor whom ch's officers admit.
+/// Admits an auditor at ch and returns the token file.
 pub(crate) fn admitted_auditor(world: &World, dir: &std::path::Path) -> std::path::PathBuf {
     let officers = Officers::new(world);
     let key = dir.join("auditor.key");
@@ -91,7 +91,7 @@ fn an_outsider_reads_hashes_and_no_names() {
             assert_eq!(status, 401);
         }
     }
-    // Neither the people nor the chat, as text or as bytes.
+    // Account and chat ids must not appear, as text or as bytes.
     let person = world.person();
     for id in [chat.clone(), person.account().to_string()] {
         let bytes = hex::decode(&id).unwrap();
@@ -105,7 +105,7 @@ fn an_outsider_reads_hashes_and_no_names() {
         assert_eq!(status, 404, "{path}");
     }
 
-    // The same through the command line, and nothing is wrong.
+    // Verification through the CLI has no findings.
     let out: Value =
         serde_json::from_str(&world.quorate_ok(&["--json", "log", "verify", "ch"])).unwrap();
     assert_eq!((&out["clean"], &out["entries_read"]), (&true.into(), &Value::Null));
@@ -114,7 +114,7 @@ fn an_outsider_reads_hashes_and_no_names() {
     let policy = world.quorate_ok(&["log", "policy", "--quorum", "2"]);
     let file = world.scratch().join("log-policy.txt");
     std::fs::write(&file, policy).unwrap();
-    // Both others cosigned; a policy that asks for all three believes nothing: nobody cosigns its own log.
+    // Both peers cosigned. Requiring all three fails, because no custodian cosigns its own log.
     let with = ["log", "verify", "is", "--policy", text(&file)];
     cosigned(&world, &with);
     cosigned(&world, &["log", "checkpoint", "ch", "--policy", text(&file)]);
@@ -126,7 +126,7 @@ fn an_outsider_reads_hashes_and_no_names() {
     assert!(status.contains("log: is cosigned "), "{status}");
 }
 
-/// Runs it until enough cosigned: a custodian that just started is asked again after some seconds.
+/// Retries until there are enough cosignatures, which takes seconds after a start.
 fn cosigned(world: &World, with: &[&str]) {
     let done = eventually(Duration::from_secs(30), || {
         let ran = world.quorate(with);
@@ -136,7 +136,7 @@ fn cosigned(world: &World, with: &[&str]) {
     done.unwrap();
 }
 
-/// `POST /add-checkpoint` of is, with what ch signed.
+/// Sends ch's checkpoint to `POST /add-checkpoint` of custodian `is`.
 fn asked_for_cosignatures_as_the_standard_says(world: &World) {
     let [ch, is] = ["ch", "is"].map(|c| world.d.node(&node(c, 1)).audit.unwrap());
     let (_, note) = world.wait(ask(ch, "/checkpoint"));
@@ -200,10 +200,10 @@ fn auditors_whom_the_officers_admitted_read_entries() {
         !entries.iter().any(|e| e.to_string().contains(&chat)),
         "a chat's id stands in an entry"
     );
-    // What one custodian's officers allow opens nothing at another.
+    // An auditor admitted at one custodian has no access at another.
     refused(show("is"), "have not admitted this key");
 
-    // Checked whole, kept, and compared with what it has grown to.
+    // Verify the whole log, save a copy, and compare it with the log after it has grown.
     let keep = world.scratch().join("kept");
     let verify = ["--json", "log", "verify", "ch", "--key", text(&key), "--keep", text(&keep)];
     let first: Value = serde_json::from_str(&world.quorate_ok(&verify)).unwrap();
@@ -213,7 +213,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     assert!(second["size"].as_u64() > first["size"].as_u64(), "{second}");
     assert_eq!(second["since_size"], first["size"]);
 
-    // One byte of what was kept is changed: the next run over the same tree says which entry.
+    // Corrupt one byte of the saved copy. The next run identifies the entry.
     let third: Value = serde_json::from_str(&world.quorate_ok(&verify)).unwrap();
     let size = third["size"].as_u64().unwrap();
     let bundle =

@@ -1,5 +1,4 @@
-//! Whole deployments of real `quorate-node` processes, and the `quorate` binary
-//! against them: what only shows when everything is together.
+//! End-to-end tests of the `quorate` CLI against real `quorate-node` processes.
 //!
 //! `cargo test` builds the binaries of other crates of the workspace only when
 //! the whole workspace is tested; alone, run

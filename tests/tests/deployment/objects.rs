@@ -1,4 +1,4 @@
-//! A film in a chat: uploaded past a killed node, read past a damaged disk, there at a new node before it votes.
+//! Large objects survive a crash during upload and disk corruption, and replicate to new nodes.
 
 use super::operations::join;
 use super::world::{HOME, World, eventually, node, topology};
@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const CHUNK: usize = 1 << 20;
-/// Missing chunks are looked for every five seconds, on a busy machine a little later.
+/// Timeout for chunk repair, which runs every five seconds.
 const REPAIR_MAX: Duration = Duration::from_secs(40);
 
-/// Three whole chunks and a part of one, unlike each other.
+/// Returns content for three full chunks and a partial one, all different.
 fn film() -> Vec<u8> {
     let byte = |i: usize| (i.wrapping_mul(2_654_435_761) >> 13) as u8;
     (0..3 * CHUNK + 12_345).map(byte).collect()
@@ -30,21 +30,21 @@ fn below(dir: &Path, out: &mut Vec<PathBuf>) {
     }
 }
 
-/// A home node's files of chunks, by name.
+/// Returns a home node's chunk files by name.
 fn held(world: &World, id: u64) -> BTreeMap<String, Vec<u8>> {
     let data = world.dir().join(HOME).join(format!("node-{id}/data/objects"));
     let mut files = Vec::new();
     below(&data, &mut files);
     let named = |path: &PathBuf| {
         let name = path.file_name()?.to_string_lossy().into_owned();
-        // One that is on its way has another name, and may be gone by now.
+        // Skip temporary files, which have other names and may disappear.
         name.contains('-').then(|| Some((name, std::fs::read(path).ok()?)))?
     };
     files.iter().filter_map(named).collect()
 }
 
 /// Waits until these nodes hold the same file for each of the four chunks. A chunk that was sealed
-/// twice may have left another one somewhere.
+/// twice may have left an extra file on some node.
 fn wait_held(world: &World, ids: &[u64]) -> BTreeMap<String, Vec<u8>> {
     let found = eventually(REPAIR_MAX, || {
         let mut all = ids.iter().map(|id| held(world, *id));
@@ -73,7 +73,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
         media_type: Some("video/mp4".into()),
     };
 
-    // Begun, and the node that seals it is killed.
+    // Begin an upload, then kill the node that seals it.
     let begin = BeginUpload {
         idempotency_key: source.key.clone(),
         length: film.len() as u64,
@@ -98,7 +98,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     let object = world.wait(objects::put(&client, &chat, &source, &told)).unwrap();
     assert_eq!((&object.id, sent.into_inner()), (&upload.id, film.len() as u64));
 
-    // The node that was away gets what it missed.
+    // The restarted node fetches the chunks that it missed.
     world.d.start_node(&node(HOME, leader)).unwrap();
     world.wait_ready();
     let good = wait_held(&world, &[1, 2, 3]);
@@ -115,7 +115,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     }
     assert!(world.quorate_ok(&["object", "list", &chat]).contains("film.mp4"));
 
-    // One byte of every chunk, at two of the three.
+    // Corrupt one byte of every chunk on two of the three nodes.
     for id in [1, 2] {
         let dir = world.dir().join(HOME).join(format!("node-{id}/data/objects"));
         let mut files = Vec::new();
@@ -132,7 +132,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     assert!(std::fs::read(&out).unwrap() == film, "damage was returned as data");
     assert!(wait_held(&world, &[1, 2, 3]) == good, "it is not put right");
 
-    // A new node has all of it when it may vote, and an old one can go.
+    // A new node has all chunks before it becomes a voter, so an old node can be removed.
     let address = join(&mut world, HOME, 4).to_string();
     let add = ["cluster", "add-node", HOME, "--node", "4", "--address", &address];
     world.quorate_ok(&add);

@@ -1,5 +1,4 @@
-//! Officers with keys in files: first ones, a freeze that two of them end, an
-//! order up to its approval, all through the `quorate` binary.
+//! Officer workflows through the CLI: appointing the first officers, thawing, approving an order.
 
 use super::world::{Ran, World, topology};
 use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
@@ -8,7 +7,7 @@ use std::path::PathBuf;
 
 const CH: &str = "ch";
 
-/// People with keys in files.
+/// Officers and their key files.
 pub struct Officers<'a> {
     world: &'a World,
     keys: Vec<(String, PathBuf)>,
@@ -21,7 +20,7 @@ impl<'a> Officers<'a> {
         let keys = LOCAL_OFFICERS.map(file).to_vec();
         Self { world, keys }
     }
-    /// Draws a key; its public half.
+    /// Generates a key pair and returns the public key.
     pub fn key(&mut self, name: &str) -> String {
         let path = self.world.scratch().join(format!("{name}.key"));
         let made = self.json(&["officer", "init-key", "--out", path.to_str().unwrap()]);
@@ -33,25 +32,25 @@ impl<'a> Officers<'a> {
         let found = self.keys.iter().rfind(|(n, _)| n == name);
         found.unwrap().1.to_str().unwrap()
     }
-    /// What a command prints with `--json`.
+    /// Runs a command with `--json` and parses its output.
     pub fn json(&self, args: &[&str]) -> Value {
         let text = self.world.quorate_ok(&[&["--json"], args].concat());
         serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
     }
-    /// With the officer's key and a reason.
+    /// Runs a command with the officer's key and a reason.
     pub fn as_officer(&self, name: &str, args: &[&str]) -> Ran {
         let key = ["--key", self.file(name), "--reason", "read it", "--yes"];
         self.world.quorate(&[args, &key].concat())
     }
 }
 
-/// What a command printed that did its job.
+/// Asserts that a command succeeded and returns its output.
 pub fn done(ran: Ran) -> String {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     ran.out
 }
 
-/// A command failed and said why.
+/// Asserts that a command failed with a message containing `why`.
 pub fn refused(ran: Ran, why: &str) {
     assert_ne!(ran.code, Some(0), "{ran:?}");
     assert!(ran.err.contains(why), "{why} is not in {ran:?}");
@@ -74,7 +73,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let public = names.map(|n| o.key(n));
     o.key("clerk");
 
-    // First officers: all of them sign one paper.
+    // All of the first officers sign one statement.
     let paper = world.scratch().join("first.json");
     let paper = paper.to_str().unwrap();
     let named: Vec<String> = names.iter().zip(&public).map(|(n, k)| format!("{n}={k}")).collect();
@@ -117,7 +116,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let chat = world.chat("asked for");
     world.send(&chat, &["a record".into()]);
 
-    // An operator stops everything alone and starts nothing again.
+    // An operator can freeze alone but cannot thaw.
     let why = ["--reason", "drill"];
     world.quorate_ok(&[&["custodian", "freeze", CH][..], &why].concat());
     refused(
@@ -135,7 +134,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let status = world.quorate_ok(&["custodian", "status", CH]);
     assert!(!status.contains("FROZEN"), "{status}");
 
-    // An order: submitted by somebody who decides on it nowhere.
+    // The order's submitter has no vote on it at any custodian.
     let ruling = world.scratch().join("ruling.pdf");
     std::fs::write(&ruling, b"the ruling").unwrap();
     let recipient = world.scratch().join("court.key");
@@ -148,7 +147,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     order.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
     order.extend(["--reason", "served", "--recipient", &recipient]);
     let told = world.quorate(&[&["--json"], &order[..]].concat());
-    // The other custodian has no officers: it takes no order.
+    // The other custodian has no officers, so it rejects the order.
     assert_eq!(told.code, Some(6), "{told:?}");
     let told: Value = serde_json::from_str(&told.out).unwrap();
     let id = told["order"].as_str().unwrap().to_owned();
@@ -168,7 +167,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     done(o.as_officer("clerk", &["order", "withdraw", CH, &id]));
     refused(o.as_officer("bo", &["order", "approve", CH, &id]), "withdrawn");
 
-    // What the order is about is still read by nobody else than before.
+    // The order does not change who can read the chat.
     assert!(world.quorate_ok(&["message", "get", &chat, "1"]).contains("a record"));
 }
 
@@ -195,7 +194,7 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
         world.quorate(&[&["officer", "propose", CH, "--reason=over"][..], &keys].concat())
     };
 
-    // Attacks: operators alone, with half of the others, with one more officer, with other names.
+    // Attacks: no endorsements, half of the endorsements, an extra officer, different names.
     refused(submit(&real), "0 of 2 other custodians");
     world.decide("is", &["endorse-officers", &real]);
     refused(submit(&real), "1 of 2 other custodians");

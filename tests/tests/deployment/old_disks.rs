@@ -1,5 +1,4 @@
-//! Disks that are put back to how they were: one node of a home, and a whole
-//! custodian whose officers have to accept it.
+//! Disk rollbacks of one home node, and of a whole custodian whose officers must accept the loss.
 
 use super::load::{Load, check};
 use super::officers::{Officers, done, refused};
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(60);
 
-/// Keeps a copy of a node's data, as it is now.
+/// Copies a node's data directory.
 fn image(world: &mut World, name: &NodeName) -> PathBuf {
     let to = world.scratch().join(format!("{}-{}.image", name.0, name.1));
     world.d.stop(name).unwrap();
@@ -23,7 +22,7 @@ fn image(world: &mut World, name: &NodeName) -> PathBuf {
     to
 }
 
-/// Its data is what it was.
+/// Restores a node's data directory from `image`.
 fn put_back(world: &mut World, name: &NodeName, image: &Path) {
     world.d.stop(name).unwrap();
     let data = dir_of(world, name).join("data");
@@ -65,7 +64,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     assert!(shown.unwrap().contains("comes back with"));
     let status = world.quorate(&["status"]);
     assert!(status.out.contains("node 3 of this home is excluded"), "{status:?}");
-    // Metrics follow within a second.
+    // Metrics are updated within a second.
     let counted = eventually(WAIT, || {
         let out = world.metric(&node(HOME, 1), "quorate_raft_rewound_nodes");
         anyhow::ensure!(out > 0.0, "no node is counted as out");
@@ -73,7 +72,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     });
     counted.unwrap();
 
-    // What it said to do.
+    // Replace the node, as the message advises.
     let address = join(&mut world, HOME, 4).to_string();
     let replace = ["cluster", "replace-node", HOME, "--node", "3"];
     let with = ["--with", "4", "--address", &address];
@@ -81,7 +80,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     world.d.kill(&victim);
     world.wait_ready();
     load.wait_for(20, WAIT);
-    // The new node carries: of the three one more is gone.
+    // Kill another voter, so that the majority depends on the new node.
     world.d.kill(&node(HOME, 2));
     load.wait_for(20, WAIT);
     let ledgers = load.stop(&world);
@@ -90,7 +89,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     world.wait_equal_states(HOME, WAIT);
 }
 
-/// Entries and root of a custodian's newest checkpoint, for a command line.
+/// Returns the size and root of the newest checkpoint as CLI arguments.
 pub(super) fn head(world: &World, custodian: &str) -> [String; 2] {
     let shown = world.quorate_ok(&["--json", "log", "checkpoint", custodian]);
     let shown: Value = serde_json::from_str(&shown).unwrap();
@@ -98,7 +97,7 @@ pub(super) fn head(world: &World, custodian: &str) -> [String; 2] {
     [shown["size"].to_string(), root.to_owned()]
 }
 
-/// What ch cosigned of the log of is, and how much it lacks.
+/// Returns how much of the log of `is` ch has cosigned, and how much is missing.
 fn cosigned(o: &Officers<'_>) -> (u64, u64) {
     let status = o.json(&["custodian", "status", "is"]);
     let all = status[0]["witnesses"].as_array().unwrap();
@@ -126,7 +125,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     not_ready(&world, &is, "closed");
 
     let o = Officers::new(&world);
-    // No operator accepts a loss, neither here nor at the witness.
+    // An operator cannot accept the loss, at the custodian or at its witness.
     for at in ["is", "ch"] {
         let alone = ["custodian", "accept-head", at, "--log", "is"];
         let ran = world.quorate(&[&alone[..], &["--reason", "in a hurry"]].concat());
@@ -137,7 +136,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
         let act = ["--reason", "the disk was lost", "accept-head", "is", &size, &root];
         world.quorate(&[&["officer", "propose", at][..], by, &act].concat())
     };
-    // One alone opens nothing; the second one does.
+    // Accepting the loss takes two officers.
     done(propose("is", &["--key", o.file("anna")]));
     not_ready(&world, &is, "closed");
     let open = o.json(&["officer", "list", "is"]);
@@ -151,7 +150,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     })
     .unwrap();
 
-    // Its witness goes by the log that it knows, until its own officers agree.
+    // The witness keeps the old checkpoint until its own officers accept the new one.
     std::thread::sleep(Duration::from_secs(3));
     let (_, lag) = cosigned(&o);
     assert!(lag > 0, "ch cosigned another history");
@@ -163,7 +162,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
         Ok(())
     })
     .unwrap();
-    // With sg gone, is has to release.
+    // With sg stopped, reads need a release from `is`.
     world.d.stop(&node("sg", 1)).unwrap();
     let home = node(HOME, 1);
     world.d.stop(&home).unwrap();

@@ -1,5 +1,4 @@
-//! What operators do to a running deployment: certificates renewed, nodes added
-//! and removed, a majority given up.
+//! Operator tasks: renewing certificates, adding and removing nodes, recovering from a lost majority.
 
 use super::load::{Load, check};
 use super::world::{HOME, World, all, eventually, node, run, topology};
@@ -14,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
-/// Files are looked at every 1.5 s; some more on a busy machine.
+/// Timeout for a certificate reload. Nodes poll the files every 1.5 s.
 const ROTATION_MAX: Duration = Duration::from_secs(5);
 
 fn names() -> Vec<String> {
     vec!["127.0.0.1".into(), "localhost".into()]
 }
 
-/// The certificate that a listener shows under `config`.
+/// Connects with `config` and returns the listener's certificate.
 fn shown(
     world: &World,
     at: SocketAddr,
@@ -118,7 +117,7 @@ pub(super) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     let spec = NodeSpec { id, peer: listen.peer.to_string(), listen, names: names() };
     let mut entity = Entity::open(&dir).unwrap();
     entity.add_node(&spec, &like).unwrap();
-    // The home is handed the new descriptor: it may have to ask the new node.
+    // The home needs the new descriptor to contact the new node.
     let home = Entity::open(&world.dir().join(HOME)).unwrap();
     home.trust(&entity.descriptor).unwrap();
     let peer = layout.peer;
@@ -162,7 +161,7 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     voters.sort_by_key(|v| v.as_u64());
     assert_eq!(serde_json::json!(voters), serde_json::json!([2, 3, 4]));
 
-    // The removed id does not come back, neither by request nor by starting it again.
+    // A removed node id cannot rejoin, either by `add-node` or by restarting.
     let again = world.quorate(&["cluster", "add-node", "ch", "--node", "1", "--address", &address]);
     assert!(!matches!(again.code, Some(0) | None), "{again:?}");
     world.d.start_node(&node("ch", 1)).unwrap();
@@ -175,7 +174,7 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     assert!(ready.is_err(), "a removed node calls itself ready");
     world.d.kill(&node("ch", 1));
 
-    // The new node carries the cluster: of the three voters one more is gone.
+    // Kill another voter, so that the majority depends on the new node.
     world.d.kill(&node("ch", 2));
     world.send(&chat, &["two".into()]);
     reads_only_with_ch(&mut world, &chat, &["one", "two"]);
@@ -204,7 +203,7 @@ fn a_lost_majority_is_given_up_only_when_told_so_and_status_alarms() {
     world.wait_ready();
     let status = world.quorate(&["custodian", "status", "ch"]);
     assert!(status.out.contains("RECOVERED without a majority"), "{status:?}");
-    // A survivor that comes back is refused and disturbs nothing.
+    // A former member that restarts is rejected and does not disrupt the cluster.
     world.d.start_node(&node("ch", 1)).unwrap();
     world.send(&chat, &["after".into()]);
     world.d.kill(&node("ch", 1));

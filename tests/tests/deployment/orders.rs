@@ -1,8 +1,7 @@
-//! A disclosure order from its approval to what the court reads, all through
-//! the `quorate` binary and real nodes.
+//! Disclosure orders through the CLI, from approval to decryption by the recipient.
 //!
-//! The cool-off of an hour is passed by the custodians' own clocks: they start
-//! again with the failpoint `custodian-clock`, two hours ahead.
+//! To skip the one-hour cool-off, custodians restart with the failpoint `custodian-clock` set two
+//! hours ahead.
 
 use super::officers::{Officers, done, refused};
 use super::world::{HOME, World, eventually, message, node, offline, topology};
@@ -16,14 +15,14 @@ use std::time::Duration;
 const AHEAD: (&str, &str) = ("FAILPOINTS", "custodian-clock=return(7200000)");
 const NO_QUORUM: Option<i32> = Some(4);
 const BATCH: usize = 256;
-/// A custodian that started again is found by the home within.
+/// Timeout for the home to reconnect to a restarted custodian.
 const BACK_MAX: Duration = Duration::from_secs(20);
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// A moment between what was written before and what is written after.
+/// Returns a timestamp that separates earlier writes from later ones.
 fn moment() -> String {
     let pause = Duration::from_millis(30);
     std::thread::sleep(pause);
@@ -32,7 +31,7 @@ fn moment() -> String {
     now.to_string()
 }
 
-/// Fills the chat's first epoch, so that another begins and the first is over.
+/// Fills the chat's first epoch so that it closes.
 fn fill(world: &World, chat: &str) {
     let client = world.client();
     for _ in 0..=EPOCH_RECORDS_MAX as usize / BATCH {
@@ -41,7 +40,7 @@ fn fill(world: &World, chat: &str) {
     }
 }
 
-/// Two officers approve, and the cool-off passes.
+/// Has two officers approve the order, then skips the cool-off.
 pub(super) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
     for (_, key) in keys {
         let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
@@ -65,14 +64,14 @@ fn copied(from: &Path, to: &Path) {
     }
 }
 
-/// A paper of the court.
+/// Writes a sample court ruling.
 fn ruling_of(dir: &Path) -> PathBuf {
     let path = dir.join("ruling.pdf");
     std::fs::write(&path, b"the ruling").unwrap();
     path
 }
 
-/// The only file that is somewhere below `dir`.
+/// Returns the only file in the tree under `dir`.
 fn only_file(dir: &Path) -> PathBuf {
     let mut inside = std::fs::read_dir(dir).unwrap();
     let first = inside.next().unwrap().unwrap().path();
@@ -83,7 +82,7 @@ fn only_file(dir: &Path) -> PathBuf {
     }
 }
 
-/// An audit that is given an order's result says how much went out with it: two messages and a photo.
+/// Checks that an audit of an order's result counts two messages and a photo.
 fn report_counts(world: &World, officers: &[(&str, PathBuf)], result: &Path) {
     let scratch = world.scratch();
     let (key, keep) = (scratch.join("auditor.key"), scratch.join("audit"));
@@ -148,10 +147,10 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         (told["order"].as_str().unwrap().to_owned(), officers)
     };
 
-    // One custodian of the two that it takes: nothing, and who is missing.
+    // With one of two required custodians, execution fails and names the missing ones.
     let execute = ["order", "execute", text(&paper), "--out", text(&dir)];
     approve(&mut world, &officers, "ch", &id);
-    // The home may still be looking for the custodian that started again.
+    // The home may still be reconnecting to the restarted custodian.
     let alone = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
@@ -183,7 +182,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
 
     report_counts(&world, &officers, &dir);
 
-    // What the recipient reads: the records of the chat and the dates, and no other.
+    // The recipient gets only the records within the order's chat and dates.
     let home = world.dir().join(HOME).join("descriptor.json");
     let open = |dir: &Path| {
         let with = ["--key", text(&key), "--home", text(&home)];
@@ -200,14 +199,14 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     assert_eq!((opened.len(), &opened[0]["epoch"]), (1, &Value::from(0)));
     assert_eq!(read["manifests"][0]["withheld"], Value::Array(Vec::new()));
 
-    // The photo of those dates, and not what was put there afterwards.
+    // The result includes the photo from those dates, but no later upload.
     let opened = only_file(&dir.join("records.files"));
     assert_eq!(std::fs::read(&opened).unwrap(), std::fs::read(&photo).unwrap());
     let named = opened.file_name().unwrap().to_string_lossy().into_owned();
     assert!(named.ends_with("-a_cat.jpg"), "{named}");
     assert_eq!(read["objects"][0]["file"], named);
 
-    // Whatever is changed, nothing is opened.
+    // Any tampering makes opening the result fail.
     std::fs::remove_file(dir.join("records.json")).unwrap();
     std::fs::remove_dir_all(dir.join("records.files")).unwrap();
     let change = |name: &str, change: &dyn Fn(&Path), why: &str| {
@@ -270,7 +269,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
 }
 
-/// An account: what it wrote, wherever it was a member in the dates, and not a word of anybody else.
+/// An account's order covers every chat it belonged to within the order's dates.
 #[test]
 fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let mut world = World::start(&topology(1, [1; 3], ""));
@@ -298,7 +297,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         as_anna(&["message", "send", chat, "hers"]);
     }
     let to = moment();
-    // A former member is one all the same.
+    // The order also covers chats that the account has left.
     fill(&world, &hers);
     fill(&world, &own);
     as_anna(&["chat", "remove", &hers, &account]);
@@ -319,7 +318,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         open.extend(["--recipient", &recipient, "--out", text(&paper)]);
         let told = o.json(&open);
         let id = told["order"].as_str().unwrap().to_owned();
-        // Before anybody signs: every chat and epoch that would open, and for whose records.
+        // Before signing, officers see the affected chats, epochs and account.
         let shown = o.json(&["order", "show", "ch", &id]);
         let chats = shown["scope"].as_array().unwrap();
         let mut found: Vec<_> = chats.iter().map(|c| c["chat"].as_str().unwrap()).collect();
@@ -380,7 +379,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         assert_eq!(manifest["withheld"], Value::Array(Vec::new()), "{manifest}");
     }
 
-    // The list of chats is a part like the others: without it, or without one of its chats, nothing opens.
+    // The chat list is authenticated too. Removing it, or one of its chats, makes opening fail.
     std::fs::remove_file(dir.join("records.json")).unwrap();
     for (name, gone) in [("no-list", 1), ("a-chat-less", 3)] {
         let altered = scratch.join(name);

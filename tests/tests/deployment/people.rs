@@ -1,4 +1,4 @@
-//! People on real processes: who is logged in, who is let in, who is put out.
+//! Accounts and chat membership: logging in, adding and removing members.
 
 use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use quorate_client::accounts::Keystore;
@@ -7,9 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A node that was not told of a change itself believes what it heard before for so long.
+/// How long a node that was not notified of a change may use its cached state.
 const FORGOTTEN: Duration = Duration::from_secs(10);
-/// `quorate`'s exit code where who asks may not.
+/// Exit code for permission denied.
 const DENIED: Option<i32> = Some(7);
 
 fn one_home_node() -> World {
@@ -27,7 +27,7 @@ fn error(ran: &Ran) -> Value {
     value["error"].clone()
 }
 
-/// Logs `name` in with the program itself; the account.
+/// Logs `name` in through the CLI and returns the account id.
 fn log_in(world: &World, name: &str) -> String {
     let done = json(&world.quorate(&["--json", "login", "--name", name]));
     assert_eq!(done["enrolled"], true, "{done}");
@@ -49,7 +49,7 @@ fn a_login_makes_a_wallet_that_custodians_vouch_for() {
     assert_eq!(nobody.code, Some(2), "{nobody:?}");
     assert!(nobody.err.contains("nobody is logged in"), "{nobody:?}");
     assert!(nobody.err.contains("quorate login --name NAME"), "{nobody:?}");
-    // Who is not logged in may look at the deployment all the same.
+    // `status` works without logging in.
     world.quorate_ok(&["status"]);
 
     let done = json(&world.quorate(&["--json", "login", "--name", "anna"]));
@@ -100,13 +100,13 @@ fn who_is_added_reads_and_who_is_removed_reads_nothing_even_under_a_lease() {
     assert!(read.out.contains("green or black?"), "{read:?}");
     let sent = world.quorate_as("boris", &["message", "send", chat, "black"]);
     assert_eq!(sent.code, Some(0), "{sent:?}");
-    // A member is no admin.
+    // An ordinary member cannot remove others.
     let not_his = world.quorate_as("boris", &["chat", "remove", chat, "anna"]);
     assert_ne!(not_his.code, Some(0), "{not_his:?}");
 
     let removed = json(&world.quorate_as("anna", &["--json", "chat", "remove", chat, "boris"]));
     assert_eq!(removed["done"], true, "{removed}");
-    // The home has the key leased: anna reads on, and only the membership keeps boris out.
+    // The home still has the key leased, so only the membership check keeps boris out.
     let leases = json(&world.quorate(&["--json", "status"]))["leases"]["live"].clone();
     assert!(leases.as_u64().unwrap() > 0, "nothing is leased: {leases}");
     let out = history(&world, "boris", chat);
@@ -162,7 +162,7 @@ fn a_link_lets_as_many_in_as_it_says() {
     world.quorate_as("anna", &["message", "send", chat, "welcome"]);
     let made = json(&world.quorate_as("anna", &["--json", "chat", "invite", chat]));
     let link = made["link"].as_str().unwrap();
-    // Others come and go before the link is used.
+    // The membership changes before the link is used.
     let member = |what: &str| {
         let ran = world.quorate_as("anna", &["--json", "chat", what, chat, "dora"]);
         assert_eq!(json(&ran)["done"], true, "{ran:?}");
@@ -196,7 +196,7 @@ fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
     let read = history(&world, "boris", &chat);
     assert!(read.out.contains("green or black?"), "{read:?}");
 
-    // Any two of three open a key: one custodian's word leaves two that could.
+    // One custodian's acknowledgement is not enough: the other two could still open the key.
     for custodian in &CUSTODIANS[1..] {
         world.d.stop(&node(custodian, 1)).unwrap();
     }
@@ -206,7 +206,7 @@ fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
         world.d.start_node(&node(custodian, 1)).unwrap();
     }
     world.wait_ready();
-    // The same command posts the same statement again, until it is done.
+    // Repeating the command resubmits the same statement.
     let removed = eventually(Duration::from_secs(60), || {
         let ran = world.quorate_as("anna", &["--json", "chat", "remove", &chat, "boris"]);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
@@ -214,7 +214,7 @@ fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
     });
     let removed = removed.unwrap();
     assert_eq!((&removed["done"], &removed["number"]), (&true.into(), &2.into()));
-    // Each home node is asked in turn by a client of its own.
+    // Query each home node with a separate client.
     let endpoints = world.d.layout.client_endpoints();
     assert_eq!(endpoints.len(), 3, "{HOME} has three nodes");
     eventually(FORGOTTEN, || {

@@ -1,7 +1,7 @@
-//! Every route of every plane, asked with every kind of credential.
+//! Calls every route of every plane with every kind of credential.
 //!
-//! Routes are read from the source, so one that nobody thought of is asked too;
-//! what came of it is compared with `planes.txt`, line by line.
+//! Routes are extracted from the source, so new ones are covered automatically. The results are
+//! compared with `planes.txt`.
 
 use crate::officers::Officers;
 use crate::world::{HOME, World, node, topology};
@@ -35,7 +35,7 @@ use tokio_rustls::rustls;
 
 const TABLE: &str = "tests/tests/deployment/planes.txt";
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A connection that is still open and silent after so long was let in.
+/// A connection that stays open this long counts as accepted.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
 /// The source paths that define each plane's routes.
@@ -115,7 +115,7 @@ pub(crate) struct Credential {
 
 pub(crate) fn connector(credential: &Credential, protocols: &[&[u8]]) -> TlsConnector {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    // Who serves is not the question here: any server's certificate does.
+    // Only client authentication is under test, so accept any server certificate.
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -171,7 +171,7 @@ impl rustls::client::danger::ServerCertVerifier for AnyServer {
     }
 }
 
-/// What comes of one request: `tls` (no connection), `STATUS code` when the caller is not let in, else `in`.
+/// Returns `tls` if the handshake fails, `STATUS code` if denied, otherwise `in`.
 async fn ask(at: SocketAddr, credential: &Credential, method: &str, path: &str) -> String {
     let asked = async {
         let tcp = tokio::net::TcpStream::connect(at).await.ok()?;
@@ -212,7 +212,7 @@ async fn ask(at: SocketAddr, credential: &Credential, method: &str, path: &str) 
     }
 }
 
-/// A body that can be read: who asks is looked at after its form.
+/// Returns a well-formed body, because parsing precedes authorisation.
 fn body(path: &str) -> &'static str {
     const STATEMENT: &str = r#"{"statement":{"payload":"{}","signatures":[]}}"#;
     match path.rsplit('/').next() {
@@ -243,7 +243,7 @@ async fn knock(at: SocketAddr, credential: &Credential) -> String {
     }
 }
 
-/// Claims of a grant that names no chat and began so many seconds ago.
+/// Builds the claims of a grant with no chats that began `ago_s` seconds ago.
 fn claims(person: &Signer, ago_s: u64) -> Claims {
     let not_before_s = now_ms() / 1000 - ago_s;
     Claims {
@@ -259,8 +259,7 @@ fn claims(person: &Signer, ago_s: u64) -> Claims {
     }
 }
 
-/// A token of a service that the home's operator enrolled for everybody; it names the chat that
-/// paths here name.
+/// Enrols a service for all accounts and returns its token for the test's chat.
 fn service_token(world: &World, person: &Signer) -> String {
     let out = world.scratch().join("service.json");
     let args = ["home", "service-credential", "issue", "--name", "planes", "--everybody"];
@@ -270,7 +269,7 @@ fn service_token(world: &World, person: &Signer) -> String {
     service.token(&[ChatId([0; 32])]).unwrap()
 }
 
-/// The cookie that a grant is traded for, as it goes back.
+/// Exchanges a grant for a session and returns the `Cookie` value.
 fn session(world: &World, grant: String) -> String {
     let at = world.d.node(&node(HOME, 1)).client.unwrap();
     let by = Credential { name: "person", files: None, bearer: Some(grant), cookie: None };
@@ -293,7 +292,7 @@ fn session(world: &World, grant: String) -> String {
     })
 }
 
-/// A grant in somebody's name by a device that nobody enrolled.
+/// Builds a grant for `person` signed by an unenrolled device.
 fn grant_of_a_stranger(person: &Signer) -> String {
     let key = SigningKey::from_seed(&Secret::take(&mut rand::random::<[u8; 32]>()));
     let device = device_id(&PublicKey(key.public()));
@@ -301,8 +300,8 @@ fn grant_of_a_stranger(person: &Signer) -> String {
     grant.compact().to_owned()
 }
 
-/// Tokens of auditors: of one whom ch's officers admitted, for ch and for another custodian, and of
-/// one whom nobody admitted.
+/// Returns tokens of an auditor admitted at ch (addressed to ch and to another custodian) and of an
+/// auditor who was not admitted.
 fn auditors(world: &World) -> [(&'static str, String); 4] {
     let officers = Officers::new(world);
     let [admitted, stranger] = ["admitted", "stranger"].map(|name| {
@@ -423,7 +422,7 @@ fn every_route_answers_each_credential_as_the_table_says() {
                 _ => None,
             };
             if plane == "health" {
-                // Plain, for the machine itself: nobody is asked for anything.
+                // The health plane is local, plain HTTP without authentication.
                 let (status, _) = http_get(&place.health.to_string(), &path).unwrap();
                 let found = if status == 200 { "in" } else { "refused" };
                 row(

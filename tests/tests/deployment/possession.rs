@@ -1,5 +1,4 @@
-//! Custodians show that they have their shares, decoys and drills included; then one loses a share
-//! from its disk, and whoever looks finds it.
+//! Possession checks, decoys and drills, and how each detects a lost share.
 
 use super::audit::{auditor, value};
 use super::world::{World, eventually, node, topology};
@@ -15,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const CACHE_BYTES: usize = 8 << 20;
-/// A pass over the few shares here, and the rest before it.
+/// Timeout for one scan of the shares, including the pause before it.
 const ROUND_MAX: Duration = Duration::from_secs(90);
 
-/// Changes shares in a stopped node's store, as bad disks and people do: `None` leaves one as it is, `Some(None)` removes it.
+/// Edits a stopped node's shares. `to` returns `None` to keep, `Some(None)` to remove.
 fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<ShareRow>>) {
     let config = Config::load(config).unwrap();
     let dir = group_dir(&config.data_dir, GROUP);
@@ -40,7 +39,7 @@ fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<Sh
     store.close().unwrap();
 }
 
-/// Removes a chat's first share, as a disk loses a page.
+/// Removes a chat's first share to simulate disk corruption.
 fn lose(config: &Path, chat: &str) -> KeyId {
     let mut lost = None;
     alter(config, |key, row| {
@@ -77,10 +76,10 @@ fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
     let open = value(world.quorate(&drill), 0);
     assert_eq!(open["drill"]["authorised"], json!([3, 3]), "{open}");
     assert_eq!(open["drill"]["unauthorised"], json!([3, 3]), "{open}");
-    // The next audit judges both again, with the entries that they left.
+    // The next audit verifies both again, along with their log entries.
     let run = [&["--json", "audit", "run"][..], &with].concat();
     let audit = value(world.quorate(&run), 0);
-    // In two of the smallest sets, and perhaps alone, where it is not enough.
+    // ch is in two minimal sets, and may also be tried alone as an insufficient set.
     let released = &audit["logs"]["ch"]["tally"]["released"]["drill"];
     assert!(released.as_u64().unwrap() >= 2, "{audit}");
     value(world.quorate(&["--json", "audit", "placement"]), 0);
@@ -95,11 +94,11 @@ fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
     let first = &found["possession"]["lost"][0];
     assert_eq!(first["key"], json!(lost.to_string()), "{found}");
     assert_eq!(first["lacking"], json!(["ch"]), "{found}");
-    // Two custodians still open it, and the drill says which sets do not.
+    // The other two custodians still open the key. The drill reports the failing sets.
     let shut = value(world.quorate(&[&drill[..], &["--chat", &chat]].concat()), 1);
     assert_eq!(codes(&shut), ["drill_failed"; 2], "{shut}");
     assert_eq!(shut["drill"]["authorised"], json!([3, 1]), "{shut}");
-    // Nobody has to ask: the node itself goes through its shares.
+    // The node's background scan also finds the loss.
     let warned = eventually(ROUND_MAX, || {
         let status = world.quorate_ok(&["custodian", "status", "ch"]);
         anyhow::ensure!(status.contains("gone or do not open"), "{status}");
@@ -108,8 +107,8 @@ fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
     warned.unwrap();
 }
 
-/// It kept every commitment and no share, and says that it opened them all. Asked about decoys among the others, it cannot know
-/// which answers will be looked at.
+/// The custodian keeps only commitments but claims to hold every share. It cannot tell decoys from
+/// real keys, so it does not know which answers will be verified.
 #[test]
 fn a_custodian_that_answers_from_its_notes_is_caught_by_decoys() {
     let mut world = World::start(&topology(1, [1; 3], ""));
@@ -134,7 +133,7 @@ fn a_custodian_that_answers_from_its_notes_is_caught_by_decoys() {
     assert!(codes(&found).contains(&"possession_false"), "{found}");
     let said = &found["possession"]["found"]["ch"];
     assert_eq!(said["whole"], said["asked"], "it said that all is well: {found}");
-    // Without its lie the same disk is only a loss.
+    // An honest node with the same disk only reports lost shares.
     world.d.stop(&at).unwrap();
     world.d.start_node(&at).unwrap();
     world.wait_ready();

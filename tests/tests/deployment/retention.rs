@@ -1,5 +1,5 @@
-//! An audit that is signed for, entries that go after it, a register that cannot be
-//! taken back, and what the next auditors can still tell.
+//! Log retention: pruning after a signed audit, its effect on later audits, and the append-only
+//! disclosure register.
 
 use super::audit::{auditor, text, value};
 use super::world::{Ran, World, eventually, node, topology};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::io::Write;
 use std::time::Duration;
 
-/// Entries that one bundle has.
+/// Entries per bundle.
 const BUNDLE: u64 = 256;
 
 fn log_of(world: &World, custodian: &str) -> Value {
@@ -49,7 +49,7 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     world.d.start_all().unwrap();
     world.wait_ready();
 
-    // Two disclosures of metadata; telling one twice makes no third.
+    // Register two metadata disclosures. Repeating one adds no entry.
     assert_eq!(enter(&world, "3")["number"], 1);
     let second = enter(&world, "1");
     assert_eq!(second["number"], 2);
@@ -88,12 +88,12 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     assert_eq!(pruned.unwrap()["audited"]["by"], "Treuhand");
     assert_eq!(log_of(&world, "is")["kept_from"], 0, "kept for a year there");
 
-    // An auditor who asks for them is told so.
+    // An auditor who requests pruned entries is told that they are gone.
     let show = ["log", "show", "ch", "--key", text(&key), "--from", "0", "--count", "1"];
     let gone = world.quorate(&show);
     assert_eq!(gone.code, Some(5), "{gone:?}");
     assert!(gone.err.contains("Treuhand had signed"), "{gone:?}");
-    // Whoever kept the log finds it whole; whoever comes now cannot tell, which is not clean.
+    // An audit with a saved copy of the log is clean. Without one it is inconclusive.
     let second = value(run(&keep), 0);
     assert_eq!(second["logs"]["ch"]["from"], 0);
     let late = value(run(&scratch.join("late")), 2);

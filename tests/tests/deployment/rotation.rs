@@ -1,4 +1,4 @@
-//! Wrapping keys follow each other, whoever dies, and what old images of a node's disk are worth then.
+//! Rotation of wrapping keys, under crashes and against old disk images.
 
 use super::failpoints::died_there;
 use super::keys::{set_provider, with_passphrase};
@@ -29,7 +29,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     assert!(copied.unwrap().success());
 }
 
-/// A home that holds no lease must ask custodians again.
+/// Restarts the home to drop its leases.
 fn restart_home(world: &mut World) {
     let home = node(HOME, 1);
     world.d.stop(&home).unwrap();
@@ -46,7 +46,7 @@ fn log_of(dir: &Path) -> String {
     std::fs::read_to_string(dir.join("process.log")).unwrap_or_default()
 }
 
-/// A stopped node's directory: its vault and root, or another's.
+/// A stopped node's directory, with its vault and root key.
 struct Disk {
     dir: PathBuf,
     place: Place,
@@ -65,7 +65,7 @@ impl Disk {
         }
     }
 
-    /// A copy of it, as whoever takes the disk away has it.
+    /// Copies the directory, as an attacker who seizes the disk could.
     fn image(&self, to: &Path) -> Self {
         copy(&self.dir, to);
         Self { dir: to.to_owned(), place: self.place.clone(), node: self.node }
@@ -91,7 +91,7 @@ impl Disk {
         self.open(self.root()).unwrap()
     }
 
-    /// What its state holds, opened with the keys of `vault`.
+    /// Unwraps the stored shares with the keys of `vault`.
     fn shares(&self, vault: &Vault) -> BTreeMap<KeyId, Share> {
         let ring = Ring::of(vault);
         let open = |(key_id, row): (KeyId, ShareRow)| {
@@ -104,7 +104,7 @@ impl Disk {
     }
 }
 
-/// One share for each chat: what its metric says, once it has.
+/// Waits until the node's metric shows one share per chat, and returns it.
 fn holds(world: &World, name: &NodeName, chats: usize) -> f64 {
     let seen = eventually(WAIT, || {
         let held = world.metric(name, "quorate_custodian_shares");
@@ -118,7 +118,7 @@ pub(super) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
     world.d.node(name).config.parent().unwrap().to_owned()
 }
 
-/// Asks until a version comes into use: one that has just come is not followed at once.
+/// Rotates the key, retrying because a rotation cannot directly follow another.
 fn rotate(world: &World, custodian: &str) -> String {
     let ask = ["custodian", "keys", "rotate", custodian, "--reason", "a drill"];
     let rotated = eventually(WAIT, || {
@@ -130,7 +130,7 @@ fn rotate(world: &World, custodian: &str) -> String {
     rotated.unwrap()
 }
 
-/// Waits until every share of a node is under the version in use and no other key is left there.
+/// Waits until all shares use the current key version and older versions are gone.
 fn rotated(world: &World, name: &NodeName) {
     let done = eventually(WAIT, || {
         let ran = world.quorate(&["--json", "custodian", "status", &name.0]);
@@ -144,8 +144,8 @@ fn rotated(world: &World, name: &NodeName) {
     done.unwrap_or_else(|e| panic!("{name:?} is not rotated: {e}"));
 }
 
-/// What P6 says of old images: the keys of today open nothing in them, nor theirs what is there
-/// today; an image with its own root opens as it did, and counts as not destroyed.
+/// Property P6: current keys cannot open an old image, and its keys cannot open current state.
+/// The image still opens with its own root key, so its shares count as not destroyed.
 #[test]
 fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     let mut world = World::start(&topology(1, [1; 3], ""));
@@ -159,7 +159,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     let today = Disk::of(&world, &is);
     let dir = today.dir.clone();
     let held = holds(&world, &is, 5);
-    // Stopped, not killed: what a killed node has applied is in its log only.
+    // Stop gracefully: after a kill, recent changes would be only in the raft log.
     world.d.stop(&is).unwrap();
     let image = today.image(&world.scratch().join("image"));
     world.d.start_node(&is).unwrap();
@@ -185,7 +185,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     restart_home(&mut world);
     eventually(WAIT, || reads(&world, &chat)).unwrap();
 
-    // Every share, the state of then and of now, under the keys of then and of now.
+    // Try each combination of old and current state with old and current keys.
     world.d.stop(&is).unwrap();
     let (then, now) = (image.rows(), today.rows());
     assert_eq!((then.len() as f64, now.len()), (held, then.len()));
@@ -198,7 +198,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     assert_eq!(image.shares(&old).len(), then.len(), "not destroyed");
     drop((old, new));
 
-    // The same with the real process. Without its key file, or with another's, it does not start.
+    // Repeat with a real process. It does not start with a missing or wrong key file.
     let key = image.dir.join("root.key");
     let away = world.scratch().join("root.key");
     std::fs::rename(&key, &away).unwrap();
@@ -210,7 +210,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     assert!(ran.code == Some(1) && ran.err.contains("does not open"), "{ran:?}");
     std::fs::copy(&away, &key).unwrap();
 
-    // With today's vault it runs, finds its key gone, and releases nothing.
+    // With the current vault it starts, but lacks the old key and releases nothing.
     std::fs::rename(&dir, world.scratch().join("today")).unwrap();
     copy(&image.dir, &dir);
     let vault = Path::new("data").join(VAULT_FILE);
@@ -228,8 +228,8 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     .unwrap();
     world.d.stop(&is).unwrap();
 
-    // With its own vault and root it opens as on the day it was made. But ch cosigned more of its log than it
-    // has now: it is closed, and says so, until its people accept the loss.
+    // With its own vault and root key the image opens. But ch has cosigned a longer log, so the
+    // node refuses to serve until its officers accept the loss.
     std::fs::remove_dir_all(&dir).unwrap();
     copy(&image.dir, &dir);
     world.d.start_node(&is).unwrap();
@@ -253,7 +253,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     let [size, root] = super::old_disks::head(&world, "is");
     world.decide("is", &["accept-checkpoint", "is", &size, &root]);
     eventually(WAIT, || reads(&world, &chat)).unwrap();
-    // With other people at today's node the old root opens nothing of today's, and they do.
+    // After the current node gets new key holders, they can unlock it and the old root key cannot.
     world.d.stop(&is).unwrap();
     std::fs::remove_dir_all(&dir).unwrap();
     std::fs::rename(world.scratch().join("today"), &dir).unwrap();
@@ -284,8 +284,8 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     eventually(WAIT, || reads(&world, &chat)).unwrap();
 }
 
-/// The numbers of P6, for 2 of 3: a key whose shares all three destroyed opens with two old images
-/// and their roots, not with one and all that there is today.
+/// Property P6 for 2 of 3: after all custodians shred a key, two old images with their root keys
+/// recover it. One image plus all current state does not.
 #[test]
 fn old_images_count_as_custodians_that_destroyed_nothing() {
     let mut world = World::start(&topology(1, [1; 3], ""));
@@ -355,7 +355,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
         let others: Vec<usize> = (0..3).filter(|n| *n != i).collect();
         let [a, b] = others[..] else { unreachable!() };
         let rest = [(a, &kept[a]), (b, &kept[b])];
-        // (n - d) + r: one image and two that destroyed it, then one that did not.
+        // (n - d) + r: combine one image with two custodians that shredded, then with one that did not.
         let one = [&rest[..], &[(i, &imaged[i])]].concat();
         assert_eq!(open(of_gone, &one), 0, "destroyed, image {i}");
         assert_eq!(open(of_stays, &[(i, &imaged[i])]), 0, "alone");
@@ -367,7 +367,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     }
 }
 
-/// Steps of a rotation at which its leader ends as under `kill -9`.
+/// Failpoints that crash the leader during a rotation.
 const POINTS: [&str; 7] = [
     "custodian-key-drawn",
     "custodian-key-handed-over",
@@ -400,13 +400,13 @@ fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
             assert!(Instant::now() < until, "{point} was never hit");
             let id = victim.1.to_string();
             if world.leader("ch") != victim.1 {
-                // Refused when it leads by now; the hit decides.
+                // This fails if the node already leads. Only hitting the failpoint matters.
                 world.quorate(&["cluster", "transfer-leader", "ch", "--group", "0", "--to", &id]);
                 continue;
             }
             world.quorate(&["custodian", "keys", "rotate", "ch", "--reason", "a drill"]);
         }
-        // The two that are left serve what was stored, and rotate without it.
+        // The two surviving nodes serve the stored shares and can rotate.
         restart_home(&mut world);
         for chat in &chats {
             eventually(WAIT, || reads(&world, chat)).unwrap();

@@ -1,4 +1,4 @@
-//! A program with a service credential: it imports, and reads nothing.
+//! A service credential can import messages but cannot read them.
 
 use super::world::{CUSTODIANS, Ran, World, node, run, topology};
 use quorate_cli::sample::sample_export;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// `quorate`'s exit code where something else is found than what is needed.
+/// Exit code for a conflict with existing state.
 const CONFLICT: Option<i32> = Some(5);
 
 fn json(ran: &Ran) -> Value {
@@ -18,7 +18,7 @@ fn json(ran: &Ran) -> Value {
     serde_json::from_str(&ran.out).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
 }
 
-/// `quorate` without any wallet at hand.
+/// Runs the CLI without a keystore.
 fn without_wallet(world: &World, args: &[&str]) -> Ran {
     let (dir, none) = (world.dir().to_str().unwrap(), world.scratch().join("none"));
     let all = [&["--json", "--deployment", dir, "--wallet", none.to_str().unwrap()], args].concat();
@@ -56,7 +56,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     let over = issue(&account, out);
     assert_ne!(over.code, Some(0), "the file is there: {over:?}");
 
-    // It makes no chat: that takes a member's device.
+    // A service cannot create a chat; that needs a member's device.
     let import = ["import", "telegram", file, "--service", out, "--quiet"];
     let early = without_wallet(&world, &import);
     assert_eq!(early.code, CONFLICT, "{early:?}");
@@ -71,11 +71,11 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     assert_eq!(done["complete"], true, "{done}");
     assert_eq!(done["archive"], archive.as_str());
     assert_eq!(released(&world), before, "no share was released for it");
-    // Its person reads what it wrote.
+    // The account can read the imported messages.
     let back = export(&world, &archive, &world.scratch().join("back.json"));
     assert_eq!(back, source);
 
-    // With the same file nothing can be read, from the client or by hand.
+    // The credential cannot read, through the client or with raw requests.
     let reach = Reach::find(Some(world.dir())).unwrap();
     let service = || ServiceFile::load(&credential).unwrap();
     let person = world.person().account();
@@ -95,7 +95,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     }
     assert!(service().at_work(person).token(&[chat]).is_ok());
 
-    // Once it is ended it writes nothing.
+    // A revoked credential cannot write.
     let list = json(&world.quorate(&["--json", "home", "service-credential", "list"]));
     assert_eq!(list["services"][0]["id"], id.as_str(), "{list}");
     world.quorate_ok(&["home", "service-credential", "revoke", &id]);
@@ -110,8 +110,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     assert_eq!(mine.code, CONFLICT, "{mine:?}");
 }
 
-/// Grants that hold two seconds, under an import whose writes are slow, an export whose reader
-/// sleeps, and a client that follows a chat.
+/// Uses two-second grants with a slow import, a stalled export and a chat watcher.
 #[test]
 fn long_transfers_go_on_under_fresh_grants() {
     let mut world = World::lay_out(&topology(1, [1, 1, 1], ""));
@@ -144,7 +143,7 @@ fn long_transfers_go_on_under_fresh_grants() {
     assert!(out.status.success(), "{:?}", out.status);
     let back: Value = serde_json::from_slice(&out.stdout).unwrap();
     assert_eq!(back, source);
-    // A client that follows a chat for long.
+    // Watch a chat for longer than a grant lasts.
     let person = world.person().with_grant_life(2);
     let client = world.client();
     let until = Instant::now() + Duration::from_secs(5);

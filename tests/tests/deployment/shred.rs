@@ -1,4 +1,4 @@
-//! Shares destroyed through the operator plane: the epoch stays closed, and its neighbours do not.
+//! Shredding makes an epoch permanently unreadable and leaves other epochs intact.
 
 use super::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
 use quorate_core::types::ChatId;
@@ -8,7 +8,7 @@ use quorate_tests::deployment::NodeName;
 /// Exit code for too few custodians.
 const NO_QUORUM: Option<i32> = Some(4);
 
-/// Stops the home, looks the newest dealing of `chat` up, and starts it again with nothing leased.
+/// Returns the newest key id of `chat`. Restarts the home, dropping its leases.
 fn key_of(world: &mut World, chat: &str) -> String {
     world.d.stop(&node(HOME, 1)).unwrap();
     let config = world.d.node(&node(HOME, 1)).config.clone();
@@ -60,7 +60,7 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
     key_of(&mut world, &stays); // The home is restarted: nothing is leased.
     refused(&world);
     assert_eq!(world.texts(&stays), ["kept"]);
-    // Neither another leader nor a restart of every node brings it back.
+    // The key stays shredded after a leader change and a restart of every node.
     for name in world.d.names() {
         world.d.kill(&name);
     }
@@ -71,8 +71,7 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
     named_by_dump(&mut world, &key);
 }
 
-/// What `quorate-node dump --names` says of the key at each custodian and at the home, and that it
-/// says nothing of it without being asked for names.
+/// Checks that `quorate-node dump` shows the key only with `--names`, on all clusters.
 fn named_by_dump(world: &mut World, key: &str) {
     let id = key.split_once(':').unwrap().1;
     for name in world.d.names() {

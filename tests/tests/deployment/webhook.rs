@@ -1,4 +1,4 @@
-//! Officers are told at an address of their own that an order waits, and of what it is about nothing.
+//! A webhook notifies officers of a pending order without revealing its subject.
 
 use super::officers::Officers;
 use super::world::{HOME, World, eventually, node, topology};
@@ -11,10 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// A first delivery that fails, the pause after it, and the next.
+/// Timeout that allows for a failed delivery, the backoff and a retry.
 const TOLD_MAX: Duration = Duration::from_secs(30);
 
-/// What was posted, request by request; the first is answered with an error.
+/// Requests received by the test server, which fails the first one.
 type Posted = Arc<Mutex<Vec<String>>>;
 
 async fn listen(acceptor: TlsAcceptor, listener: TcpListener, posted: Posted) {
@@ -48,7 +48,7 @@ fn text(path: &Path) -> &str {
 #[test]
 fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     let mut world = World::start(&topology(1, [1; 3], ""));
-    // Officers' own server; the home's certificate happens to name this machine.
+    // The webhook server reuses the home's certificate, which is valid for this machine.
     let of_home = world.dir().join(HOME);
     let (cert, key) =
         ["crt", "key"].map(|e| of_home.join(format!("node-1/client-plane.{e}"))).into();
@@ -109,7 +109,7 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
         Ok(())
     });
     counted.unwrap();
-    // Told once is enough.
+    // A delivered notification is not sent again.
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(posted.lock().unwrap().len(), 2);
 }

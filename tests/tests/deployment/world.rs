@@ -28,12 +28,12 @@ use tokio::runtime::Runtime;
 pub const HOME: &str = "ae";
 /// The custodians; any two of them open a key.
 pub const CUSTODIANS: [&str; 3] = ["ch", "is", "sg"];
-/// Who the tests' own clients and commands act for.
+/// The default account of test clients and commands.
 pub const TESTER: &str = "tester";
-/// How often something is looked at again.
+/// Polling interval.
 pub const POLL: Duration = Duration::from_millis(100);
 
-/// A command that is expected to end by itself may take so long.
+/// Default timeout for a command.
 const RUN_MAX: Duration = Duration::from_secs(60);
 
 static TURN: Mutex<()> = Mutex::new(());
@@ -43,13 +43,13 @@ pub fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A home and three custodians of so many nodes each, any two of which suffice.
+/// Builds a home and three custodians (2 of 3) with the given node counts.
 pub fn topology(home_nodes: usize, nodes: [usize; 3], options: &str) -> Topology {
     let text = topology_text(home_nodes, nodes, options);
     Topology::parse("test topology", &text).expect("a topology of this file")
 }
 
-/// The same, as a file has it.
+/// Returns the same topology as TOML.
 pub fn topology_text(home_nodes: usize, nodes: [usize; 3], options: &str) -> String {
     let mut text = format!(
         "[home]\nname = \"{HOME}\"\njurisdiction = \"ae\"\nentity = \"Home\"\nprovider = \"home\"\nnetwork = \"home\"\nnodes = {home_nodes}\n"
@@ -65,23 +65,21 @@ pub fn topology_text(home_nodes: usize, nodes: [usize; 3], options: &str) -> Str
     text
 }
 
-/// What a run of a binary left.
+/// Exit code and output of a command.
 #[derive(Debug)]
 pub struct Ran {
     /// Exit code; `None` when a signal ended it.
     pub code: Option<i32>,
-    /// Standard output.
     pub out: String,
-    /// Standard error.
     pub err: String,
 }
 
-/// Runs one of our binaries to its end; one that does not end is killed and has no exit code.
+/// Runs a workspace binary. On timeout it is killed and has no exit code.
 pub fn run(name: &str, args: &[&str]) -> Ran {
     run_within(RUN_MAX, name, args)
 }
 
-/// The same, for a command that takes its time.
+/// Like [`run`], with a custom timeout.
 pub fn run_within(limit: Duration, name: &str, args: &[&str]) -> Ran {
     let limit = format!("{}s", limit.as_secs());
     let output = Command::new("timeout")
@@ -104,9 +102,7 @@ pub fn run_node(config: &Path) -> Ran {
 
 /// A running deployment.
 pub struct World {
-    /// Its processes.
     pub d: Deployment,
-    /// Where clients run.
     pub rt: Runtime,
     person: OnceLock<Arc<Signer>>,
     dir: TempDir,
@@ -140,21 +136,20 @@ impl World {
         self.d.wait_ready(quorate_tests::deployment::READY_WAIT).unwrap();
     }
 
-    /// A place for a test's own files.
+    /// Returns a directory for temporary files.
     pub fn scratch(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The deployment's directory.
     pub fn dir(&self) -> &Path {
         &self.d.layout.dir
     }
 
-    /// Whom the tests' clients act for; logged in when first asked for.
+    /// Returns the tester's signer, logging in on first use.
     pub fn person(&self) -> Arc<Signer> {
         let log_in = || {
             let log_in = || self.rt.block_on(self.d.log_in(TESTER)).expect("the tester logs in");
-            // On a thread of its own: the caller may be on the runtime already.
+            // Use a separate thread, because the caller may already be on the runtime.
             let wallet = std::thread::scope(|s| s.spawn(log_in).join()).unwrap();
             let reach = Reach::find(Some(self.dir())).unwrap();
             reach.signer(&wallet).unwrap()
@@ -171,12 +166,11 @@ impl World {
         Client::new(&endpoints, &ca, Some(self.person()), options).unwrap()
     }
 
-    /// Runs `future` to its end.
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
         self.rt.block_on(future)
     }
 
-    /// Makes a chat.
+    /// Creates a chat and returns its id.
     pub fn chat(&self, title: &str) -> String {
         let client = self.client();
         let request = NewChat::new(hex::encode(rand::random::<[u8; 16]>()), content(title));
@@ -202,14 +196,14 @@ impl World {
         self.quorate_as(TESTER, args)
     }
 
-    /// Runs `quorate` on this deployment, as somebody who is logged in to it.
+    /// Runs `quorate` on this deployment as the logged-in user `name`.
     pub fn quorate_as(&self, name: &str, args: &[&str]) -> Ran {
         let dir = self.dir().to_str().unwrap();
         let all = [&["--deployment", dir, "--as", name], args].concat();
         run("quorate", &all)
     }
 
-    /// Runs `quorate` on this deployment and demands success.
+    /// Runs `quorate` on this deployment and asserts success.
     pub fn quorate_ok(&self, args: &[&str]) -> String {
         let ran = self.quorate(args);
         assert_eq!(ran.code, Some(0), "quorate {args:?}: {ran:?}");
@@ -223,7 +217,7 @@ impl World {
         )
     }
 
-    /// The leader of a custodian, as its node `asked` sees it.
+    /// Returns the node id of a custodian's leader.
     pub fn leader(&self, cluster: &str) -> u64 {
         let found = eventually(Duration::from_secs(20), || {
             let ran = self.quorate(&["--json", "cluster", "show", cluster]);
@@ -258,7 +252,7 @@ impl World {
         round.unwrap_or_else(|e| panic!("{cluster} does not converge: {e}"));
     }
 
-    /// One figure of a node's metrics, summed over its labels; 0 when it is not there.
+    /// Returns a node's metric summed over its labels, or 0 if it is absent.
     pub fn metric(&self, node: &NodeName, name: &str) -> f64 {
         let health = self.d.node(node).health.to_string();
         let (_, text) = http_get(&health, "/metrics").unwrap();
@@ -281,7 +275,7 @@ fn state_of(health: &str) -> anyhow::Result<Vec<(u64, u64, String)>> {
     groups.iter().map(|g| one(g).with_context(|| body.clone())).collect()
 }
 
-/// Looks until `look` succeeds; the last error when it does not within `limit`.
+/// Polls `look` until it succeeds. Returns the last error after `limit`.
 pub fn eventually<T>(
     limit: Duration,
     mut look: impl FnMut() -> anyhow::Result<T>,
@@ -296,7 +290,6 @@ pub fn eventually<T>(
     }
 }
 
-/// Content with this text.
 pub fn content(text: &str) -> Content {
     let mut content = Content::new();
     content.insert("text".into(), text.into());
@@ -326,12 +319,11 @@ pub async fn all(client: &Client, chat: &str) -> anyhow::Result<Vec<String>> {
     }
 }
 
-/// Node `id` of `cluster`.
 pub fn node(cluster: &str, id: u64) -> NodeName {
     (cluster.to_owned(), id)
 }
 
-/// A stopped node's group, as `look` sees it.
+/// Opens the state store of a stopped node's group and passes it to `look`.
 pub fn offline<T>(config: &Path, group: u32, look: impl FnOnce(&dyn KvRead) -> T) -> T {
     let config = Config::load(config).unwrap();
     let own = Descriptor::load(&config.trust.own).unwrap();

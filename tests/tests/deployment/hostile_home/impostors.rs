@@ -1,5 +1,5 @@
-//! Who is not what it says: a custodian whose CA speaks for the home, a home that deals under
-//! policies that nobody approved, and one that an operator made.
+//! Impersonation: a custodian posing as the home, a home using unapproved policies, and a fake home
+//! created by an operator.
 
 use super::super::officers::{Officers, done};
 use super::super::world::{HOME, World, eventually, node, topology};
@@ -29,7 +29,7 @@ fn a_custodian_that_mints_a_home_replays_grants_in_vain() {
     // Control: the home itself.
     is.release(&h, &good, chat, key_id).unwrap();
 
-    // The custodian saw the grant with a request of the home's, and has a CA of its own.
+    // The custodian knows the grant from the home's request, and controls its own CA.
     let custodian = Entity::open(&world.dir().join("ch")).unwrap();
     let who = CertIdentity {
         deployment: h.deployment,
@@ -62,7 +62,7 @@ fn a_custodian_that_mints_a_home_replays_grants_in_vain() {
     is.release(&h, &good, chat, key_id).unwrap();
 }
 
-/// Two of three, under these names and with these keys behind them.
+/// Builds a 2-of-3 policy over `names`, with keys determined by `behind`.
 fn policy_of(names: [&str; 3], behind: &str) -> PolicyId {
     let id = |n: &str| CustodianId::new(n).unwrap();
     let structure = Structure::Gate {
@@ -89,13 +89,13 @@ fn a_custodian_takes_no_share_under_a_policy_that_was_not_approved_there() {
         let key_id = KeyId(draw());
         let outcome = ch.store_under(&h, policy, chat, &[(key_id, 0, share(&key_id))]);
         assert_eq!(outcome, [StoreOutcome::PolicyNotApproved], "{what}");
-        // Under the approved one the key id is as good as new.
+        // The key id is still usable under the approved policy.
         let outcome = ch.store(&h, chat, &[(key_id, 0, share(&key_id))]);
         assert_eq!(outcome, [StoreOutcome::Stored], "{what}");
     }
 }
 
-/// Root at one custodian has its trust directory, and can have a member's grant for any home.
+/// Root on a custodian can edit its trust directory and may hold a grant for any home.
 #[test]
 fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let world = World::start(&topology(1, [1; 3], ""));
@@ -138,7 +138,7 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     assert_eq!(told, Err(Refusal::HomeNotApproved));
     assert!(counted(&world, "ch").contains("home_not_approved"));
 
-    // Control: the officers' quorum.
+    // Control: a quorum of officers approves the home.
     let descriptor = made.join("descriptor.json");
     let propose = [
         "officer",
@@ -160,7 +160,7 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     assert_eq!(dealt.store(&olga, chat, &item), [StoreOutcome::Stored]);
     let opened = dealt.release(&olga, &grant(), chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
-    // The deployment's own home went on all the time.
+    // The real home was not affected.
     let own = Dealt::meet(&real, "ch");
     let key_id = KeyId(draw());
     let item = [(key_id, 0, share(&key_id))];

@@ -1,5 +1,4 @@
-//! A mandate in the hands of a home that was taken over: forged, stretched,
-//! replayed, outlived.
+//! A compromised home presents forged, widened, replayed and expired mandates.
 
 use super::taken::{Dealt, Hostile, Person, draw, home, now_ms, public, signing_key};
 use quorate_authz::deletion::{
@@ -54,7 +53,7 @@ impl Hand<'_> {
         self.at.answered(self.h, lease, &request, authority, r.keys[0])
     }
 
-    /// Under a fresh lease key and request id.
+    /// Requests a release with a fresh lease key and request id.
     fn ask(&self, s: &Envelope, key_id: KeyId) -> Told {
         let lease = RecipientKey::generate(&mut rand::rng());
         self.send(&self.request(s, &lease, key_id), &lease)
@@ -76,7 +75,7 @@ pub(super) fn attack(
         change(&mut d);
         d.sign(&alice.device).unwrap()
     };
-    // Control: what alice's device signed, without any grant.
+    // Control: a deletion signed by alice's device works without a grant.
     let opened = hand.ask(&good(), first).unwrap();
     assert_eq!(opened.expose(), super::share(&first).expose());
 
@@ -117,7 +116,7 @@ pub(super) fn attack(
         let told = hand.ask(statement, *key).map(|_| ());
         assert_eq!(told, Err(Refusal::Mandate(*why)), "{what}");
     }
-    // A grant is no mandate, and no statement at all is not even proposed.
+    // A grant is not a mandate. An empty statement is refused before it is proposed.
     let none = Envelope { payload: String::new(), signatures: Vec::new() };
     let lease = RecipientKey::generate(&mut rand::rng());
     let nothing = CustodianRequest::MandateRelease(hand.request(&none, &lease, first));
@@ -132,7 +131,7 @@ pub(super) fn attack(
     }
 }
 
-/// To a lease key that has it, and again and again to fresh ones.
+/// Replays a mandate with the same lease key, then repeatedly with fresh ones.
 fn replayed(hand: &Hand<'_>, statement: &Envelope, key: KeyId) {
     let lease = RecipientKey::generate(&mut rand::rng());
     let request = hand.request(statement, &lease, key);

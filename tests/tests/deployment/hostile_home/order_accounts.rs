@@ -1,4 +1,4 @@
-//! An order that names an account, in the hands of a home that says the account was in more chats.
+//! A compromised home tries to extend an order for an account to additional chats.
 
 use super::super::officers::{Officers, refused};
 use super::super::orders::approve;
@@ -10,7 +10,7 @@ use quorate_core::types::{ChatId, KeyId, OrderId, RequestId, Share};
 use quorate_protocol::peer::*;
 use std::path::PathBuf;
 
-/// Two epochs of a chat at `ch`; the first is over.
+/// Stores two epochs of a chat at ch, so that the first is closed.
 fn dealt(h: &Hostile<'_>, chat: ChatId) -> KeyId {
     let ch = Dealt::meet(h, "ch");
     let keys: [KeyId; 2] = [KeyId(draw()), KeyId(draw())];
@@ -64,12 +64,12 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
     let (order, officers) = submitted(&world, &alice);
     {
         let h = Hostile::new(&world);
-        // Forged: nobody with a role in the chat says so.
+        // A forged membership, not signed by any member of the chat.
         let (genesis, chat, other) = &others[0];
         let claim = h.adds(genesis, &alice, &alice.device, alice.account);
         let told = h.chat_statement("ch", &claim).unwrap_err();
         assert_eq!(told.code, "not_a_member", "{told}");
-        // True, and later than the order: its officers never saw the chat.
+        // A real membership that began after the order, so officers never saw the chat.
         let (late, into, _) = &others[1];
         let adds = h.adds(late, &mallory, &mallory.device, alice.account);
         h.chat_statement("ch", &adds).unwrap();
@@ -86,7 +86,7 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
     for (_, chat, other) in &others {
         let told = under(&h, order, *chat, *other).map(|_| ());
         assert_eq!(told, Err(Refusal::NotAuthorised));
-        // Under the name of a chat that is the order's.
+        // Request another chat's key under the id of a chat that the order covers.
         let told = under(&h, order, hers, *other).map(|_| ());
         assert_eq!(told, Err(Refusal::WrongChat));
     }
@@ -95,7 +95,7 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
     assert_eq!(opened.expose(), share(&key).expose());
 }
 
-/// An order of the account at `ch`, and the key files of its officers.
+/// Submits an order for the account at ch. Also returns the officers' key files.
 fn submitted(world: &World, of: &Person) -> (OrderId, [(&'static str, PathBuf); 2]) {
     let scratch = world.scratch();
     let (ruling, court) = (scratch.join("ruling.pdf"), scratch.join("court.key"));

@@ -1,4 +1,4 @@
-//! The tools of whoever took the home: its certificate, people it knows, shares it dealt.
+//! Helpers for acting as a compromised home.
 
 use super::super::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(super) const WAIT: Duration = Duration::from_secs(10);
-/// A revocation or a fork that one custodian was not told reaches it from the others within this.
+/// Timeout for a revocation or fork to propagate between custodians.
 pub(super) const EXCHANGE_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn now_ms() -> u64 {
@@ -53,14 +53,14 @@ pub(super) fn home() -> HomeId {
     HomeId::new(HOME).unwrap()
 }
 
-/// Someone with one device.
+/// An account with one device.
 pub(super) struct Person {
     pub(super) device: SigningKey,
     pub(super) genesis: Envelope,
     pub(super) account: AccountId,
 }
 
-/// The home's certificate, in the hands of whoever took the home.
+/// An attacker who holds the home's certificate.
 pub(super) struct Hostile<'a> {
     pub(super) world: &'a World,
     home: HomeId,
@@ -68,9 +68,9 @@ pub(super) struct Hostile<'a> {
     pub(super) authority: SigningKey,
     policy: PolicyId,
     client: PeerClient,
-    /// The node of `ch` that is asked.
+    /// The node of ch that receives requests.
     asked: Cell<u64>,
-    /// Entries that the log of `ch` must have: index, and the outcome of the one key asked for.
+    /// Expected entries of ch's log: the outcome for the requested key, by index.
     noted: RefCell<BTreeMap<u64, String>>,
 }
 
@@ -79,7 +79,7 @@ pub(super) fn trust_of(dir: &std::path::Path) -> Arc<TrustStore> {
 }
 
 impl<'a> Hostile<'a> {
-    /// What the log of `ch` must have once it is looked at.
+    /// Returns the entries expected in ch's log.
     pub(super) fn noted(&self) -> BTreeMap<u64, String> {
         self.noted.take()
     }
@@ -88,7 +88,7 @@ impl<'a> Hostile<'a> {
         Self::of(world, home(), &world.dir().join(HOME).join("node-1"))
     }
 
-    /// Another home than the deployment's, whose node has its directory there.
+    /// Acts as a different home, whose node directory is `dir`.
     pub(super) fn of(world: &'a World, home: HomeId, dir: &Path) -> Self {
         let certs = CertSource::load("peer", &dir.join("node.crt"), &dir.join("node.key"));
         let trust = trust_of(dir);
@@ -116,7 +116,7 @@ impl<'a> Hostile<'a> {
         }
     }
 
-    /// From now on that node of `ch` is asked.
+    /// Sends further requests for ch to `node`.
     pub(super) fn speaks_to(&self, node: u64) {
         self.asked.set(node);
     }
@@ -139,7 +139,7 @@ impl<'a> Hostile<'a> {
         self.world.wait(call)
     }
 
-    /// Asks as the home does, and again while the custodian is busy.
+    /// Sends a request as the home, retrying while the custodian is busy.
     pub(super) fn ask(&self, custodian: &str, request: &CustodianRequest) -> CustodianReply {
         let body = codec::encode(PROTOCOL_VERSION, request);
         let told = eventually(Duration::from_secs(30), || {
@@ -215,12 +215,12 @@ impl<'a> Hostile<'a> {
         Person { device, genesis, account }
     }
 
-    /// A person every custodian knows.
+    /// Creates an account and registers it with every custodian.
     pub(super) fn enrolled(&self) -> Person {
         self.enrolled_by(&["id-ee"])
     }
 
-    /// The same, of an account with these authorities.
+    /// Creates and registers an account with the given authorities.
     pub(super) fn enrolled_by(&self, authorities: &[&str]) -> Person {
         let person = self.person_of(authorities);
         for custodian in CUSTODIANS {
@@ -253,7 +253,7 @@ impl<'a> Hostile<'a> {
         Envelope::sign(SIGN_MEMBERSHIP, &self.deployment, &payload, &[device])
     }
 
-    /// A chat of `person`'s that every custodian knows.
+    /// Creates a chat for `person` and registers it with every custodian.
     pub(super) fn chat(&self, person: &Person) -> Envelope {
         let genesis = self.chat_genesis(person.account, &person.device);
         for custodian in CUSTODIANS {
@@ -262,7 +262,7 @@ impl<'a> Hostile<'a> {
         genesis
     }
 
-    /// Statement 1 of a chat: `who` comes in, says `by` with `device`.
+    /// Builds statement 1 of a chat, in which `by` adds `who`, signed by `device`.
     pub(super) fn adds(
         &self,
         genesis: &Envelope,
@@ -305,7 +305,7 @@ impl<'a> Hostile<'a> {
     }
 }
 
-/// Shares dealt to one custodian.
+/// Stores shares at one custodian and requests their release.
 pub(super) struct Dealt {
     custodian: CustodianId,
     session: SealSession,
@@ -412,7 +412,7 @@ impl Dealt {
         h.ask(self.custodian.as_str(), &request)
     }
 
-    /// What became of one key: the share, or why not. Noted for [`Hostile::recorded`].
+    /// Requests one share and records the outcome for [`Hostile::noted`].
     pub(super) fn release(
         &self,
         h: &Hostile<'_>,
@@ -425,7 +425,7 @@ impl Dealt {
         self.released(h, &lease, &request)
     }
 
-    /// The same for a request of one key that was made before.
+    /// Like `release`, for a prepared single-key request.
     pub(super) fn released(
         &self,
         h: &Hostile<'_>,
@@ -437,7 +437,7 @@ impl Dealt {
         self.answered(h, lease, &asked, authority, request.keys[0])
     }
 
-    /// What became of the one key of a request whose seals are bound to `authority`.
+    /// Returns the outcome of a single-key request whose seals are bound to `authority`.
     pub(super) fn answered(
         &self,
         h: &Hostile<'_>,
@@ -470,7 +470,7 @@ impl Dealt {
     }
 }
 
-/// A refusal as log entries and metrics have it.
+/// Returns the label of a refusal in log entries and metrics.
 fn outcome(why: &Refusal) -> String {
     match why {
         Refusal::Grant(why) => format!("grant_{}", why.code()),
@@ -484,7 +484,7 @@ fn outcome(why: &Refusal) -> String {
     }
 }
 
-/// The reasons a custodian counted, as its metrics have them.
+/// Returns the refusal reasons in a custodian's metrics.
 pub(super) fn counted(world: &World, custodian: &str) -> BTreeSet<String> {
     let health = world.d.node(&node(custodian, 1)).health.to_string();
     let (_, text) = http_get(&health, "/metrics").unwrap();

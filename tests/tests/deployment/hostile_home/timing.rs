@@ -1,5 +1,5 @@
-//! Time and order as an attack: a freeze between check and commit, a leader that slept through a
-//! revocation, clocks that are wrong by a minute and by ten years.
+//! Races and clock attacks: a freeze between check and commit, a leader paused during a revocation,
+//! and clocks that are off by a minute or by ten years.
 
 use super::super::world::{World, eventually, node, offline, topology};
 use super::taken::{Dealt, Hostile, Person, draw, now_ms, public, share, signing_key};
@@ -21,10 +21,10 @@ use quorate_protocol::peer::*;
 use std::time::Duration;
 
 const TEN_YEARS_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
-/// Elections and a comparison of clocks lie in between.
+/// Timeout that allows for elections and a clock comparison.
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 
-/// One key dealt to `ch`, in a chat of a person's own.
+/// Creates an account and a chat, and stores one share at ch.
 fn dealt(h: &Hostile<'_>) -> (Person, Dealt, ChatId, KeyId) {
     let person = h.enrolled();
     let (ch, chat, key_id) = dealt_to(h, &person);
@@ -40,7 +40,7 @@ fn dealt_to(h: &Hostile<'_>, person: &Person) -> (Dealt, ChatId, KeyId) {
     (ch, chat, key_id)
 }
 
-/// Who leads `ch`, as its node 2 has it.
+/// Returns the leader of ch according to its node 2.
 fn leader_of(world: &World) -> u64 {
     world.metric(&node("ch", 2), "quorate_raft_leader") as u64
 }
@@ -62,7 +62,7 @@ fn a_freeze_between_check_and_commit_wins() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let at = node("ch", 1);
     world.d.stop(&at).unwrap();
-    // The first release waits when everything was looked at and nothing is proposed yet.
+    // Pause the first release after validation and before the proposal.
     let slow = ("FAILPOINTS", "custodian-release-before-propose=1*sleep(4000)");
     world.d.start_node_with(&at, &[slow]).unwrap();
     world.wait_ready();
@@ -106,7 +106,7 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
     let revoked = account_statement(&h, &person, (1, genesis), revoked, &[&person.device]);
     h.account_statement("ch", &revoked).unwrap();
 
-    // A request waits at the sleeper when it wakes up, as a leader in its own mind.
+    // Queue a request at the paused node, which still considers itself leader when it resumes.
     h.speaks_to(1);
     let lease = RecipientKey::generate(&mut rand::rng());
     let request = ch.request(&h, &lease, &good, &[(chat, key_id)]);
@@ -129,7 +129,7 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
             other => panic!("{other:?}"),
         }
     }
-    // Whoever leads says why not; and the control, somebody else's device, goes on.
+    // The real leader refuses with a reason. Control: another user's device still works.
     h.speaks_to(leader_of(&world));
     let told = ch.release(&h, &good, chat, key_id).map(|_| ());
     assert_eq!(told, Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
@@ -153,7 +153,7 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
         let env = [("FAILPOINTS", failpoint.as_str())];
         world.d.start_node_with(&at, &env).unwrap();
         world.wait_ready();
-        // It is given the lead, and gives it away when it has looked at the others' clocks.
+        // The skewed node is made leader, and steps down after comparing clocks with its peers.
         let seen = eventually(SETTLED_MAX, || {
             let off = world.metric(&at, "quorate_custodian_clock_off_seconds");
             if off < 50.0 {
@@ -164,11 +164,11 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
         });
         seen.unwrap();
         let h = Hostile::new(&world);
-        // The control: who may, does.
+        // Control: a valid grant works.
         let (person, ch, chat, key_id) = dealt(&h);
         let good = h.grant(&person, h.claims(&person, chat));
         ch.release(&h, &good, chat, key_id).unwrap();
-        // A grant that only the wrong clock finds good.
+        // This grant is valid only by the skewed clock.
         let mut claims = h.claims(&person, chat);
         let there = (now_ms() / 1000).saturating_add_signed(off_ms / 1000);
         (claims.not_before_s, claims.expires_s) = (there - 5, there + 20);
@@ -180,7 +180,7 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
         let told = told.map(|_| ());
         assert_eq!(told, Err(Refusal::Grant(why)), "{off_ms} ms off");
     }
-    // Nobody's time was moved: what the log says lies between then and now.
+    // The skew did not affect the log: all timestamps are within the test's run time.
     let at = node("ch", 2);
     world.d.stop(&at).unwrap();
     let config = world.d.node(&at).config.clone();
@@ -196,7 +196,7 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
     });
 }
 
-/// The statement `number` of an account, signed by these keys.
+/// Builds statement `number` of an account, signed by the given keys.
 fn account_statement(
     h: &Hostile<'_>,
     person: &Person,
@@ -257,7 +257,7 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
         claims.expires_s += WAIT_MS / 1000;
         h.grant(who, claims)
     };
-    // The wait alone lets nobody in.
+    // The end of the waiting period does not approve the device by itself.
     let told = ch.release(&h, &grant(&recovered), chat, key_id).map(|_| ());
     assert_eq!(told, Err(Refusal::Grant(GrantRefusal::DeviceUnknown)));
     h.account_statement("ch", &finish).unwrap();
