@@ -4,11 +4,10 @@
 //! cargo bench -p quorate-core
 //! ```
 //!
-//! Contenders of one group take turns in short rounds, so that a noisy
-//! neighbour hits all of them; medians of the rounds and ratios are
-//! printed: `first line ×5.5` says that the first line of the group, ours, is
-//! 5.5 times as fast. Without `--bench` (as under `cargo test --benches`) every
-//! contender runs once, to show that it works.
+//! The implementations in a group alternate in short rounds, so that background load affects them
+//! equally. The output shows medians and ratios: `first line ×5.5` means that the group's first
+//! line, ours, is 5.5 times as fast. Without `--bench` (as under `cargo test --benches`) each
+//! implementation runs once as a smoke test.
 #![allow(clippy::print_stdout, reason = "it is a report")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
 
@@ -43,7 +42,7 @@ fn contender<'a>(name: &'static str, run: impl FnMut() + 'a) -> Contender<'a> {
     Contender { name, run: Box::new(run) }
 }
 
-/// Calls a second, in rounds of equal length.
+/// Measures calls per second over one round.
 fn rate(run: &mut dyn FnMut(), calls: u64) -> f64 {
     let start = Instant::now();
     for _ in 0..calls {
@@ -57,7 +56,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Median rates, in the order given, the contenders taking turns.
+/// Runs the contenders in alternation and returns their median rates in order.
 fn race(contenders: &mut [Contender<'_>]) -> Vec<f64> {
     let calls: Vec<u64> = contenders
         .iter_mut()
@@ -208,7 +207,7 @@ fn share_sealing(measure: bool) {
     );
 }
 
-/// Bytes a second of `openssl speed`, one run.
+/// Runs `openssl speed` once and returns bytes per second.
 fn openssl(bytes: usize) -> Option<f64> {
     let out = Command::new("openssl")
         .args(["speed", "-mr", "-seconds", "1", "-evp", "chacha20-poly1305", "-bytes"])

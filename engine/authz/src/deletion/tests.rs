@@ -1,4 +1,4 @@
-//! The form of a deletion statement, and every reason to refuse its mandate.
+//! Tests the format of deletion statements and every reason to refuse a mandate.
 
 use super::*;
 use quorate_core::types::Secret;
@@ -69,7 +69,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
         assert_eq!(decide(&d, &[&key(1)], live(), T), Some("form"), "{n}");
         assert_eq!(d.sign(&key(1)), Err(MandateRefusal::Form), "{n}");
     }
-    // The largest of each, with the longest numbers, fits.
+    // The largest statement of each kind fits, even with the longest numbers.
     let first = u64::MAX - DELETION_MESSAGES_MAX as u64;
     let d = Deletion {
         messages: (first..u64::MAX).collect(),
@@ -79,7 +79,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
     };
     let signed = d.sign(&key(1)).unwrap();
     assert_eq!(Mandate::read(&signed).unwrap().deletion(), &d);
-    // Text that is not the form at all.
+    // Malformed payloads.
     let text = signed.payload;
     for payload in [
         String::new(),
@@ -104,7 +104,7 @@ fn a_mandate_is_its_devices_its_homes_and_a_days() {
     assert_eq!(early, Some("not_yet_valid"));
     assert_eq!(at(&good(), T + MANDATE_LIFE_MS - 1), None);
     assert_eq!(at(&good(), T + MANDATE_LIFE_MS), Some("horizon_over"));
-    // A date that overflows is ahead, not eternal.
+    // An overflowing date counts as in the future, not as never expiring.
     let never = Deletion { at_ms: u64::MAX, ..good() };
     assert_eq!(at(&never, T), Some("not_yet_valid"));
     let elsewhere = Deletion { deployment: DeploymentId([1; 16]), ..good() };
@@ -122,7 +122,7 @@ fn a_mandate_is_its_devices_its_homes_and_a_days() {
     for by in [&[&key(2)][..], &[&key(1), &key(2)]] {
         assert_eq!(decide(&good(), by, live(), T), Some("signature"));
     }
-    // Stretched after signing, moved to another label, or another deployment's signature.
+    // Statements widened after signing, or signed under another label or deployment.
     let home = home();
     let shown = Shown { deployment: &D, home: &home, device: live(), now_ms: T };
     let refused = |e: &Envelope| Mandate::read(e).unwrap().decide(&shown);

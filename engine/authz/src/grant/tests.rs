@@ -39,7 +39,7 @@ fn grant() -> Grant {
     Grant::sign(device(1), &key(1), claims()).unwrap()
 }
 
-/// A compact form of any header and payload, truly signed.
+/// Builds a validly signed token from an arbitrary header and payload.
 fn forged(header: &str, payload: &str) -> String {
     let signed = format!("{}.{}", jws::encode(header.as_bytes()), jws::encode(payload.as_bytes()));
     let signature = jws::encode(&key(1).sign(signed.as_bytes()));
@@ -67,7 +67,7 @@ fn with_header(field: &str, value: Value) -> String {
     forged(&h.to_string(), &payload().to_string())
 }
 
-/// The same last character but with a bit set that no byte takes up.
+/// Sets an unused bit in the last base64 character.
 fn bent(part: &str) -> String {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let (rest, last) = part.split_at(part.len() - 1);
@@ -210,7 +210,7 @@ fn a_grant_is_read_as_it_was_written() {
     assert_eq!(read.claims(), &claims());
     assert_eq!(read.verify(&key(1).public()), Ok(()));
     assert_eq!(read.verify(&key(2).public()), Err(GrantRefusal::Signature));
-    // Order of fields and white space are the client's business: the text is what is signed.
+    // Clients may choose field order and white space, because the signature covers the text.
     let shuffled = forged(
         &format!(r#"{{ "kid":"{}", "typ":"{GRANT_TYP}", "alg":"EdDSA" }}"#, device(1)),
         &serde_json::to_string_pretty(&payload()).unwrap(),
@@ -323,7 +323,7 @@ fn write_implies_read_and_not_the_other_way() {
 }
 
 proptest! {
-    /// Whatever is flipped in a signed grant, it is refused or does not verify.
+    /// A grant with any byte changed fails to parse or to verify.
     #[test]
     fn no_changed_byte_survives(at in any::<prop::sample::Index>(), byte in 0u8..128) {
         let good = grant();

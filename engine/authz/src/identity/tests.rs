@@ -1,4 +1,4 @@
-//! Who may change an account: one case per rule, then random statements.
+//! Tests authorisation of account changes: one case per rule, then random statements.
 
 use super::*;
 use proptest::prelude::*;
@@ -124,7 +124,7 @@ impl World {
     fn offer(&self, envelope: &Envelope) -> Result<AccountState, IdentityRefusal> {
         advance(&self.state, envelope, &self.ctx())
     }
-    /// Does it if it may be done; the refusal's code otherwise.
+    /// Applies the change and returns "ok", or returns the refusal code.
     fn act(&mut self, change: AccountChange, by: &[u8]) -> &'static str {
         match self.offer(&self.envelope(change, by)) {
             Ok(next) => {
@@ -164,7 +164,7 @@ fn a_genesis_needs_its_device_an_authority_and_the_secret_it_names() {
     assert_eq!(code(&found(None, 1, &[100])), Some("unsigned"));
     assert_eq!(code(&found(Some(9), 1, &[1, 100])), Some("unsigned"));
     assert_eq!(code(&found(Some(9), 1, &[1, 100, 9])), None);
-    // A key of nobody in its list is no authority.
+    // A key outside the account's list of authorities does not count.
     assert_eq!(code(&found(None, 1, &[1, 99])), Some("unsigned"));
     let genesis = |change: fn(&mut AccountGenesis)| {
         let AccountPayload::Genesis(mut g) = w.genesis.read("t").unwrap() else {
@@ -197,7 +197,7 @@ fn one_authority_compelled_enrols_nothing() {
     assert_eq!(w.add(2, &[2]), "stranger");
     assert_eq!(w.begin(2, &[100, 2]), "unsigned");
     assert!(!w.live(2));
-    // The control: with a device of the account it does.
+    // Control: it succeeds when one of the account's devices also signs.
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
     assert!(w.live(2) && w.live(1));
 }
@@ -221,7 +221,7 @@ fn a_revoked_device_never_comes_back() {
     assert_eq!(w.act(renew, &[100, 3]), "revoked");
     assert_eq!(w.begin(3, &[100, 101, 3]), "revoked");
     assert_eq!(w.act(revoke(3), &[1]), "revoked");
-    // A revoked device revokes nobody, an authority does, and so may the device itself.
+    // A revoked device cannot revoke. An authority can, and a device can revoke itself.
     assert_eq!(w.act(revoke(1), &[3]), "unsigned");
     assert_eq!(w.act(revoke(1), &[103]), "ok");
     assert_eq!(w.act(revoke(2), &[2]), "ok");
@@ -256,7 +256,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
     // The same statement signed by strangers proves no fork.
     let stranger = sign(&one.read("t").unwrap(), &[77]);
     assert_eq!(w.offer(&stranger).unwrap_err().code(), "stranger");
-    // On top of another history.
+    // A statement that extends a different chain.
     let mut s = w.statement(AccountChange::Veto);
     s.previous = before.head.hash;
     let other = sign(&AccountPayload::Statement(s), &[1]);
@@ -270,7 +270,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
 #[test]
 fn recovery_takes_two_independent_authorities_and_the_wait() {
     let mut w = World::new();
-    // The bank twice, the home's own, one and the new device's own word.
+    // Two authorities of one entity count once, and the home's authority does not count.
     for by in [&[100, 102, 2][..], &[100, 103, 2], &[102, 103, 2]] {
         assert_eq!(w.begin(2, by), "not_independent", "{by:?}");
     }
@@ -304,7 +304,7 @@ fn recovery_takes_two_independent_authorities_and_the_wait() {
     assert_eq!(w.begin(2, &[100, 101, 2]), "ok");
     assert_eq!(w.finish(2, &[100, 2]), "too_early");
 
-    // Without a home's name nobody can tell who is independent of it.
+    // Without a registered home, an authority's independence cannot be checked.
     w.homes.clear();
     assert_eq!(w.begin(4, &[100, 101, 4]), "home_unknown");
 }
@@ -338,7 +338,7 @@ fn no_setting_makes_the_wait_shorter_than_its_floor() {
     assert!(!finish(&w, 0));
     w.now += 1;
     assert!(finish(&w, 0));
-    // Nor does one that changes while it runs.
+    // Changing the waiting period does not affect a recovery in progress.
     w.now = T0;
     w.state = before;
     w.state = begin(&w, RECOVERY_WAIT_MS);
@@ -406,7 +406,7 @@ fn statements_dated_back_or_ahead_do_not_count() {
     let mut w = World::new();
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
     w.now += DAY_MS + 2 * 60 * 60 * 1000;
-    // Device 2 ran out two hours ago and dates its statement back to when it held.
+    // Device 2 expired two hours ago and backdates its statement.
     let back = |w: &World, change, at_ms, by: &[u8]| {
         let mut s = w.statement(change);
         s.at_ms = at_ms;
@@ -422,7 +422,7 @@ fn statements_dated_back_or_ahead_do_not_count() {
     // A revocation is never too old.
     let revoke = AccountChange::Revoke { device: id(1) };
     assert!(back(&w, revoke, T0, &[1]).is_ok());
-    // What a blocking set acknowledged at the time counts at the laggard, and only so.
+    // A lagging custodian accepts an old statement only if a blocking set acknowledged it in time.
     w.source = Source::Peer;
     assert_eq!(back(&w, add.clone(), held, &by).err(), Some("untimely"));
     w.source = Source::Vouched;
@@ -501,7 +501,7 @@ fn authorities_rotate_by_their_identity_key_only() {
     assert_eq!(many.check(), Err(AuthorityRefusal::Names));
 }
 
-/// What may be tried, with any set of signers.
+/// Generates arbitrary account changes.
 fn change() -> impl Strategy<Value = AccountChange> {
     let n = || 1u8..7;
     let end = || (1u64..=30).prop_map(|d| T0 + d * DAY_MS);
@@ -518,8 +518,8 @@ fn change() -> impl Strategy<Value = AccountChange> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
-    /// No device comes to an account without a live one of its own, unless by
-    /// a recovery that two entities began and nobody vetoed for its wait; none comes back.
+    /// Adding a device needs a live device of the account, or a recovery begun by two entities
+    /// and not vetoed during the waiting period. Revoked devices never return.
     #[test]
     fn devices_come_only_as_they_may(steps in prop::collection::vec((change(), prop::collection::btree_set(prop_oneof![1u8..10, 100u8..104], 1..6), 0u64..5), 1..40)) {
         let mut w = World::new();

@@ -1,4 +1,4 @@
-//! Who may change a chat: one case per rule, then random statements against a simple model.
+//! Tests authorisation of chat changes: one case per rule, then random statements against a model.
 
 use super::*;
 use crate::identity::device_id;
@@ -86,7 +86,7 @@ fn sign(payload: &ChatPayload, by: &[u32]) -> Envelope {
 }
 
 impl World {
-    /// Founded by account 1.
+    /// Creates a chat founded by account 1.
     fn new(public: bool) -> Self {
         let g = ChatGenesis {
             deployment: D,
@@ -277,7 +277,7 @@ fn only_a_device_that_may_act_signs() {
     w.rows.expired.insert(account(1), T0 + DAY);
     w.now = T0 + DAY;
     assert_eq!(w.act(1, add(2, Role::Admin)), "device");
-    // Dated back to when the record held.
+    // Backdated to when the record was valid.
     let mut s = w.statement(1, add(2, Role::Admin));
     s.at_ms -= 1;
     let back = sign(&ChatPayload::Statement(s), &[1]);
@@ -286,7 +286,7 @@ fn only_a_device_that_may_act_signs() {
     assert_eq!(w.offer(&back).unwrap_err().code(), "untimely");
     w.rows.revoked.insert(account(1), T0 + DAY + 1);
     assert_eq!(w.offer(&back).unwrap_err().code(), "device", "revoked");
-    // A laggard takes what a blocking set took in before the revocation.
+    // A lagging custodian accepts statements that a blocking set accepted before the revocation.
     w.source = Source::Vouched;
     assert!(w.offer(&back).is_ok());
     w.rows.revoked.insert(account(1), T0 + 1);
@@ -317,7 +317,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
     assert_eq!(w.offer(&other), Err(fork(&w)));
     assert_eq!(w.act(1, add(4, Role::Member)), "ok");
     assert_eq!(w.offer(&other), Err(fork(&w)), "also of an older number");
-    // Strangers prove no fork: not with another's name, not with their own.
+    // Non-members cannot prove a fork, in a member's name or their own.
     let mut s: ChatStatement = match other.read("t").unwrap() {
         ChatPayload::Statement(s) => s,
         ChatPayload::Genesis(_) => unreachable!("a statement"),
@@ -365,7 +365,7 @@ fn a_join_among_ten_thousand_is_as_small_as_among_two() {
         (codec::encode(1, &(delta.head, delta.member)).len(), e.payload.len())
     };
     let small = size(&w, 2);
-    // The rows of ten thousand, as their joins would have left them.
+    // Insert the rows of 10,000 members directly.
     for n in 10..10_010 {
         let member = Member { role: Role::Member, from_epoch: 1 };
         w.rows.members.insert(account(n), member);
@@ -377,7 +377,7 @@ fn a_join_among_ten_thousand_is_as_small_as_among_two() {
     assert!(large.0 < 200, "{} bytes", large.0);
 }
 
-/// Who is in, in words of one syllable.
+/// A simple reference model of chat membership.
 #[derive(Default)]
 struct Model {
     roles: BTreeMap<u32, Role>,
@@ -386,7 +386,7 @@ struct Model {
 }
 
 impl Model {
-    /// Whether the change is allowed; makes it if it is.
+    /// Applies the change if it is allowed, and returns whether it was.
     fn act(&mut self, who: u32, change: &Try) -> bool {
         let mut next = (self.roles.clone(), self.links.clone(), self.open);
         let mine = self.roles.get(&who).copied();
@@ -516,7 +516,7 @@ fn random_statements_agree_with_the_model() {
             assert_eq!(w.head.invites as usize, model.links.len());
             w.now += 1000;
             if model.roles.is_empty() {
-                // Nothing happens in it any more: another chat.
+                // This chat can no longer change, so start a new one.
                 w = World::new(false);
                 model = Model { roles: BTreeMap::from([(1, Role::Creator)]), ..Model::default() };
             }

@@ -55,7 +55,7 @@ fn two_officers_a_cool_off_and_then_until_it_expires() {
     done.executed = Some(7);
     assert_eq!(done.status(&r, 0, until_ms), OrderStatus::Executed);
     assert_eq!(done.status(&r, 0, T0 + 30 * DAY), OrderStatus::Expired);
-    // The same two, but one has left: her approval is gone, whatever the time.
+    // An approval stops counting once its officer has left.
     let left = without(&r, 2);
     assert_eq!(s.status(&left, 0, until_ms), OrderStatus::Open { missing: 1 });
 }
@@ -92,12 +92,12 @@ fn the_submitter_an_officer_twice_and_strangers_do_not_count() {
     assert_eq!(approve(&once, 2), Err(OfficerRefusal::Twice(id(2))));
     assert_eq!(approve(&once, 7), Err(OfficerRefusal::NotAnOfficer(id(7))));
     assert_eq!(once.status(&r, 0, T0), OrderStatus::Open { missing: 1 });
-    // With the submitter out, two of three remain: one against it ends it.
+    // The submitter cannot vote, so both other officers are needed and one rejection is final.
     let no = once.decide(&r, &says(&once, 3, Verdict::Reject), &at(T0)).unwrap();
     assert_eq!(no.status(&r, 0, T0), OrderStatus::Rejected);
     assert_eq!(no.rejections[&id(3)], "because");
     assert_eq!(approve(&no, 2), Err(OfficerRefusal::Closed("rejected")));
-    // Only the submitter takes it back.
+    // Only the submitter can withdraw the order.
     let withdraw = |n| once.decide(&r, &says(&once, n, Verdict::Withdraw), &at(T0));
     assert!(matches!(withdraw(2), Err(OfficerRefusal::NotTheSigner { .. })));
     let gone = withdraw(1).unwrap();
@@ -115,7 +115,7 @@ fn an_edited_order_is_another_order() {
     assert_ne!(other.id(), s.id());
     let refused = other.decide(&r, &approval, &at(T0));
     assert!(matches!(refused, Err(OfficerRefusal::Unknown(_))));
-    // Bytes changed after signing hold no signature at all.
+    // An order modified after signing has no valid signature.
     let mut bent = signed(&order(), 9);
     bent.payload = bent.payload.replace("kidnapping", "kidnapping2");
     assert!(matches!(submit(&bent, &at(T0)), Err(OfficerRefusal::Envelope(_))));
@@ -171,7 +171,7 @@ fn malformed_orders_are_refused() {
     ));
 }
 
-/// Epochs 0, 1, … of one chat, stored at these times.
+/// Returns the epochs that a date range covers, given when each was stored.
 fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<(u8, bool)> {
     let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
     let one = |(n, at): (usize, &u64)| {
@@ -193,10 +193,10 @@ fn an_epoch_runs_to_the_next_store_and_seven_days_at_most() {
     let end = 300 + EPOCH_RUN_MS_MAX;
     assert_eq!(hits(&t, end - 1, u64::MAX), [(2, false)]);
     assert_eq!(hits(&t, end, u64::MAX), []);
-    // A successor after a month does not stretch its predecessor.
+    // A successor stored a month later does not extend the previous epoch.
     let far = [0, 4 * EPOCH_RUN_MS_MAX];
     assert_eq!(hits(&far, 2 * EPOCH_RUN_MS_MAX, 3 * EPOCH_RUN_MS_MAX), []);
-    // Stored at one moment: the first was over at once.
+    // Of two epochs stored at the same time, the first has zero duration.
     assert_eq!(hits(&[100, 100, 200], 150, 160), [(1, true)]);
     assert_eq!(hits(&[100, 100, 200], 100, 101), [(0, true), (1, true)]);
 }
@@ -212,7 +212,7 @@ fn a_share_that_came_late_ran_before_its_successor() {
 }
 
 proptest::proptest! {
-    /// Against the definition, moment by moment.
+    /// Compares with a brute-force check of every timestamp.
     #[test]
     fn overlap_is_what_a_walk_over_every_moment_finds(
         times in proptest::collection::vec(0u64..40, 0..8), from in 0u64..40, len in 1u64..20,

@@ -1,4 +1,4 @@
-//! Files that load, files that are refused with a reason, and the analyser on both.
+//! Tests loading and analysis of valid and invalid policy files.
 
 use super::*;
 use crate::types::Structure::{Gate, Leaf};
@@ -84,7 +84,7 @@ fn margins_of_the_default_policy() {
     assert_eq!(p.margin_of(&set(&["de", "nl", "ch", "is"])), Some(0));
     assert_eq!(p.margin_of(&set(&["sg", "br", "ch", "is"])), Some(1));
     assert_eq!(p.margin_of(&set(&["de", "br", "ch", "is"])), Some(1));
-    // Losing ch and is leaves de, nl, br: two.
+    // Losing ch and `is` leaves de, nl and br, which are two failure domains.
     assert_eq!(p.margin_of(&set(&["de", "nl", "br", "ch", "is"])), Some(1));
     assert_eq!(p.margin_of(&set(&[])), None);
 }
@@ -103,7 +103,7 @@ fn what_would_suffice_names_the_way_out() {
     );
     assert!(p.what_would_suffice(&set(&["ch"]), &set(&["sg", "br", "is"])).is_empty());
     assert_eq!(p.what_would_suffice(&p.custodians(), &none), vec![BTreeSet::new()]);
-    // Had counts, even when it is not to be asked again.
+    // A collected share counts even if its custodian is excluded from further requests.
     assert_eq!(
         p.what_would_suffice(&set(&["ch", "is", "sg"]), &p.custodians()),
         vec![BTreeSet::new()]

@@ -1,5 +1,4 @@
-//! Canonical bytes and policy files from anywhere: refused by type, never a panic,
-//! never more work than the limits allow.
+//! Malicious policy bytes and files give typed errors, with no panic and bounded work.
 
 use super::{id, world};
 use proptest::prelude::*;
@@ -29,7 +28,7 @@ fn hostile_canonical_bytes() {
     assert!(read(&gate(2, &[ch.clone(), is.clone(), sg.clone()])).is_ok());
 
     let refused = |node: &[u8]| read(node).unwrap_err();
-    // A threshold of 0 opens to nobody's shares (openbao#3666).
+    // A threshold of 0 would open without any share (openbao#3666).
     assert_eq!(refused(&gate(0, &[ch.clone(), is.clone()])), ThresholdError::Zero.into());
     assert_eq!(
         refused(&gate(2, &[ch.clone(), is.clone(), gate(0, std::slice::from_ref(&sg))])),

@@ -1,6 +1,6 @@
-//! Policies, judged by files that a person can read: `testdata/policy/*.txt`.
+//! Data-driven policy tests, read from `testdata/policy/*.txt`.
 //!
-//! A case is a directive line, its input, a line `----`, what must come out, and
+//! A case is a directive line, its input, a line `----`, the expected output, and
 //! a line `====`. Directives: `world` (facts, kept until the next one), `load`
 //! (a policy file; prints each policy or every reason against it), `explain [P]`
 //! (the whole report), and, about the policy loaded last, `suffice have=.. not=..`
@@ -107,7 +107,7 @@ impl Session {
                         for named in file.policies.values() {
                             let report = analyse(named, &file.blocs, &self.facts, chance);
                             write!(out, "{report}").unwrap();
-                            // The same for machines.
+                            // Check the JSON form of the report too.
                             let json = serde_json::to_value(&report).unwrap();
                             assert_eq!(json["id"], report.id.to_string());
                         }
@@ -138,7 +138,7 @@ impl Session {
     }
 }
 
-/// Runs a whole file; the panic shows what came out, ready to be compared.
+/// Runs all cases of a file. On a mismatch, panics with the actual output.
 fn check(name: &str, text: &str) {
     let mut session = Session::default();
     let mut cases = 0;

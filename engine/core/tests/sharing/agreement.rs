@@ -1,5 +1,5 @@
-//! Share by share agreement with a naive implementation of Shamir's scheme in the field 0x11b, which shares no code
-//! with ours: schoolbook multiplication, the polynomial term by term, Gauss's elimination.
+//! Compares shares with an independent, naive implementation of Shamir's scheme in the field 0x11b.
+//! It uses schoolbook multiplication, term-by-term evaluation and Gaussian elimination.
 
 use super::support::{Quirk, Tape, interpolate, naive_split, numbered, real_split};
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ fn thresholds() -> impl Strategy<Value = (u8, u8)> {
     (2..=12u8).prop_flat_map(|n| (2..=n, Just(n)))
 }
 
-/// Points at the places `from`, `from + 1`, … of `shares`, around the end.
+/// Returns `t` consecutive shares as points, starting at `from` and wrapping around.
 fn window(shares: &[[u8; 32]], t: u8, from: usize) -> Vec<(u8, [u8; 32])> {
     let places = (0..usize::from(t)).map(|i| (from + i) % shares.len());
     places.map(|i| (u8::try_from(i + 1).unwrap(), shares[i])).collect()
@@ -29,7 +29,7 @@ proptest! {
         prop_assert_eq!(ours, naive_split(Quirk::None, &structure, &secret, &mut Tape::new(random)));
     }
 
-    /// Elimination opens our shares, from any window of them.
+    /// Gaussian elimination recovers the secret from any window of our shares.
     #[test]
     fn interpolation_opens_our_shares((t, n) in thresholds(), secret: [u8; 32], random in prop::collection::vec(any::<u8>(), 11 * 32), from in 0..11usize) {
         let shares = real_split(&numbered(t, usize::from(n)), &secret, &mut Tape::new(random));
@@ -37,8 +37,8 @@ proptest! {
         prop_assert_eq!(interpolate(&window(&shares, t, from))[0], secret);
     }
 
-    /// We open naive shares, from any window, and predict *every* other share: the polynomial through some shares,
-    /// taken at the x of any other, is that other share. (Shifting all x by z moves the value at z to 0, where it is read.)
+    /// From any window of naive shares, our code recovers the secret and predicts every other
+    /// share. To evaluate the polynomial at z, the test shifts all x by z and reads the value at 0.
     #[test]
     fn we_open_and_predict_naive_shares((t, n) in thresholds(), secret: [u8; 32], random in prop::collection::vec(any::<u8>(), 11 * 32), from in 0..11usize) {
         let structure = numbered(t, usize::from(n));
@@ -51,14 +51,14 @@ proptest! {
             let shifted: Vec<(u8, &[u8])> = given.iter().map(|(x, y)| (x ^ z, *y)).collect();
             prop_assert_eq!(combine_bytes(t, &shifted).unwrap().to_vec(), y.to_vec());
         }
-        // The same shares as stored ones, without their x.
+        // Repeat with shares in their stored form, which omits x.
         let held: Vec<Share> = shares.iter().map(|s| Share(Secret::from_slice(s).unwrap())).collect();
         let given: Vec<_> = structure.leaves().into_iter().cloned().zip(&held).skip(usize::from(n - t)).collect();
         let key = combine(&structure, &given).unwrap();
         prop_assert_eq!(key.expose(), &secret);
     }
 
-    /// Byte API and key API are one scheme.
+    /// The byte API and the key API produce identical shares.
     #[test]
     fn both_interfaces_deal_the_same_shares((t, n) in thresholds(), secret: [u8; 32], random in prop::collection::vec(any::<u8>(), 11 * 32)) {
         let valid = ValidThreshold::new(usize::from(t), usize::from(n)).unwrap();
@@ -85,7 +85,7 @@ fn the_largest_gate_works() {
     assert!(combine(&structure, &given[1..]).is_err());
 }
 
-/// Frozen: this structure, key and randomness give these shares in every release.
+/// This structure, key and randomness must give these shares in every release.
 #[test]
 fn frozen_vector() {
     // By hand, byte 0: a0, 00, 20; at x = 1 a0+00+20 = 80, at x = 2 a0+80 = 20.

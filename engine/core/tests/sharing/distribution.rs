@@ -1,7 +1,7 @@
-//! Are the coefficients uniform, all of them, the leading one included?
+//! Checks that all coefficients, including the leading one, are uniform.
 //!
 //! Chi-square over the 256 values of every coefficient of every gate, recovered
-//! from shares that `split` dealt; seeds are fixed, so the outcome is too.
+//! from the output of `split`. Fixed seeds make the result deterministic.
 
 use super::support::{
     Quirk, Shares, Tape, flat, gate, interpolate, inverse, mul, naive_split, real_split,
@@ -10,9 +10,9 @@ use quorate_core::types::Structure;
 use rand_chacha::ChaCha20Rng;
 use rand_core::{Rng, SeedableRng};
 
-/// 255 degrees of freedom: mean 255, standard deviation 22.6. Six of them.
+/// Six standard deviations (22.6) above the mean, for 255 degrees of freedom.
 const CHI_SQUARE_MAX: f64 = 255.0 + 6.0 * 22.6;
-/// Suspiciously even is not random either.
+/// A distribution that is too even is not random either.
 const CHI_SQUARE_MIN: f64 = 255.0 - 6.0 * 22.6;
 const SPLITS: usize = 4_000;
 
@@ -45,7 +45,7 @@ fn measure(split: &Splitter) -> Vec<(&'static str, f64)> {
     let mut rng = ChaCha20Rng::seed_from_u64(7);
     let structure = structure();
     for _ in 0..SPLITS {
-        // One secret all along: a bias that depends on it would show.
+        // Use a fixed secret, so that a secret-dependent bias does not average out.
         let shares = split(&structure, &[0x77; 32], &mut tape(&mut rng));
         let y = |name: &str| shares.iter().find(|(id, _)| id.as_str() == name).unwrap().1;
         let br = interpolate(&[(1, y("br")), (2, y("ch")), (3, y("is"))]);

@@ -1,4 +1,4 @@
-//! Hostile shares and impossible thresholds are errors by type, never a wrong secret.
+//! Malformed shares and impossible thresholds give typed errors, never a wrong secret.
 
 use super::support::{flat, gate, id, numbered};
 use proptest::prelude::*;
@@ -22,8 +22,7 @@ fn thresholds_that_cannot_be() {
     assert_eq!(ValidThreshold::new(0, 5), Err(ThresholdError::Zero));
     assert_eq!(ValidThreshold::new(0, 0), Err(ThresholdError::Zero));
     assert_eq!(ValidThreshold::new(1, 0), Err(ThresholdError::NoShares));
-    // The assertion that another project got the wrong way round: what is dealt
-    // must be at least what is needed.
+    // The number of shares must be at least the threshold.
     assert_eq!(
         ValidThreshold::new(6, 5),
         Err(ThresholdError::AboveShares { threshold: 6, shares: 5 })
@@ -54,7 +53,7 @@ fn hostile_points() {
     for (threshold, points, expected) in cases {
         assert_eq!(combine_bytes(threshold, points).unwrap_err(), expected);
     }
-    // Checked even when it would not be used: the third point is surplus.
+    // The third point is validated even though it is not needed.
     assert_eq!(
         combine_bytes(2, &[(1, a), (2, b), (0, a)]).unwrap_err(),
         FlatError::ZeroX { position: 2 }
@@ -120,7 +119,7 @@ fn surplus_shares_are_ignored_deterministically() {
     let structure = flat(2, &["br", "ch", "is", "sg"]);
     let shares = split(&structure, &key(), &mut rng()).unwrap();
     let wrong = Share(Secret::from_slice(&[0xee; 32]).unwrap());
-    // sg lies. The first two in canonical order are used whatever the order given.
+    // sg's share is corrupt. The first two in canonical order are used, whatever the input order.
     let mut given: Vec<_> = shares[..3].iter().map(|(id, s)| (id.clone(), s)).collect();
     given.insert(0, (id("sg"), &wrong));
     for _ in 0..given.len() {

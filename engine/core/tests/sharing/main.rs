@@ -1,5 +1,5 @@
-//! Sharing, judged from outside: by a naive implementation, by statistics, by linear
-//! algebra over every subset, and by hostile input.
+//! Black-box tests of secret sharing, using a naive implementation, statistics, linear algebra
+//! over every subset, and malicious input.
 #![allow(clippy::unwrap_used)] // Helpers of tests are tests.
 
 mod agreement;

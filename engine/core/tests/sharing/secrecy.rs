@@ -9,7 +9,7 @@
 //! not: there is no third case. So rank decides, set by set. Brickell, "Some
 //! ideal secret sharing schemes", 1989; Karchmer and Wigderson, 1993.
 //!
-//! What made this necessary: an ABE library whose AND gate gave one child the
+//! Motivation: an ABE library whose AND gate gave one child the
 //! whole secret and the other zero passed its own tests, because "does this set
 //! match" was decided by separate logic (circl, 2026).
 
@@ -106,7 +106,7 @@ fn secret_in_span(mut rows: Matrix) -> bool {
     rows[used..].iter().any(|row| row[0] != 0)
 }
 
-/// Whether a set may open, by the plain meaning of the tree.
+/// Evaluates the tree directly to decide whether `set` is authorised.
 fn may_open(node: &Structure, set: &BTreeSet<CustodianId>) -> bool {
     match node {
         Structure::Leaf(id) => set.contains(id),
@@ -171,8 +171,8 @@ fn build(shape: &Shape, names: &mut impl Iterator<Item = CustodianId>) -> Option
     }
 }
 
-/// Trees of up to three gates' depth and eight custodians whose names are in no
-/// particular order; the root needs at least two.
+/// Generates trees of depth up to three with up to eight custodians, named in arbitrary order.
+/// The root's threshold is at least two.
 fn policies() -> impl Strategy<Value = Policy> {
     let child = Just(Shape::Leaf).prop_recursive(2, 8, 4, |inner| {
         (any::<u8>(), prop::collection::vec(inner, 1..=4)).prop_map(|(t, c)| Shape::Gate(t, c))
@@ -198,7 +198,7 @@ proptest! {
         let structure = policy.structure();
         prop_assert_eq!(walk_subsets(&real_split, structure), Ok(()));
 
-        // The matrix is the tree's, and the splitter is that matrix for any input.
+        // The splitter's matrix equals the tree's, and predicts its output for any input.
         let matrix = matrix_of(&real_split, structure).unwrap();
         prop_assert_eq!(&matrix, &matrix_by_definition(structure));
         let shares = real_split(structure, &secret, &mut Tape::new(random.clone()));
@@ -211,7 +211,7 @@ proptest! {
             }
         }
 
-        // What the algebra says, `combine` does and the policy knows.
+        // `combine` and the policy agree with the linear algebra.
         let leaves: Vec<CustodianId> = structure.leaves().into_iter().cloned().collect();
         let held: Vec<Share> = shares.iter().map(|(_, y)| Share(Secret::from_slice(y).unwrap())).collect();
         let smallest = policy.minimal_authorised_sets();
@@ -246,7 +246,7 @@ proptest! {
         };
         let (have, excluded) = (by_mask(pick), by_mask(skip));
 
-        // The margin: the most that can be lost whatever is lost.
+        // Fault tolerance is the number of losses survived in the worst case.
         let worst = subsets(&leaves)
             .filter(|(_, lost)| lost.is_subset(&have))
             .filter(|(_, lost)| !may_open(policy.structure(), &have.difference(lost).cloned().collect()))
@@ -255,7 +255,7 @@ proptest! {
             .unwrap();
         prop_assert_eq!(policy.margin_of(&have), worst.checked_sub(1));
 
-        // What suffices: all additions that open and none of whose parts do.
+        // The sufficient sets are the minimal additions that open the key.
         let may_ask: BTreeSet<_> = leaves.iter().filter(|id| !have.contains(id) && !excluded.contains(id)).cloned().collect();
         let opens = |addition: &BTreeSet<CustodianId>| may_open(policy.structure(), &have.union(addition).cloned().collect());
         let mut expected: Vec<BTreeSet<CustodianId>> = subsets(&leaves)
@@ -278,7 +278,7 @@ proptest! {
         for cut in 0..bytes.len() {
             prop_assert!(Policy::from_canonical(&bytes[..cut]).is_err());
         }
-        // A changed byte is refused or is honestly another policy, never this one.
+        // With one byte changed, the encoding is rejected or decodes to a different policy.
         let mut other = bytes.clone();
         other[at.index(bytes.len())] ^= flip;
         if let Ok(p) = Policy::from_canonical(&other) {
@@ -308,7 +308,7 @@ fn the_walk_accepts_the_definition_and_rejects_every_mutant() {
         let found = run(quirk).expect_err("a planted fault must be found");
         assert!(found.contains("learns the secret"), "{quirk:?}: {found}");
     }
-    // One draw used for two coefficients needs a gate that has two.
+    // The repeated-coefficient bug needs a gate with two coefficients.
     let three = flat(3, &["br", "ch", "is", "sg"]);
     let found = walk_subsets(&|s, k, r| naive_split(Quirk::RepeatedCoefficient, s, k, r), &three);
     assert!(found.is_err(), "{found:?}");

@@ -19,7 +19,7 @@ pub fn inverse(a: u8) -> u8 {
     (1..=255).find(|b| mul(a, *b) == 1).unwrap()
 }
 
-/// Random bytes read off a tape, zeros after its end; counts what was taken.
+/// A generator that returns scripted bytes, then zeros, and counts the bytes read.
 #[derive(Default)]
 pub struct Tape {
     pub bytes: Vec<u8>,
@@ -66,10 +66,10 @@ pub fn real_split(structure: &Structure, secret: &[u8; 32], rng: &mut Tape) -> S
         .collect()
 }
 
-/// What a splitter can get wrong.
+/// A bug to plant in the naive splitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quirk {
-    /// Nothing: Shamir's scheme by its definition.
+    /// Correct Shamir sharing.
     None,
     /// An all-of gate hands its secret to the first child and zero to the rest (CIRCL's CP-ABE).
     AndGivesFirstChildAll,
@@ -77,7 +77,7 @@ pub enum Quirk {
     OneCoefficientShort,
     /// Children are counted from x = 0.
     FirstChildAtZero,
-    /// Inner gates forget to draw coefficients: every member of a bloc holds the bloc's value.
+    /// Inner gates draw no coefficients, so every child gets the gate's secret.
     InnerGatesCopy,
     /// All coefficients of a gate are the same draw.
     RepeatedCoefficient,
@@ -160,8 +160,8 @@ pub fn evaluate(coefficients: &[[u8; 32]], x: u8) -> [u8; 32] {
     out
 }
 
-/// Coefficients of the one polynomial of degree `points.len() - 1` through points
-/// at given x, byte by byte, by Gauss's elimination on Vandermonde's matrix.
+/// Returns the coefficients of the polynomial through `points`, computed for each byte by Gaussian
+/// elimination on the Vandermonde matrix.
 pub fn interpolate(points: &[(u8, [u8; 32])]) -> Vec<[u8; 32]> {
     let n = points.len();
     let mut rows: Vec<(Vec<u8>, [u8; 32])> = points

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 const NOTE_KEY: &str = "example.com/foo+530d903a+AekyeRrm56hApGFkyQR4ZCbV54Id2LKaANYcrnKv3U2k";
 const NOTE: &str = "This is an example message.\n\n\u{2014} example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=\n";
 
-/// A checkpoint of a log in operation, cosigned by four witnesses in operation. The first line is of a
-/// signature type that is not known here.
+/// A real log's checkpoint, cosigned by four real witnesses. The first signature has a type that
+/// this crate does not support.
 const REAL: &str = "arche2025h1.staging.ct.transparency.dev
 1432088532
 U7WM79jrzyhGZ5/GUBTpM7NzwdyfFx61t3RovgcC4Ro=
@@ -129,7 +129,7 @@ fn what_is_no_note_is_refused() {
         many += &format!("\u{2014} k{n} {blob}\n");
     }
     assert!(Note::parse(many.as_bytes()).is_err());
-    // The text may hold empty lines; the last one parts.
+    // The text may contain empty lines. The last one separates it from the signatures.
     let note = Note::parse(format!("a\n\nb\n\n{sig}").as_bytes()).unwrap();
     assert_eq!(note.text(), "a\n\nb\n");
     assert!(Note::unsigned("no newline".into()).is_err());
@@ -145,7 +145,7 @@ fn a_checkpoint_in_operation_and_its_witnesses_hold() {
     let found = note.verify(&keys).unwrap();
     assert_eq!(found.len(), 4);
     assert!(found.iter().all(|s| s.time_s == Some(REAL_TIME_S)));
-    // A cosignature of another time, or of another size, is none.
+    // Changing the time or the size invalidates a cosignature.
     for (from, to) in
         [("2net5wAAAABqEiEg", "2net5wAAAABqEiEh"), ("\n1432088532\n", "\n1432088533\n")]
     {
@@ -192,7 +192,7 @@ fn a_policy_believes_what_its_quorum_saw() {
     ] {
         assert_eq!(policy(quorum).verify(&fewer, None).is_ok(), holds, "{quorum}");
     }
-    // A log that is not named, or one under another's name, is not trusted.
+    // A log that is missing from the policy, or listed under another name, is not trusted.
     let other = policy_text("quorum none\n").replace(REAL_LOG, NOTE_KEY);
     let other = TlogPolicy::parse(other.as_bytes()).unwrap();
     assert!(matches!(other.verify(&note, None), Err(TrustError::Log { .. })));
@@ -241,7 +241,7 @@ fn policies_with_a_mistake_name_its_line() {
         let got = TlogPolicy::parse(text.as_bytes()).map_err(|e| e.line);
         assert_eq!(got.as_ref().err(), Some(&line), "{text:?} {got:?}");
     }
-    // Names are bytes.
+    // Names need not be valid UTF-8.
     let mut bytes = b"witness \xff\xfe ".to_vec();
     bytes.extend(format!("{a}\nquorum ").bytes());
     bytes.extend(b"\xff\xfe\n");
@@ -293,7 +293,7 @@ fn own_checkpoints_are_frozen() {
     let got = again.verify(&keys).unwrap();
     assert_eq!(got[0], Signed { key: 0, time_s: None });
     assert_eq!(got[1], Signed { key: 1, time_s: Some(1_700_000_000) });
-    // A log's signature is not a cosignature of the same key, nor the other way round.
+    // Signatures and cosignatures are not interchangeable, even with the same key.
     let swapped = [
         VerifierKey::new(log.clone(), SignatureKind::CosignatureV1, key(1).public()),
         VerifierKey::new(witness_name(&d, &ch), SignatureKind::Ed25519, key(2).public()),
@@ -383,7 +383,7 @@ fn entry(index: u64, time_ms: u64) -> Vec<u8> {
     entry.to_json().unwrap()
 }
 
-/// Publishes entries as they are, right or wrong, and gives the checkpoint they lead to.
+/// Publishes entries without validating them and returns the checkpoint and tiles.
 fn publish(entries: &[Vec<u8>]) -> (Checkpoint, Shelf) {
     let leaves: Vec<Hash> = entries.iter().map(|e| leaf_hash(e)).collect();
     let mut range = CompactRange::default();
@@ -439,7 +439,7 @@ fn source_of(head: &Checkpoint, shelf: &Shelf) -> TileSource {
 
 #[test]
 fn large_trees_check_out_and_prove() {
-    // Over a level boundary: 256 full tiles and more.
+    // More than 256 full tiles, to cross a level boundary.
     let entries = honest(65_536 + 700);
     let (head, shelf) = publish(&entries);
     let mut seen = 0;
@@ -492,7 +492,7 @@ proptest! {
         }
     }
 
-    /// One bit of one published file is changed: the entries it concerns are named.
+    /// Flipping one bit of a published file gives a finding for the affected entries.
     #[test]
     fn a_changed_byte_is_found_where_it_is(n in 1u64..700, at in any::<prop::sample::Index>(), byte in any::<prop::sample::Index>(), bit in 0u8..8) {
         let (head, mut shelf) = publish(&honest(n));
@@ -506,7 +506,7 @@ proptest! {
         let (level, at) = match tile.kind {
             TileKind::Hashes(level) => (u32::from(level), byte as u64 / 32),
             TileKind::Entries => (0, {
-                // Which entry of the bundle holds the byte.
+                // Find the entry of the bundle that contains the byte.
                 let mut end = 0;
                 let lens = (tile.start()..).map(|i| 2 + entry(i, 1_000 + i / 3).len());
                 lens.take_while(|len| { end += len; end <= byte }).count() as u64
@@ -514,12 +514,12 @@ proptest! {
         };
         let first = (tile.start() + at) << (8 * level);
         prop_assert!(found.iter().any(|f| f.entries.contains(&first)), "{tile} {first} {found:?}");
-        // And narrowly: some finding concerns the one tile at most.
+        // At least one finding narrows the damage down to a single tile.
         let narrowest = found.iter().map(|f| f.entries.end - f.entries.start).min().unwrap();
         prop_assert!(narrowest <= 256.max(1 << (8 * level)), "{found:?}");
     }
 
-    /// A log that was rewritten with all its hashes: the earlier copy tells where.
+    /// An earlier copy locates the change in a log rewritten with consistent hashes.
     #[test]
     fn a_rewritten_log_differs_from_the_entry_on(n in 2u64..700, at in any::<prop::sample::Index>(), how in 0u8..4) {
         let good = honest(n);
@@ -544,7 +544,7 @@ proptest! {
         let found = all_faults(&head, &shelf);
         let names = |index: u64, is: fn(&Fault) -> bool| found.iter().any(|f| f.entries == (index..index + 1) && is(&f.fault));
         let named = match how {
-            // The new entries are consistent in themselves: only the earlier copy tells.
+            // The rewritten log is self-consistent, so only an earlier copy reveals it.
             0 => found.is_empty(),
             1 => i as u64 == n - 1 || names(i as u64, |f| matches!(f, Fault::Index(_))),
             2 => names(i as u64, |f| matches!(f, Fault::Index(_))),

@@ -1,4 +1,4 @@
-//! Requests as the standard prints them, and a reason for each refusal.
+//! Tests the C2SP witness request format and every refusal.
 
 use super::*;
 use crate::testkit::{Naive, naive};
@@ -89,7 +89,7 @@ fn each_refusal_has_its_reason_and_the_honest_log_goes_on() {
     let forged = consistency_proof(&Naive(&other), 7, 12).unwrap();
     assert_eq!(decide(7, &forged, &head(&other)), no("inconsistent with the"));
 
-    // The first one follows from nothing.
+    // The first checkpoint needs no consistency proof.
     assert_eq!(decide_checkpoint(None, 0, &[], &of(9)), Ok(()));
     let with_proof = decide_checkpoint(None, 0, &[root], &of(9));
     assert!(matches!(with_proof, Err(WitnessRefusal::Proof(_))));

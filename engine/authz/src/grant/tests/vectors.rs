@@ -44,7 +44,7 @@ fn the_page_has_these_vectors() {
     let block = PAGE.split("```json\n").nth(1).and_then(|b| b.split("\n```").next());
     let want = vectors();
     assert_eq!(block, Some(want.as_str()), "the block should be:\n{want}");
-    // What a reader of the page alone would do.
+    // Verify the vector using only the data on the page.
     let page: Value = serde_json::from_str(block.unwrap()).unwrap();
     let mut public = [0; 32];
     hex::decode_to_slice(page["device"]["public"].as_str().unwrap(), &mut public).unwrap();

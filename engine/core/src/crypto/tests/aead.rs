@@ -118,7 +118,7 @@ fn nothing_is_left_unless_the_tag_holds() {
     }
 }
 
-/// What the backend before this one made of the same input.
+/// Encrypts with an independent pure-Rust implementation.
 fn in_rust(key: &[u8; 32], nonce: [u8; NONCE_LEN], aad: &[u8], plaintext: &[u8]) -> Vec<u8> {
     let mut body = plaintext.to_vec();
     let tag = XChaCha20Poly1305::new(key.into())

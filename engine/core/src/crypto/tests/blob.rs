@@ -73,7 +73,7 @@ proptest! {
         );
         let last = chunks.pop().unwrap();
         prop_assert!(download(&chunks, &manifest).is_err());
-        // A manifest cut to match cannot be made without the key, and the new
+        // A matching truncated manifest cannot be made without the key, and the new
         // last chunk was not sealed as the last.
         let cut = Manifest::new(
             chunks.len() as u64 * CHUNK_BYTES as u64, CHUNK_BYTES as u32,
@@ -84,7 +84,7 @@ proptest! {
             cut.open_chunk(&key(1), &BLOB, index, &chunks[index as usize]).unwrap_err(),
             BlobError::Chunk { index }
         );
-        // Part of a chunk.
+        // A truncated chunk.
         chunks.push(last[..last.len() - 1].to_vec());
         prop_assert!(download(&chunks, &manifest).is_err());
     }

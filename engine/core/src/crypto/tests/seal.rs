@@ -1,4 +1,4 @@
-//! Negative properties of sealing: whatever field is changed, it does not open.
+//! A sealed share does not open if any field is changed.
 
 use super::*;
 use proptest::prelude::*;
@@ -9,7 +9,6 @@ use rand_chacha::ChaCha20Rng;
 pub(crate) mod testing {
     use super::*;
 
-    /// Any binding.
     pub(crate) fn binding() -> impl Strategy<Value = ShareBinding> {
         (
             any::<[u8; 16]>(),
@@ -27,7 +26,7 @@ pub(crate) mod testing {
             })
     }
 
-    /// The one of the frozen vectors.
+    /// Returns the binding used by the fixed test vectors.
     pub(crate) fn fixed() -> ShareBinding {
         ShareBinding {
             deployment: DeploymentId([0x11; 16]),
@@ -91,7 +90,7 @@ proptest! {
             prop_assert!(receiver.open(&b, r, &bad).is_err());
             prop_assert!(receiver.open(&b, r, &sealed[..bit as usize % SEALED_LEN]).is_err());
         }
-        // A dealt share is not a released one, nor one released to somebody else.
+        // Seals for storing, for releasing, and for different receivers are not interchangeable.
         let sealed = sender.seal(&b, Some(&release), [7; 24], &share(1));
         let mut others = vec![release.clone(); 3];
         others[0].authority[bit as usize % 32] ^= 1;
@@ -101,7 +100,7 @@ proptest! {
             prop_assert!(receiver.open(&b, other, &sealed).is_err());
         }
         prop_assert!(receiver.open(&b, Some(&release), &sender.seal(&b, None, [7; 24], &share(1))).is_err());
-        // Another key, another encapsulation.
+        // Opening fails with a different key or encapsulation.
         let stranger = RecipientKey::generate(&mut rng(u64::from(seed) + 99));
         prop_assert!(Receiver::new(&stranger, &encapsulated, b"info").unwrap().open(&b, Some(&release), &sealed).is_err());
         let mut garbled = encapsulated.clone();
@@ -138,7 +137,7 @@ proptest! {
 
 #[test]
 fn a_public_key_with_coefficients_out_of_range_is_refused() {
-    // FIPS 203 section 7.2: encapsulation keys must be checked for it.
+    // FIPS 203 section 7.2 requires validating encapsulation keys.
     let public = RecipientPublic(vec![0xff; PUBLIC_LEN]);
     assert_eq!(public.validate().unwrap_err(), SealError::BadPublicKey { len: PUBLIC_LEN });
 }

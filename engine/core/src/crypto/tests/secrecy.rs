@@ -10,8 +10,8 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use rand::SeedableRng;
 use std::fmt::Debug;
 
-/// Holds at compile time that a type lacks a trait: with the trait, two impls
-/// fit and the call below is ambiguous.
+/// Asserts at compile time that a type lacks a trait. With the trait, two impls
+/// would match and the call below would be ambiguous.
 macro_rules! lacks {
     ($bound:path : $($type:ty),+) => {
         $(const _: fn() = || {
@@ -39,8 +39,8 @@ every_secret_type_lacks!(std::fmt::Display);
 every_secret_type_lacks!(std::hash::Hash);
 every_secret_type_lacks!(PartialEq);
 
-/// Every form in which `secret` could show up in `text`: hex of either case,
-/// lists of decimal or hex numbers, base64 at any offset; also only a part of it.
+/// Searches `text` for all or part of `secret`: as hex of either case, as a list of decimal or hex
+/// numbers, or as base64 at any offset.
 fn shows(text: &str, secret: &[u8]) -> Option<String> {
     const WINDOW: usize = 6;
     let squeezed: String = text.chars().filter(|c| !c.is_whitespace()).collect();
@@ -91,7 +91,7 @@ fn assert_prints_nothing<T: Debug>(value: T, secrets: &[&[u8; 32]]) {
             assert_eq!(shows(text, &secret[..]), None, "{text}");
         }
     }
-    // A panic message is made by Debug too; nothing else of these types prints.
+    // This covers panic messages too: `Debug` is the only way to print these types.
     assert!(texts[0].len() < 300, "{}", texts[0]);
 }
 
@@ -121,7 +121,7 @@ fn no_secret_type_prints_its_bytes() {
     }
 }
 
-/// The search itself must be able to find something.
+/// Control: the search detects a real leak.
 #[test]
 fn the_search_finds_a_type_that_prints() {
     #[derive(Debug)]
