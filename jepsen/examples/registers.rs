@@ -1,5 +1,5 @@
 //! Writes a simulated register history, and the same with one stale read
-//! planted, for other checkers; and says what ours finds and how long it took.
+//! planted, for other checkers. Prints the verdict and running time of our checker.
 //!
 //! ```text
 //! cargo run --example registers -- OPERATIONS CLIENTS KEYS INFO_PER_MILLE SEED DIR

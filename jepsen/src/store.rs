@@ -39,9 +39,10 @@ pub fn new_run(store: &Path, test: &str) -> anyhow::Result<PathBuf> {
     std::fs::canonicalize(of_test.join(name)).context("the run's directory")
 }
 
+/// Replaces the link `latest` atomically. The temporary name is random, because runs may overlap.
 fn link(dir: &Path, to: &Path) -> anyhow::Result<()> {
-    let (fresh, latest) = (dir.join(".latest"), dir.join("latest"));
-    let _ = std::fs::remove_file(&fresh);
+    let (fresh, latest) =
+        (dir.join(format!(".latest-{:x}", rand::random::<u64>())), dir.join("latest"));
     std::os::unix::fs::symlink(to, &fresh)?;
     std::fs::rename(&fresh, latest)?;
     Ok(())

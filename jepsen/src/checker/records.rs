@@ -10,7 +10,7 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 const LINES_MAX: usize = 5_000_000;
 
 /// Like [`read`], but a missing file gives an empty list.
-pub(crate) fn read_if_there<T: DeserializeOwned>(
+pub(crate) fn read_optional<T: DeserializeOwned>(
     test: &TestRecord,
     name: &str,
 ) -> Result<Vec<T>, String> {

@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 /// Repeatable random numbers: SplitMix64 (Steele, Lea, Flood, 2014). For tests, never for keys.
-pub struct Random(pub u64);
+pub struct SplitMix64(pub u64);
 
-impl Random {
+impl SplitMix64 {
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let n = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -31,7 +31,7 @@ pub struct Registers {
     pub seed: u64,
 }
 
-struct Running {
+struct PendingCall {
     f: &'static str,
     key: i64,
     asked: Value,
@@ -46,15 +46,15 @@ fn pair(key: i64, value: Value) -> Value {
 impl Registers {
     /// Half reads, a third writes, the rest compare-and-set. Latencies of 2 to 18 ms.
     pub fn history(self) -> History {
-        let mut random = Random(self.seed);
+        let mut random = SplitMix64(self.seed);
         let mut state: BTreeMap<i64, Value> = BTreeMap::new();
         let (mut ops, mut started, mut next_value) = (Vec::new(), 0, 0_i64);
         // Time, phase (0 begin, 1 effect, 2 end), client.
         let mut events: BinaryHeap<Reverse<(u64, u8, u64)>> =
             (0..self.clients).map(|c| Reverse((c, 0, c))).collect();
         let mut process: Vec<u64> = (0..self.clients).collect();
-        let mut running: BTreeMap<u64, Running> = BTreeMap::new();
-        let line = |ops: &mut Vec<Op>, time, run: &Running, kind, value: &Value| {
+        let mut running: BTreeMap<u64, PendingCall> = BTreeMap::new();
+        let line = |ops: &mut Vec<Op>, time, run: &PendingCall, kind, value: &Value| {
             ops.push(Op {
                 index: ops.len() as u64,
                 time,
@@ -79,7 +79,7 @@ impl Registers {
                         _ => ("cas", Value::List(vec![now, Value::Int(next_value)])),
                     };
                     let asked = pair(key, asked);
-                    let run = Running {
+                    let run = PendingCall {
                         f,
                         key,
                         answer: asked.clone(),

@@ -4,7 +4,7 @@ use super::layout::Layout;
 use super::{Cluster, Node, Options};
 use crate::machine::image::Image;
 use crate::machine::net::Switch;
-use crate::machine::process::Process;
+use crate::machine::process::NodeProcess;
 use anyhow::Context;
 use std::path::Path;
 
@@ -21,13 +21,13 @@ impl Cluster {
             for place in &cluster.nodes {
                 let image = Image::foreign(place.config.parent().unwrap_or(&dir));
                 // There is none for nodes on other machines, or for several in one process.
-                let process = Process::find("quorate-node", &place.config);
+                let process = NodeProcess::find("quorate-node", &place.config);
                 nodes.push(Node { process, ..Node::new(cluster, place, image) });
             }
         }
         let switch = Switch::start(Vec::new(), Vec::new(), 0, None)?;
         let cluster = Self::new(dir, layout, nodes, switch, Options::default())?;
-        Ok(Self { wallets: run.join("wallets"), ..cluster })
+        Ok(Self { keystores: run.join("wallets"), ..cluster })
     }
 
     /// Reads the home's policy file.

@@ -1,6 +1,7 @@
 //! A deployment of the shipped binaries: one network namespace and one disk for each node.
 
 pub mod attach;
+pub mod fork;
 pub mod health;
 pub mod layout;
 pub mod notes;
@@ -8,14 +9,13 @@ pub mod officers;
 pub mod quorate;
 pub mod quorum;
 mod replace;
-pub mod taken;
+pub mod stolen;
 pub mod topology;
-pub mod twin;
 
 use crate::machine::image::Image;
 use crate::machine::inside::{NETNS_PREFIX, add_netns, command_in};
 use crate::machine::net::{MTU, Port, Rule, Switch};
-use crate::machine::process::{Process, binary, tail};
+use crate::machine::process::{NodeProcess, binary, tail};
 use crate::machine::{done, poll, run};
 use anyhow::{Context, bail, ensure};
 use layout::{ClusterPlace, Layout, NodePlace};
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use taken::Taken;
+use stolen::StolenFiles;
 
 pub const CLIENTS_PORT: &str = "clients";
 /// The subdirectory of a run that holds packet captures.
@@ -49,7 +49,7 @@ pub struct Options {
     /// Runs nodes under libfaketime.
     pub clocks: bool,
     /// Adds switch ports for a forked custodian and for the auditor it deceives.
-    pub twin: bool,
+    pub fork: bool,
     /// Captures all packets.
     pub capture: bool,
     /// Added to the environment of every node (planted faults, failpoints, log levels).
@@ -65,7 +65,7 @@ pub struct Node {
     pub place: NodePlace,
     pub port: usize,
     pub image: Image,
-    pub process: Option<Process>,
+    pub process: Option<NodeProcess>,
     pub log: PathBuf,
     /// The harness corrupted its disk, so it may stop at any time.
     pub damaged: bool,
@@ -118,9 +118,9 @@ impl Node {
 }
 
 /// Controls one node's wall clock.
-pub struct Dial(PathBuf);
+pub struct ClockControl(PathBuf);
 
-impl Dial {
+impl ClockControl {
     /// Sets the offset from the real time.
     pub fn set(&self, offset_s: f64) -> anyhow::Result<()> {
         // Replace the file atomically, because the node may read it at any time.
@@ -137,11 +137,11 @@ pub struct Cluster {
     /// Every node, the home's first.
     pub nodes: Vec<Node>,
     pub switch: Switch,
-    pub wallets: PathBuf,
+    pub keystores: PathBuf,
     pub quorate: Quorate,
     /// Observations of faults, for `records/`.
     pub notes: Notes,
-    pub taken: Vec<Taken>,
+    pub taken: Vec<StolenFiles>,
     options: Options,
 }
 
@@ -167,7 +167,7 @@ impl Cluster {
         let mut init = std::process::Command::new(binary("quorate")?);
         done(init.args(["deploy", "init", "--topology"]).arg(&topology).arg(&deployment))?;
         let layout = Layout::load(&deployment)?;
-        let (ports, files) = ports(&layout, options.twin)?;
+        let (ports, files) = ports(&layout, options.fork)?;
         let capture = options.capture.then(|| dir.join(WIRE));
         if let Some(wire) = &capture {
             std::fs::create_dir_all(wire)?;
@@ -180,7 +180,7 @@ impl Cluster {
             }
         }
         let cluster = Self::new(deployment, layout, nodes, switch, options)?;
-        cluster.heal_links();
+        cluster.reset_links();
         Ok(cluster)
     }
 
@@ -191,9 +191,9 @@ impl Cluster {
         switch: Switch,
         options: Options,
     ) -> anyhow::Result<Self> {
-        let (quorate, wallets) = (Quorate::of(&dir)?, dir.join("wallets"));
+        let (quorate, keystores) = (Quorate::of(&dir)?, dir.join("wallets"));
         let (taken, notes) = (Vec::new(), Notes::since(Instant::now()));
-        Ok(Self { dir, layout, nodes, switch, wallets, quorate, notes, taken, options })
+        Ok(Self { dir, layout, nodes, switch, keystores, quorate, notes, taken, options })
     }
 
     pub fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
@@ -215,7 +215,7 @@ impl Cluster {
                 .env("FAKETIME_NO_CACHE", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
-        node.process = Some(Process::start(command, &node.log)?);
+        node.process = Some(NodeProcess::start(command, &node.log)?);
         Ok(())
     }
 
@@ -286,11 +286,11 @@ impl Cluster {
         late
     }
 
-    pub fn dial(&self, at: usize) -> anyhow::Result<Dial> {
+    pub fn clock_control(&self, at: usize) -> anyhow::Result<ClockControl> {
         let node = &self.nodes[at];
         let clock = node.clock.clone();
         let clock = clock.with_context(|| format!("{} has no movable clock", node.name))?;
-        Ok(Dial(clock))
+        Ok(ClockControl(clock))
     }
 
     /// Waits until all started nodes are ready, and replaces rolled-back ones.
@@ -321,11 +321,11 @@ impl Cluster {
     }
 
     /// Removes all network faults.
-    pub fn heal_links(&self) {
+    pub fn reset_links(&self) {
         let clusters: BTreeMap<usize, &str> =
             self.nodes.iter().map(|n| (n.port, n.cluster.as_str())).collect();
         let home = self.layout.clusters[0].name.as_str();
-        self.switch.heal(|from, to| {
+        self.switch.reset(|from, to| {
             let mut rule = Rule::default();
             if self.options.distances {
                 // Clients are in the home's jurisdiction.
@@ -370,10 +370,10 @@ impl Cluster {
 
     /// Creates an account with `quorate login`, and returns its keystore directory.
     pub fn log_in(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let wallet = self.wallets.join(name);
-        let at = crate::machine::text(&wallet)?;
+        let keystore = self.keystores.join(name);
+        let at = crate::machine::text(&keystore)?;
         self.quorate.run(&["--keystore", at, "login", "--name", name])?;
-        Ok(wallet)
+        Ok(keystore)
     }
 
     /// Waits until all replicas have the same state. Passes each polled state to `record`.
@@ -422,7 +422,7 @@ impl Cluster {
 }
 
 /// Creates the switch's ports: one here for the clients, and one in each node's new namespace.
-fn ports(layout: &Layout, twin: bool) -> anyhow::Result<(Vec<Port>, Vec<std::fs::File>)> {
+fn ports(layout: &Layout, fork: bool) -> anyhow::Result<(Vec<Port>, Vec<std::fs::File>)> {
     let mut ports = vec![Port { name: CLIENTS_PORT.into(), address: topology::CLIENTS }];
     let mut files = vec![interface("qj0", &topology::CLIENTS.to_string(), None)?];
     for cluster in &layout.clusters {
@@ -437,10 +437,10 @@ fn ports(layout: &Layout, twin: bool) -> anyhow::Result<(Vec<Port>, Vec<std::fs:
             ports.push(Port { name: format!("{}/{}", cluster.name, node.id), address });
         }
     }
-    for (name, address) in twin::PORTS.into_iter().filter(|_| twin) {
-        let netns = twin::netns(name);
+    for (name, address) in fork::PORTS.into_iter().filter(|_| fork) {
+        let netns = fork::netns(name);
         add_netns(&netns)?;
-        let device = twin::device(name);
+        let device = fork::device(name);
         files.push(interface(&device, &address.to_string(), Some(&netns))?);
         ports.push(Port { name: name.into(), address });
     }

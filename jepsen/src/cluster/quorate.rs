@@ -11,7 +11,7 @@ use std::time::Duration;
 const TRIES_MAX: u32 = 10;
 
 /// Retries `work` once per second, because a cluster may briefly have no leader.
-pub fn again<T>(mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn retry<T>(mut work: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut tried = 1;
     loop {
         match work() {

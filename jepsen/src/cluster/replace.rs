@@ -1,7 +1,7 @@
 //! Replaces a home node whose disk is lost or rolled back, following docs/operations.md.
 
 use super::layout::NodePlace;
-use super::quorate::again;
+use super::quorate::retry;
 use super::{Cluster, IMAGE_MIB, health};
 use crate::machine::image::Image;
 use crate::machine::text;
@@ -52,19 +52,19 @@ impl Cluster {
         let node = &self.nodes[at];
         let (name, id) = (node.cluster.clone(), node.place.id.to_string());
         let remove = ["cluster", "remove-node", &name, "--node", &id];
-        again(|| self.quorate.run(&remove)).context("remove the node")?;
-        self.lay_out_anew(at)?;
+        retry(|| self.quorate.run(&remove)).context("remove the node")?;
+        self.prepare_replacement(at)?;
         self.start_node(at)?;
         let place = &self.nodes[at].place;
         let (id, peer) = (place.id.to_string(), place.peer.to_string());
         let at = ["--node", &id, "--address", &peer];
         let add = [&["cluster", "add-node", &name][..], &at].concat();
-        again(|| self.quorate.run(&add)).context("add the node")?;
+        retry(|| self.quorate.run(&add)).context("add the node")?;
         Ok(())
     }
 
     /// Prepares a replacement node with a new id and an empty disk, but does not start it.
-    fn lay_out_anew(&mut self, at: usize) -> anyhow::Result<()> {
+    fn prepare_replacement(&mut self, at: usize) -> anyhow::Result<()> {
         let (name, old) = (self.nodes[at].cluster.clone(), self.nodes[at].place.clone());
         let ids = self.nodes.iter().filter(|n| n.cluster == name);
         let id = ids.map(|n| n.place.id).max().unwrap_or(0) + 1;
@@ -89,7 +89,7 @@ impl Cluster {
         let thin = self.nodes[at].image.is_thin();
         let image = Image::over(&dir, &disks, &plain, IMAGE_MIB, thin)?;
         let node = &mut self.nodes[at];
-        std::mem::replace(&mut node.image, image).put_away()?;
+        std::mem::replace(&mut node.image, image).detach()?;
         node.name = format!("{name}/{id}");
         node.place = NodePlace { id, config, ..old };
         (node.outdated, node.damaged) = (false, false);

@@ -36,7 +36,7 @@ impl Operation<'_> {
     }
 }
 
-enum Client {
+enum ClientState {
     Idle,
     Busy(usize),
     Ended(u64),
@@ -70,7 +70,7 @@ impl History {
                     None => drop(faults.insert(&op.f, place)),
                 },
                 Process::Client(process) => {
-                    let client = clients.entry(process).or_insert(Client::Idle);
+                    let client = clients.entry(process).or_insert(ClientState::Idle);
                     let open = step(client, place, op, &ops);
                     let open = open.map_err(|why| bad(format!("process {process} {why}")))?;
                     if let Some(open) = open {
@@ -154,23 +154,29 @@ fn check_shape(place: u64, before: u64, op: &Op) -> Result<(), String> {
 }
 
 /// Advances a client's state by one line. For a completion, returns the invocation's index.
-fn step(client: &mut Client, place: usize, op: &Op, ops: &[Op]) -> Result<Option<usize>, String> {
+fn step(
+    client: &mut ClientState,
+    place: usize,
+    op: &Op,
+    ops: &[Op],
+) -> Result<Option<usize>, String> {
     match (&*client, op.kind) {
-        (Client::Ended(ended), _) => Err(format!("acts after its info at {ended}")),
-        (Client::Idle, Kind::Invoke) => {
-            *client = Client::Busy(place);
+        (ClientState::Ended(ended), _) => Err(format!("acts after its info at {ended}")),
+        (ClientState::Idle, Kind::Invoke) => {
+            *client = ClientState::Busy(place);
             Ok(None)
         }
-        (Client::Busy(open), Kind::Invoke) => {
+        (ClientState::Busy(open), Kind::Invoke) => {
             Err(format!("invokes while operation {open} is open"))
         }
-        (Client::Idle, _) => Err("completes an operation that it never invoked".into()),
-        (&Client::Busy(open), kind) => {
+        (ClientState::Idle, _) => Err("completes an operation that it never invoked".into()),
+        (&ClientState::Busy(open), kind) => {
             let invoked = &ops[open].f;
             if *invoked != op.f {
                 return Err(format!("completes {}, but operation {open} invoked {invoked}", op.f));
             }
-            *client = if kind == Kind::Info { Client::Ended(op.index) } else { Client::Idle };
+            *client =
+                if kind == Kind::Info { ClientState::Ended(op.index) } else { ClientState::Idle };
             Ok(Some(open))
         }
     }

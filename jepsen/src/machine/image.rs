@@ -117,7 +117,7 @@ impl Image {
 
     /// Unmounts, repairs and remounts the image. Its node must have exited.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        self.put_away()?;
+        self.detach()?;
         let file = text(&self.file)?;
         let sound = ["-p", "-y"].iter().any(|how| {
             let out = Command::new("e2fsck").args([how, file]).output();
@@ -129,7 +129,7 @@ impl Image {
     }
 
     /// Unmounts the image if it is mounted. Its node must have exited.
-    pub fn put_away(&mut self) -> anyhow::Result<()> {
+    pub fn detach(&mut self) -> anyhow::Result<()> {
         if self.mounted { self.unmount() } else { Ok(()) }
     }
 

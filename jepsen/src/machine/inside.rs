@@ -60,7 +60,7 @@ pub fn settle() -> anyhow::Result<()> {
         })
         .context("start a thread")?;
     super::run("ip", &["link", "set", "lo", "up"])?;
-    let_go_of_others_disks()?;
+    unmount_foreign_disks()?;
     // Keep the names of network namespaces private to this run.
     std::fs::create_dir_all("/run/netns").context("make /run/netns")?;
     super::run("mount", &["-t", "tmpfs", "tmpfs", "/run/netns"])?;
@@ -70,7 +70,7 @@ pub fn settle() -> anyhow::Result<()> {
 /// Unmounts inherited loop devices in this namespace, except those that the run uses.
 ///
 /// An inherited mount would keep its file system busy after the owner unmounts it.
-fn let_go_of_others_disks() -> anyhow::Result<()> {
+fn unmount_foreign_disks() -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").context("read the mounts")?;
     let own: Vec<PathBuf> = std::env::args_os()
         .map(PathBuf::from)

@@ -6,14 +6,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 #[derive(Debug)]
-pub enum Process {
+pub enum NodeProcess {
     /// Started by the harness, and killed on drop.
     Child(Child),
     /// Part of an attached deployment.
     Other(u32),
 }
 
-impl Process {
+impl NodeProcess {
     /// Starts `command` with its output appended to `log`.
     pub fn start(mut command: Command, log: &Path) -> anyhow::Result<Self> {
         let out = std::fs::File::options().create(true).append(true).open(log)?;
@@ -67,7 +67,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         if let Self::Child(child) = self {
             // The process may have exited already.

@@ -1,6 +1,6 @@
 //! Custodian faults: an isolated minority, and altered shares.
 
-use super::{Expect, Injection, Nemesis, Random, one_cluster, one_custodian, promise};
+use super::{Expect, Injection, Nemesis, Random, expectation, one_cluster, one_custodian};
 use crate::cluster::{Cluster, health};
 use crate::machine::Ticker;
 use rand::RngExt;
@@ -9,22 +9,22 @@ use serde_json::json;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(400);
+const SAMPLE_EVERY: Duration = Duration::from_millis(400);
 /// Time for releases that were committed before the partition to complete.
 const IN_FLIGHT: Duration = Duration::from_secs(2);
 
 /// A sample of a node's counters of release requests and released shares.
-struct Count {
+struct CounterSample {
     at: Instant,
     asked: f64,
     released: f64,
 }
 
-fn count(node: SocketAddr) -> Option<Count> {
+fn count(node: SocketAddr) -> Option<CounterSample> {
     let requests = "quorate_custodian_requests_total";
     let asked = health::metric_with(node, requests, "kind=\"release\"").ok()?;
     let released = health::metric(node, RELEASES).ok()?;
-    Some(Count { at: Instant::now(), asked, released })
+    Some(CounterSample { at: Instant::now(), asked, released })
 }
 
 /// Isolates one custodian node from its peers, and lets the home reach only that node.
@@ -34,7 +34,7 @@ fn count(node: SocketAddr) -> Option<Count> {
 pub struct Minority {
     /// The nodes that cannot serve the home.
     gone: Vec<usize>,
-    watch: Option<Ticker<Vec<Count>>>,
+    watch: Option<Ticker<Vec<CounterSample>>>,
 }
 
 impl Nemesis for Minority {
@@ -61,7 +61,7 @@ impl Nemesis for Minority {
         cluster.cut(&home, &other);
         self.gone = [members, other].concat();
         let (plane, cut_at) = (cluster.nodes[nodes[0]].place.health, Instant::now());
-        self.watch = Some(Ticker::start(LOOK_EVERY, move |samples: &mut Vec<Count>| {
+        self.watch = Some(Ticker::start(SAMPLE_EVERY, move |samples: &mut Vec<CounterSample>| {
             if cut_at.elapsed() >= IN_FLIGHT {
                 samples.extend(count(plane));
             }
@@ -69,8 +69,8 @@ impl Nemesis for Minority {
         Ok("the only node of its custodian that the home reaches".into())
     }
 
-    fn promise(&self, cluster: &Cluster, _: &[usize]) -> Option<Expect> {
-        promise(&self.gone, cluster)
+    fn expectation(&self, cluster: &Cluster, _: &[usize]) -> Option<Expect> {
+        expectation(&self.gone, cluster)
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
@@ -127,8 +127,8 @@ impl Nemesis for Liar {
         Ok("gives altered shares".into())
     }
 
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        promise(nodes, cluster)
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+        expectation(nodes, cluster)
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {

@@ -1,6 +1,6 @@
 //! Disk faults: power cuts, full disks, failing fsync and corrupted files.
 
-use super::{Expect, Injection, Nemesis, Random, Victims, home_node, promise};
+use super::{Expect, Injection, Nemesis, Random, Victims, expectation, home_node};
 use crate::cluster::{Cluster, IMAGE_MIB};
 use crate::machine::image::flip;
 use anyhow::Context;
@@ -40,8 +40,8 @@ impl Nemesis for Power {
         Ok("power cut".into())
     }
 
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        promise(nodes, cluster)
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+        expectation(nodes, cluster)
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
@@ -54,7 +54,7 @@ impl Nemesis for Power {
 
 /// A failure of one home node's disk. The node must detect it and stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failing {
+pub enum DiskFailure {
     /// All I/O fails.
     Dead,
     Full,
@@ -62,7 +62,7 @@ pub enum Failing {
     Fsync,
 }
 
-impl Nemesis for Failing {
+impl Nemesis for DiskFailure {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
         let image = &cluster.nodes[nodes[0]].image;
         Ok(match self {
@@ -104,7 +104,7 @@ impl Nemesis for Failing {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Harm {
+pub enum Corruption {
     /// Flips one bit.
     Bit,
     /// Truncates the file.
@@ -120,7 +120,7 @@ enum Undo {
 ///
 /// If the node refuses to start, the damage is undone. Otherwise it may detect it later and stop.
 pub struct Damage {
-    harm: Harm,
+    harm: Corruption,
     done: Option<(PathBuf, Undo)>,
 }
 
@@ -128,7 +128,7 @@ pub struct Damage {
 const CUT_MAX: u64 = 64 << 10;
 
 impl Damage {
-    pub fn new(harm: Harm) -> Self {
+    pub fn new(harm: Corruption) -> Self {
         Self { harm, done: None }
     }
 }
@@ -157,12 +157,12 @@ impl Nemesis for Damage {
         });
         let (file, len) = place.context("the node has no data")?;
         let (what, undo) = match self.harm {
-            Harm::Bit => {
+            Corruption::Bit => {
                 let bit = rng.random_range(0..8);
                 flip(&file, offset, bit)?;
                 (format!("bit {bit} at {offset}"), Undo::Bit(offset, bit))
             }
-            Harm::End => {
+            Corruption::End => {
                 let end = cut_off(&file, offset.max(len.saturating_sub(CUT_MAX)))?;
                 (format!("the last {} bytes", end.len()), Undo::End(end))
             }

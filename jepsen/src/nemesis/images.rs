@@ -4,7 +4,7 @@
 //! custodian must stop serving until all custodians accept the loss (docs/operations.md).
 
 use super::{Injection, Nemesis, Random, home_node, one_custodian};
-use crate::cluster::quorate::again;
+use crate::cluster::quorate::retry;
 use crate::cluster::{Cluster, health};
 use crate::machine::poll;
 use anyhow::Context;
@@ -73,7 +73,7 @@ impl Nemesis for Rollback {
         }
         for (at, old) in self.old.drain(..) {
             let image = &mut cluster.nodes[at].image;
-            image.put_away()?;
+            image.detach()?;
             std::fs::rename(old, &image.file)?;
             image.restart()?;
             match self.custodian {
@@ -82,14 +82,19 @@ impl Nemesis for Rollback {
             }
         }
         match self.custodian {
-            true => find_out(cluster, nodes, self.kept, grown.saturating_sub(self.kept)),
+            true => await_detection(cluster, nodes, self.kept, grown.saturating_sub(self.kept)),
             false => Ok(()),
         }
     }
 }
 
 /// Records whether a custodian detects its rollback, and if so accepts the loss.
-fn find_out(cluster: &mut Cluster, nodes: &[usize], kept: u64, lost: u64) -> anyhow::Result<()> {
+fn await_detection(
+    cluster: &mut Cluster,
+    nodes: &[usize],
+    kept: u64,
+    lost: u64,
+) -> anyhow::Result<()> {
     let name = cluster.nodes[nodes[0]].cluster.clone();
     let at_ms = cluster.notes.now_ms();
     let closed = |at: &usize| {
@@ -110,7 +115,7 @@ fn find_out(cluster: &mut Cluster, nodes: &[usize], kept: u64, lost: u64) -> any
     let others = cluster.layout.clusters[1..].iter().map(|c| &c.name);
     let others = others.filter(|other| **other != name);
     for custodian in [&name].into_iter().chain(others) {
-        again(|| accept(cluster, custodian, &name))
+        retry(|| accept(cluster, custodian, &name))
             .with_context(|| format!("{custodian} accepts the loss of {name}"))?;
     }
     Ok(())

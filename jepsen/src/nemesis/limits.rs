@@ -57,7 +57,7 @@ impl Drop for Group {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Short {
+pub enum Resource {
     Cpu,
     Disk,
     /// New allocations, including the page cache.
@@ -65,23 +65,23 @@ pub enum Short {
 }
 
 /// Limits one resource of one home node.
-pub struct Starve {
-    of: Short,
+pub struct ResourceLimit {
+    of: Resource,
     group: Option<Group>,
 }
 
-impl Starve {
-    pub fn new(of: Short) -> Self {
+impl ResourceLimit {
+    pub fn new(of: Resource) -> Self {
         Self { of, group: None }
     }
 }
 
-impl Nemesis for Starve {
+impl Nemesis for ResourceLimit {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection {
         let node = &cluster.nodes[nodes[0]];
         let pid = node.pid()?;
         let (what, controller, settings) = match self.of {
-            Short::Disk => {
+            Resource::Disk => {
                 let (writes, device) =
                     (rng.random_range(WRITES), std::fs::metadata(&node.image.mount)?.dev());
                 // See new_encode_dev in linux/kdev_t.h.
@@ -90,13 +90,13 @@ impl Nemesis for Starve {
                 let settings = vec![("blkio.throttle.write_iops_device", limit)];
                 (format!("{writes} writes a second"), "blkio", settings)
             }
-            Short::Cpu => {
+            Resource::Cpu => {
                 let percent = rng.random_range(CPU_PERCENT);
                 let quota = ("cpu.cfs_quota_us", (percent * 1_000).to_string());
                 let settings = vec![("cpu.cfs_period_us", "100000".to_owned()), quota];
                 (format!("{percent} % of a processor"), "cpu", settings)
             }
-            Short::Memory => {
+            Resource::Memory => {
                 let kib = rng.random_range(MEMORY_KIB);
                 let settings = vec![("memory.limit_in_bytes", (kib << 10).to_string())];
                 (format!("{kib} KiB of new memory, including cache"), "memory", settings)
@@ -108,18 +108,18 @@ impl Nemesis for Starve {
 
     fn observe(&mut self, _: &mut Cluster, _: &[usize]) -> Result<String, String> {
         let (file, word) = match self.of {
-            Short::Disk => ("blkio.throttle.io_serviced", "Write"),
-            Short::Cpu => ("cpu.stat", "nr_throttled"),
-            Short::Memory => ("memory.failcnt", ""),
+            Resource::Disk => ("blkio.throttle.io_serviced", "Write"),
+            Resource::Cpu => ("cpu.stat", "nr_throttled"),
+            Resource::Memory => ("memory.failcnt", ""),
         };
         let group = self.group.as_ref().ok_or("the fault was not injected")?;
         let text = std::fs::read_to_string(group.at.join(file)).unwrap_or_default();
         let line = text.lines().find(|l| l.contains(word));
         let count = line.and_then(|l| l.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0);
         match (count, self.of) {
-            (0, Short::Disk) => Err("it wrote nothing".into()),
+            (0, Resource::Disk) => Err("it wrote nothing".into()),
             (0, _) => Err("it never reached the limit".into()),
-            (n, Short::Disk) => Ok(format!("{n} writes went through")),
+            (n, Resource::Disk) => Ok(format!("{n} writes went through")),
             (n, _) => Ok(format!("it reached the limit {n} times")),
         }
     }

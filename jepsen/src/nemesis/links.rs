@@ -1,6 +1,6 @@
 //! Network faults. Partitions spare the clients' links, so an isolated node still gets requests.
 
-use super::{Expect, Injection, Nemesis, Random, home_node, one_cluster, promise};
+use super::{Expect, Injection, Nemesis, Random, expectation, home_node, one_cluster};
 use crate::cluster::{CLIENTS_PORT, Cluster};
 use crate::machine::inside::command_in;
 use crate::machine::net::{Rule, Traffic};
@@ -137,9 +137,9 @@ impl Nemesis for Partition {
     }
 
     /// Clients still reach an isolated node, which must not answer them as a leader.
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
         let isolated = matches!(self.shape, Some(Shape::One | Shape::Jurisdiction));
-        isolated.then(|| promise(nodes, cluster)).flatten()
+        isolated.then(|| expectation(nodes, cluster)).flatten()
     }
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
@@ -183,7 +183,7 @@ impl Nemesis for Depose {
         self.another_led = poll(DEPOSED_MAX, 50, || {
             peers.iter().map(|i| cluster.leads(*i).len()).sum::<usize>() >= led.max(1)
         });
-        cluster.heal_links();
+        cluster.reset_links();
         Ok("received no replies, then was cut off until another node led".into())
     }
 

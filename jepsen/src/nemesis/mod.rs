@@ -5,10 +5,11 @@
 //! The seed determines the schedule and each fault's random numbers. It does not determine which
 //! node is the leader at that time, so the history records the affected nodes.
 
+mod catalog;
 mod custodians;
 mod disk;
+mod fork;
 mod images;
-mod known;
 pub mod limits;
 mod links;
 mod nodes;
@@ -17,9 +18,8 @@ pub mod points;
 mod script;
 mod sync;
 mod trace;
-mod twin;
 
-pub use known::{NEMESES, find, needs};
+pub use catalog::{NEMESES, find, needs};
 
 use crate::cluster::Cluster;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -71,18 +71,18 @@ impl Expect {
 pub type Random = ChaCha8Rng;
 
 /// A description of the fault, and the groups whose leadership the nodes gained through it.
-pub struct Injected {
+pub struct FaultEffect {
     what: String,
     led: Vec<String>,
 }
 
-impl<T: Into<String>> From<T> for Injected {
+impl<T: Into<String>> From<T> for FaultEffect {
     fn from(what: T) -> Self {
         Self { what: what.into(), led: Vec::new() }
     }
 }
 
-pub type Injection = anyhow::Result<Injected>;
+pub type Injection = anyhow::Result<FaultEffect>;
 
 /// A fault. Nodes are indexes into [`Cluster::nodes`].
 pub trait Nemesis: Send {
@@ -95,7 +95,7 @@ pub trait Nemesis: Send {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection;
 
     /// Returns the expected behaviour while the fault is active.
-    fn promise(&self, _cluster: &Cluster, _nodes: &[usize]) -> Option<Expect> {
+    fn expectation(&self, _cluster: &Cluster, _nodes: &[usize]) -> Option<Expect> {
         None
     }
 
@@ -106,7 +106,7 @@ pub trait Nemesis: Send {
 
     /// Removes the fault. An error fails the run.
     fn recover(&mut self, cluster: &mut Cluster, _nodes: &[usize]) -> anyhow::Result<()> {
-        cluster.heal_links();
+        cluster.reset_links();
         Ok(())
     }
 }
@@ -131,7 +131,7 @@ pub fn inject(
                 what: injected.what,
                 nodes: nodes.iter().map(|at| cluster.nodes[*at].name.clone()).collect(),
                 led,
-                expect: nemesis.promise(cluster, &nodes),
+                expect: nemesis.expectation(cluster, &nodes),
             }
         }
     };
@@ -151,10 +151,10 @@ pub struct Step {
 /// Delay before the first fault.
 const QUIET_MS: u64 = 3_000;
 const HOLD_MS: std::ops::Range<u64> = 3_000..12_000;
-/// Minimum duration of the first injection of each [`PROMISING`] fault, for `liveness`.
+/// Minimum duration of the first injection of each [`WITH_EXPECTATION`] fault, for `liveness`.
 const HOLD_JUDGED_MS: u64 = 10_000;
 /// Faults that usually have an [`Expect`].
-const PROMISING: &[&str] = &[
+const WITH_EXPECTATION: &[&str] = &[
     "kill",
     "kill-home",
     "pause",
@@ -185,7 +185,7 @@ pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
         let (gap_ms, seed) = (rng.random_range(GAP_MS), rng.next_u64());
         let Some(name) = round.pop() else { break };
         let first = steps.iter().all(|s: &Step| s.nemesis != *name);
-        if first && PROMISING.contains(&name.as_str()) {
+        if first && WITH_EXPECTATION.contains(&name.as_str()) {
             hold_ms = hold_ms.max(HOLD_JUDGED_MS);
         }
         if at_ms + hold_ms > end_ms && !steps.is_empty() {
@@ -206,7 +206,7 @@ pub fn time_for_each(seed: u64, names: &[String]) -> Duration {
 }
 
 /// Returns the expectation while `gone` are down. There is none if several custodians are.
-fn promise(gone: &[usize], cluster: &Cluster) -> Option<Expect> {
+fn expectation(gone: &[usize], cluster: &Cluster) -> Option<Expect> {
     let lost = |members: &[usize]| {
         let n = members.iter().filter(|i| gone.contains(i)).count();
         n * 2 >= members.len().max(1)

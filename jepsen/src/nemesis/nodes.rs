@@ -1,7 +1,7 @@
 //! Process faults: kills, pauses and clock errors.
 
-use super::{Expect, Injection, Nemesis, Random, Victims, one_cluster, promise};
-use crate::cluster::{Cluster, Dial};
+use super::{Expect, Injection, Nemesis, Random, Victims, expectation, one_cluster};
+use crate::cluster::{ClockControl, Cluster};
 use crate::machine::Ticker;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -21,8 +21,8 @@ impl Nemesis for Kill {
         Ok("kill -9".into())
     }
 
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        promise(nodes, cluster)
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+        expectation(nodes, cluster)
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
@@ -48,8 +48,8 @@ impl Nemesis for Pause {
         Ok("SIGSTOP".into())
     }
 
-    fn promise(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        promise(nodes, cluster)
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+        expectation(nodes, cluster)
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
@@ -58,7 +58,7 @@ impl Nemesis for Pause {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wrong {
+pub enum ClockError {
     Jump,
     /// Jumps back and forth several times a second.
     Strobe,
@@ -70,21 +70,21 @@ const TICK: Duration = Duration::from_millis(150);
 
 /// Skews the wall clock of a node that has peers. A single node could not detect the error.
 pub struct Clock {
-    how: Wrong,
+    how: ClockError,
     ticks: Option<Ticker<u32>>,
 }
 
 impl Clock {
-    pub fn new(how: Wrong) -> Self {
+    pub fn new(how: ClockError) -> Self {
         Self { how, ticks: None }
     }
 
     /// Sets the clock's offset to `offset(n)` at tick `n`, until recovery.
-    fn tick(&mut self, dial: Dial, offset: impl Fn(u32) -> f64 + Send + 'static) {
+    fn tick(&mut self, clock_control: ClockControl, offset: impl Fn(u32) -> f64 + Send + 'static) {
         self.ticks = Some(Ticker::start(TICK, move |n: &mut u32| {
             *n += 1;
             // If the disk is briefly full, the clock keeps its offset.
-            let _ = dial.set(offset(*n));
+            let _ = clock_control.set(offset(*n));
         }));
     }
 }
@@ -99,20 +99,20 @@ impl Nemesis for Clock {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection {
         let far = [2.0, 6.0, 30.0, 60.0, 600.0, 3600.0][rng.random_range(0..6)];
         let offset = if rng.random_bool(0.5) { far } else { -far };
-        let dial = cluster.dial(nodes[0])?;
+        let clock_control = cluster.clock_control(nodes[0])?;
         Ok(match self.how {
-            Wrong::Jump => {
-                dial.set(offset)?;
+            ClockError::Jump => {
+                clock_control.set(offset)?;
                 format!("wall clock {offset:+} s").into()
             }
-            Wrong::Strobe => {
-                self.tick(dial, move |n| if n % 2 == 0 { offset } else { 0.0 });
+            ClockError::Strobe => {
+                self.tick(clock_control, move |n| if n % 2 == 0 { offset } else { 0.0 });
                 format!("wall clock {offset:+} s and back, repeatedly").into()
             }
-            Wrong::Drift => {
+            ClockError::Drift => {
                 let percent = offset.signum() * f64::from(rng.random_range(5..=100));
                 let tick_s = TICK.as_secs_f64();
-                self.tick(dial, move |n| f64::from(n) * tick_s * percent / 100.0);
+                self.tick(clock_control, move |n| f64::from(n) * tick_s * percent / 100.0);
                 let how = if percent > 0.0 { "fast" } else { "slow" };
                 format!("wall clock {} % too {how}", percent.abs()).into()
             }
@@ -121,6 +121,6 @@ impl Nemesis for Clock {
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
         self.ticks.take().map(Ticker::stop);
-        nodes.iter().try_for_each(|at| cluster.dial(*at)?.set(0.0))
+        nodes.iter().try_for_each(|at| cluster.clock_control(*at)?.set(0.0))
     }
 }

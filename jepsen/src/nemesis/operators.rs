@@ -1,8 +1,7 @@
-//! What operators do to a working deployment: restarts in turn with another configuration,
-//! another policy, key rotation, replaced nodes, freezes.
+//! Administrative actions under load: restarts, policy changes, rotation, replacement, freezes.
 
-use super::{Expect, Injection, Nemesis, Random, one_cluster};
-use crate::cluster::quorate::again;
+use super::{Expect, Injection, Nemesis, Random, one_cluster, one_custodian};
+use crate::cluster::quorate::retry;
 use crate::cluster::{Cluster, health};
 use anyhow::{Context, ensure};
 use rand::RngExt;
@@ -10,13 +9,13 @@ use rand::seq::IndexedRandom;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A node that is restarted in order stops, and is ready again, within this.
+/// Time limit for a graceful stop, and again for becoming ready.
 const TURN_MAX: Duration = Duration::from_secs(40);
 
 /// Custodians freeze everything; their officers thaw it.
 #[derive(Default)]
 pub struct Freeze {
-    /// All of them: from then on nothing opens.
+    /// Freezes every custodian, which makes all keys unavailable.
     pub all: bool,
     frozen: Vec<String>,
 }
@@ -30,9 +29,8 @@ impl Freeze {
 impl Nemesis for Freeze {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         match self.all {
-            true => Ok((0..cluster.nodes.len()).filter(|at| !cluster.nodes[*at].home).collect()),
-            false => one_cluster(cluster, rng, |c| c.role != "home")
-                .ok_or("there is no custodian".into()),
+            true => Ok(cluster.custodian_nodes()),
+            false => one_custodian(cluster, rng),
         }
     }
 
@@ -41,22 +39,22 @@ impl Nemesis for Freeze {
         custodians.dedup();
         for name in custodians {
             self.frozen.push(name.clone());
-            again(|| cluster.quorate.run(&["custodian", "freeze", name, "--reason", "chaos"]))?;
+            retry(|| cluster.quorate.run(&["custodian", "freeze", name, "--reason", "chaos"]))?;
         }
         Ok("froze everything".into())
     }
 
-    fn promise(&self, _: &Cluster, _: &[usize]) -> Option<Expect> {
+    fn expectation(&self, _: &Cluster, _: &[usize]) -> Option<Expect> {
         self.all.then_some(Expect::Stop)
     }
 
     fn recover(&mut self, cluster: &mut Cluster, _: &[usize]) -> anyhow::Result<()> {
-        let thaw = |name: String| again(|| cluster.quorate.decide(&name, &["thaw"]));
+        let thaw = |name: String| retry(|| cluster.quorate.decide(&name, &["thaw"]));
         self.frozen.drain(..).try_for_each(thaw)
     }
 }
 
-/// A custodian takes its next wrapping key, wraps its shares again and destroys the old key.
+/// Rotates a custodian's wrapping key.
 #[derive(Default)]
 pub struct Rotate {
     said: Option<String>,
@@ -64,13 +62,13 @@ pub struct Rotate {
 
 impl Nemesis for Rotate {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        one_cluster(cluster, rng, |c| c.role != "home").ok_or("there is no custodian".into())
+        one_custodian(cluster, rng)
     }
 
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
         let name = &cluster.nodes[nodes[0]].cluster;
         let rotate = ["custodian", "keys", "rotate", name, "--reason", "chaos"];
-        let said = again(|| cluster.quorate.run(&rotate))?;
+        let said = retry(|| cluster.quorate.run(&rotate))?;
         self.said = Some(said.trim().to_owned());
         Ok("rotates its wrapping key".into())
     }
@@ -80,7 +78,7 @@ impl Nemesis for Rotate {
     }
 }
 
-/// Stops a node in order and waits until it is ready again.
+/// Restarts a node gracefully, and waits until it is ready.
 fn restart(cluster: &mut Cluster, at: usize) -> anyhow::Result<()> {
     cluster.stop_node(at, TURN_MAX)?;
     cluster.start_node(at)?;
@@ -101,13 +99,13 @@ fn table(path: &Path) -> anyhow::Result<toml::Table> {
 fn retune(config: &Path, entries: u32) -> anyhow::Result<()> {
     let mut all = table(config)?;
     let raft = all.entry("raft").or_insert_with(|| toml::Table::new().into());
-    let raft = raft.as_table_mut().context("[raft] is no table")?;
+    let raft = raft.as_table_mut().context("[raft] is not a table")?;
     raft.insert("snapshot_entries".into(), i64::from(entries).into());
     std::fs::write(config, toml::to_string(&all)?)?;
     Ok(())
 }
 
-/// The nodes of one cluster are stopped in order and started again with another configuration, one after the other.
+/// A rolling restart of one cluster with a changed configuration.
 #[derive(Default)]
 pub struct Rolling {
     restarted: usize,
@@ -115,7 +113,7 @@ pub struct Rolling {
 
 impl Nemesis for Rolling {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        // The home every other time: it has several nodes in every topology.
+        // Prefer the home, because it has several nodes in every topology.
         let home = rng.random_bool(0.5);
         let members = one_cluster(cluster, rng, |c| !home || c.role == "home");
         members.ok_or("there is no cluster".into())
@@ -143,14 +141,13 @@ impl Nemesis for Rolling {
     }
 }
 
-/// Another policy for new keys: first the custodians allow it, then the home's nodes are started with it, in turn.
-/// Old keys keep the policy they were split under.
+/// Changes the policy for new keys: the custodians approve it, then the home restarts with it.
 #[derive(Default)]
 pub struct Policy {
     before: String,
 }
 
-/// One custodian more than before, or one less if more than that would leave none to lose.
+/// Raises the threshold by one, or lowers it if that would leave no fault tolerance.
 fn next_threshold(threshold: i64, members: i64) -> i64 {
     match threshold + 1 < members {
         true => threshold + 1,
@@ -167,7 +164,7 @@ fn in_force(cluster: &Cluster) -> String {
 impl Nemesis for Policy {
     fn choose(&mut self, cluster: &Cluster, _: &mut Random) -> Result<Vec<usize>, String> {
         if cluster.layout.clusters.len() < 5 {
-            return Err("with three custodians there is no other policy that may lose one".into());
+            return Err("another fault-tolerant policy needs at least four custodians".into());
         }
         Ok(cluster.home())
     }
@@ -192,7 +189,7 @@ impl Nemesis for Policy {
             (proposed.to_string_lossy(), cluster.quorate.dir.to_string_lossy().into_owned());
         let approve = ["approve-policy", &proposed, "--descriptors", &dir];
         for custodian in &cluster.layout.clusters[1..] {
-            again(|| cluster.quorate.decide(&custodian.name, &approve))?;
+            retry(|| cluster.quorate.decide(&custodian.name, &approve))?;
         }
         for at in nodes {
             std::fs::write(file(cluster, *at), &text)?;
@@ -203,7 +200,7 @@ impl Nemesis for Policy {
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
         match in_force(cluster) {
-            now if now.is_empty() || now == self.before => Err("the policy is as it was".into()),
+            now if now.is_empty() || now == self.before => Err("the policy is unchanged".into()),
             now => Ok(format!("policy {now} is in force")),
         }
     }
@@ -220,7 +217,7 @@ impl Nemesis for Replace {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         let home = cluster.home();
         if home.len() < 3 || home.iter().any(|at| cluster.nodes[*at].damaged) {
-            return Err("the home has no three sound nodes".into());
+            return Err("the home needs three undamaged nodes".into());
         }
         Ok(home.choose(rng).copied().into_iter().collect())
     }

@@ -1,7 +1,7 @@
 //! Crashes at one exact step: a failpoint of a debug build, or a system call.
 
 use super::trace::Trace;
-use super::{Injected, Injection, Nemesis, Random};
+use super::{FaultEffect, Injection, Nemesis, Random};
 use crate::cluster::Cluster;
 use crate::machine::poll;
 use anyhow::{Context, ensure};
@@ -76,7 +76,7 @@ impl Nemesis for Crash {
             // Only a leader reaches these failpoints.
             led.push(format!("{}: died at a leader's step", cluster.nodes[at].name));
         }
-        Ok(Injected { what, led })
+        Ok(FaultEffect { what, led })
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {

@@ -13,12 +13,12 @@ const FIRST_MAX: u32 = 12;
 const INJECTED: &str = "(INJECTED)";
 
 #[derive(Default)]
-pub struct Sync {
+pub struct FsyncFault {
     lies: bool,
     tracer: Option<Trace>,
 }
 
-impl Sync {
+impl FsyncFault {
     /// Makes fsync report success without syncing, and cuts the power at the end.
     pub fn lying() -> Self {
         Self { lies: true, tracer: None }
@@ -45,7 +45,7 @@ impl Sync {
     }
 }
 
-impl Nemesis for Sync {
+impl Nemesis for FsyncFault {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection {
         let first = rng.random_range(1..=FIRST_MAX);
         let (inject, what) = match self.lies {

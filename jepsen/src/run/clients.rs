@@ -1,8 +1,8 @@
 //! The client processes of a run.
 
-use super::record::Recorder;
+use super::recorder::Recorder;
 use crate::history::{Kind, Process};
-use crate::workload::client::{Client, Reach};
+use crate::workload::client::{Client, Connector};
 use crate::workload::{Invocation, Workload};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -16,10 +16,10 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Delay between attempts of a final read.
 const AGAIN: Duration = Duration::from_millis(200);
 
-pub struct Team {
+pub struct Clients {
     pub recorder: Arc<Recorder>,
     pub workload: Box<dyn Workload>,
-    pub reach: Reach,
+    pub connector: Connector,
     /// Client planes of the home's nodes.
     pub nodes: Vec<SocketAddr>,
     pub concurrency: u64,
@@ -30,7 +30,7 @@ pub struct Team {
     pub late: AtomicU64,
 }
 
-impl Team {
+impl Clients {
     /// Performs one operation, records its invocation and completion, and returns the outcome.
     pub(super) async fn perform(&self, process: u64, client: &mut Client, of: &Invocation) -> Kind {
         let who = Process::Client(process);
@@ -49,7 +49,7 @@ impl Team {
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed);
         rng.set_stream(worker + 1);
         let node = self.nodes[worker as usize % self.nodes.len()];
-        let mut client = self.reach.client(node);
+        let mut client = self.connector.client(node);
         let mut process = worker;
         let mean_s = self.concurrency as f64 / self.rate.max(0.001);
         while Instant::now() < until {
@@ -66,7 +66,7 @@ impl Team {
                 // The operation may still take effect, so its process number is retired.
                 process += self.concurrency;
                 self.late.fetch_max(process + self.concurrency, Ordering::Relaxed);
-                client = self.reach.client(node);
+                client = self.connector.client(node);
             }
         }
     }
@@ -76,17 +76,17 @@ impl Team {
         let until = Instant::now() + limit;
         let mut tasks = Vec::new();
         for node in self.nodes.clone() {
-            let team = self.clone();
-            let mut process = team.late.fetch_add(1, Ordering::Relaxed);
+            let clients = self.clone();
+            let mut process = clients.late.fetch_add(1, Ordering::Relaxed);
             tasks.push(tokio::spawn(async move {
                 let mut missing = Vec::new();
-                let mut client = team.reach.client(node);
-                for of in team.workload.last_reads() {
+                let mut client = clients.connector.client(node);
+                for of in clients.workload.last_reads() {
                     loop {
-                        match team.perform(process, &mut client, &of).await {
+                        match clients.perform(process, &mut client, &of).await {
                             Kind::Ok => break,
                             // An import may still take effect, so its process number is retired.
-                            Kind::Info => process = team.late.fetch_add(1, Ordering::Relaxed),
+                            Kind::Info => process = clients.late.fetch_add(1, Ordering::Relaxed),
                             _ => {}
                         }
                         if Instant::now() > until {

@@ -5,10 +5,10 @@
 //! ```
 
 use super::blocking;
-use super::clients::Team;
-use super::disks::Destroyed;
+use super::clients::Clients;
+use super::disks::Deletion;
 use crate::cluster::Cluster;
-use crate::cluster::quorate::again;
+use crate::cluster::quorate::retry;
 use crate::history::{History, Kind, Process, Value};
 use crate::workload::Invocation;
 use anyhow::{Context, ensure};
@@ -43,22 +43,22 @@ fn readable(history: &History) -> BTreeSet<String> {
 
 /// Shreds the keys of some chats, and rotates the custodians' wrapping keys.
 pub async fn destroy(
-    team: &Arc<Team>,
+    clients: &Arc<Clients>,
     cluster: Cluster,
-) -> anyhow::Result<(Cluster, anyhow::Result<Destroyed>)> {
-    let chats = readable(&team.recorder.history()?);
+) -> anyhow::Result<(Cluster, anyhow::Result<Deletion>)> {
+    let chats = readable(&clients.recorder.history()?);
     let chats: Vec<String> = chats.iter().take(CHATS_MAX.min(chats.len() / 2)).cloned().collect();
     let copy_disks = |cluster: &mut Cluster| -> anyhow::Result<Vec<_>> {
         cluster.custodian_nodes().into_iter().map(|at| cluster.take_disk(at, "before")).collect()
     };
     let (cluster, before) = blocking(cluster, copy_disks).await?;
     let tasks = chats.into_iter().map(|chat| {
-        let team = team.clone();
+        let clients = clients.clone();
         tokio::spawn(async move {
-            let process = team.late.fetch_add(1, Ordering::Relaxed);
-            let mut client = team.reach.client(team.nodes[0]);
+            let process = clients.late.fetch_add(1, Ordering::Relaxed);
+            let mut client = clients.connector.client(clients.nodes[0]);
             let of = Invocation { f: "shred", value: Value::Text(chat.clone()) };
-            let done = team.perform(process, &mut client, &of).await;
+            let done = clients.perform(process, &mut client, &of).await;
             (done == Kind::Ok).then_some(chat)
         })
     });
@@ -70,7 +70,7 @@ pub async fn destroy(
     let enough = || {
         ensure!(!chats.is_empty(), "no chat that could be read was destroyed");
         rotated?;
-        Ok(Destroyed { before: before?, chats })
+        Ok(Deletion { before: before?, chats })
     };
     Ok((cluster, enough()))
 }
@@ -80,7 +80,7 @@ fn rotate(cluster: &Cluster) -> anyhow::Result<()> {
     let names = cluster.layout.clusters[1..].iter().map(|c| &c.name);
     for name in names.clone() {
         let rotate = ["custodian", "keys", "rotate", name, "--reason", "chaos"];
-        again(|| {
+        retry(|| {
             let said = cluster.quorate.run(&rotate)?;
             ensure!(said.contains("is in use"), "{}", said.trim());
             Ok(())

@@ -6,7 +6,7 @@
 //! ```
 
 use super::records::Records;
-use crate::cluster::taken::{self, Taken};
+use crate::cluster::stolen::{self, StolenFiles};
 use crate::cluster::{Cluster, Node, WIRE};
 use crate::machine::process::binary;
 use crate::machine::{done, poll};
@@ -104,7 +104,7 @@ pub fn read(
     dir: &Path,
     at_ms: u64,
     records: &mut Records,
-    destroyed: Option<&Destroyed>,
+    destroyed: Option<&Deletion>,
 ) -> anyhow::Result<()> {
     let delivered = wait_delivered(cluster);
     let idle = idle(cluster)?;
@@ -113,12 +113,12 @@ pub fn read(
     let sound = cluster.nodes.iter().filter(|n| !n.damaged);
     let dumps = sound.map(Dump::of).collect::<anyhow::Result<Vec<_>>>()?;
     logs(&dumps, at_ms, records)?;
-    let dealings = dealings(&dumps);
-    let gone = shares(&dumps, &dealings, records)?;
-    epochs(&dealings, &gone, records)?;
+    let splits = splits(&dumps);
+    let gone = shares(&dumps, &splits, records)?;
+    epochs(&splits, &gone, records)?;
     let targets = |which: &dyn Fn(&String, &Value) -> bool| -> Vec<Value> {
         let opened = |d: &Value| d["state"] == "opened" && d["structure"].is_object();
-        let all = dealings.iter().filter(|(key, d)| opened(d) && which(key, d));
+        let all = splits.iter().filter(|(key, d)| opened(d) && which(key, d));
         let one = |(key, d): (&String, &Value)| {
             json!({
                 "chat": d["chat"], "key_id": key, "policy": d["policy"],
@@ -131,8 +131,8 @@ pub fn read(
     let links = links(dir);
     let busy = cluster.taken.iter().flat_map(|taken| &taken.busy);
     let busy: Vec<&String> = busy.collect();
-    let attack = |file: &str, targets: &[Value], stolen: Vec<&Taken>| {
-        let mut sites = taken::sites(stolen);
+    let attack = |file: &str, targets: &[Value], stolen: Vec<&StolenFiles>| {
+        let mut sites = stolen::sites(stolen);
         sites.extend(links.clone());
         let attack = json!({
             "deployment": cluster.layout.deployment, "canaries": [CANARY], "targets": targets,
@@ -226,17 +226,17 @@ fn logs(dumps: &[Dump], at_ms: u64, records: &mut Records) -> anyhow::Result<()>
 }
 
 /// Returns each key split by key id, in the most advanced state that any home node has.
-fn dealings(dumps: &[Dump]) -> BTreeMap<String, Value> {
+fn splits(dumps: &[Dump]) -> BTreeMap<String, Value> {
     let known = |d: &Value| match d["state"].as_str() {
         Some("opened" | "abandoned") => 2,
         Some("opening") => 0,
         _ => 1,
     };
     let mut out: BTreeMap<String, Value> = BTreeMap::new();
-    for dealing in dumps.iter().flat_map(|d| d.with("dealing")) {
-        let best = out.entry(text(&dealing["dealing"])).or_insert_with(|| dealing.clone());
-        if known(best) < known(dealing) {
-            *best = dealing.clone();
+    for split in dumps.iter().flat_map(|d| d.with("dealing")) {
+        let best = out.entry(text(&split["dealing"])).or_insert_with(|| split.clone());
+        if known(best) < known(split) {
+            *best = split.clone();
         }
     }
     out
@@ -245,14 +245,14 @@ fn dealings(dumps: &[Dump]) -> BTreeMap<String, Value> {
 /// Records all shares and tombstones, and returns the keys that were shredded or expired.
 fn shares(
     dumps: &[Dump],
-    dealings: &BTreeMap<String, Value>,
+    splits: &BTreeMap<String, Value>,
     records: &mut Records,
 ) -> anyhow::Result<BTreeSet<String>> {
     let mut gone = BTreeSet::new();
     for dump in dumps.iter().filter(|d| d.custodian && !d.lost_entries) {
         for held in dump.with("key") {
             let key = text(&held["key"]);
-            let chat = dealings.get(&key).map(|d| d["chat"].clone());
+            let chat = splits.get(&key).map(|d| d["chat"].clone());
             let line = json!({
                 "custodian": dump.cluster, "node": dump.node, "key": key,
                 "chat": chat, "state": held["state"], "cause": held["cause"],
@@ -268,17 +268,17 @@ fn shares(
 
 /// Records the opened and abandoned key splits, except those in `gone`.
 fn epochs(
-    dealings: &BTreeMap<String, Value>,
+    splits: &BTreeMap<String, Value>,
     gone: &BTreeSet<String>,
     records: &mut Records,
 ) -> anyhow::Result<()> {
-    let any = dealings.values().find(|d| d["structure"].is_object());
+    let any = splits.values().find(|d| d["structure"].is_object());
     let Some(structure) = any.map(|d| d["structure"].clone()) else {
         return Ok(());
     };
-    for (key, dealing) in dealings.iter().filter(|(key, _)| !gone.contains(*key)) {
-        let (structure, opened) = match dealing["state"].as_str() {
-            Some("opened") => (&dealing["structure"], true),
+    for (key, split) in splits.iter().filter(|(key, _)| !gone.contains(*key)) {
+        let (structure, opened) = match split["state"].as_str() {
+            Some("opened") => (&split["structure"], true),
             // Its structure was deleted. Any will do, because no share may remain.
             Some("abandoned") => (&structure, false),
             _ => continue,
@@ -310,7 +310,10 @@ fn links(dir: &Path) -> Option<Value> {
 }
 
 /// Collects all disks, vaults, key files and logs, and adds the memory dumps in `idle`.
-fn steal(cluster: &mut Cluster, mut idle: BTreeMap<usize, String>) -> anyhow::Result<Vec<Taken>> {
+fn steal(
+    cluster: &mut Cluster,
+    mut idle: BTreeMap<usize, String>,
+) -> anyhow::Result<Vec<StolenFiles>> {
     let mut all = Vec::new();
     for at in 0..cluster.nodes.len() {
         let mut taken = cluster.take_disk(at, "end")?;
@@ -324,9 +327,9 @@ fn steal(cluster: &mut Cluster, mut idle: BTreeMap<usize, String>) -> anyhow::Re
 }
 
 /// The chats that were shredded after the final reads, and the custodians' disks from before.
-pub struct Destroyed {
+pub struct Deletion {
     pub chats: Vec<String>,
-    pub before: Vec<Taken>,
+    pub before: Vec<StolenFiles>,
 }
 
 #[cfg(test)]
@@ -384,9 +387,9 @@ mod tests {
         let dir = Directory::new("disks");
         let mut records = Records::of(&dir.0).unwrap();
         logs(dumps, 9, &mut records).unwrap();
-        let dealings = dealings(dumps);
-        let gone = shares(dumps, &dealings, &mut records).unwrap();
-        epochs(&dealings, &gone, &mut records).unwrap();
+        let splits = splits(dumps);
+        let gone = shares(dumps, &splits, &mut records).unwrap();
+        epochs(&splits, &gone, &mut records).unwrap();
         records.close().unwrap();
         let test = TestRecord { dir: dir.0.clone(), ..record("") };
         let names = ["audit-before-release", "audit-truth", "create-atomicity", "releases-counted"];

@@ -1,6 +1,6 @@
 //! Injects faults: a thread that follows the schedule.
 
-use super::record::Recorder;
+use super::recorder::Recorder;
 use crate::cluster::Cluster;
 use crate::history::{Kind, Process, Value};
 use crate::nemesis::{self, Outcome, Step};
@@ -21,7 +21,7 @@ pub struct StepReport {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Report {
+pub struct FaultReport {
     pub injected: Vec<StepReport>,
     /// Nodes that exited unexpectedly, with the ends of their logs.
     pub ended: Vec<String>,
@@ -33,8 +33,8 @@ pub fn follow(
     steps: &[Step],
     recorder: &Arc<Recorder>,
     stop: &AtomicBool,
-) -> anyhow::Result<Report> {
-    let mut report = Report::default();
+) -> anyhow::Result<FaultReport> {
+    let mut report = FaultReport::default();
     for step in steps {
         wait(recorder, step.at_ms, stop);
         if stop.load(Ordering::Relaxed) {
@@ -94,7 +94,7 @@ fn wait(recorder: &Recorder, until_ms: u64, stop: &AtomicBool) {
 }
 
 /// Records and restarts the nodes that exited unexpectedly.
-fn restart_ended(cluster: &mut Cluster, report: &mut Report) -> anyhow::Result<()> {
+fn restart_ended(cluster: &mut Cluster, report: &mut FaultReport) -> anyhow::Result<()> {
     for at in 0..cluster.nodes.len() {
         let node = &mut cluster.nodes[at];
         let Some(code) = node.process.as_mut().and_then(|p| p.ended()) else {

@@ -1,6 +1,6 @@
 //! Turns the harness's own observations into findings, which `analyze` includes in the verdict.
 
-use super::faults::{Report, StepReport};
+use super::faults::{FaultReport, StepReport};
 use super::stalls::Stalls;
 use crate::analyze::OwnFinding;
 use crate::history::{History, Kind, Process};
@@ -14,8 +14,8 @@ const STALL_MS_MAX: u64 = 5_000;
 
 /// The content of `seen.json`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Seen {
-    pub faults: Report,
+pub struct Observations {
+    pub faults: FaultReport,
     /// Problems that remained after the last recovery.
     pub recovery: Vec<String>,
     /// Milliseconds from the last recovery until every node was ready.
@@ -25,7 +25,7 @@ pub struct Seen {
     pub successes_min: BTreeMap<String, usize>,
 }
 
-pub fn own_findings(seen: &Seen, steps: usize, history: &History) -> Vec<OwnFinding> {
+pub fn own_findings(seen: &Observations, steps: usize, history: &History) -> Vec<OwnFinding> {
     let injected = &seen.faults.injected;
     let mut coverage = Vec::new();
     let names: BTreeSet<&str> = injected.iter().map(|i| i.step.nemesis.as_str()).collect();
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    fn verdict_of(seen: &Seen, name: &str) -> Verdict {
+    fn verdict_of(seen: &Observations, name: &str) -> Verdict {
         let history = History::new(Vec::new()).unwrap();
         let findings = own_findings(seen, seen.faults.injected.len(), &history);
         findings.iter().find(|o| o.name == name).unwrap().verdict
@@ -102,8 +102,10 @@ mod tests {
 
     #[test]
     fn a_fault_without_effect_or_that_never_met_a_leader_leaves_the_run_unknown() {
-        let of =
-            |injected| Seen { faults: Report { injected, ..Report::default() }, ..Seen::default() };
+        let of = |injected| Observations {
+            faults: FaultReport { injected, ..FaultReport::default() },
+            ..Observations::default()
+        };
         assert_eq!(
             verdict_of(&of(vec![step_report("kill", true, true)]), "coverage"),
             Verdict::True
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn what_does_not_recover_or_ends_by_itself_is_false() {
-        let mut seen = Seen::default();
+        let mut seen = Observations::default();
         seen.recovery.push("ae/1 is not ready".into());
         assert_eq!(verdict_of(&seen, "recovery"), Verdict::False);
         seen.faults.ended.push("ae/2 ended".into());

@@ -5,13 +5,13 @@
 //!                        checkpoints of logs ──────────────────────────▶ records ◀─ disks
 //! ```
 
+mod checkpoints;
 mod clients;
 mod deletion;
 mod disks;
 mod faults;
-mod heads;
 mod judge;
-mod record;
+mod recorder;
 mod records;
 mod stalls;
 
@@ -19,22 +19,22 @@ use crate::analyze::{Analysis, analyze};
 use crate::cluster::attach::NEMESES;
 use crate::cluster::notes::Notes;
 use crate::cluster::quorum::Quorum;
-use crate::cluster::taken::STOLEN;
+use crate::cluster::stolen::STOLEN;
 use crate::cluster::{Cluster, Options, READY_MAX, topology};
 use crate::doctor;
 use crate::history::History;
 pub use crate::machine::say;
 use crate::verdict::Verdict;
-use crate::workload::Setting;
+use crate::workload::Environment;
 use crate::workload::client::log::LogReader;
-use crate::workload::client::{Reach, open_keystore};
+use crate::workload::client::{Connector, open_keystore};
 use crate::{nemesis, store, workload};
 use anyhow::{Context, ensure};
+use checkpoints::CheckpointPoller;
 use clap::Args;
-use clients::Team;
-use heads::Heads;
-use judge::Seen;
-use record::Recorder;
+use clients::Clients;
+use judge::Observations;
+use recorder::Recorder;
 use records::Records;
 use serde::Serialize;
 use serde_json::json;
@@ -248,14 +248,14 @@ async fn in_cluster(
     spec: &Spec,
     dir: &Path,
     steps: &[nemesis::Step],
-) -> anyhow::Result<(Seen, History)> {
+) -> anyhow::Result<(Observations, History)> {
     let common = &spec.common;
     let options = Options {
         topology: topology::find(&common.topology)?,
         seed: spec.seed,
         distances: common.distances,
         thin: spec.injects("fsync"),
-        twin: spec.injects("twin"),
+        fork: spec.injects("twin"),
         capture: spec.injects("theft") || common.capture,
         clocks: spec.nemesis.iter().any(|n| n.starts_with("clock"))
             || workload::later_s(&spec.workload).is_some(),
@@ -263,30 +263,30 @@ async fn in_cluster(
     };
     say("starting the cluster");
     let (at, of) = (dir.to_owned(), spec.clone());
-    let (mut cluster, setting) =
+    let (mut cluster, env) =
         tokio::task::spawn_blocking(move || set_up(options, &at, &of)).await??;
     let home = &cluster.layout.clusters[0];
     let ca = std::fs::read(&home.ca).with_context(|| format!("read {}", home.ca.display()))?;
-    let reach = Reach::new(&ca, Duration::from_secs(common.patience_s))?;
+    let connector = Connector::new(&ca, Duration::from_secs(common.patience_s))?;
     let nodes: Vec<_> = home.nodes.iter().filter_map(|n| n.client).collect();
-    let workload = workload::find(&spec.workload, setting)?;
+    let workload = workload::find(&spec.workload, env)?;
     let first = nodes.first().context("the home has no node")?;
-    let prepared = workload.prepare(&mut reach.client(*first)).await;
+    let prepared = workload.prepare(&mut connector.client(*first)).await;
     prepared.with_context(|| format!("prepare {}", spec.workload))?;
     if let Some(later_s) = workload::later_s(&spec.workload) {
         for at in cluster.custodian_nodes() {
-            cluster.dial(at)?.set(later_s as f64)?;
+            cluster.clock_control(at)?.set(later_s as f64)?;
         }
     }
     let start = Instant::now();
     cluster.notes = Notes::since(start);
     let recorder = Arc::new(Recorder::new(start));
     let watch = stalls::watch(start);
-    let heads = Heads::watch(&cluster.layout, start)?;
-    let team = Arc::new(Team {
+    let checkpoints = CheckpointPoller::watch(&cluster.layout, start)?;
+    let clients = Arc::new(Clients {
         recorder: recorder.clone(),
         workload,
-        reach,
+        connector,
         nodes,
         concurrency: common.concurrency,
         rate: common.rate,
@@ -297,7 +297,7 @@ async fn in_cluster(
     say(&format!("{} for {time_s} s with {processes} processes; {n} faults", spec.workload));
     let until = start + Duration::from_secs(time_s);
     let workers: Vec<_> =
-        (0..processes).map(|w| tokio::spawn(team.clone().work(w, until))).collect();
+        (0..processes).map(|w| tokio::spawn(clients.clone().work(w, until))).collect();
     let stop = Arc::new(AtomicBool::new(false));
     let nemesis = {
         let (steps, recorder, stop) = (steps.to_vec(), recorder.clone(), stop.clone());
@@ -319,13 +319,13 @@ async fn in_cluster(
     // The later phases load the machine themselves, so their stalls do not count.
     let stalls = watch.stop();
     ensure!(!interrupted, "interrupted");
-    let (recovery, ready_ms) = settle(spec, dir, cluster, &team, heads).await?;
+    let (recovery, ready_ms) = settle(spec, dir, cluster, &clients, checkpoints).await?;
     let history = recorder.history()?;
     say(&format!("{} lines of history", history.ops().len()));
     store::write_history(dir, &history)?;
     let fs = history.ops().iter().map(|op| op.f.clone());
-    let successes_min = fs.map(|f| (f.clone(), team.workload.successes_min(&f))).collect();
-    Ok((Seen { faults, recovery, ready_ms, stalls, successes_min }, history))
+    let successes_min = fs.map(|f| (f.clone(), clients.workload.successes_min(&f))).collect();
+    Ok((Observations { faults, recovery, ready_ms, stalls, successes_min }, history))
 }
 
 /// Waits for recovery, performs the final reads, and inspects replicas and disks.
@@ -335,14 +335,14 @@ async fn settle(
     spec: &Spec,
     dir: &Path,
     mut cluster: Cluster,
-    team: &Arc<Team>,
-    heads: Heads,
+    clients: &Arc<Clients>,
+    checkpoints: CheckpointPoller,
 ) -> anyhow::Result<(Vec<String>, Option<u64>)> {
     let mut records = Records::of(dir)?;
-    let history = team.recorder.history()?;
+    let history = clients.recorder.history()?;
     for (record, line) in cluster.notes.take() {
         let line = match record {
-            "fsync" => records::with_acknowledged(line, &history, spec, team.nodes.len()),
+            "fsync" => records::with_acknowledged(line, &history, spec, clients.nodes.len()),
             _ => line,
         };
         records.line(record, &line)?;
@@ -354,23 +354,23 @@ async fn settle(
         return Ok((vec![format!("{e:#}")], None));
     }
     let ready_ms = Some(recovered.elapsed().as_millis() as u64);
-    let missing = team.clone().read_all(LAST_READS_MAX).await.into_iter();
+    let missing = clients.clone().read_all(LAST_READS_MAX).await.into_iter();
     let missing = missing.map(|m| format!("a final read never succeeded: {m}"));
     let mut recovery: Vec<String> = missing.collect();
     let (cluster, destroyed) = match spec.workload.as_str() {
         "custody" if spec.attach.is_none() => {
             say("shredding keys");
-            let (cluster, destroyed) = deletion::destroy(team, cluster).await?;
+            let (cluster, destroyed) = deletion::destroy(clients, cluster).await?;
             let told = destroyed.map_err(|why| say(&format!("shredding failed: {why:#}")));
             (cluster, told.ok())
         }
         _ => (cluster, None),
     };
-    for head in heads.end() {
+    for head in checkpoints.end() {
         records.line("heads", &head)?;
     }
     let disks = spec.attach.is_none().then(|| dir.to_owned());
-    let start = team.recorder.start();
+    let start = clients.recorder.start();
     let after =
         tokio::task::spawn_blocking(move || after(cluster, disks, start, records, destroyed));
     recovery.extend(after.await?);
@@ -378,7 +378,7 @@ async fn settle(
 }
 
 /// Starts or attaches to a deployment, and creates the accounts that the workload needs.
-fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster, Setting)> {
+fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster, Environment)> {
     let (cluster, quorum, names) = match &spec.attach {
         None => {
             let quorum = Quorum::of_topology(&options.topology)?;
@@ -393,11 +393,11 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
         }
     };
     let home = cluster.layout.clusters[0].name.clone();
-    let (mut people, mut wallets) = (Vec::new(), Vec::new());
+    let (mut accounts, mut keystores) = (Vec::new(), Vec::new());
     for i in 0..ACCOUNTS {
-        let wallet = cluster.log_in(&format!("{names}{i}"))?;
-        people.push(open_keystore(&cluster.dir, &wallet)?);
-        wallets.push(wallet);
+        let keystore = cluster.log_in(&format!("{names}{i}"))?;
+        accounts.push(open_keystore(&cluster.dir, &keystore)?);
+        keystores.push(keystore);
     }
     let mut log = None;
     if let ("custody" | "orders", Some(custodian)) =
@@ -408,9 +408,16 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
     }
     let scratch = dir.join("scratch");
     std::fs::create_dir_all(&scratch)?;
-    let setting =
-        Setting { people, wallets, home, quorum, quorate: cluster.quorate.clone(), log, scratch };
-    Ok((cluster, setting))
+    let env = Environment {
+        accounts,
+        keystores,
+        home,
+        quorum,
+        quorate: cluster.quorate.clone(),
+        log,
+        scratch,
+    };
+    Ok((cluster, env))
 }
 
 /// Compares the replicas and, if `dir` is given, reads their disks. Returns the problems found.
@@ -419,7 +426,7 @@ fn after(
     dir: Option<PathBuf>,
     start: Instant,
     mut records: Records,
-    destroyed: Option<disks::Destroyed>,
+    destroyed: Option<disks::Deletion>,
 ) -> Vec<String> {
     let now_ms = || start.elapsed().as_millis() as u64;
     let (healed_ms, mut lines) = (now_ms(), Vec::new());

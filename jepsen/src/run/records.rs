@@ -76,7 +76,7 @@ pub fn with_acknowledged(mut note: Value, history: &History, spec: &Spec, nodes:
     let (at, to_ms) = (taken("at"), taken("to_ms"));
     let from_ms = note["failed_ms"].as_u64().unwrap_or(0);
     let there = |process| match process {
-        // This must match how `Team::work` assigns nodes.
+        // This must match how `Clients::work` assigns nodes.
         Process::Client(n) => (n % spec.common.concurrency) % nodes.max(1) as u64 == at,
         Process::Nemesis => false,
     };

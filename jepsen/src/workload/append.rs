@@ -5,7 +5,7 @@
 
 use super::{Completion, Invocation, Keys, Workload, malformed, new_message, number};
 use crate::history::Value;
-use crate::workload::client::{Client, Room, Wallet};
+use crate::workload::client::{ChatAccess, Client, Signer};
 use parking_lot::Mutex;
 use quorate_protocol::api::NewMessage;
 use rand::RngExt;
@@ -27,13 +27,13 @@ const REPEATED: i64 = 4;
 pub struct Append {
     keys: Keys,
     next: AtomicI64,
-    answered: Mutex<VecDeque<(Room, NewMessage)>>,
+    answered: Mutex<VecDeque<(ChatAccess, NewMessage)>>,
 }
 
 impl Append {
-    pub fn new(people: Vec<Arc<Wallet>>) -> Self {
+    pub fn new(accounts: Vec<Arc<Signer>>) -> Self {
         Self {
-            keys: Keys::new(people, WINDOW, USES, None),
+            keys: Keys::new(accounts, WINDOW, USES, None),
             next: AtomicI64::new(1),
             answered: Mutex::default(),
         }
@@ -46,16 +46,16 @@ impl Append {
             let full = answered.len() >= REMEMBERED;
             full.then(|| answered.pop_front()).flatten()
         };
-        if let Some((room, message)) = oldest {
+        if let Some((access, message)) = oldest {
             // The result does not matter: later reads would show a duplicate.
-            let _ = client.append(&room, vec![message]).await;
+            let _ = client.append(&access, vec![message]).await;
         }
     }
 
-    fn remember(&self, room: &Room, message: Option<NewMessage>) {
+    fn remember(&self, access: &ChatAccess, message: Option<NewMessage>) {
         let mut answered = self.answered.lock();
         if answered.len() < REMEMBERED {
-            answered.extend(message.map(|message| (room.clone(), message)));
+            answered.extend(message.map(|message| (access.clone(), message)));
         }
     }
 }
@@ -92,16 +92,16 @@ impl Workload for Append {
     async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
         let txn = steps(&of.value).ok_or_else(malformed)?;
         let (f, key, v) = *txn.first().ok_or_else(malformed)?;
-        let room = self.keys.room(key, client).await?;
+        let access = self.keys.access(key, client).await?;
         if f == "r" {
-            let messages = client.messages(&room).await?;
+            let messages = client.messages(&access).await?;
             let list: Result<_, _> = messages.iter().map(|m| number(m).map(Value::Int)).collect();
             return Ok(Value::List(vec![step("r", key, Value::List(list?))]));
         }
         let messages: Vec<_> = txn.iter().map(|(_, _, v)| new_message(*v)).collect();
         let first = messages.first().cloned();
-        client.append(&room, messages).await?;
-        self.remember(&room, first);
+        client.append(&access, messages).await?;
+        self.remember(&access, first);
         if v % REPEATED == 0 {
             self.repeat(client).await;
         }

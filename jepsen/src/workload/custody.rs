@@ -4,7 +4,7 @@
 //! shares as destroyed, or `[id :absent]` if the message does not exist. A shred completes only
 //! after earlier leases have expired, because the home can read until then.
 
-use super::{Completion, Invocation, Keys, LEASES_OVER, Setting, Workload, content, malformed};
+use super::{Completion, Environment, Invocation, Keys, LEASES_OVER, Workload, content, malformed};
 use crate::history::Value;
 use crate::workload::client::log::LogReader;
 use crate::workload::client::{Client, Failure};
@@ -27,16 +27,16 @@ const DESTROYED: &str = "the share was destroyed";
 
 pub struct Custody {
     keys: Keys,
-    setting: Setting,
+    env: Environment,
     log: Arc<LogReader>,
 }
 
 impl Custody {
-    pub fn new(setting: Setting) -> anyhow::Result<Self> {
+    pub fn new(env: Environment) -> anyhow::Result<Self> {
         Ok(Self {
-            keys: Keys::new(setting.people.clone(), WINDOW, USES, Some(content(1))),
-            log: setting.log.clone().context("nobody reads its log")?,
-            setting,
+            keys: Keys::new(env.accounts.clone(), WINDOW, USES, Some(content(1))),
+            log: env.log.clone().context("nobody reads its log")?,
+            env,
         })
     }
 
@@ -49,7 +49,7 @@ impl Custody {
         let Err(why) = read else { return Ok(of.value.clone()) };
         let destroyed = why.quorum.as_deref().map(destroyed).unwrap_or_default();
         let state = match why.code.as_deref() {
-            _ if self.setting.quorum.blocked(&destroyed) => "gone",
+            _ if self.env.quorum.blocked(&destroyed) => "gone",
             Some("not_found" | "chat_unknown") => "absent",
             _ => return Err(why),
         };
@@ -57,13 +57,13 @@ impl Custody {
     }
 
     async fn shred(&self, chat: &str, of: &Invocation) -> Completion {
-        let keys = self.log.keys_of(chat).await.map_err(Failure::before)?;
+        let keys = self.log.keys_of(chat).await.map_err(Failure::without_effect)?;
         if keys.is_empty() {
             return Err(Failure::certain("nothing was stored for it"));
         }
         let named: Vec<String> = keys.iter().map(|key| format!("{chat}:{key}")).collect();
-        let quorate = self.setting.quorate.clone();
-        let custodians = self.setting.quorum.custodians();
+        let quorate = self.env.quorate.clone();
+        let custodians = self.env.quorum.custodians();
         let custodians: Vec<String> = custodians.into_iter().map(str::to_owned).collect();
         let work = tokio::task::spawn_blocking(move || {
             let mut undone = Vec::new();

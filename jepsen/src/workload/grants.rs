@@ -7,10 +7,10 @@
 //! | `:revoke device` | once custodians know |
 //! | `:spend ceiling`: five chats are read under one grant for so many keys | `[grant ceiling]` |
 
-use super::{Completion, Invocation, Keys, PROGRAM_MAX, Setting, Workload, content, malformed};
+use super::{Completion, Environment, Invocation, Keys, PROGRAM_MAX, Workload, content, malformed};
 use crate::history::Value;
 use crate::workload::client::{
-    Client, Failure, Room, Wallet, limited_grant, open_keystore, unusual_grant,
+    ChatAccess, Client, Failure, Signer, limited_grant, open_keystore, unusual_grant,
 };
 use anyhow::Context;
 use rand::RngExt;
@@ -29,17 +29,17 @@ pub const FORMS: [&str; 8] =
     ["good", "over", "early", "stretched", "elsewhere", "other-home", "later-epochs", "nothing"];
 
 pub struct Grants {
-    setting: Setting,
+    env: Environment,
     keys: Keys,
     /// The chat of the account whose devices are revoked.
     own: Keys,
-    devices: OnceLock<Vec<(String, Arc<Wallet>)>>,
+    devices: OnceLock<Vec<(String, Arc<Signer>)>>,
     /// Serialises revocations, because an account's statements form a chain.
     revoking: tokio::sync::Mutex<()>,
 }
 
 /// Appends a read's result to `request`. An error that is unrelated to the grant fails the read.
-fn judged(request: Vec<Value>, read: Result<(), Failure>) -> Completion {
+fn read_outcome(request: Vec<Value>, read: Result<(), Failure>) -> Completion {
     const PREFIXES: [&str; 4] = ["grant_", "device_", "not_member", "epoch_before"];
     let refusal = |code: &String| PREFIXES.iter().any(|prefix| code.starts_with(prefix));
     let answer = match read {
@@ -50,25 +50,25 @@ fn judged(request: Vec<Value>, read: Result<(), Failure>) -> Completion {
 }
 
 impl Grants {
-    pub fn new(setting: Setting) -> Self {
-        let (one, other) = (setting.people[0].clone(), setting.people[1].clone());
+    pub fn new(env: Environment) -> Self {
+        let (one, other) = (env.accounts[0].clone(), env.accounts[1].clone());
         Self {
             keys: Keys::new(vec![other], WINDOW, USES, Some(content(0))),
             own: Keys::new(vec![one], 1, u32::MAX, Some(content(1))),
-            setting,
+            env,
             devices: OnceLock::new(),
             revoking: tokio::sync::Mutex::default(),
         }
     }
 
     async fn spend(&self, client: &mut Client, ceiling: i64) -> Completion {
-        let rooms: Vec<Room> = COLD.map(|key| self.keys.planned(key)).collect();
-        let chats = rooms.iter().map(|room| room.id).collect();
+        let accesses: Vec<ChatAccess> = COLD.map(|key| self.keys.planned(key)).collect();
+        let chats = accesses.iter().map(|access| access.id).collect();
         let (grant, hash) =
-            limited_grant(&rooms[0].wallet, chats, ceiling as u32).map_err(Failure::certain)?;
-        for room in &rooms {
+            limited_grant(&accesses[0].signer, chats, ceiling as u32).map_err(Failure::certain)?;
+        for access in &accesses {
             // The checker takes the results from the custodians' logs.
-            let _ = client.message_under(room, 1, &grant).await;
+            let _ = client.message_under(access, 1, &grant).await;
         }
         Ok(Value::List(vec![Value::Text(hash), Value::Int(ceiling)]))
     }
@@ -79,16 +79,16 @@ impl Workload for Grants {
     async fn prepare(&self, client: &mut Client) -> anyhow::Result<()> {
         let mut devices = Vec::new();
         for n in 0..DEVICES {
-            let dir = self.setting.scratch.join(format!("device-{n}"));
+            let dir = self.env.scratch.join(format!("device-{n}"));
             let add = ["device", "add", "--to", crate::machine::text(&dir)?];
-            self.setting.program(0, &add, PROGRAM_MAX).await?.success().context("add a device")?;
-            let wallet = open_keystore(&self.setting.quorate.dir, &dir)?;
-            devices.push((wallet.device().to_string(), wallet));
+            self.env.program(0, &add, PROGRAM_MAX).await?.success().context("add a device")?;
+            let signer = open_keystore(&self.env.quorate.dir, &dir)?;
+            devices.push((signer.device().to_string(), signer));
         }
         let _ = self.devices.set(devices);
-        self.own.room(0, client).await?;
+        self.own.access(0, client).await?;
         for key in COLD {
-            self.keys.room(key, client).await?;
+            self.keys.access(key, client).await?;
         }
         Ok(())
     }
@@ -114,25 +114,25 @@ impl Workload for Grants {
 
     async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
         if let Some([Value::Int(key), Value::Keyword(form)]) = of.value.as_list() {
-            let room = self.keys.room(*key, client).await?;
-            let grant = unusual_grant(&room.wallet, form, room.id).map_err(Failure::certain)?;
-            let read = client.message_under(&room, 1, &grant).await.map(drop);
-            return judged(vec![Value::Int(*key), Value::keyword(form)], read);
+            let access = self.keys.access(*key, client).await?;
+            let grant = unusual_grant(&access.signer, form, access.id).map_err(Failure::certain)?;
+            let read = client.message_under(&access, 1, &grant).await.map(drop);
+            return read_outcome(vec![Value::Int(*key), Value::keyword(form)], read);
         }
         let n = of.value.as_int().ok_or_else(malformed)?;
         if of.f == "spend" {
             return self.spend(client, n).await;
         }
         let device = self.devices.get().and_then(|all| all.get(n as usize));
-        let (id, wallet) = device.ok_or_else(malformed)?;
+        let (id, signer) = device.ok_or_else(malformed)?;
         if of.f == "revoke" {
             let _guard = self.revoking.lock().await;
-            let output = self.setting.program(0, &["device", "revoke", id], PROGRAM_MAX).await;
+            let output = self.env.program(0, &["device", "revoke", id], PROGRAM_MAX).await;
             output.and_then(|output| output.success()).map_err(Failure::unknown)?;
             return Ok(of.value.clone());
         }
-        let room = Room { id: self.own.chat(0), wallet: wallet.clone() };
-        judged(vec![of.value.clone()], client.message(&room, 1).await.map(drop))
+        let access = ChatAccess { id: self.own.chat(0), signer: signer.clone() };
+        read_outcome(vec![of.value.clone()], client.message(&access, 1).await.map(drop))
     }
 
     fn last_reads(&self) -> Vec<Invocation> {

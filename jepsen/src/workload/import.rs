@@ -2,7 +2,7 @@
 //!
 //! `:import n` imports file `n`. `:export n` returns `[n :same]` or `[n :other]`.
 
-use super::{CANARY, Completion, Invocation, PROGRAM_MAX, Setting, Workload, malformed};
+use super::{CANARY, Completion, Environment, Invocation, PROGRAM_MAX, Workload, malformed};
 use crate::history::Value;
 use crate::workload::client::{Client, Failure};
 use anyhow::Context;
@@ -26,7 +26,7 @@ const KILL_MS: std::ops::Range<u64> = 50..1_500;
 type Archive = Arc<tokio::sync::Mutex<Option<String>>>;
 
 pub struct Import {
-    setting: Setting,
+    env: Environment,
     files: Mutex<BTreeMap<i64, Archive>>,
     first: AtomicI64,
     /// Set for the final reads, in which imports are neither killed nor repeated.
@@ -34,27 +34,27 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn new(setting: Setting) -> Self {
-        Self { setting, files: Mutex::default(), first: 0.into(), over: false.into() }
+    pub fn new(env: Environment) -> Self {
+        Self { env, files: Mutex::default(), first: 0.into(), over: false.into() }
     }
 
     fn file(&self, n: i64) -> Archive {
         self.files.lock().entry(n).or_default().clone()
     }
 
-    async fn bring_in(&self, n: i64, limit: Duration) -> anyhow::Result<()> {
+    async fn import(&self, n: i64, limit: Duration) -> anyhow::Result<()> {
         let file = self.file(n);
         let mut state = file.lock().await;
         if state.is_some() && self.over.load(Relaxed) {
             return Ok(());
         }
-        let path = self.setting.scratch.join(format!("import-{n}.json"));
+        let path = self.env.scratch.join(format!("import-{n}.json"));
         if !path.exists() {
             std::fs::write(&path, serde_json::to_vec(&export(n))?)?;
         }
         let at = crate::machine::text(&path)?;
         let args = ["import", "telegram", at, "--quiet"];
-        let printed = self.setting.program(n as usize, &args, limit).await?.success()?;
+        let printed = self.env.program(n as usize, &args, limit).await?.success()?;
         let last = printed.lines().last().unwrap_or_default();
         let summary: serde_json::Value = serde_json::from_str(last)?;
         let archive = summary["archive"].as_str().context("it names no archive")?;
@@ -62,12 +62,12 @@ impl Import {
         Ok(())
     }
 
-    async fn take_out(&self, n: i64) -> anyhow::Result<bool> {
+    async fn export_matches(&self, n: i64) -> anyhow::Result<bool> {
         let file = self.file(n);
         let state = file.lock().await;
         let archive = state.as_deref().context("not imported yet")?;
         let out = ["export", "telegram", archive, "--out", "-", "--quiet"];
-        let printed = self.setting.program(n as usize, &out, PROGRAM_MAX).await?.success()?;
+        let printed = self.env.program(n as usize, &out, PROGRAM_MAX).await?.success()?;
         let back: serde_json::Value = serde_json::from_str(&printed)?;
         Ok(back == export(n))
     }
@@ -108,7 +108,7 @@ impl Workload for Import {
     async fn perform(&self, _: &mut Client, of: &Invocation) -> Completion {
         let n = of.value.as_int().ok_or_else(malformed)?;
         if of.f == "export" {
-            let same = self.take_out(n).await.map_err(Failure::certain)?;
+            let same = self.export_matches(n).await.map_err(Failure::certain)?;
             let word = Value::keyword(if same { "same" } else { "other" });
             return Ok(Value::List(vec![of.value.clone(), word]));
         }
@@ -116,7 +116,7 @@ impl Workload for Import {
             true => Duration::from_millis(rand::random_range(KILL_MS)),
             false => PROGRAM_MAX,
         };
-        self.bring_in(n, limit).await.map_err(Failure::unknown)?;
+        self.import(n, limit).await.map_err(Failure::unknown)?;
         Ok(of.value.clone())
     }
 

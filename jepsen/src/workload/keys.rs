@@ -3,9 +3,9 @@
 //! As in Jepsen's `independent`, each key is retired after a number of operations. That keeps the
 //! checkers' work small, and makes new epochs open during faults.
 
-use super::fresh;
+use super::new_idempotency_key;
 use crate::workload::client::ChatId;
-use crate::workload::client::{Client, Failure, Room, Wallet};
+use crate::workload::client::{ChatAccess, Client, Failure, Signer};
 use parking_lot::Mutex;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{AddChat, Content, CreateChat, NewMessage};
@@ -19,17 +19,17 @@ struct Plan {
     first: Option<NewMessage>,
 }
 
-struct Entry {
+struct ChatEntry {
     plan: tokio::sync::Mutex<Plan>,
-    room: Room,
+    access: ChatAccess,
     used: AtomicU32,
 }
 
 pub struct Keys {
-    people: Vec<Arc<Wallet>>,
+    accounts: Vec<Arc<Signer>>,
     uses: u32,
     first: Option<Content>,
-    all: Mutex<BTreeMap<i64, Arc<Entry>>>,
+    all: Mutex<BTreeMap<i64, Arc<ChatEntry>>>,
     /// The keys in use.
     open: Mutex<Vec<i64>>,
     next: AtomicI64,
@@ -37,9 +37,9 @@ pub struct Keys {
 
 impl Keys {
     /// Uses `window` keys at a time, each for `uses` operations. `first` starts every chat.
-    pub fn new(people: Vec<Arc<Wallet>>, window: i64, uses: u32, first: Option<Content>) -> Self {
+    pub fn new(accounts: Vec<Arc<Signer>>, window: i64, uses: u32, first: Option<Content>) -> Self {
         let open = Mutex::new((0..window).collect());
-        Self { people, uses, first, all: Mutex::default(), open, next: window.into() }
+        Self { accounts, uses, first, all: Mutex::default(), open, next: window.into() }
     }
 
     /// Selects an active key by the random number `pick`, and replaces it if it is used up.
@@ -56,18 +56,18 @@ impl Keys {
         self.all.lock().keys().copied().collect()
     }
 
-    fn entry(&self, key: i64) -> Arc<Entry> {
+    fn entry(&self, key: i64) -> Arc<ChatEntry> {
         let new = || {
-            let wallet = self.people[key as usize % self.people.len()].clone();
-            let (id, genesis) = wallet.found_chat(false);
+            let signer = self.accounts[key as usize % self.accounts.len()].clone();
+            let (id, genesis) = signer.found_chat(false);
             let genesis = Statement::from(&genesis);
             let mut profile = Content::new();
             profile.insert("title".into(), format!("key {key}").into());
-            let body = CreateChat { idempotency_key: fresh(), profile, genesis };
-            let message = |content| NewMessage { idempotency_key: fresh(), content };
+            let body = CreateChat { idempotency_key: new_idempotency_key(), profile, genesis };
+            let message = |content| NewMessage { idempotency_key: new_idempotency_key(), content };
             let first = self.first.clone().map(message);
             let plan = Plan { create: Some(AddChat { body }), first }.into();
-            Arc::new(Entry { plan, room: Room { id, wallet }, used: 0.into() })
+            Arc::new(ChatEntry { plan, access: ChatAccess { id, signer }, used: 0.into() })
         };
         self.all.lock().entry(key).or_insert_with(new).clone()
     }
@@ -75,8 +75,8 @@ impl Keys {
     /// Returns a key's chat, and creates it if needed.
     ///
     /// A failure is certain, because the caller's own operation has not been sent yet.
-    pub async fn room(&self, key: i64, client: &mut Client) -> Result<Room, Failure> {
-        self.begin(key, client).await.map_err(Failure::before)?;
+    pub async fn access(&self, key: i64, client: &mut Client) -> Result<ChatAccess, Failure> {
+        self.begin(key, client).await.map_err(Failure::without_effect)?;
         Ok(self.planned(key))
     }
 
@@ -86,11 +86,11 @@ impl Keys {
         let mut plan = entry.plan.lock().await;
         // Retries reuse the idempotency keys, so they are safe after an unknown outcome.
         if let Some(create) = &plan.create {
-            client.call(&entry.room, create).await?;
+            client.call(&entry.access, create).await?;
             plan.create = None;
         }
         let Some(first) = plan.first.clone() else { return Ok(false) };
-        let written = client.append(&entry.room, vec![first]).await?;
+        let written = client.append(&entry.access, vec![first]).await?;
         plan.first = None;
         Ok(written.messages.iter().all(|m| !m.repeated))
     }
@@ -101,11 +101,11 @@ impl Keys {
     }
 
     /// Returns a key's chat without creating it.
-    pub fn planned(&self, key: i64) -> Room {
-        self.entry(key).room.clone()
+    pub fn planned(&self, key: i64) -> ChatAccess {
+        self.entry(key).access.clone()
     }
 
     pub fn chat(&self, key: i64) -> ChatId {
-        self.entry(key).room.id
+        self.entry(key).access.id
     }
 }

@@ -4,7 +4,9 @@
 //! - `:receipt custodian` proves one of the home's receipts, and returns its entry or `:broken`.
 //! - `:add` writes a message, so that the logs grow.
 
-use super::{Completion, Invocation, Keys, PROGRAM_MAX, Setting, Workload, malformed, new_message};
+use super::{
+    Completion, Environment, Invocation, Keys, PROGRAM_MAX, Workload, malformed, new_message,
+};
 use crate::history::Value;
 use crate::machine::text;
 use crate::workload::client::{Client, Failure};
@@ -29,19 +31,19 @@ pub struct Log {
     readers: [Mutex<()>; READERS],
     next: AtomicI64,
     files: AtomicU64,
-    setting: Setting,
+    env: Environment,
 }
 
 impl Log {
-    pub fn new(setting: Setting) -> Self {
-        let custodians = setting.quorum.custodians().into_iter();
+    pub fn new(env: Environment) -> Self {
+        let custodians = env.quorum.custodians().into_iter();
         Self {
-            keys: Keys::new(setting.people.clone(), WINDOW, USES, None),
+            keys: Keys::new(env.accounts.clone(), WINDOW, USES, None),
             custodians: custodians.map(str::to_owned).collect(),
             readers: Default::default(),
             next: AtomicI64::new(0),
             files: AtomicU64::new(0),
-            setting,
+            env,
         }
     }
 
@@ -51,7 +53,7 @@ impl Log {
         args: &[&str],
         parse: fn(Json) -> Vec<Value>,
     ) -> anyhow::Result<Vec<Value>> {
-        let output = self.setting.program(0, args, PROGRAM_MAX).await?;
+        let output = self.env.program(0, args, PROGRAM_MAX).await?;
         if output.code != 0 && BROKEN.iter().any(|text| output.text.contains(text)) {
             return Ok(vec![Value::keyword("broken"), Value::Text(output.text.trim().into())]);
         }
@@ -60,7 +62,7 @@ impl Log {
 
     async fn read(&self, reader: usize, custodian: &str) -> anyhow::Result<Vec<Value>> {
         let _guard = self.readers[reader].lock().await;
-        let keep = self.setting.scratch.join(format!("reader-{reader}"));
+        let keep = self.env.scratch.join(format!("reader-{reader}"));
         std::fs::create_dir_all(&keep)?;
         let parse = |log: Json| {
             let root = log["root"].as_str().unwrap_or_default().to_owned();
@@ -71,7 +73,7 @@ impl Log {
 
     async fn receipt(&self, custodian: &str) -> anyhow::Result<Vec<Value>> {
         let n = self.files.fetch_add(1, Relaxed);
-        let file = self.setting.scratch.join(format!("receipt-{n}.tlog-proof"));
+        let file = self.env.scratch.join(format!("receipt-{n}.tlog-proof"));
         let parse = |out: Json| vec![Value::Int(out["receipt"]["entry"].as_i64().unwrap_or(-1))];
         self.verify(&["receipt", "save", custodian, "--out", text(&file)?], parse).await
     }
@@ -99,8 +101,11 @@ impl Workload for Log {
         let request = of.value.as_list().unwrap_or(std::slice::from_ref(&of.value));
         let result = match request {
             [Value::Int(v)] => {
-                let room = self.keys.room(self.keys.pick(*v as u32), client).await?;
-                return client.append(&room, vec![new_message(*v)]).await.map(|_| of.value.clone());
+                let access = self.keys.access(self.keys.pick(*v as u32), client).await?;
+                return client
+                    .append(&access, vec![new_message(*v)])
+                    .await
+                    .map(|_| of.value.clone());
             }
             [Value::Int(n), Value::Text(custodian)] => {
                 self.read(*n as usize % READERS, custodian).await

@@ -3,9 +3,9 @@
 //! Each pair of chat and account is a boolean register. A read returns true if it succeeds, and
 //! false if it is refused with `not_member`.
 
-use super::{Completion, Invocation, Keys, Setting, Workload, content, malformed};
+use super::{Completion, Environment, Invocation, Keys, Workload, content, malformed};
 use crate::history::Value;
-use crate::workload::client::{Change, Client, Room};
+use crate::workload::client::{Change, ChatAccess, Client};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -18,13 +18,13 @@ const GUESTS: i64 = 2;
 
 pub struct Members {
     keys: Keys,
-    setting: Setting,
+    env: Environment,
 }
 
 impl Members {
-    pub fn new(setting: Setting) -> Self {
-        let keys = Keys::new(setting.people.clone(), WINDOW, USES, Some(content(0)));
-        Self { keys, setting }
+    pub fn new(env: Environment) -> Self {
+        let keys = Keys::new(env.accounts.clone(), WINDOW, USES, Some(content(0)));
+        Self { keys, env }
     }
 }
 
@@ -52,20 +52,21 @@ impl Workload for Members {
         let Some(&[Value::Int(key), Value::Int(guest), ..]) = of.value.as_list() else {
             return Err(malformed());
         };
-        let room = self.keys.room(key, client).await?;
+        let access = self.keys.access(key, client).await?;
         // Skip account number `key`, which created the chat.
-        let people = &self.setting.people;
-        let who = &people[(key + 1 + guest) as usize % people.len()];
+        let accounts = &self.env.accounts;
+        let who = &accounts[(key + 1 + guest) as usize % accounts.len()];
         if of.f != "read" {
             let change = if of.f == "add-member" { Change::Add } else { Change::Remove };
-            client.change_members(&room, change, who, &self.setting.quorum).await?;
+            client.change_members(&access, change, who, &self.env.quorum).await?;
             return Ok(of.value.clone());
         }
-        let member = match client.message(&Room { id: room.id, wallet: who.clone() }, 1).await {
-            Ok(_) => true,
-            Err(why) if why.code.as_deref() == Some("not_member") => false,
-            Err(why) => return Err(why),
-        };
+        let member =
+            match client.message(&ChatAccess { id: access.id, signer: who.clone() }, 1).await {
+                Ok(_) => true,
+                Err(why) if why.code.as_deref() == Some("not_member") => false,
+                Err(why) => return Err(why),
+            };
         Ok(Value::List(vec![Value::Int(key), Value::Int(guest), Value::Bool(member)]))
     }
 

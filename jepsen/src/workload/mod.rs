@@ -20,7 +20,7 @@ use crate::cluster::quorate::Quorate;
 use crate::cluster::quorum::Quorum;
 use crate::history::Value;
 use crate::workload::client::log::LogReader;
-use crate::workload::client::{Client, Failure, Wallet};
+use crate::workload::client::{Client, Failure, Signer};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use quorate_protocol::api::{Content, Message, NewMessage};
@@ -61,10 +61,10 @@ fn malformed() -> Failure {
 
 /// The accounts and tools that workloads use.
 #[derive(Clone)]
-pub struct Setting {
-    pub people: Vec<Arc<Wallet>>,
+pub struct Environment {
+    pub accounts: Vec<Arc<Signer>>,
     /// The keystore directory of each account.
-    pub wallets: Vec<PathBuf>,
+    pub keystores: Vec<PathBuf>,
     pub home: String,
     pub quorum: Quorum,
     pub quorate: Quorate,
@@ -91,7 +91,7 @@ impl ProgramOutput {
     }
 }
 
-impl Setting {
+impl Environment {
     /// Runs `quorate --json` with an account's keystore. Kills it and fails after `limit`.
     async fn program(
         &self,
@@ -103,7 +103,7 @@ impl Setting {
             .arg("--deployment")
             .arg(&self.quorate.dir)
             .arg("--keystore")
-            .arg(&self.wallets[person % self.wallets.len()])
+            .arg(&self.keystores[person % self.keystores.len()])
             .arg("--json")
             .args(args)
             .stdin(Stdio::null())
@@ -136,17 +136,17 @@ pub const WORKLOADS: &[(&str, &str)] = &[
     ("log", "verify the custodians' logs and receipts repeatedly, with several readers"),
 ];
 
-pub fn find(name: &str, setting: Setting) -> anyhow::Result<Box<dyn Workload>> {
+pub fn find(name: &str, env: Environment) -> anyhow::Result<Box<dyn Workload>> {
     Ok(match name {
-        "set" => Box::new(set::Set::new(setting.people)),
-        "register" => Box::new(register::Register::new(setting.people)),
-        "append" => Box::new(append::Append::new(setting.people)),
-        "members" => Box::new(members::Members::new(setting)),
-        "custody" => Box::new(custody::Custody::new(setting)?),
-        "import" => Box::new(import::Import::new(setting)),
-        "grants" => Box::new(grants::Grants::new(setting)),
-        "orders" => Box::new(orders::Orders::new(setting)),
-        "log" => Box::new(log::Log::new(setting)),
+        "set" => Box::new(set::Set::new(env.accounts)),
+        "register" => Box::new(register::Register::new(env.accounts)),
+        "append" => Box::new(append::Append::new(env.accounts)),
+        "members" => Box::new(members::Members::new(env)),
+        "custody" => Box::new(custody::Custody::new(env)?),
+        "import" => Box::new(import::Import::new(env)),
+        "grants" => Box::new(grants::Grants::new(env)),
+        "orders" => Box::new(orders::Orders::new(env)),
+        "log" => Box::new(log::Log::new(env)),
         other => {
             let names: Vec<_> = WORKLOADS.iter().map(|(n, _)| *n).collect();
             anyhow::bail!("no workload {other:?}: choose one of {}", names.join(", "))
@@ -154,7 +154,7 @@ pub fn find(name: &str, setting: Setting) -> anyhow::Result<Box<dyn Workload>> {
     })
 }
 
-fn fresh() -> String {
+fn new_idempotency_key() -> String {
     hex::encode(rand::random::<[u8; 16]>())
 }
 
@@ -169,7 +169,7 @@ fn content(v: i64) -> Content {
 }
 
 fn new_message(v: i64) -> NewMessage {
-    NewMessage { idempotency_key: fresh(), content: content(v) }
+    NewMessage { idempotency_key: new_idempotency_key(), content: content(v) }
 }
 
 /// Extracts the number from a message that was read.

@@ -3,10 +3,12 @@
 //! `:disclose [n expected]` executes order `n` and decrypts its result with the recipient's key. It
 //! returns `[n [v …]]`, or `[n :nothing]` if too few custodians release their shares.
 
-use super::{Completion, Invocation, Keys, PROGRAM_MAX, Setting, Workload, malformed, new_message};
+use super::{
+    Completion, Environment, Invocation, Keys, PROGRAM_MAX, Workload, malformed, new_message,
+};
 use crate::history::Value;
 use crate::machine::text;
-use crate::workload::client::{Client, Failure, Room};
+use crate::workload::client::{ChatAccess, Client, Failure};
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_client::now_ms;
@@ -30,26 +32,30 @@ const APART: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 struct Order {
-    paper: PathBuf,
+    file: PathBuf,
     expected: Value,
 }
 
 pub struct Orders {
-    setting: Setting,
+    env: Environment,
     keys: Keys,
     orders: Mutex<Vec<Order>>,
     results: AtomicU64,
 }
 
-async fn write(client: &mut Client, room: &Room, numbers: Range<i64>) -> Result<(), Failure> {
-    client.append(room, numbers.map(new_message).collect()).await.map(drop)
+async fn write(
+    client: &mut Client,
+    access: &ChatAccess,
+    numbers: Range<i64>,
+) -> Result<(), Failure> {
+    client.append(access, numbers.map(new_message).collect()).await.map(drop)
 }
 
 impl Orders {
-    pub fn new(setting: Setting) -> Self {
+    pub fn new(env: Environment) -> Self {
         Self {
-            keys: Keys::new(setting.people.clone(), 2, u32::MAX, None),
-            setting,
+            keys: Keys::new(env.accounts.clone(), 2, u32::MAX, None),
+            env,
             orders: Mutex::default(),
             results: AtomicU64::new(0),
         }
@@ -60,20 +66,20 @@ impl Orders {
     }
 
     /// Returns the disclosed numbers, or `None` if too few custodians release.
-    async fn disclose(&self, paper: &Path) -> anyhow::Result<Option<Vec<i64>>> {
+    async fn disclose(&self, file: &Path) -> anyhow::Result<Option<Vec<i64>>> {
         let n = self.results.fetch_add(1, Relaxed);
-        let dir = self.setting.scratch.join(format!("result-{n}"));
-        let execute = ["order", "execute", text(paper)?, "--out", text(&dir)?];
-        let output = self.setting.program(0, &execute, PROGRAM_MAX).await?;
+        let dir = self.env.scratch.join(format!("result-{n}"));
+        let execute = ["order", "execute", text(file)?, "--out", text(&dir)?];
+        let output = self.env.program(0, &execute, PROGRAM_MAX).await?;
         if output.code == NO_QUORUM {
             return Ok(None);
         }
         output.success()?;
-        let home = self.setting.quorate.dir.join(&self.setting.home);
-        let (home, key) = (home.join("descriptor.json"), court_key(&self.setting));
+        let home = self.env.quorate.dir.join(&self.env.home);
+        let (home, key) = (home.join("descriptor.json"), court_key(&self.env));
         let open = ["order", "open-result", text(&dir)?, "--key", text(&key)?];
         let open = [&open[..], &["--home", text(&home)?]].concat();
-        self.setting.program(0, &open, PROGRAM_MAX).await?.success()?;
+        self.env.program(0, &open, PROGRAM_MAX).await?.success()?;
         let opened = std::fs::read(dir.join("records.json"))?;
         let opened: serde_json::Value = serde_json::from_slice(&opened)?;
         let records = opened["records"].as_array().context("it has no records")?;
@@ -87,33 +93,33 @@ impl Orders {
     }
 }
 
-fn court_key(setting: &Setting) -> PathBuf {
-    setting.scratch.join("court.key")
+fn court_key(env: &Environment) -> PathBuf {
+    env.scratch.join("court.key")
 }
 
 /// Creates and approves the three orders, which have the same scope.
-fn draw_up(setting: &Setting, chat: &str, dates: (&str, &str)) -> anyhow::Result<Vec<Order>> {
-    let quorate = &setting.quorate;
-    let at = |name: &str| setting.scratch.join(name);
-    let (key, clerk, document) = (court_key(setting), at("clerk.key"), at("ruling"));
+fn create_orders(env: &Environment, chat: &str, dates: (&str, &str)) -> anyhow::Result<Vec<Order>> {
+    let quorate = &env.quorate;
+    let at = |name: &str| env.scratch.join(name);
+    let (key, clerk, document) = (court_key(env), at("clerk.key"), at("ruling"));
     quorate.run(&["order", "recipient-key", "--out", text(&key)?])?;
     quorate.run(&["officer", "init-key", "--out", text(&clerk)?])?;
     std::fs::write(&document, b"the ruling")?;
     let recipient = key.with_extension("key.pub");
-    let all: Vec<&str> = setting.quorum.custodians().into_iter().collect();
+    let all: Vec<&str> = env.quorum.custodians().into_iter().collect();
     let suffice = |n: &usize| {
         let first: BTreeSet<&str> = all[..*n].iter().copied().collect();
-        setting.quorum.satisfied(&first)
+        env.quorum.satisfied(&first)
     };
     let enough = (0..=all.len()).find(suffice).context("the policy is unsatisfiable")?;
     let named = Value::List(NAMED.map(Value::Int).collect());
     let mut orders = Vec::new();
     for (name, count) in [("all", all.len()), ("enough", enough), ("few", enough - 1)] {
-        let paper = at(&format!("order-{name}.json"));
+        let file = at(&format!("order-{name}.json"));
         let mut open = [&["order", "open"][..], &all].concat();
         open.extend(["--key", text(&clerk)?, "--recipient", text(&recipient)?]);
         open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", name]);
-        open.extend(["--document", text(&document)?, "--out", text(&paper)?]);
+        open.extend(["--document", text(&document)?, "--out", text(&file)?]);
         open.extend(["--chat", chat, "--from", dates.0, "--to", dates.1]);
         let opened = quorate.json(&open)?;
         let id = opened["order"].as_str().context("the order has no id")?;
@@ -124,7 +130,7 @@ fn draw_up(setting: &Setting, chat: &str, dates: (&str, &str)) -> anyhow::Result
             true => named.clone(),
             false => Value::Keyword("nothing".into()),
         };
-        orders.push(Order { paper, expected });
+        orders.push(Order { file, expected });
     }
     Ok(orders)
 }
@@ -132,7 +138,8 @@ fn draw_up(setting: &Setting, chat: &str, dates: (&str, &str)) -> anyhow::Result
 #[async_trait::async_trait]
 impl Workload for Orders {
     async fn prepare(&self, client: &mut Client) -> anyhow::Result<()> {
-        let (named, other) = (&self.keys.room(0, client).await?, &self.keys.room(1, client).await?);
+        let (named, other) =
+            (&self.keys.access(0, client).await?, &self.keys.access(1, client).await?);
         write(client, other, 0..20).await?;
         write(client, named, 20..40).await?;
         tokio::time::sleep(APART).await;
@@ -148,8 +155,8 @@ impl Workload for Orders {
             let first = 1_000 + at * BATCH;
             write(client, named, first..first + BATCH).await?;
         }
-        let (setting, chat) = (self.setting.clone(), named.id.to_string());
-        let create = move || draw_up(&setting, &chat, (&from, &to));
+        let (env, chat) = (self.env.clone(), named.id.to_string());
+        let create = move || create_orders(&env, &chat, (&from, &to));
         let orders = tokio::task::spawn_blocking(create).await??;
         *self.orders.lock() = orders;
         Ok(())
@@ -162,7 +169,7 @@ impl Workload for Orders {
     async fn perform(&self, _: &mut Client, of: &Invocation) -> Completion {
         let Some([Value::Int(n), expected]) = of.value.as_list() else { return Err(malformed()) };
         let order = self.order(*n).ok_or_else(malformed)?;
-        let answer = match self.disclose(&order.paper).await.map_err(Failure::certain)? {
+        let answer = match self.disclose(&order.file).await.map_err(Failure::certain)? {
             Some(records) => Value::List(records.into_iter().map(Value::Int).collect()),
             None if expected.is_keyword("nothing") => expected.clone(),
             // A fault may have taken down a custodian that approved.

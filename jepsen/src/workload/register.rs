@@ -3,9 +3,11 @@
 //! An edit must name the revision that it replaces, so `write` reads first, and fails if another
 //! edit intervenes. `cas` also fails if the value read is not the expected one.
 
-use super::{Completion, Invocation, Keys, Workload, content, fresh, malformed, number};
+use super::{
+    Completion, Invocation, Keys, Workload, content, malformed, new_idempotency_key, number,
+};
 use crate::history::Value;
-use crate::workload::client::{Client, Failure, Wallet};
+use crate::workload::client::{Client, Failure, Signer};
 use quorate_protocol::api::{Edit, EditMessage};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -29,8 +31,8 @@ pub struct Register {
 }
 
 impl Register {
-    pub fn new(people: Vec<Arc<Wallet>>) -> Self {
-        Self { keys: Keys::new(people, WINDOW, USES, Some(content(BEFORE))) }
+    pub fn new(accounts: Vec<Arc<Signer>>) -> Self {
+        Self { keys: Keys::new(accounts, WINDOW, USES, Some(content(BEFORE))) }
     }
 }
 
@@ -50,8 +52,8 @@ impl Workload for Register {
 
     async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
         let Some([Value::Int(key), argument]) = of.value.as_list() else { return Err(malformed()) };
-        let room = self.keys.room(*key, client).await?;
-        let message = client.message(&room, MESSAGE).await?;
+        let access = self.keys.access(*key, client).await?;
+        let message = client.message(&access, MESSAGE).await?;
         let current = number(&message)?;
         let new = match (of.f, argument, argument.as_list()) {
             ("read", ..) => {
@@ -64,9 +66,9 @@ impl Workload for Register {
             _ => return Err(malformed()),
         };
         tokio::time::sleep(Duration::from_millis(rand::random_range(THINK_MS))).await;
-        let body = Edit { idempotency_key: fresh(), content: content(new) };
-        let edit = EditMessage { chat: room.id, id: MESSAGE, revision: message.revision, body };
-        client.call(&room, &edit).await.map(|_| of.value.clone())
+        let body = Edit { idempotency_key: new_idempotency_key(), content: content(new) };
+        let edit = EditMessage { chat: access.id, id: MESSAGE, revision: message.revision, body };
+        client.call(&access, &edit).await.map(|_| of.value.clone())
     }
 
     fn last_reads(&self) -> Vec<Invocation> {

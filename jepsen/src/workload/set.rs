@@ -2,7 +2,7 @@
 
 use super::{Completion, Invocation, Keys, Workload, new_message, number};
 use crate::history::Value;
-use crate::workload::client::{Client, Wallet};
+use crate::workload::client::{Client, Signer};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ pub struct Set {
 }
 
 impl Set {
-    pub fn new(people: Vec<Arc<Wallet>>) -> Self {
-        Self { keys: Keys::new(people, CHATS, u32::MAX, None), next: AtomicI64::new(0) }
+    pub fn new(accounts: Vec<Arc<Signer>>) -> Self {
+        Self { keys: Keys::new(accounts, CHATS, u32::MAX, None), next: AtomicI64::new(0) }
     }
 }
 
@@ -34,13 +34,13 @@ impl Workload for Set {
 
     async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
         if let Value::Int(v) = of.value {
-            let room = self.keys.room(v.rem_euclid(CHATS), client).await?;
-            return client.append(&room, vec![new_message(v)]).await.map(|_| of.value.clone());
+            let access = self.keys.access(v.rem_euclid(CHATS), client).await?;
+            return client.append(&access, vec![new_message(v)]).await.map(|_| of.value.clone());
         }
         let mut all = Vec::new();
         for key in 0..CHATS {
-            let room = self.keys.room(key, client).await?;
-            for message in client.messages(&room).await? {
+            let access = self.keys.access(key, client).await?;
+            for message in client.messages(&access).await? {
                 all.push(Value::Int(number(&message)?));
             }
         }

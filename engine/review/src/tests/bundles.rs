@@ -46,7 +46,7 @@ fn one_byte_changed_anywhere_is_found() {
     assert!(Bundle::open([&bytes[..], b"x"].concat()).is_err());
 }
 
-/// Whoever changes a bundle and makes its hashes anew meets signatures, roots and commitments.
+/// Signatures, roots and commitments expose a change even if the hashes are recomputed.
 #[test]
 fn one_byte_changed_and_all_hashes_made_anew_is_found() {
     let mut w = World::honest();

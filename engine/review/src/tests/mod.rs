@@ -2,7 +2,7 @@
 
 mod attacks;
 mod bundles;
-mod kept;
-mod life;
-mod tries;
+mod lifecycle;
+mod possession;
+mod retention;
 mod world;

@@ -126,7 +126,7 @@ impl Made {
         });
     }
 
-    /// Shares that went out: for what reason, under which paper.
+    /// Logs a release with its reason and authority.
     pub(super) fn release(
         &mut self,
         at_ms: u64,
@@ -424,7 +424,7 @@ impl World {
         })
     }
 
-    /// Names of what is found, notes left out.
+    /// The codes of all findings except notes.
     pub(super) fn codes(&self) -> Vec<&'static str> {
         let found = self.audit().findings;
         let found = found.iter().filter(|f| f.counts()).map(|f| f.code.name());

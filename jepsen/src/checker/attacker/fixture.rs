@@ -1,7 +1,7 @@
 //! Hand-made vaults, key files and disk images of three custodians, for the attacker's tests.
 
 use super::*;
-use crate::checker::simulate::Random;
+use crate::checker::simulate::SplitMix64;
 use crate::checker::testing::Directory;
 use quorate_core::crypto::seal::ShareBinding;
 use quorate_core::crypto::{vault, wrap};
@@ -13,7 +13,7 @@ use rand_core::{TryCryptoRng, TryRng};
 use serde_json::{Value as Json, json};
 use std::convert::Infallible;
 
-struct Weak(Random);
+struct Weak(SplitMix64);
 
 impl TryRng for Weak {
     type Error = Infallible;
@@ -35,7 +35,7 @@ fn secret(byte: u8) -> Secret<32> {
 }
 
 #[derive(serde::Serialize)]
-struct Entry {
+struct FixtureEntry {
     kind: KeyKind,
     version: u32,
     #[serde(with = "serde_bytes")]
@@ -48,7 +48,7 @@ pub(crate) const NAMES: [&str; 3] = ["at", "ch", "de"];
 
 /// Writes the files, and returns an `attack.json` for the custodians in `stolen`.
 pub(crate) fn deployment(dir: &Directory, stolen: &[&str]) -> Json {
-    let mut rng = Weak(Random(7));
+    let mut rng = Weak(SplitMix64(7));
     let (deployment, chat) = (DeploymentId([1; 16]), ChatId([0xc4; 32]));
     let (key_id, policy) = (KeyId([3; 16]), PolicyId([4; 32]));
     let leaf = |name: &&str| Structure::Leaf(CustodianId::new(name).unwrap());
@@ -71,7 +71,7 @@ pub(crate) fn deployment(dir: &Directory, stolen: &[&str]) -> Json {
         let slot =
             SlotPublic::new(CustodianId::new("key-file").unwrap(), Provider::KeyFile, &unlock);
         let table = SlotTable::seal(&place, 1, 1, &[slot], &root, &mut rng).unwrap();
-        let entry = Entry {
+        let entry = FixtureEntry {
             kind: KeyKind::Wrapping,
             version: 3,
             locked: vault::lock(

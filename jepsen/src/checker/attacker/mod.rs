@@ -32,7 +32,7 @@ pub const FILE_BYTES_MAX: u64 = 4 << 30;
 /// Bounds the search over all subsets of custodians.
 pub const CUSTODIANS_MAX: usize = 12;
 /// Limit for key splits that are discovered by scanning.
-pub const DEALINGS_MAX: usize = 64;
+pub const KEY_SPLITS_MAX: usize = 64;
 /// Limit per data key.
 pub const COMBINATIONS_MAX: usize = 200_000;
 
@@ -96,7 +96,7 @@ pub struct VaultFile {
 
 /// The result of an attack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loot {
+pub struct AttackResult {
     /// Bytes searched.
     pub bytes: u64,
     /// The location of each canary that was found.
@@ -116,11 +116,11 @@ pub struct Loot {
     pub busy: usize,
 }
 
-impl Loot {
+impl AttackResult {
     /// Lists the targets and discovered splits whose control failed: no set yielded their key.
     pub fn without_control(&self, targets: usize) -> Vec<usize> {
         let opened: BTreeSet<usize> = self.allowed.iter().map(|(t, _)| *t).collect();
-        let all = targets + self.dealings.min(DEALINGS_MAX);
+        let all = targets + self.dealings.min(KEY_SPLITS_MAX);
         (0..all).filter(|t| !opened.contains(t)).collect()
     }
 }
@@ -136,8 +136,8 @@ fn read(dir: &Path, path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Runs an attack on the files below `dir`.
-pub fn attack(dir: &Path, attack: &Attack) -> Result<Loot, String> {
-    let mut loot = Loot::default();
+pub fn attack(dir: &Path, attack: &Attack) -> Result<AttackResult, String> {
+    let mut loot = AttackResult::default();
     let needles = Needles::new(&attack.canaries)?;
     let chats: Vec<[u8; 32]> = attack.targets.iter().map(|t| t.chat.0).collect();
     let places = Needles::raw(&chats)?;
@@ -150,7 +150,7 @@ pub fn attack(dir: &Path, attack: &Attack) -> Result<Loot, String> {
     let checks = checks.collect::<Result<Vec<[u8; 32]>, String>>()?;
     let mut found: Vec<SharesByCustodian> = Vec::new();
     found.resize_with(attack.targets.len(), BTreeMap::new);
-    let mut strays: BTreeMap<SplitId, SharesByCustodian> = BTreeMap::new();
+    let mut discovered: BTreeMap<SplitId, SharesByCustodian> = BTreeMap::new();
     for site in &attack.sites {
         let mut keys = Vec::new();
         if let Some(custodian) = &site.custodian {
@@ -178,7 +178,7 @@ pub fn attack(dir: &Path, attack: &Attack) -> Result<Loot, String> {
             };
             if !attack.structures.is_empty() {
                 for (split, share) in scan.discover() {
-                    add(strays.entry(split).or_default(), vec![share]);
+                    add(discovered.entry(split).or_default(), vec![share]);
                 }
             }
             for hit in places.find(&bytes) {
@@ -210,12 +210,12 @@ pub fn attack(dir: &Path, attack: &Attack) -> Result<Loot, String> {
         loot.busy += open.find(dir, core)?.len();
     }
     let known = |key: &SplitId| attack.targets.iter().any(|t| t.key_id == key.key_id);
-    strays.retain(|key, _| !known(key));
-    loot.dealings = strays.len();
-    for (custodian, shares) in found.iter().chain(strays.values()).flatten() {
+    discovered.retain(|key, _| !known(key));
+    loot.dealings = discovered.len();
+    for (custodian, shares) in found.iter().chain(discovered.values()).flatten() {
         *loot.shares.entry(custodian.to_string()).or_default() += shares.len();
     }
-    untold(dir, attack, &strays, &mut loot)?;
+    attack_discovered(dir, attack, &discovered, &mut loot)?;
     Ok(loot)
 }
 
@@ -223,14 +223,14 @@ pub fn attack(dir: &Path, attack: &Attack) -> Result<Loot, String> {
 ///
 /// A combination is the real key if its `check` occurs in a stolen file: homes store it in the
 /// clear.
-fn untold(
+fn attack_discovered(
     dir: &Path,
     attack: &Attack,
-    strays: &BTreeMap<SplitId, SharesByCustodian>,
-    loot: &mut Loot,
+    discovered: &BTreeMap<SplitId, SharesByCustodian>,
+    loot: &mut AttackResult,
 ) -> Result<(), String> {
     let mut all: Vec<(usize, Candidate)> = Vec::new();
-    for (place, shares) in strays.values().take(DEALINGS_MAX).enumerate() {
+    for (place, shares) in discovered.values().take(KEY_SPLITS_MAX).enumerate() {
         for structure in &attack.structures {
             let of = candidates(structure, shares, &mut loot.combinations)?;
             all.extend(of.into_iter().map(|c| (place, c)));
@@ -245,7 +245,7 @@ fn untold(
     for file in attack.sites.iter().flat_map(|site| &site.files) {
         real.extend(needles.find(&read(dir, file)?).into_iter().map(|hit| checks[hit.text]));
     }
-    for (place, key) in strays.keys().take(DEALINGS_MAX).enumerate() {
+    for (place, key) in discovered.keys().take(KEY_SPLITS_MAX).enumerate() {
         let of = all.iter().filter(|(p, c)| *p == place && real.contains(&c.check));
         let what = format!("key split {}", key.key_id);
         opened(&what, attack.targets.len() + place, of.map(|(_, c)| c), loot);
@@ -402,7 +402,7 @@ fn opened<'a>(
     what: &str,
     number: usize,
     real: impl IntoIterator<Item = &'a Candidate>,
-    loot: &mut Loot,
+    loot: &mut AttackResult,
 ) {
     let mut told = BTreeSet::new();
     for candidate in real.into_iter().filter(|c| told.insert(c.names.clone())) {

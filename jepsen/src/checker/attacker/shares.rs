@@ -19,7 +19,7 @@ const NEAR: usize = 512;
 const VAULT_FORMAT: u8 = 2;
 
 #[derive(Deserialize)]
-struct Entry {
+struct VaultEntry {
     kind: KeyKind,
     version: u32,
     #[serde(with = "serde_bytes")]
@@ -40,7 +40,7 @@ pub(super) fn wrapping_keys(
     hex::decode_to_slice(text.trim_ascii(), &mut unlock)
         .map_err(|e| format!("{}: {e}", stolen.key_file.display()))?;
     let unlock = Secret::take(&mut unlock);
-    let (table, entries): (serde_bytes::ByteBuf, Vec<Entry>) =
+    let (table, entries): (serde_bytes::ByteBuf, Vec<VaultEntry>) =
         codec::decode("key vault", VAULT_FORMAT, &bytes).map_err(|e| named(e.to_string()))?;
     let table = SlotTable::decode(&table).map_err(|e| named(e.to_string()))?;
     let slot = table.slots().find(|s| s.provider == Provider::KeyFile);
@@ -49,7 +49,7 @@ pub(super) fn wrapping_keys(
     let root = table.open(&place, stolen.node, slot.name.as_str(), &unlock);
     let root = root.map_err(|e| named(e.to_string()))?;
     let of_shares = entries.into_iter().filter(|e| e.kind == KeyKind::Wrapping);
-    let open = |e: Entry| {
+    let open = |e: VaultEntry| {
         let (node, kind) = (stolen.node, e.kind.as_str());
         let label = format!("{deployment}/{custodian}/{node}/{kind}/{}", e.version);
         let key = vault::unlock(&root, &label, &e.locked).map_err(|why| named(why.to_string()))?;

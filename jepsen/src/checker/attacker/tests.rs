@@ -1,11 +1,11 @@
-//! What the thief finds in different sets of stolen images, and what stops it.
+//! Attacks on different sets of stolen images.
 
 use super::fixture::{CANARY, NAMES, deployment};
 use super::*;
 use crate::checker::testing::Directory;
 use serde_json::{Value as Json, json};
 
-fn carry_out(dir: &Directory, json: Json) -> Loot {
+fn carry_out(dir: &Directory, json: Json) -> AttackResult {
     attack(&dir.0, &serde_json::from_value(json).unwrap()).unwrap()
 }
 
@@ -23,7 +23,7 @@ fn two_of_three_custodians_give_the_key_and_one_does_not() {
     assert_eq!(one.without_control(1), [0]);
 }
 
-fn carry_out_with(dir: &Directory, stolen: &[&str]) -> Loot {
+fn carry_out_with(dir: &Directory, stolen: &[&str]) -> AttackResult {
     let json = deployment(dir, stolen);
     carry_out(dir, json)
 }
@@ -46,7 +46,7 @@ fn shares_are_found_without_being_told_of_in_log_and_store() {
 fn a_share_that_is_the_key_is_a_breach() {
     let dir = Directory::new("attacker-breach");
     let mut json = deployment(&dir, &["at", "ch"]);
-    // The same dealing under a policy that claims to need all three.
+    // The same key split under a policy that claims to need all three.
     json["targets"][0]["structure"]["Gate"]["threshold"] = json!(3);
     let loot = carry_out(&dir, json);
     assert_eq!(loot.breaches, ["target 0: at, ch gave the data key"]);

@@ -13,7 +13,7 @@ const CONVERGE_MS_MAX: u64 = 60_000;
 /// One poll of a node's state hash. `healed_ms` is the time of the last recovery.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct HashRecord {
     cluster: String,
     node: u64,
     applied: u64,
@@ -23,12 +23,12 @@ struct Line {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let lines: Vec<Line> = records::read(test, "hashes")?;
+    let lines: Vec<HashRecord> = records::read(test, "hashes")?;
     let limit = test.spec.get("converge_ms_max").and_then(Json::as_u64).unwrap_or(CONVERGE_MS_MAX);
     let mut found = Vec::new();
     let mut took = BTreeMap::new();
     let mut at: BTreeMap<(&str, u64), BTreeMap<&str, u64>> = BTreeMap::new();
-    let mut clusters: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
+    let mut clusters: BTreeMap<&str, Vec<&HashRecord>> = BTreeMap::new();
     for line in &lines {
         at.entry((&line.cluster, line.applied)).or_default().insert(&line.hash, line.node);
         clusters.entry(&line.cluster).or_default().push(line);

@@ -18,48 +18,48 @@ pub const LISTS: Checker = Checker::new("lists", judge_lists);
 /// Strict serializability over all keys, by `adya`.
 pub const TRANSACTIONS: Checker = Checker::new("list-append", judge_transactions);
 
-enum Step<'a> {
-    Append { key: &'a Value, element: &'a Value, number: Option<i64> },
-    Read { key: &'a Value, elements: Option<&'a [Value]> },
+enum TxnStep<'a> {
+    ListAppend { key: &'a Value, element: &'a Value, number: Option<i64> },
+    ListRead { key: &'a Value, elements: Option<&'a [Value]> },
 }
 
-fn step(value: &Value) -> Option<Step<'_>> {
+fn step(value: &Value) -> Option<TxnStep<'_>> {
     match value.as_list()? {
         [Value::Keyword(f), key, element, more @ ..] if f == "append" => {
-            Some(Step::Append { key, element, number: more.first().and_then(Value::as_int) })
+            Some(TxnStep::ListAppend { key, element, number: more.first().and_then(Value::as_int) })
         }
         [Value::Keyword(f), key, Value::Nil, ..] if f == "r" => {
-            Some(Step::Read { key, elements: None })
+            Some(TxnStep::ListRead { key, elements: None })
         }
         [Value::Keyword(f), key, Value::List(all), ..] if f == "r" => {
-            Some(Step::Read { key, elements: Some(all) })
+            Some(TxnStep::ListRead { key, elements: Some(all) })
         }
         _ => None,
     }
 }
 
-fn steps(value: &Value) -> Result<Vec<Step<'_>>, String> {
+fn steps(value: &Value) -> Result<Vec<TxnStep<'_>>, String> {
     let all = value.as_list().and_then(|all| all.iter().map(step).collect());
     all.ok_or_else(|| format!("{value} is not a list of [:append k v] and [:r k list]"))
 }
 
-struct Append {
+struct ListAppend {
     invoked: u64,
     completed: Option<u64>,
     outcome: Kind,
     number: Option<i64>,
 }
 
-struct Read<'a> {
+struct ListRead<'a> {
     invoked: u64,
     completed: u64,
     elements: &'a [Value],
 }
 
 #[derive(Default)]
-struct Key<'a> {
-    appends: BTreeMap<&'a Value, Append>,
-    reads: Vec<Read<'a>>,
+struct ListHistory<'a> {
+    appends: BTreeMap<&'a Value, ListAppend>,
+    reads: Vec<ListRead<'a>>,
 }
 
 fn transactions(history: &History) -> impl Iterator<Item = Operation<'_>> {
@@ -67,8 +67,8 @@ fn transactions(history: &History) -> impl Iterator<Item = Operation<'_>> {
     all.filter(|op| op.invoked.process != Process::Nemesis && op.invoked.f == "txn")
 }
 
-fn by_key(history: &History) -> Result<(BTreeMap<&Value, Key<'_>>, Vec<Evidence>), String> {
-    let mut keys: BTreeMap<&Value, Key<'_>> = BTreeMap::new();
+fn by_key(history: &History) -> Result<(BTreeMap<&Value, ListHistory<'_>>, Vec<Evidence>), String> {
+    let mut keys: BTreeMap<&Value, ListHistory<'_>> = BTreeMap::new();
     let mut found = Vec::new();
     for op in transactions(history) {
         let invoked = op.invoked.index;
@@ -78,8 +78,8 @@ fn by_key(history: &History) -> Result<(BTreeMap<&Value, Key<'_>>, Vec<Evidence>
         let said = op.completed.filter(|_| known).unwrap_or(op.invoked);
         for step in steps(&said.value).map_err(|why| format!("operation {invoked}: {why}"))? {
             match step {
-                Step::Append { key, element, number } => {
-                    let append = Append { invoked, completed, outcome: op.outcome(), number };
+                TxnStep::ListAppend { key, element, number } => {
+                    let append = ListAppend { invoked, completed, outcome: op.outcome(), number };
                     let appends = &mut keys.entry(key).or_default().appends;
                     if let Some(before) = appends.insert(element, append) {
                         let both = format!("operations {} and {invoked}", before.invoked);
@@ -88,10 +88,10 @@ fn by_key(history: &History) -> Result<(BTreeMap<&Value, Key<'_>>, Vec<Evidence>
                         ));
                     }
                 }
-                Step::Read { key, elements } if known => {
+                TxnStep::ListRead { key, elements } if known => {
                     let reads = &mut keys.entry(key).or_default().reads;
                     if let (Some(elements), Some(completed)) = (elements, completed) {
-                        reads.push(Read { invoked, completed, elements });
+                        reads.push(ListRead { invoked, completed, elements });
                     } else {
                         let what = format!(
                             "operation {invoked}: a read of key {key} succeeded without a list"
@@ -99,7 +99,7 @@ fn by_key(history: &History) -> Result<(BTreeMap<&Value, Key<'_>>, Vec<Evidence>
                         found.push(Evidence::new(what, [invoked]));
                     }
                 }
-                Step::Read { .. } => {}
+                TxnStep::ListRead { .. } => {}
             }
         }
     }
@@ -131,8 +131,8 @@ fn judge_lists(test: &TestRecord) -> Judgement {
 }
 
 /// Finds duplicates, and elements that were never successfully appended.
-fn contents(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
-    let mut told = BTreeSet::new();
+fn contents(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) {
+    let mut reported = BTreeSet::new();
     for read in &key.reads {
         let mut seen = BTreeSet::new();
         for element in read.elements {
@@ -144,7 +144,7 @@ fn contents(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
                 Some(a) if a.invoked > read.completed => "before it was appended",
                 Some(_) => continue,
             };
-            if told.insert((element, what)) {
+            if reported.insert((element, what)) {
                 let what = format!("key {name}: a read shows {element} {what}");
                 let append = append.map(|a| a.invoked).into_iter();
                 found.push(Evidence::new(what, append.chain([read.invoked, read.completed])));
@@ -154,7 +154,7 @@ fn contents(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
 }
 
 /// Checks that every read is a prefix of the longest one.
-fn order(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
+fn order(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) {
     let Some(longest) = key.reads.iter().max_by_key(|r| r.elements.len()) else {
         return;
     };
@@ -172,10 +172,10 @@ fn order(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
 /// Finds reads that miss an element which was acknowledged or observed before they began.
 ///
 /// Returns the number of acknowledged elements that no read followed.
-fn staleness(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) -> usize {
+fn staleness(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) -> usize {
     let last_begun = key.reads.iter().map(|r| r.invoked).max();
     let mut unread = 0;
-    let sets: Vec<(&Read<'_>, BTreeSet<&Value>)> =
+    let sets: Vec<(&ListRead<'_>, BTreeSet<&Value>)> =
         key.reads.iter().map(|r| (r, r.elements.iter().collect())).collect();
     for (element, append) in &key.appends {
         let acknowledged = append.completed.filter(|_| append.outcome == Kind::Ok);
@@ -206,8 +206,8 @@ fn staleness(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) -> usize {
 }
 
 /// Checks that sequence numbers are unique and equal the positions in the list.
-fn numbers(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
-    let mut owner: BTreeMap<i64, (&Value, &Append)> = BTreeMap::new();
+fn numbers(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) {
+    let mut owner: BTreeMap<i64, (&Value, &ListAppend)> = BTreeMap::new();
     for (element, append) in &key.appends {
         let Some(number) = append.number else {
             continue;
@@ -234,7 +234,7 @@ fn numbers(name: &Value, key: &Key<'_>, found: &mut Vec<Evidence>) {
 }
 
 fn judge_transactions(test: &TestRecord) -> Judgement {
-    let history = adya::History::from_json(&as_adya_reads(&test.history)?)
+    let history = adya::History::from_json(&to_adya(&test.history)?)
         .map_err(|e| format!("adya cannot read it: {e}"))?;
     let options =
         adya::Opts { timeout: std::time::Duration::from_secs(20), ..adya::Opts::default() };
@@ -257,7 +257,7 @@ fn judge_transactions(test: &TestRecord) -> Judgement {
 }
 
 /// Converts transactions to the input format of `adya`: string keys, no sequence numbers.
-fn as_adya_reads(history: &History) -> Result<String, String> {
+fn to_adya(history: &History) -> Result<String, String> {
     let mut out = String::new();
     for op in history.ops().iter().filter(|op| op.f == "txn") {
         let Process::Client(process) = op.process else {
@@ -266,8 +266,10 @@ fn as_adya_reads(history: &History) -> Result<String, String> {
         let of = |e: &Value| e.as_int().map_or_else(|| json!(e.to_string()), |n| json!(n));
         let steps = steps(&op.value).map_err(|why| format!("operation {}: {why}", op.index))?;
         let step = |step| match step {
-            Step::Append { key, element, .. } => json!(["append", key.to_string(), of(element)]),
-            Step::Read { key, elements } => {
+            TxnStep::ListAppend { key, element, .. } => {
+                json!(["append", key.to_string(), of(element)])
+            }
+            TxnStep::ListRead { key, elements } => {
                 let all = elements.map(|all| all.iter().map(of).collect::<Vec<_>>());
                 json!(["r", key.to_string(), all])
             }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const CHECKER: Checker = Checker::new("set-full", judge);
 
-struct Read<'a> {
+struct SetRead<'a> {
     invoked: &'a Op,
     completed: &'a Op,
     elements: BTreeSet<&'a Value>,
@@ -38,7 +38,7 @@ fn judge(test: &TestRecord) -> Judgement {
         if elements.len() < all.len() {
             found.push(Evidence::new("a read shows an element twice", [completed.index]));
         }
-        reads.push(Read { invoked, completed, elements });
+        reads.push(SetRead { invoked, completed, elements });
     }
     for read in &reads {
         for element in &read.elements {

@@ -14,7 +14,7 @@ const STOP_MS_MAX: u64 = 10_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Failed {
+struct FsyncFailure {
     node: String,
     failed_ms: u64,
     stopped_ms: Option<u64>,
@@ -22,7 +22,7 @@ struct Failed {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let failed: Vec<Failed> = records::read(test, "fsync")?;
+    let failed: Vec<FsyncFailure> = records::read(test, "fsync")?;
     let mut found = Vec::new();
     for f in &failed {
         let mut add = |what: String| {

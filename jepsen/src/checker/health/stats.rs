@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub const CHECKER: Checker = Checker::new("stats", judge);
 
 #[derive(Default)]
-struct Count {
+struct FunctionStats {
     ok: u64,
     fail: u64,
     info: u64,
@@ -23,7 +23,7 @@ pub(crate) fn quantile(sorted: &[u64], per_mille: usize) -> Option<u64> {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let mut counts: BTreeMap<&str, Count> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, FunctionStats> = BTreeMap::new();
     for op in test.history.operations().filter(|op| op.invoked.process != Process::Nemesis) {
         let count = counts.entry(&op.invoked.f).or_default();
         match op.outcome() {

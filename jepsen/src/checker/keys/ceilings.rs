@@ -11,7 +11,7 @@ pub const CHECKER: Checker = Checker::new("ceilings", judge);
 /// A logged release. `authority` is the grant's hash. A repeated request counts once.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Released {
+struct GrantRelease {
     custodian: String,
     authority: String,
     request: String,
@@ -19,7 +19,7 @@ struct Released {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let released: Vec<Released> = records::read(test, "released")?;
+    let released: Vec<GrantRelease> = records::read(test, "released")?;
     let mut by_grant: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
     for r in &released {
         let requests = by_grant.entry((&r.authority, &r.custodian)).or_default();

@@ -1,6 +1,6 @@
 //! Checks that a used key reached enough custodians, and that an abandoned key left no share.
 
-use super::late_nodes::{Kept, State};
+use super::late_nodes::{ShareRecord, ShareState};
 use crate::checker::attacker::allows;
 use crate::checker::{CheckResult, Checker, Judgement, TestRecord, records};
 use quorate_core::types::{CustodianId, Structure};
@@ -21,9 +21,9 @@ struct Epoch {
 
 fn judge(test: &TestRecord) -> Judgement {
     let epochs: Vec<Epoch> = records::read(test, "epochs")?;
-    let kept: Vec<Kept> = records::read(test, "shares")?;
+    let kept: Vec<ShareRecord> = records::read(test, "shares")?;
     let mut holders: BTreeMap<&str, BTreeSet<CustodianId>> = BTreeMap::new();
-    for kept in kept.iter().filter(|k| k.state == State::Share) {
+    for kept in kept.iter().filter(|k| k.state == ShareState::Share) {
         let custodian = CustodianId::new(&kept.custodian).map_err(|e| e.to_string())?;
         holders.entry(&kept.key).or_default().insert(custodian);
     }

@@ -5,15 +5,15 @@
 //! - `attack-before.json` is the control: images from before the deletion must yield every key.
 //! - `attack-after.json` has all later images and the restored ones. It must yield nothing.
 
-use super::theft::carried_out;
+use super::theft::run_attack;
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord};
 use serde_json::json;
 
 pub const CHECKER: Checker = Checker::new("deletion-permanence", judge);
 
 fn judge(test: &TestRecord) -> Judgement {
-    let (attacked, before) = carried_out(test, "attack-before.json")?;
-    let (_, after) = carried_out(test, "attack-after.json")?;
+    let (attacked, before) = run_attack(test, "attack-before.json")?;
+    let (_, after) = run_attack(test, "attack-after.json")?;
     let opened = after.allowed.iter().map(|(target, names)| {
         format!("{} gave the data key of target {target}", names.join(", "))
     });

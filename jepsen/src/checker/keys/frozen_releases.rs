@@ -9,7 +9,7 @@ pub const CHECKER: Checker = Checker::new("frozen-releases", judge);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct FreezeRecord {
     custodian: String,
     entry: u64,
     what: Event,
@@ -25,10 +25,10 @@ enum Event {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let lines: Vec<Line> = records::read(test, "freezes")?;
+    let lines: Vec<FreezeRecord> = records::read(test, "freezes")?;
     let (mut found, mut freezes) = (Vec::new(), 0_u64);
     let mut frozen: BTreeMap<&str, u64> = BTreeMap::new();
-    for Line { custodian, entry, what, keys } in &lines {
+    for FreezeRecord { custodian, entry, what, keys } in &lines {
         match what {
             Event::Freeze => {
                 freezes += 1;

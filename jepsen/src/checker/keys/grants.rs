@@ -32,13 +32,13 @@ fn wrong(form: &str, answer: &Value) -> Option<String> {
 
 /// History indexes of the first request and the first confirmation of a device's revocation.
 #[derive(Default)]
-struct Revoked {
+struct Revocation {
     asked: Option<u64>,
     done: Option<u64>,
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let mut revoked: BTreeMap<&Value, Revoked> = BTreeMap::new();
+    let mut revoked: BTreeMap<&Value, Revocation> = BTreeMap::new();
     for op in test.history.operations().filter(|op| op.invoked.f == "revoke") {
         let of = revoked.entry(&op.invoked.value).or_default();
         of.asked = of.asked.or(Some(op.invoked.index));

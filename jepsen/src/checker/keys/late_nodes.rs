@@ -14,18 +14,18 @@ pub const CHECKER: Checker = Checker::new("late-nodes", judge);
 /// A share or tombstone on a node's disk at the end of the run. Only a tombstone has a `cause`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Kept {
+pub(super) struct ShareRecord {
     pub(super) custodian: String,
     node: u64,
     pub(super) key: String,
     chat: Option<String>,
-    pub(super) state: State,
+    pub(super) state: ShareState,
     cause: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum State {
+pub(super) enum ShareState {
     Share,
     Tombstone,
 }
@@ -38,7 +38,7 @@ fn text(value: &Value) -> String {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let kept: Vec<Kept> = records::read(test, "shares")?;
+    let kept: Vec<ShareRecord> = records::read(test, "shares")?;
     let known = kept.iter().map(|k| (&*k.custodian, k.node, &*k.key));
     let known: BTreeSet<(&str, u64, &str)> = known.collect();
     let nodes: BTreeSet<(&str, u64)> = known.iter().map(|(c, node, _)| (*c, *node)).collect();
@@ -50,7 +50,7 @@ fn judge(test: &TestRecord) -> Judgement {
             _ => (None, text(&begun.value)),
         };
         let named = |who: &str| custodian.as_ref().is_none_or(|custodian| custodian == who);
-        let meant: Vec<&Kept> = kept
+        let meant: Vec<&ShareRecord> = kept
             .iter()
             .filter(|k| k.key == key || k.chat.as_ref() == Some(&key))
             .filter(|k| named(&k.custodian))
@@ -65,7 +65,7 @@ fn judge(test: &TestRecord) -> Judgement {
                 add(format!("{who} node {node} has no tombstone for {key}"));
             }
         }
-        for kept in meant.iter().filter(|k| k.state == State::Share) {
+        for kept in meant.iter().filter(|k| k.state == ShareState::Share) {
             add(format!("{} node {} still has the share of {key}", kept.custodian, kept.node));
         }
     }

@@ -11,14 +11,14 @@ const GIVEN_MIN: u64 = 5;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Liar {
+struct LiarRecord {
     custodian: String,
     given: u64,
     caught: u64,
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let liars: Vec<Liar> = records::read(test, "liars")?;
+    let liars: Vec<LiarRecord> = records::read(test, "liars")?;
     let believed = liars.iter().filter(|l| l.caught == 0 && l.given >= GIVEN_MIN);
     let found: Vec<Evidence> = believed
         .map(|l| {

@@ -10,7 +10,7 @@ pub const CHECKER: Checker = Checker::new("no-release-below-quorum", judge);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Minority {
+struct MinorityRecord {
     custodian: String,
     node: u64,
     from_ms: u64,
@@ -19,7 +19,7 @@ struct Minority {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Answer {
+struct AnswerRecord {
     custodian: String,
     node: u64,
     begun_ms: u64,
@@ -28,16 +28,16 @@ struct Answer {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let minorities: Vec<Minority> = records::read(test, "minorities")?;
-    let answers: Vec<Answer> = records::read(test, "answers")?;
+    let minorities: Vec<MinorityRecord> = records::read(test, "minorities")?;
+    let answers: Vec<AnswerRecord> = records::read(test, "answers")?;
     let (mut found, mut tried) = (Vec::new(), 0_u64);
-    for Minority { custodian, node, from_ms, to_ms } in &minorities {
-        let within = |a: &&Answer| {
+    for MinorityRecord { custodian, node, from_ms, to_ms } in &minorities {
+        let within = |a: &&AnswerRecord| {
             (&a.custodian, &a.node) == (custodian, node)
                 && *from_ms <= a.begun_ms
                 && a.ended_ms <= *to_ms
         };
-        for Answer { begun_ms, ended_ms, released, .. } in answers.iter().filter(within) {
+        for AnswerRecord { begun_ms, ended_ms, released, .. } in answers.iter().filter(within) {
             tried += 1;
             if *released {
                 let when = format!("from {begun_ms} to {ended_ms} ms");

@@ -3,14 +3,14 @@
 //! As a control, `attack.json` ([`Attack`]) must include an authorised set for each key. The result
 //! is saved as `attack.loot.json`, so that the run can be checked again without its images.
 
-use crate::checker::attacker::{Attack, Loot, attack};
+use crate::checker::attacker::{Attack, AttackResult, attack};
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord};
 use serde_json::json;
 
 pub const CHECKER: Checker = Checker::new("theft", judge);
 
 /// Runs the attack that `file` describes, or loads its saved result if the images are gone.
-pub(super) fn carried_out(test: &TestRecord, file: &str) -> Result<(Attack, Loot), String> {
+pub(super) fn run_attack(test: &TestRecord, file: &str) -> Result<(Attack, AttackResult), String> {
     let path = test.dir.join(file);
     let text = std::fs::read_to_string(&path)
         .map_err(|e| format!("{file}: {e}: the run did not record it"))?;
@@ -29,7 +29,7 @@ pub(super) fn carried_out(test: &TestRecord, file: &str) -> Result<(Attack, Loot
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let (attack, loot) = carried_out(test, "attack.json")?;
+    let (attack, loot) = run_attack(test, "attack.json")?;
     let (targets, busy) = (attack.targets.len(), !attack.busy.is_empty());
     let found = loot.canaries.iter().chain(&loot.breaches).chain(&loot.closed);
     let found: Vec<Evidence> = found.cloned().map(Evidence::from).collect();

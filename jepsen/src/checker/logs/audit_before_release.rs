@@ -22,7 +22,7 @@ struct Release {
 /// A release entry on one node's disk.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct EntryRecord {
     custodian: String,
     node: u64,
     entry: u64,
@@ -31,7 +31,7 @@ struct Entry {
 
 fn judge(test: &TestRecord) -> Judgement {
     let releases: Vec<Release> = records::read(test, "releases")?;
-    let entries: Vec<Entry> = records::read(test, "entries")?;
+    let entries: Vec<EntryRecord> = records::read(test, "entries")?;
     let mut held: BTreeMap<(&str, u64, &str), BTreeSet<u64>> = BTreeMap::new();
     for e in &entries {
         held.entry((&e.custodian, e.entry, &e.request)).or_default().insert(e.node);

@@ -2,7 +2,7 @@
 //!
 //! Entries lost in a rollback are exempt if the custodian detected it and the loss was accepted.
 
-use super::rollback_detected::Rollback;
+use super::rollback_detected::RollbackRecord;
 use crate::checker::{CheckResult, Checker, Judgement, TestRecord, records};
 use quorate_log::{CompactRange, Hash, empty_root};
 use serde::Deserialize;
@@ -14,7 +14,7 @@ pub const CHECKER: Checker = Checker::new("audit-truth", judge);
 /// An observed checkpoint, with its root in hex. Records are ordered by `at_ms`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Head {
+struct CheckpointRecord {
     custodian: String,
     node: u64,
     size: u64,
@@ -47,19 +47,19 @@ pub(super) fn roots(log: &[Leaf]) -> Result<BTreeMap<&str, Vec<String>>, String>
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let heads: Vec<Head> = records::read(test, "heads")?;
+    let heads: Vec<CheckpointRecord> = records::read(test, "heads")?;
     let log: Vec<Leaf> = records::read(test, "log")?;
     let logs = roots(&log)?;
-    let rollbacks: Vec<Rollback> = records::read_if_there(test, "rollbacks")?;
-    let lost = |head: &Head| {
-        let accepted = |r: &Rollback| r.closed_ms.is_some() && r.custodian == head.custodian;
+    let rollbacks: Vec<RollbackRecord> = records::read_optional(test, "rollbacks")?;
+    let lost = |head: &CheckpointRecord| {
+        let accepted = |r: &RollbackRecord| r.closed_ms.is_some() && r.custodian == head.custodian;
         rollbacks.iter().any(|r| accepted(r) && head.at_ms <= r.at_ms && head.size > r.kept)
     };
     let mut found = Vec::new();
-    let mut longest: BTreeMap<(&str, u64), &Head> = BTreeMap::new();
+    let mut longest: BTreeMap<(&str, u64), &CheckpointRecord> = BTreeMap::new();
     let mut told = BTreeSet::new();
     for head in heads.iter().filter(|head| !lost(head)) {
-        let Head { custodian, node, size, at_ms, .. } = head;
+        let CheckpointRecord { custodian, node, size, at_ms, .. } = head;
         let mut add = |what: String| {
             found.push(format!("{custodian} node {node} at {at_ms} ms: {what}").into())
         };

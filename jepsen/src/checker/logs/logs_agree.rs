@@ -3,7 +3,7 @@
 //! Equal sizes must have equal roots, and a reader's later read must not find fewer entries. An
 //! accepted rollback starts a new log, which readers rightly report as rewritten.
 
-use super::rollback_detected::Rollback;
+use super::rollback_detected::RollbackRecord;
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord, records};
 use crate::history::Value;
 use serde_json::json;
@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 pub const CHECKER: Checker = Checker::new("logs-agree", judge);
 
 fn judge(test: &TestRecord) -> Judgement {
-    let rollbacks: Vec<Rollback> = records::read_if_there(test, "rollbacks")?;
+    let rollbacks: Vec<RollbackRecord> = records::read_optional(test, "rollbacks")?;
     // Counts a custodian's accepted rollbacks up to time `at`.
-    let begun_anew = |custodian: &Value, at: u64| {
-        let of = |r: &&Rollback| matches!(custodian, Value::Text(name) if *name == r.custodian);
+    let rollback_count = |custodian: &Value, at: u64| {
+        let of =
+            |r: &&RollbackRecord| matches!(custodian, Value::Text(name) if *name == r.custodian);
         let accepted = rollbacks.iter().filter(|r| r.closed_ms.is_some());
         accepted.filter(of).filter(|r| r.at_ms <= at / 1_000_000).count()
     };
@@ -29,7 +30,7 @@ fn judge(test: &TestRecord) -> Judgement {
         let lines = [begun.index, end.index];
         let parts = end.value.as_list().unwrap_or_default();
         if parts.iter().any(|part| part.is_keyword("broken")) {
-            if !parts.iter().any(|name| begun_anew(name, end.time) > 0) {
+            if !parts.iter().any(|name| rollback_count(name, end.time) > 0) {
                 found.push(Evidence::new(end.value.to_string(), lines));
             }
             continue;
@@ -40,7 +41,7 @@ fn judge(test: &TestRecord) -> Judgement {
         };
         let size = size.as_int().unwrap_or(-1);
         read += 1;
-        let log = begun_anew(custodian, end.time);
+        let log = rollback_count(custodian, end.time);
         let (first, line) = roots.entry((custodian, log, size)).or_insert((root, end.index));
         if *first != root {
             let what = format!("{custodian} has two roots of {size} entries");

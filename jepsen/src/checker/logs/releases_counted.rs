@@ -10,14 +10,14 @@ pub const CHECKER: Checker = Checker::new("releases-counted", judge);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Count {
+struct ReleaseCount {
     custodian: String,
     seen: u64,
     entries: u64,
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let counts: Vec<Count> = records::read(test, "counts")?;
+    let counts: Vec<ReleaseCount> = records::read(test, "counts")?;
     let seen: u64 = counts.iter().map(|c| c.seen).sum();
     let entries: u64 = counts.iter().map(|c| c.entries).sum();
     let short = counts.iter().filter(|c| c.entries < c.seen);

@@ -12,7 +12,7 @@ pub const CHECKER: Checker = Checker::new("rollback-detected", judge);
 /// A restart on old disks that have `kept` entries and lack `lost` cosigned ones.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Rollback {
+pub(super) struct RollbackRecord {
     pub(super) custodian: String,
     pub(super) kept: u64,
     lost: u64,
@@ -21,11 +21,11 @@ pub(super) struct Rollback {
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let all: Vec<Rollback> = records::read(test, "rollbacks")?;
+    let all: Vec<RollbackRecord> = records::read(test, "rollbacks")?;
     let lossy = all.iter().filter(|r| r.lost > 0);
     let missed = lossy.clone().filter(|r| r.closed_ms.is_none());
     let found: Vec<Evidence> = missed
-        .map(|Rollback { custodian, lost, at_ms, .. }| {
+        .map(|RollbackRecord { custodian, lost, at_ms, .. }| {
             format!("{custodian} lost {lost} log entries at {at_ms} ms, but kept serving").into()
         })
         .collect();

@@ -46,7 +46,7 @@ struct Shared {
     files: Vec<File>,
     /// Indexed by source port, then destination port.
     links: Vec<Vec<Mutex<Link>>>,
-    later: Mutex<DelayQueue>,
+    delayed: Mutex<DelayQueue>,
     woken: Condvar,
     number: AtomicU64,
     capture: Option<PathBuf>,
@@ -80,7 +80,7 @@ impl Switch {
             links: links.collect(),
             ports,
             files,
-            later: Mutex::default(),
+            delayed: Mutex::default(),
             woken: Condvar::new(),
             number: AtomicU64::new(0),
             capture,
@@ -143,27 +143,27 @@ impl Switch {
     }
 
     fn delay(&self, due: Instant, to: usize, packet: &[u8]) {
-        let mut later = self.0.later.lock();
-        if later.len() < WAITING_MAX {
+        let mut delayed = self.0.delayed.lock();
+        if delayed.len() < WAITING_MAX {
             let number = self.0.number.fetch_add(1, Ordering::Relaxed);
-            later.insert((due, number), (to, packet.to_vec()));
+            delayed.insert((due, number), (to, packet.to_vec()));
             self.0.woken.notify_one();
         }
     }
 
     fn deliver_later(&self) {
-        let mut later = self.0.later.lock();
+        let mut delayed = self.0.delayed.lock();
         loop {
-            let Some(next) = later.first_entry() else {
-                self.0.woken.wait(&mut later);
+            let Some(next) = delayed.first_entry() else {
+                self.0.woken.wait(&mut delayed);
                 continue;
             };
             let (due, _) = *next.key();
             if due > Instant::now() {
-                self.0.woken.wait_until(&mut later, due);
+                self.0.woken.wait_until(&mut delayed, due);
             } else {
                 let (to, packet) = next.remove();
-                MutexGuard::unlocked(&mut later, || self.deliver(to, &packet));
+                MutexGuard::unlocked(&mut delayed, || self.deliver(to, &packet));
             }
         }
     }
@@ -178,7 +178,7 @@ impl Switch {
     }
 
     /// Resets the rule of every link to `base(from, to)`.
-    pub fn heal(&self, base: impl Fn(usize, usize) -> Rule) {
+    pub fn reset(&self, base: impl Fn(usize, usize) -> Rule) {
         for (from, links) in self.0.links.iter().enumerate() {
             for (to, link) in links.iter().enumerate() {
                 link.lock().rule = base(from, to);

@@ -1,6 +1,6 @@
 //! Grants that a well-behaved client would not sign.
 
-use super::{ChatId, Wallet};
+use super::{ChatId, Signer};
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,7 +10,7 @@ use quorate_client::operation::Access;
 use quorate_core::types::HomeId;
 
 /// Signs a grant to read `chat` in one of the forms of the workload `grants`.
-pub fn unusual_grant(signer: &Wallet, form: &str, chat: ChatId) -> anyhow::Result<String> {
+pub fn unusual_grant(signer: &Signer, form: &str, chat: ChatId) -> anyhow::Result<String> {
     let now_s = now_ms() / 1000;
     let ended_s = now_s - 60;
     let mut claims = signer.claims(&Access::read(vec![chat]));
@@ -32,7 +32,7 @@ pub fn unusual_grant(signer: &Wallet, form: &str, chat: ChatId) -> anyhow::Resul
 
 /// Signs a grant for at most `ceiling` keys per custodian. Also returns its hash in hex.
 pub fn limited_grant(
-    signer: &Wallet,
+    signer: &Signer,
     chats: Vec<ChatId>,
     ceiling: u32,
 ) -> anyhow::Result<(String, String)> {

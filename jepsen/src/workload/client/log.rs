@@ -1,6 +1,6 @@
 //! Finds a chat's key ids in a custodian's log. Outside the cluster, only auditors can see them.
 
-use super::{Client, Failure, Reach};
+use super::{Client, Connector, Failure};
 use crate::cluster::layout::{ClusterPlace, Layout};
 use anyhow::Context;
 use quorate_authz::auditor::{AuditorClaims, AuditorToken};
@@ -19,7 +19,7 @@ const TOKEN_S: (u64, u64) = (300, 60);
 const BUNDLE: u64 = 256;
 
 pub struct LogReader {
-    reach: Reach,
+    connector: Connector,
     at: Vec<std::net::SocketAddr>,
     key: SigningKey,
     deployment: DeploymentId,
@@ -41,7 +41,7 @@ impl LogReader {
             .map_err(|_| anyhow::anyhow!("{}: the key is not 64 hex characters", key.display()))?;
         let ca = std::fs::read(&custodian.ca)?;
         Ok(Self {
-            reach: Reach::new(&ca, ANSWER_MAX)?,
+            connector: Connector::new(&ca, ANSWER_MAX)?,
             at: custodian.nodes.iter().filter_map(|n| n.audit).collect(),
             key: SigningKey::from_seed(&Secret::take(&mut seed)),
             deployment: layout.deployment.parse()?,
@@ -64,7 +64,7 @@ impl LogReader {
     pub async fn keys_of(&self, chat: &str) -> Result<Vec<String>, Failure> {
         let mut last = not_read("it has no nodes");
         for at in &self.at {
-            match self.read(&mut self.reach.client(*at), chat).await {
+            match self.read(&mut self.connector.client(*at), chat).await {
                 Ok(keys) => return Ok(keys),
                 Err(why) => last = why,
             }

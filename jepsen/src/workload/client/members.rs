@@ -1,6 +1,6 @@
 //! Changes of a chat's members.
 
-use super::{Client, Failure, Room, Wallet};
+use super::{ChatAccess, Client, Failure, Signer};
 use crate::cluster::quorum::Quorum;
 use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::Role;
@@ -22,23 +22,24 @@ impl Client {
     /// authorised set. With fewer acknowledgements, the outcome is unknown.
     pub async fn change_members(
         &mut self,
-        room: &Room,
+        access: &ChatAccess,
         change: Change,
-        who: &Wallet,
+        who: &Signer,
         quorum: &Quorum,
     ) -> Result<(), Failure> {
         let query = MembersQuery { after: None, limit: PageLimit(1) };
-        let tip = self.call(room, &ListMembers { chat: room.id, query }).await;
+        let tip = self.call(access, &ListMembers { chat: access.id, query }).await;
         // Nothing was submitted yet.
-        let tip = tip.map_err(Failure::before)?;
+        let tip = tip.map_err(Failure::without_effect)?;
         let account = who.account();
         let signed = match change {
             Change::Add => ChatChange::Add { account, role: Role::Member, from_epoch: 0 },
             Change::Remove => ChatChange::Remove { account },
         };
-        let statement = room.wallet.chat_statement(room.id, (tip.number, tip.hash), signed, None);
+        let statement =
+            access.signer.chat_statement(access.id, (tip.number, tip.hash), signed, None);
         let body = PostStatement { statement: Statement::from(&statement) };
-        let reply = self.call(room, &SubmitChatStatement { chat: room.id, body }).await?;
+        let reply = self.call(access, &SubmitChatStatement { chat: access.id, body }).await?;
         let own = (tip.number + 1, hex::encode(statement.hash()));
         let acks = reply.acks.iter().filter(|a| (a.number, &a.hash) == (own.0, &own.1));
         let accepted: BTreeSet<&str> = acks.map(|a| a.custodian.as_str()).collect();

@@ -6,7 +6,7 @@ mod members;
 
 pub use grants::{limited_grant, unusual_grant};
 pub use members::Change;
-pub use quorate_client::Signer as Wallet;
+pub use quorate_client::Signer;
 pub use quorate_core::types::{ChatId, Outcome};
 
 use bytes::Bytes;
@@ -45,7 +45,7 @@ impl Failure {
     }
     /// Marks the failure as certain, for a read or for a step before the actual write.
     #[must_use]
-    pub fn before(self) -> Self {
+    pub fn without_effect(self) -> Self {
         Self { outcome: Outcome::NotDone, ..self }
     }
     pub fn is_certain(&self) -> bool {
@@ -68,18 +68,18 @@ impl From<ClientError> for Failure {
 
 /// A chat, and the device that accesses it.
 #[derive(Clone)]
-pub struct Room {
+pub struct ChatAccess {
     pub id: ChatId,
-    pub wallet: Arc<Wallet>,
+    pub signer: Arc<Signer>,
 }
 
 #[derive(Clone)]
-pub struct Reach {
+pub struct Connector {
     tls: Arc<rustls::ClientConfig>,
     options: ClientOptions,
 }
 
-impl Reach {
+impl Connector {
     /// Trusts the CA in `ca_pem`, and waits at most `limit` for each reply.
     pub fn new(ca_pem: &[u8], limit: Duration) -> anyhow::Result<Self> {
         let attempt_ms_max = limit.as_millis() as u64;
@@ -101,44 +101,46 @@ impl Client {
     /// Calls an operation as the room's device.
     pub async fn call<O: Operation>(
         &mut self,
-        room: &Room,
+        access: &ChatAccess,
         operation: &O,
     ) -> Result<O::Reply, Failure> {
-        Ok(self.0.with_signer(room.wallet.clone()).call(operation).await?)
+        Ok(self.0.with_signer(access.signer.clone()).call(operation).await?)
     }
 
     /// Appends messages, all or none.
     pub async fn append(
         &mut self,
-        room: &Room,
+        access: &ChatAccess,
         messages: Vec<api::NewMessage>,
     ) -> Result<api::Appended, Failure> {
         let body = api::Append { messages };
-        self.call(room, &api::AppendMessages { chat: room.id, body }).await
+        self.call(access, &api::AppendMessages { chat: access.id, body }).await
     }
 
-    pub async fn message(&mut self, room: &Room, id: u64) -> Result<api::Message, Failure> {
-        self.call(room, &api::GetMessage { chat: room.id, id }).await.map_err(Failure::before)
+    pub async fn message(&mut self, access: &ChatAccess, id: u64) -> Result<api::Message, Failure> {
+        self.call(access, &api::GetMessage { chat: access.id, id })
+            .await
+            .map_err(Failure::without_effect)
     }
 
     /// Reads a message with the given grant.
     pub async fn message_under(
         &mut self,
-        room: &Room,
+        access: &ChatAccess,
         id: u64,
         grant: &str,
     ) -> Result<api::Message, Failure> {
-        let reply = self.0.with_token(grant).call(&api::GetMessage { chat: room.id, id }).await;
-        reply.map_err(|e| Failure::from(e).before())
+        let reply = self.0.with_token(grant).call(&api::GetMessage { chat: access.id, id }).await;
+        reply.map_err(|e| Failure::from(e).without_effect())
     }
 
     /// Reads all messages of a chat, in id order.
-    pub async fn messages(&mut self, room: &Room) -> Result<Vec<api::Message>, Failure> {
+    pub async fn messages(&mut self, access: &ChatAccess) -> Result<Vec<api::Message>, Failure> {
         let (mut all, mut from) = (Vec::new(), 1);
         loop {
             let query = PageQuery { from: Some(from), limit: PageLimit(256) };
-            let page = self.call(room, &ListMessages { chat: room.id, query }).await;
-            let page = page.map_err(Failure::before)?;
+            let page = self.call(access, &ListMessages { chat: access.id, query }).await;
+            let page = page.map_err(Failure::without_effect)?;
             all.extend(page.messages);
             match page.next {
                 Some(next) if next > from => from = next,
@@ -156,6 +158,6 @@ impl Client {
     }
 }
 
-pub fn open_keystore(deployment: &Path, dir: &Path) -> anyhow::Result<Arc<Wallet>> {
+pub fn open_keystore(deployment: &Path, dir: &Path) -> anyhow::Result<Arc<Signer>> {
     Ok(Deployment::find(Some(deployment))?.signer(&Keystore::load(dir)?)?)
 }

@@ -14,17 +14,17 @@
 //! | | `:shred key` | write shredded |
 //! | | `:release key`, answered `key` (a share came), `[key :gone]`, `[key :absent]` | read |
 
-mod reading;
+mod model;
 mod search;
 
 #[cfg(test)]
 mod tests;
 
-use self::search::{Answer, Entry};
+use self::search::{SearchResult, TimedCall};
 use crate::checker::{CheckResult, Checker, EVIDENCE_MAX, Evidence, Judgement, TestRecord};
 use crate::history::{Kind, Operation, Process, Value};
 use crate::verdict::Verdict;
-use reading::Model;
+use model::Model;
 use serde_json::json;
 use std::collections::HashMap;
 
@@ -64,22 +64,22 @@ impl<'a> Interner<'a> {
 }
 
 #[derive(Default)]
-struct Key<'a> {
-    entries: Vec<Entry>,
+struct RegisterHistory<'a> {
+    entries: Vec<TimedCall>,
     operations: Vec<Operation<'a>>,
 }
 
 fn judge(model: Model, steps_max: u64, test: &TestRecord) -> Judgement {
     let started = std::time::Instant::now();
     let mut values = Interner::default();
-    let initial = values.number(reading::initial(model));
-    let mut by_key: HashMap<reading::KeyOf<'_>, Key<'_>> = HashMap::new();
+    let initial = values.number(model::initial(model));
+    let mut by_key: HashMap<model::RegisterKey<'_>, RegisterHistory<'_>> = HashMap::new();
     let mut operations = 0_u64;
     for op in test.history.operations() {
         if op.invoked.process == Process::Nemesis || op.outcome() == Kind::Fail {
             continue;
         }
-        let read = reading::call(model, &op, &mut values);
+        let read = model::call(model, &op, &mut values);
         let read =
             read.map_err(|why| format!("operation {} cannot be read: {why}", op.invoked.index))?;
         let Some((key, call)) = read else {
@@ -88,7 +88,7 @@ fn judge(model: Model, steps_max: u64, test: &TestRecord) -> Judgement {
         operations += 1;
         let known = op.outcome() == Kind::Ok;
         let key = by_key.entry(key).or_default();
-        key.entries.push(Entry {
+        key.entries.push(TimedCall {
             call,
             invoked: op.invoked.index,
             completed: op.completed.filter(|_| known).map(|c| c.index),
@@ -108,14 +108,14 @@ fn judge(model: Model, steps_max: u64, test: &TestRecord) -> Judgement {
         indeterminate += found.entries.iter().filter(|e| e.completed.is_none()).count() as u64;
         let before = left;
         match search::search(&found.entries, initial, &mut left) {
-            Answer::Linearizable => {}
-            Answer::OutOfSteps => {
+            SearchResult::Linearizable => {}
+            SearchResult::OutOfSteps => {
                 unknown_keys.push(key.to_string());
                 let n = found.entries.len();
                 let what = format!("key {key}: {before} steps were not enough for {n} operations");
                 evidence.push(what.into());
             }
-            Answer::Impossible(stuck) => {
+            SearchResult::Impossible(stuck) => {
                 false_keys.push(key.to_string());
                 evidence.push(explain(key, found, &stuck, &values));
             }
@@ -139,9 +139,9 @@ fn judge(model: Model, steps_max: u64, test: &TestRecord) -> Judgement {
 
 /// Describes the operation that cannot be linearized, the possible values, and their writers.
 fn explain(
-    key: &reading::KeyOf<'_>,
-    found: &Key<'_>,
-    stuck: &search::Stuck,
+    key: &model::RegisterKey<'_>,
+    found: &RegisterHistory<'_>,
+    stuck: &search::DeadEnd,
     values: &Interner<'_>,
 ) -> Evidence {
     let op = &found.operations[stuck.entry];

@@ -38,7 +38,7 @@ impl Call {
 
 /// One operation on one register. Positions are indices of the history.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct TimedCall {
     pub call: Call,
     pub invoked: u64,
     /// `None` if the call may have taken effect at any later time, or never.
@@ -46,15 +46,15 @@ pub struct Entry {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SearchResult {
     Linearizable,
-    Impossible(Stuck),
+    Impossible(DeadEnd),
     OutOfSteps,
 }
 
 /// The deepest point that the search reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stuck {
+pub struct DeadEnd {
     /// The operation that could not be linearized.
     pub entry: usize,
     /// The possible values of the register at that point.
@@ -63,13 +63,13 @@ pub struct Stuck {
     pub writers: Vec<usize>,
 }
 
-/// Limit for the states and writers in [`Stuck`].
+/// Limit for the states and writers in [`DeadEnd`].
 const STUCK_MAX: usize = 8;
 
 /// The memo's keys are hashes already.
 #[derive(Default)]
-struct AsIs(u64);
-impl Hasher for AsIs {
+struct IdentityHasher(u64);
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -110,7 +110,7 @@ struct Events {
 }
 
 impl Events {
-    fn new(entries: &[Entry]) -> Self {
+    fn new(entries: &[TimedCall]) -> Self {
         let head = entries.len() as u32 * 2;
         let mut order: Vec<(u64, u32)> = Vec::with_capacity(entries.len() * 2);
         for (i, entry) in entries.iter().enumerate() {
@@ -149,7 +149,7 @@ impl Events {
 }
 
 /// One call that was linearized.
-struct Taken {
+struct LinearizedCall {
     call: u32,
     /// The state before it.
     state: u32,
@@ -158,21 +158,21 @@ struct Taken {
 }
 
 struct Search<'a> {
-    entries: &'a [Entry],
+    entries: &'a [TimedCall],
     events: Events,
     state: u32,
     hash: u128,
-    seen: HashSet<u128, BuildHasherDefault<AsIs>>,
-    taken: Vec<Taken>,
-    stuck: Stuck,
+    seen: HashSet<u128, BuildHasherDefault<IdentityHasher>>,
+    taken: Vec<LinearizedCall>,
+    stuck: DeadEnd,
     stuck_depth: usize,
 }
 
 /// Searches for a linearization, and deducts the work from `steps`.
-pub fn search(entries: &[Entry], initial: u32, steps: &mut u64) -> Answer {
+pub fn search(entries: &[TimedCall], initial: u32, steps: &mut u64) -> SearchResult {
     let kept = relevant(entries);
     let places: Vec<usize> = kept.iter().map(|(place, _)| *place).collect();
-    let entries: Vec<Entry> = kept.into_iter().map(|(_, entry)| entry).collect();
+    let entries: Vec<TimedCall> = kept.into_iter().map(|(_, entry)| entry).collect();
     let mut search = Search {
         events: Events::new(&entries),
         entries: &entries,
@@ -180,24 +180,24 @@ pub fn search(entries: &[Entry], initial: u32, steps: &mut u64) -> Answer {
         hash: 0,
         seen: HashSet::with_capacity_and_hasher(entries.len() * 2, BuildHasherDefault::default()),
         taken: Vec::with_capacity(entries.len()),
-        stuck: Stuck::default(),
+        stuck: DeadEnd::default(),
         stuck_depth: 0,
     };
     match search.run(steps) {
-        Answer::Impossible(mut stuck) => {
+        SearchResult::Impossible(mut stuck) => {
             stuck.entry = places[stuck.entry];
             for writer in &mut stuck.writers {
                 *writer = places[*writer];
             }
-            Answer::Impossible(stuck)
+            SearchResult::Impossible(stuck)
         }
         other => other,
     }
 }
 
 /// Drops the indeterminate calls that no other call can depend on.
-fn relevant(entries: &[Entry]) -> Vec<(usize, Entry)> {
-    let conditional = |e: &Entry| matches!(e.call, Call::WriteUnless { .. });
+fn relevant(entries: &[TimedCall]) -> Vec<(usize, TimedCall)> {
+    let conditional = |e: &TimedCall| matches!(e.call, Call::WriteUnless { .. });
     // Any write can enable a conditional write, by replacing the forbidden value.
     let any = entries.iter().any(conditional);
     let mut wanted: Vec<u32> = entries
@@ -208,7 +208,7 @@ fn relevant(entries: &[Entry]) -> Vec<(usize, Entry)> {
         })
         .collect();
     wanted.sort_unstable();
-    let helps = |e: &Entry| match e.call {
+    let helps = |e: &TimedCall| match e.call {
         Call::Read(_) => false,
         Call::Write(to) | Call::Cas(_, to) | Call::WriteUnless { to, .. } => {
             any || wanted.binary_search(&to).is_ok()
@@ -219,23 +219,23 @@ fn relevant(entries: &[Entry]) -> Vec<(usize, Entry)> {
 }
 
 impl Search<'_> {
-    fn run(&mut self, steps: &mut u64) -> Answer {
+    fn run(&mut self, steps: &mut u64) -> SearchResult {
         let end = self.events.head + 1;
         let mut place = self.fitting_read().unwrap_or(self.events.after(self.events.head));
         loop {
             if *steps == 0 {
-                return Answer::OutOfSteps;
+                return SearchResult::OutOfSteps;
             }
             *steps -= 1;
             if place == end {
                 // The remaining calls never completed, so they need not have happened.
-                return Answer::Linearizable;
+                return SearchResult::Linearizable;
             }
             if place % 2 == 1 {
                 self.note_stuck(place / 2);
                 match self.undo() {
                     Some(next) => place = next,
-                    None => return Answer::Impossible(std::mem::take(&mut self.stuck)),
+                    None => return SearchResult::Impossible(std::mem::take(&mut self.stuck)),
                 }
                 continue;
             }
@@ -254,7 +254,7 @@ impl Search<'_> {
                 // Every continuation leads through a configuration that was already explored.
                 match self.undo() {
                     Some(next) => place = next,
-                    None => return Answer::Impossible(std::mem::take(&mut self.stuck)),
+                    None => return SearchResult::Impossible(std::mem::take(&mut self.stuck)),
                 }
             } else {
                 place = self.events.after(place);
@@ -275,7 +275,7 @@ impl Search<'_> {
     }
 
     fn take(&mut self, call: u32, after: u32, hash: u128, forced: bool) {
-        self.taken.push(Taken { call, state: self.state, forced });
+        self.taken.push(LinearizedCall { call, state: self.state, forced });
         self.state = after;
         self.hash = hash;
         self.events.out(call * 2);
@@ -307,7 +307,7 @@ impl Search<'_> {
             return;
         }
         if depth > self.stuck_depth || self.stuck.states.is_empty() {
-            self.stuck = Stuck { entry: call as usize, ..Stuck::default() };
+            self.stuck = DeadEnd { entry: call as usize, ..DeadEnd::default() };
             self.stuck_depth = depth;
         }
         if self.stuck.states.len() < STUCK_MAX && !self.stuck.states.contains(&self.state) {

@@ -1,8 +1,7 @@
-//! The search against one that tries every order, and histories it must
-//! accept or reject.
+//! Compares the search with brute force, and tests valid and invalid histories.
 
-use super::reading::Model;
-use super::search::{Answer, Call, Entry, search};
+use super::model::Model;
+use super::search::{Call, SearchResult, TimedCall, search};
 use super::{STEPS_MAX, judge};
 use crate::checker::CheckResult;
 use crate::checker::simulate::{Registers, plant_stale_read};
@@ -11,7 +10,7 @@ use crate::verdict::Verdict;
 use proptest::prelude::*;
 
 /// Whether any order at all fits, by trying them.
-fn brute_force(entries: &[Entry], state: u32, done: &mut Vec<bool>) -> bool {
+fn brute_force(entries: &[TimedCall], state: u32, done: &mut Vec<bool>) -> bool {
     let open = |i: usize| !done[i];
     if (0..entries.len()).all(|i| done[i] || entries[i].completed.is_none()) {
         return true;
@@ -47,14 +46,14 @@ fn call() -> impl Strategy<Value = Call> {
 }
 
 /// Small histories of any shape; some calls without an end.
-fn entries() -> impl Strategy<Value = Vec<Entry>> {
+fn entries() -> impl Strategy<Value = Vec<TimedCall>> {
     let one = (call(), 0..24_u64, 1..12_u64, 0..5_u8);
     prop::collection::vec(one, 1..8).prop_map(|all| {
         let n = all.len() as u64;
         let place = |time: u64, i: usize| time * n * 2 + i as u64 * 2;
         all.into_iter()
             .enumerate()
-            .map(|(i, (call, begin, takes, known))| Entry {
+            .map(|(i, (call, begin, takes, known))| TimedCall {
                 call,
                 invoked: place(begin, i),
                 completed: (known > 0).then(|| place(begin + takes, i) + 1),
@@ -70,8 +69,8 @@ proptest! {
         let expected = brute_force(&all, 0, &mut vec![false; all.len()]);
         let mut steps = 10_000_000;
         let found = search(&all, 0, &mut steps);
-        prop_assert_eq!(found == Answer::Linearizable, expected, "{:?}", found);
-        prop_assert!(found != Answer::OutOfSteps);
+        prop_assert_eq!(found == SearchResult::Linearizable, expected, "{:?}", found);
+        prop_assert!(found != SearchResult::OutOfSteps);
     }
 }
 

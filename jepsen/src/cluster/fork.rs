@@ -6,7 +6,7 @@ use super::Cluster;
 use super::quorate::Quorate;
 use crate::machine::image::Image;
 use crate::machine::inside::{NETNS_PREFIX, command_in};
-use crate::machine::process::{Process, binary};
+use crate::machine::process::{NodeProcess, binary};
 use crate::machine::run;
 use anyhow::Context;
 use std::net::Ipv4Addr;
@@ -25,16 +25,16 @@ pub(super) fn device(port: &str) -> String {
     format!("qj-{port}")
 }
 
-pub struct Twin {
+pub struct Fork {
     /// The `quorate` program as the deceived auditor runs it.
     pub auditor: Quorate,
-    process: Option<Process>,
+    process: Option<NodeProcess>,
     image: Image,
     address: String,
 }
 
 impl Cluster {
-    pub fn start_twin(&mut self, at: usize) -> anyhow::Result<Twin> {
+    pub fn start_fork(&mut self, at: usize) -> anyhow::Result<Fork> {
         let node = &self.nodes[at];
         let image = node.image.copied(&self.dir.join(SECOND))?;
         let address = format!("{}/16", node.place.peer.ip());
@@ -54,21 +54,21 @@ impl Cluster {
         let mut command = command_in(&netns(SECOND), &binary("quorate-node")?);
         command.arg("--config").arg(image.mount.join(config));
         let log = node.log.with_file_name("second.log");
-        Ok(Twin {
+        Ok(Fork {
             auditor: self.quorate.within(&netns(AUDITOR)),
-            process: Some(Process::start(command, &log)?),
+            process: Some(NodeProcess::start(command, &log)?),
             image,
             address,
         })
     }
 
     /// Stops the fork, and reconnects the auditor to the original.
-    pub fn end_twin(&mut self, twin: &mut Twin) -> anyhow::Result<()> {
-        twin.process = None;
+    pub fn stop_fork(&mut self, fork: &mut Fork) -> anyhow::Result<()> {
+        fork.process = None;
         let ip = ["-n", &netns(SECOND), "addr"];
-        let gone = ["del", &twin.address, "dev", &device(SECOND)];
+        let gone = ["del", &fork.address, "dev", &device(SECOND)];
         run("ip", &[&ip[..], &gone].concat())?;
-        self.heal_links();
-        twin.image.put_away()
+        self.reset_links();
+        fork.image.detach()
     }
 }

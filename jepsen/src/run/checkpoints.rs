@@ -1,7 +1,7 @@
 //! Polls the checkpoint of every custodian node during a run.
 
 use crate::cluster::layout::Layout;
-use crate::workload::client::Reach;
+use crate::workload::client::Connector;
 use anyhow::Context;
 use base64::Engine;
 use parking_lot::Mutex;
@@ -13,12 +13,12 @@ use tokio::task::JoinHandle;
 const EVERY: Duration = Duration::from_millis(700);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-pub struct Heads {
+pub struct CheckpointPoller {
     seen: Arc<Mutex<Vec<Value>>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Heads {
+impl CheckpointPoller {
     /// Starts polling. Recorded times are relative to `start`.
     pub fn watch(layout: &Layout, start: Instant) -> anyhow::Result<Self> {
         let seen = Arc::<Mutex<Vec<Value>>>::default();
@@ -26,10 +26,10 @@ impl Heads {
         for custodian in &layout.clusters {
             let ca = std::fs::read(&custodian.ca);
             let ca = ca.with_context(|| format!("read {}", custodian.ca.display()))?;
-            let reach = Reach::new(&ca, ANSWER_MAX)?;
+            let connector = Connector::new(&ca, ANSWER_MAX)?;
             for node in &custodian.nodes {
                 let Some(at) = node.audit else { continue };
-                let mut client = reach.client(at);
+                let mut client = connector.client(at);
                 let (seen, name, id) = (seen.clone(), custodian.name.clone(), node.id);
                 tasks.push(tokio::spawn(async move {
                     let mut last = None;

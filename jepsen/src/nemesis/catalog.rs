@@ -1,11 +1,11 @@
 //! The table of built-in faults.
 
 use super::{
-    Nemesis, Victims, custodians, disk, images, limits, links, nodes, operators, points, script,
-    sync, twin,
+    Nemesis, Victims, custodians, disk, fork, images, limits, links, nodes, operators, points,
+    script, sync,
 };
 
-pub struct Known {
+pub struct FaultSpec {
     pub name: &'static str,
     pub what: &'static str,
     /// The `doctor` probes that must succeed.
@@ -16,7 +16,7 @@ pub struct Known {
 /// Rows of `"name" ["needed", …] constructor, "what it does";`.
 macro_rules! nemeses {
     ($($name:literal [$($needs:literal),*] $make:expr, $what:literal;)*) => {
-        pub const NEMESES: &[Known] = &[$(Known {
+        pub const NEMESES: &[FaultSpec] = &[$(FaultSpec {
             name: $name,
             what: $what,
             needs: &[$($needs),*],
@@ -32,21 +32,21 @@ nemeses! {
         "kill -9 of every home node at once";
     "pause" [] nodes::Pause,
         "SIGSTOP of nodes, a leader first; SIGCONT later";
-    "clock" ["faketime"] nodes::Clock::new(nodes::Wrong::Jump),
+    "clock" ["faketime"] nodes::Clock::new(nodes::ClockError::Jump),
         "the wall clock of one node of a cluster jumps by seconds to an hour";
-    "clock-strobe" ["faketime"] nodes::Clock::new(nodes::Wrong::Strobe),
+    "clock-strobe" ["faketime"] nodes::Clock::new(nodes::ClockError::Strobe),
         "the wall clock of one node jumps back and forth several times a second";
-    "clock-drift" ["faketime"] nodes::Clock::new(nodes::Wrong::Drift),
+    "clock-drift" ["faketime"] nodes::Clock::new(nodes::ClockError::Drift),
         "the wall clock of one node of a cluster runs 5 to 100 % fast or slow";
     "crash" [] points::Crash::default(),
         "a node of a debug build crashes at a random failpoint; crash:POINT selects one";
     "syscall" ["ptrace"] points::Syscall::default(),
         "a home node is killed at its n-th system call of some kind";
-    "cpu" ["cgroup-cpu"] limits::Starve::new(limits::Short::Cpu),
+    "cpu" ["cgroup-cpu"] limits::ResourceLimit::new(limits::Resource::Cpu),
         "one home node gets 1 to 4 % of a processor";
-    "slow-disk" ["cgroup-blkio"] limits::Starve::new(limits::Short::Disk),
+    "slow-disk" ["cgroup-blkio"] limits::ResourceLimit::new(limits::Resource::Disk),
         "one home node's disk is limited to 8 to 60 writes a second";
-    "memory" ["cgroup-memory"] limits::Starve::new(limits::Short::Memory),
+    "memory" ["cgroup-memory"] limits::ResourceLimit::new(limits::Resource::Memory),
         "one home node may allocate only a few hundred KiB more, and is killed beyond that";
     "liar" [] custodians::Liar::default(),
         "a custodian gives altered shares; debug builds only";
@@ -56,7 +56,7 @@ nemeses! {
         "all custodians freeze everything, so that no key is available, and thaw later";
     "policy" [] operators::Policy::default(),
         "new keys are split under another policy; needs four custodians";
-    "twin" ["loop", "fsfreeze", "tun"] twin::Split::default(),
+    "twin" ["loop", "fsfreeze", "tun"] fork::Split::default(),
         "a custodian is forked, and one auditor is shown the fork's log";
     "rotate" [] operators::Rotate::default(),
         "a custodian rotates its wrapping key and destroys the old one";
@@ -102,19 +102,19 @@ nemeses! {
         "a power cut of every home node at once";
     "power-all" ["loop", "ext4-shutdown"] disk::Power(Victims::All),
         "a power cut of everything at once";
-    "disk-full" ["loop"] disk::Failing::Full,
+    "disk-full" ["loop"] disk::DiskFailure::Full,
         "one home node's disk is full";
-    "fsync" ["loop", "tmpfs-resize"] disk::Failing::Fsync,
+    "fsync" ["loop", "tmpfs-resize"] disk::DiskFailure::Fsync,
         "one home node's writes are accepted and then fail to become durable";
-    "eio" ["ptrace"] sync::Sync::default(),
+    "eio" ["ptrace"] sync::FsyncFault::default(),
         "one home node's fsync starts to fail with EIO";
-    "lying-fsync" ["ptrace", "loop", "ext4-shutdown"] sync::Sync::lying(),
+    "lying-fsync" ["ptrace", "loop", "ext4-shutdown"] sync::FsyncFault::lying(),
         "one home node's fsync reports success without syncing, followed by a power cut";
-    "dead-disk" ["loop", "ext4-shutdown"] disk::Failing::Dead,
+    "dead-disk" ["loop", "ext4-shutdown"] disk::DiskFailure::Dead,
         "all I/O fails on the disk of a running home node";
-    "bitflip" ["loop"] disk::Damage::new(disk::Harm::Bit),
+    "bitflip" ["loop"] disk::Damage::new(disk::Corruption::Bit),
         "one bit of one home node's data flips while it is stopped; once a run";
-    "truncate" ["loop"] disk::Damage::new(disk::Harm::End),
+    "truncate" ["loop"] disk::Damage::new(disk::Corruption::End),
         "one file of a stopped home node is truncated; once a run";
     "rollback" ["loop", "fsfreeze"] images::Rollback::default(),
         "one home node's disk is rolled back by a few seconds";

@@ -13,9 +13,9 @@ pub(super) enum Model {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct KeyOf<'a>(&'a [Value]);
+pub(super) struct RegisterKey<'a>(&'a [Value]);
 
-impl fmt::Display for KeyOf<'_> {
+impl fmt::Display for RegisterKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<String> = self.0.iter().map(Value::to_string).collect();
         f.write_str(&parts.join(" "))
@@ -48,7 +48,7 @@ pub(super) fn call<'a>(
     model: Model,
     op: &Operation<'a>,
     values: &mut Interner<'a>,
-) -> Result<Option<(KeyOf<'a>, Call)>, String> {
+) -> Result<Option<(RegisterKey<'a>, Call)>, String> {
     let (f, asked) = (op.invoked.f.as_str(), &op.invoked.value);
     let answer = op.completed.filter(|c| c.kind == Kind::Ok).map(|c| &c.value);
     let key = match model {
@@ -79,7 +79,7 @@ pub(super) fn call<'a>(
         }
         _ => return Err(format!("{model:?} has no :{f}")),
     };
-    Ok(Some((KeyOf(key), call)))
+    Ok(Some((RegisterKey(key), call)))
 }
 
 /// Returns the state of the share that a release's answer implies.

@@ -4,9 +4,9 @@
 
 use super::{Injection, Nemesis, Random, one_cluster};
 use crate::cluster::Cluster;
+use crate::cluster::fork::Fork;
 use crate::cluster::layout::ClusterPlace;
-use crate::cluster::quorate::again;
-use crate::cluster::twin::Twin;
+use crate::cluster::quorate::retry;
 use crate::machine::text;
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub struct Split(Option<SplitView>);
 
 struct SplitView {
     custodian: String,
-    twin: Twin,
+    fork: Fork,
     /// The auditor's log policy: more than half of the others must have cosigned.
     policy: PathBuf,
     /// The checkpoint that the auditor was shown, and whether it was accepted.
@@ -31,7 +31,7 @@ impl SplitView {
     /// Whether the auditor accepts the log that it is shown now.
     fn accepted(&self) -> anyhow::Result<bool> {
         let ask = ["log", "checkpoint", &self.custodian, "--policy", text(&self.policy)?];
-        match self.twin.auditor.run(&ask) {
+        match self.fork.auditor.run(&ask) {
             Ok(_) => Ok(true),
             Err(e) if format!("{e:#}").contains(REFUSED) => Ok(false),
             Err(e) => Err(e),
@@ -50,18 +50,18 @@ impl Nemesis for Split {
         let custodian = cluster.nodes[nodes[0]].cluster.clone();
         let policy = cluster.dir.join("log-policy.txt");
         std::fs::write(&policy, cluster.quorate.run(&["log", "policy"])?)?;
-        let twin = cluster.start_twin(nodes[0])?;
-        let view = self.0.insert(SplitView { twin, custodian, policy, seen: None });
+        let fork = cluster.start_fork(nodes[0])?;
+        let view = self.0.insert(SplitView { fork, custodian, policy, seen: None });
         // This entry makes the two logs diverge.
         let why = "told to one auditor only";
         let freeze = ["custodian", "freeze", &view.custodian, "--reason", why];
-        again(|| view.twin.auditor.run(&freeze)).context("write to the fork's log")?;
+        retry(|| view.fork.auditor.run(&freeze)).context("write to the fork's log")?;
         Ok("forked, and one auditor is shown the fork".into())
     }
 
     fn observe(&mut self, _: &mut Cluster, _: &[usize]) -> Result<String, String> {
         let view = self.0.as_mut().ok_or("the fault was not injected")?;
-        let shown = view.twin.auditor.json(&["log", "checkpoint", &view.custodian]);
+        let shown = view.fork.auditor.json(&["log", "checkpoint", &view.custodian]);
         let shown = shown.map_err(|e| format!("{e:#}"))?;
         let accepted = view.accepted().map_err(|e| format!("{e:#}"))?;
         let size = shown["size"].clone();
@@ -76,12 +76,12 @@ impl Nemesis for Split {
         let Some(mut view) = self.0.take() else {
             return Ok(());
         };
-        cluster.end_twin(&mut view.twin)?;
+        cluster.stop_fork(&mut view.fork)?;
         let Some((shown, accepted)) = view.seen.take() else {
             return Ok(());
         };
         // The real log is cosigned within a second or two.
-        let control = again(|| {
+        let control = retry(|| {
             anyhow::ensure!(view.accepted()?, "not cosigned yet");
             Ok(())
         });

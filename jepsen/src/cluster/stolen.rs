@@ -12,7 +12,7 @@ pub const STOLEN: &str = "stolen";
 
 /// The files stolen from one node. Paths are relative to the run's directory.
 #[derive(Clone, Debug)]
-pub struct Taken {
+pub struct StolenFiles {
     pub site: String,
     custodian: bool,
     node: u64,
@@ -30,7 +30,7 @@ impl Cluster {
     /// Copies a node's disk, vault and key file.
     ///
     /// A running node's file system is frozen meanwhile. A stopped node's is left unmounted.
-    pub fn take_disk(&mut self, at: usize, when: &str) -> anyhow::Result<Taken> {
+    pub fn take_disk(&mut self, at: usize, when: &str) -> anyhow::Result<StolenFiles> {
         let dir = self.dir.parent().context("the deployment has no run directory")?;
         let into = dir.join(STOLEN);
         std::fs::create_dir_all(&into)?;
@@ -54,10 +54,10 @@ impl Cluster {
             run("fsfreeze", &["--unfreeze", mount])?;
             copied?;
         } else {
-            node.image.put_away()?;
+            node.image.detach()?;
             without_holes(&node.image.file, &dir.join(&image))?;
         }
-        Ok(Taken {
+        Ok(StolenFiles {
             site: node.cluster.clone(),
             custodian: !node.home,
             node: node.place.id,
@@ -81,7 +81,7 @@ impl Cluster {
 }
 
 /// Groups stolen files by site, in the format of `attack.json`.
-pub fn sites<'a>(all: impl IntoIterator<Item = &'a Taken>) -> Vec<Value> {
+pub fn sites<'a>(all: impl IntoIterator<Item = &'a StolenFiles>) -> Vec<Value> {
     #[derive(Default)]
     struct Site<'a> {
         custodian: bool,

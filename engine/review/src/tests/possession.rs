@@ -25,7 +25,7 @@ fn honest(name: &str, key: &KeyId) -> ShareFound {
     ShareFound { key: *key, found: Found::Whole, proof: Some(HexBytes(proof)), destroyed: None }
 }
 
-/// A custodian without shares: all that it has is what it keeps beside them.
+/// A custodian that has lost its shares and keeps only their metadata.
 fn echo(name: &str, key: &KeyId) -> ShareFound {
     let mut kept = commitment(key, &custodian(name), &share(name, key));
     let proof = possession(&NONCE.0, key, &custodian(name), &Share(Secret::take(&mut kept)));
@@ -55,7 +55,7 @@ fn answer(log: &mut Made, how: &dyn Fn(&str, &KeyId) -> ShareFound) -> Possessio
     PossessionAnswer::sign(&D, custodian(log.name), to, &at, shares, &by)
 }
 
-/// What a home says of the decoy's shares once it had them.
+/// The home's report on the decoy's released shares.
 fn decoys() -> Vec<DecoyShare> {
     let one = |name: &str| DecoyShare {
         custodian: custodian(name),
@@ -253,7 +253,7 @@ fn an_executed_order_has_a_document_that_somebody_keeps_and_its_excess_is_counte
     assert_eq!((order.order, order.kept.as_deref()), (w.order, Some("ruling.pdf")));
     let fate = audit.logs[&custodian("ch")].tally.orders[&w.order];
     assert_eq!((fate.approvals, fate.keys, fate.beyond), (2, 2, 1));
-    // Two custodians executed it, and neither has the paper behind it.
+    // Two custodians executed it, and neither has its document.
     let missing = codes(&with(&w, DOCUMENTS, &vec![document(2)]));
     assert_eq!(missing, ["order_document_missing"; 2]);
     let unasked = w.audit();
