@@ -95,8 +95,7 @@ impl Published for Dir {
 }
 
 pub fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    serde_json::to_vec(value)
-        .map_err(|e| Failure::new(Exit::Failed, "internal", e.to_string(), "report it"))
+    serde_json::to_vec(value).map_err(Failure::internal)
 }
 
 struct OnDisk {

@@ -78,7 +78,7 @@ async fn propose(by: &By, proposal: &ProposalArgs, context: &Context) -> Command
     show(&outcomes, context)
 }
 
-/// What an open proposal still needs.
+/// Describes the approvals that an open proposal still needs.
 fn waiting(view: &OfficersView, p: &ProposalView) -> String {
     let (quorum, officers) = view.roster.as_ref().map_or((1, 0), |r| (r.quorum, r.officers.len()));
     let missing = quorum.saturating_sub(p.approvals.len());

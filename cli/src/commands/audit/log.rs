@@ -214,6 +214,7 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
         // Nothing is wrong, but not everything could be read.
         return Ok(if from > 0 { Exit::Usage } else { Exit::Ok });
     }
+    // The chaos harness matches the first sentence (jepsen/src/workload/log.rs).
     remark(
         "The log has findings. Keep the directory and the checkpoint as evidence; docs/audit.md explains each finding.",
     );

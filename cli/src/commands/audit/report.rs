@@ -1,7 +1,7 @@
 //! `quorate audit report`: the transparency report as JSON and HTML, and its verification.
 
 use super::{conclusion, examine, has_findings};
-use crate::audit::{files::to_json, html};
+use crate::audit::html;
 use crate::commands::Context;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &ReportArgs, context: &Context) -> CommandResult {
         std::fs::write(path, text).map_err(|e| Failure::file("write", path, &e))
     };
     if let Some(path) = &args.out {
-        write(path, &to_json(&made)?)?;
+        write(path, &serde_json::to_vec_pretty(&made).map_err(Failure::internal)?)?;
     }
     if let Some(path) = &args.html {
         write(path, html::render(&made, case.id.as_deref()).as_bytes())?;
