@@ -11,6 +11,7 @@ use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
 use crate::shard::sleep_ms;
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -190,32 +191,25 @@ impl Home {
     }
 }
 
+#[async_trait]
 impl Service for Home {
-    fn call(
-        &self,
-        _from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            let parts = &self.parts;
-            let request: Request =
-                serde_json::from_slice(&body).map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            drop(body);
-            let answer = match request {
-                Request::Operation(caller, operation) => operation.answer(parts, caller).await,
-                Request::Node => serde_json::to_vec(&own_report(parts)),
-                Request::Forget(chain) => {
-                    parts.directory.forget(&chain);
-                    serde_json::to_vec(&())
-                }
-                Request::Session(hash) => {
-                    serde_json::to_vec(&self.browsers.grant(&hash, parts.clock.wall()))
-                }
-                Request::Renew(caller, id) => {
-                    serde_json::to_vec(&self.events.renew(caller, id).await)
-                }
-            };
-            answer.map_err(|e| ServiceError::Failed(e.to_string()))
-        })
+    async fn call(&self, _from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let parts = &self.parts;
+        let request: Request =
+            serde_json::from_slice(&body).map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        drop(body);
+        let answer = match request {
+            Request::Operation(caller, operation) => operation.answer(parts, caller).await,
+            Request::Node => serde_json::to_vec(&own_report(parts)),
+            Request::Forget(chain) => {
+                parts.directory.forget(&chain);
+                serde_json::to_vec(&())
+            }
+            Request::Session(hash) => {
+                serde_json::to_vec(&self.browsers.grant(&hash, parts.clock.wall()))
+            }
+            Request::Renew(caller, id) => serde_json::to_vec(&self.events.renew(caller, id).await),
+        };
+        answer.map_err(|e| ServiceError::Failed(e.to_string()))
     }
 }

@@ -11,7 +11,7 @@ use super::network::service::{Groups, Member, RAFT_IN_FLIGHT_MAX, RaftService, l
 use super::recover::{self, Recovered};
 use crate::storage::OpenGroup;
 use crate::wal::Fatal;
-use futures::future::BoxFuture;
+use async_trait::async_trait;
 use openraft::{BasicNode, Raft, SnapshotPolicy};
 use parking_lot::RwLock;
 use quorate_core::types::NodeId;
@@ -80,14 +80,10 @@ impl ClusterOptions {
 }
 
 /// Data outside the raft log, such as large objects, that a new node needs before it may vote.
+#[async_trait]
 pub trait Belongings: Send + Sync + 'static {
     /// Whether `node` has all such data of `group` up to the log index `index`.
-    fn complete(
-        &self,
-        node: NodeId,
-        group: GroupId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<bool, String>>;
+    async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String>;
 }
 
 #[derive(Clone, Debug, serde::Serialize)]

@@ -6,8 +6,8 @@ use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::VaultProblem;
 use crate::log::witness::Cosignature;
 use crate::{Custodian, Peers, Ring};
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_core::types::{NodeId, Secret, WallMs, codec};
 use quorate_custody::{AttestKey, Command, KeyEvent, KeyKind, NodeStarted};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
@@ -128,18 +128,13 @@ pub(crate) async fn ask(peers: &dyn Peers, node: NodeId, what: &Ask) -> Result<T
 /// [`Allow::SameCluster`](quorate_net::peer::Allow::SameCluster) only.
 pub struct InternalService(pub(crate) Custodian);
 
+#[async_trait]
 impl Service for InternalService {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            let what = codec::decode("question of a custodian's node", FORMAT, &body)
-                .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            let told = self.0.tell(&from, what).await;
-            Ok(codec::encode(FORMAT, &told))
-        })
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let what = codec::decode("question of a custodian's node", FORMAT, &body)
+            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        let told = self.0.tell(&from, what).await;
+        Ok(codec::encode(FORMAT, &told))
     }
 }
 

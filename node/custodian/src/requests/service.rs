@@ -5,8 +5,8 @@ use crate::requests::departure::Leaving;
 use crate::requests::pool::INLINE_SHARES_MAX;
 use crate::statements::chains::{Kind, by_client};
 use crate::{Custodian, RETRY_MS, metrics as figures, requests::cache};
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
@@ -39,29 +39,19 @@ const LOCKED: &str =
 /// The service homes call.
 pub struct HomeService(pub(crate) Custodian);
 
+#[async_trait]
 impl Service for HomeService {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        let answer = self.answer(from, body);
-        Box::pin(async move { Ok(answer.await?.body) })
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        Ok(self.answer(from, body).await?.body)
     }
 
-    fn answer(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        Box::pin(async move {
-            let request = codec::decode("request to a custodian", PROTOCOL_VERSION, &body)
-                .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            let (reply, leaving) = self.0.answer_held(&from, request).await;
-            Ok(Answer {
-                body: codec::encode(PROTOCOL_VERSION, &reply),
-                departing: leaving.map(Leaving::departing),
-            })
+    async fn answer(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
+        let request = codec::decode("request to a custodian", PROTOCOL_VERSION, &body)
+            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        let (reply, leaving) = self.0.answer_held(&from, request).await;
+        Ok(Answer {
+            body: codec::encode(PROTOCOL_VERSION, &reply),
+            departing: leaving.map(Leaving::departing),
         })
     }
 }

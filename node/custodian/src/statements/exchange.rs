@@ -15,6 +15,7 @@ use crate::consensus::{SubmitError, view};
 use crate::log::witness::Cosignature;
 use crate::statements::chains::{Kind, ToldBy, place_of};
 use crate::{Custodian, TrustedHome};
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use quorate_authz::chain::{ChainId, Source};
@@ -213,28 +214,23 @@ impl Exchange {
 /// The service other custodians call. Register it for [`Allow::Custodians`](quorate_net::peer::Allow::Custodians) only.
 pub struct ExchangeService(pub(crate) Custodian);
 
+#[async_trait]
 impl Service for ExchangeService {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            let ask = codec::decode("question of a custodian", FORMAT, &body)
-                .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            // A checkpoint is cosigned for whoever has a descriptor here, and gives them nothing: with
-            // officers' leave, two custodians whose officers approve each other would both wait.
-            let of_logs = matches!(ask, ExchangeAsk::AddCheckpoint(_) | ExchangeAsk::Witnessed);
-            if !of_logs && !self.0.may_ask(&from.cluster) {
-                let why = format!("this custodian's officers did not approve {from}");
-                return Err(ServiceError::Forbidden(why));
-            }
-            let told = match ask {
-                ExchangeAsk::AddCheckpoint(asked) => self.0.cosignature_told(&asked).await,
-                ask => self.0.exchange_told(&from, &ask),
-            };
-            Ok(codec::encode(FORMAT, &told))
-        })
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let ask = codec::decode("question of a custodian", FORMAT, &body)
+            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        // A checkpoint is cosigned for whoever has a descriptor here, and gives them nothing: with
+        // officers' leave, two custodians whose officers approve each other would both wait.
+        let of_logs = matches!(ask, ExchangeAsk::AddCheckpoint(_) | ExchangeAsk::Witnessed);
+        if !of_logs && !self.0.may_ask(&from.cluster) {
+            let why = format!("this custodian's officers did not approve {from}");
+            return Err(ServiceError::Forbidden(why));
+        }
+        let told = match ask {
+            ExchangeAsk::AddCheckpoint(asked) => self.0.cosignature_told(&asked).await,
+            ask => self.0.exchange_told(&from, &ask),
+        };
+        Ok(codec::encode(FORMAT, &told))
     }
 }
 

@@ -53,7 +53,7 @@ pub struct HomeConfig {
     pub margins: Margins,
     pub leases: LeaseLimits,
     /// How long an opening waits for the write margin.
-    pub thin_wait_ms: u64,
+    pub margin_wait_ms: u64,
     /// The directory for chunks of large objects.
     pub objects_dir: PathBuf,
 }

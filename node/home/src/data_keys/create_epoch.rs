@@ -190,7 +190,7 @@ async fn drive(
     sessions: BTreeMap<SessionId, Arc<SealSession>>,
     running: DeliveryGuard,
 ) -> (Opening, End) {
-    opening.set_margin_wait(cx.config.thin_wait_ms);
+    opening.set_margin_wait(cx.config.margin_wait_ms);
     let mut sends: ShareSends = FuturesUnordered::new();
     loop {
         let mut replies = Vec::new();

@@ -5,8 +5,8 @@ use crate::error::{OperationError, Result};
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkReply, ChunkRequest, WIRE_VERSION, ask};
 use crate::objects::{Objects, download, holders, repair, upload};
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_authz::grant::Action;
 use quorate_core::types::{NodeId, codec};
 use quorate_home::objects::ObjectRef;
@@ -91,58 +91,47 @@ impl Chunks {
     }
 }
 
+#[async_trait]
 impl Service for Chunks {
-    fn call(
-        &self,
-        _from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            let request = codec::decode("request about a chunk", WIRE_VERSION, &body);
-            let request: ChunkRequest<ByteBuf> =
-                request.map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            drop(body);
-            let answer = match request {
-                ChunkRequest::Put { chunk, sealed_ms, sealed } => {
-                    let bytes = sealed.into_vec();
-                    let sealed = Arc::new(SealedChunk { sealed_ms, bytes });
-                    ChunkReply::Stored(holders::store_local(&self.0, chunk, sealed).await)
-                }
-                ChunkRequest::Get(chunk) => {
-                    let found = holders::load_local(&self.0, chunk).await;
-                    ChunkReply::Chunk(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
-                }
-                ChunkRequest::Lacks { shard, index } => {
-                    ChunkReply::Lacks(self.lacks(shard, index).await?)
-                }
-                ChunkRequest::Seal(caller, of, index, bytes) => {
-                    let bytes = Bytes::from(bytes.into_vec());
-                    ChunkReply::Sealed(self.seal(&caller, (of, index), bytes).await)
-                }
-                ChunkRequest::Open(caller, of, index) => {
-                    let opened = self.open(&caller, (of, index)).await;
-                    ChunkReply::Opened(opened.map(|at| convert(at, ByteBuf::from)))
-                }
-            };
-            Ok(codec::encode(WIRE_VERSION, &answer))
-        })
+    async fn call(&self, _from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let request = codec::decode("request about a chunk", WIRE_VERSION, &body);
+        let request: ChunkRequest<ByteBuf> =
+            request.map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        drop(body);
+        let answer = match request {
+            ChunkRequest::Put { chunk, sealed_ms, sealed } => {
+                let bytes = sealed.into_vec();
+                let sealed = Arc::new(SealedChunk { sealed_ms, bytes });
+                ChunkReply::Stored(holders::store_local(&self.0, chunk, sealed).await)
+            }
+            ChunkRequest::Get(chunk) => {
+                let found = holders::load_local(&self.0, chunk).await;
+                ChunkReply::Chunk(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
+            }
+            ChunkRequest::Lacks { shard, index } => {
+                ChunkReply::Lacks(self.lacks(shard, index).await?)
+            }
+            ChunkRequest::Seal(caller, of, index, bytes) => {
+                let bytes = Bytes::from(bytes.into_vec());
+                ChunkReply::Sealed(self.seal(&caller, (of, index), bytes).await)
+            }
+            ChunkRequest::Open(caller, of, index) => {
+                let opened = self.open(&caller, (of, index)).await;
+                ChunkReply::Opened(opened.map(|at| convert(at, ByteBuf::from)))
+            }
+        };
+        Ok(codec::encode(WIRE_VERSION, &answer))
     }
 }
 
+#[async_trait]
 impl Belongings for Chunks {
-    fn complete(
-        &self,
-        node: NodeId,
-        group: GroupId,
-        index: u64,
-    ) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(async move {
-            let request = ChunkRequest::Lacks { shard: group, index };
-            match ask(&self.0, node, &request, LACKS_MS_MAX).await {
-                Ok(ChunkReply::Lacks(Some(lacks))) => Ok(!lacks),
-                Ok(_) => Err("the node has not caught up with the log yet".into()),
-                Err(e) => Err(e.to_string()),
-            }
-        })
+    async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String> {
+        let request = ChunkRequest::Lacks { shard: group, index };
+        match ask(&self.0, node, &request, LACKS_MS_MAX).await {
+            Ok(ChunkReply::Lacks(Some(lacks))) => Ok(!lacks),
+            Ok(_) => Err("the node has not caught up with the log yet".into()),
+            Err(e) => Err(e.to_string()),
+        }
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::custodians::Custodians;
 use crate::shard::Clock;
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_core::types::{CustodianId, codec};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{
@@ -37,10 +37,11 @@ impl World {
 /// A custodian's node: leads, or says who does and where.
 struct Node(CustodianReply);
 
+#[async_trait]
 impl Service for Node {
-    fn call(&self, _: PeerIdentity, _: Bytes) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
+    async fn call(&self, _: PeerIdentity, _: Bytes) -> Result<Vec<u8>, ServiceError> {
         let reply = codec::encode(PROTOCOL_VERSION, &self.0);
-        Box::pin(async move { Ok(reply) })
+        Ok(reply)
     }
 }
 

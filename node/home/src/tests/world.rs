@@ -533,7 +533,7 @@ impl World {
                 policy_text: "any 3 of br, ch, eu(any 1 of de, nl), is, sg".into(),
                 margins: Margins { write_margin: 1, require_margin: false },
                 leases: LeaseLimits::default(),
-                thin_wait_ms: 200,
+                margin_wait_ms: 200,
                 objects_dir: dir.path().join(node.to_string()),
             };
             let shards =

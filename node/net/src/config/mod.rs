@@ -347,12 +347,13 @@ pub struct HomeOptions {
     /// Maximum number of data keys that one node holds at once.
     pub lease_count_max: usize,
     /// How long to wait for all custodians before an epoch opens under-replicated.
-    pub thin_wait_ms: u64,
+    #[serde(alias = "thin_wait_ms")]
+    pub margin_wait_ms: u64,
 }
 
 impl Default for HomeOptions {
     fn default() -> Self {
-        Self { shards: 8, lease_age_s_max: 600, lease_count_max: 16_384, thin_wait_ms: 3_000 }
+        Self { shards: 8, lease_age_s_max: 600, lease_count_max: 16_384, margin_wait_ms: 3_000 }
     }
 }
 

@@ -19,8 +19,8 @@ pub use server::{PeerServer, ServerOptions};
 
 use crate::config::ClusterRole;
 use crate::pki::CertIdentity;
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -144,19 +144,14 @@ pub struct Departing {
 }
 
 /// Handles requests from peers.
+#[async_trait]
 pub trait Service: Send + Sync + 'static {
     /// Handles one request. `from` is authenticated and has passed the [`Allow`] check.
-    fn call(&self, from: PeerIdentity, body: Bytes)
-    -> BoxFuture<'_, Result<Vec<u8>, ServiceError>>;
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError>;
 
     /// Like [`Service::call`]. Override it to give replies a deadline.
-    fn answer(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        let answer = self.call(from, body);
-        Box::pin(async move { Ok(Answer { body: answer.await?, departing: None }) })
+    async fn answer(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
+        Ok(Answer { body: self.call(from, body).await?, departing: None })
     }
 }
 

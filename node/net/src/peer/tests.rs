@@ -23,25 +23,20 @@ struct Echo {
     calls: AtomicUsize,
 }
 
+#[async_trait]
 impl Service for Echo {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            self.calls.fetch_add(1, Ordering::SeqCst);
-            if body.starts_with(b"sleep") {
-                tokio::time::sleep(Duration::from_millis(600)).await;
-            }
-            assert!(!body.starts_with(b"panic"), "asked to panic");
-            if body.starts_with(b"invalid") {
-                return Err(ServiceError::Invalid("as asked".into()));
-            }
-            let mut out = format!("{from}: ").into_bytes();
-            out.extend_from_slice(&body);
-            Ok(out)
-        })
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        self.calls.fetch_add(1, Ordering::SeqCst);
+        if body.starts_with(b"sleep") {
+            tokio::time::sleep(Duration::from_millis(600)).await;
+        }
+        assert!(!body.starts_with(b"panic"), "asked to panic");
+        if body.starts_with(b"invalid") {
+            return Err(ServiceError::Invalid("as asked".into()));
+        }
+        let mut out = format!("{from}: ").into_bytes();
+        out.extend_from_slice(&body);
+        Ok(out)
     }
 }
 

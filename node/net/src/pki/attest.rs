@@ -15,10 +15,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// Quorate's CAs issue only P-256 certificates.
 const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 
-/// Longest certificate that is looked at, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8 << 10;
 
-/// A statement's signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attestation {
     /// The node's certificate, DER.
@@ -27,7 +25,6 @@ pub struct Attestation {
     pub signature: Vec<u8>,
 }
 
-/// Why a statement was not signed, or is not believed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct AttestError(pub String);

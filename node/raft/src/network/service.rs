@@ -10,8 +10,8 @@ use crate::group::Group;
 use crate::storage::log_store::{LogStore, to_log_id};
 use crate::storage::state_machine::StateReader;
 use crate::{GroupId, Snapshot, Vote};
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
@@ -54,31 +54,26 @@ pub struct RaftService {
     pub acknowledged: Arc<Acknowledged>,
 }
 
+#[async_trait]
 impl Service for RaftService {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            let request: Envelope<Message> = codec::decode("raft message", WIRE_VERSION, &body)
-                .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            drop(body);
-            let hello = matches!(request.body, Message::Hello);
-            let met = if hello {
-                // The sender may not be a member yet, so do not store its incarnation.
-                self.known.may_join(from.node, request.incarnation)
-            } else {
-                self.known.meet(from.node, request.incarnation)
-            };
-            met.map_err(|e| {
-                tracing::error!("refused a raft message: {e}");
-                ServiceError::Forbidden(e.to_string())
-            })?;
-            let answer = self.answer(&from, request.body).await?;
-            let reply = Envelope { incarnation: self.known.own(), body: answer };
-            Ok(codec::encode(WIRE_VERSION, &reply))
-        })
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let request: Envelope<Message> = codec::decode("raft message", WIRE_VERSION, &body)
+            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        drop(body);
+        let hello = matches!(request.body, Message::Hello);
+        let met = if hello {
+            // The sender may not be a member yet, so do not store its incarnation.
+            self.known.may_join(from.node, request.incarnation)
+        } else {
+            self.known.meet(from.node, request.incarnation)
+        };
+        met.map_err(|e| {
+            tracing::error!("refused a raft message: {e}");
+            ServiceError::Forbidden(e.to_string())
+        })?;
+        let answer = self.answer(&from, request.body).await?;
+        let reply = Envelope { incarnation: self.known.own(), body: answer };
+        Ok(codec::encode(WIRE_VERSION, &reply))
     }
 }
 

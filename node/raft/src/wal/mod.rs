@@ -38,6 +38,7 @@ pub use self::writer::Done;
 use self::format::WalId;
 use self::group::{Cell, GroupLog, LogOrderError};
 use self::writer::{GroupSlot, Op, Start, Writer};
+use crate::GroupId;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 use std::collections::{BTreeMap, VecDeque};
@@ -46,8 +47,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-
-pub type GroupId = u32;
 
 /// Bytes that may be queued for the writer before `append` waits.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;

@@ -1,5 +1,4 @@
-//! A disk in memory that remembers what was never synced, counts and orders
-//! every operation, and can lose power after any of them.
+//! An in-memory disk that records operations and can simulate a power cut after any of them.
 
 use super::disk::{Disk, DiskFile};
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@
 //! blame it by name, because no made-up share matches its commitment, and read
 //! on with the others.
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
@@ -84,30 +84,25 @@ impl Liar {
     }
 }
 
+#[async_trait]
 impl Service for Liar {
-    fn call(
-        &self,
-        from: PeerIdentity,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
-        Box::pin(async move {
-            if from.role != ClusterRole::Home {
-                return Err(ServiceError::Forbidden(format!("{from} is no home")));
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        if from.role != ClusterRole::Home {
+            return Err(ServiceError::Forbidden(format!("{from} is no home")));
+        }
+        let request = codec::decode("custodian request", PROTOCOL_VERSION, &body)
+            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        let reply = match request {
+            CustodianRequest::Release(request) => match self.release(&from, &request) {
+                Ok(reply) => CustodianReply::Release(reply),
+                Err(reason) => CustodianReply::Invalid { reason },
+            },
+            // A liar that is to be asked has to look alive.
+            CustodianRequest::Feed { .. } => {
+                CustodianReply::Feed(Feed { position: 1, freezes: Vec::new() })
             }
-            let request = codec::decode("custodian request", PROTOCOL_VERSION, &body)
-                .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-            let reply = match request {
-                CustodianRequest::Release(request) => match self.release(&from, &request) {
-                    Ok(reply) => CustodianReply::Release(reply),
-                    Err(reason) => CustodianReply::Invalid { reason },
-                },
-                // A liar that is to be asked has to look alive.
-                CustodianRequest::Feed { .. } => {
-                    CustodianReply::Feed(Feed { position: 1, freezes: Vec::new() })
-                }
-                _ => CustodianReply::Busy { reason: "out to lunch".into(), retry_ms: 1_000 },
-            };
-            Ok(codec::encode(PROTOCOL_VERSION, &reply))
-        })
+            _ => CustodianReply::Busy { reason: "out to lunch".into(), retry_ms: 1_000 },
+        };
+        Ok(codec::encode(PROTOCOL_VERSION, &reply))
     }
 }

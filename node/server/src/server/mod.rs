@@ -261,7 +261,7 @@ fn start_home(
                 max: options.lease_count_max,
                 age_ms_max: u64::try_from(options.lease_age_max().as_millis()).unwrap_or(u64::MAX),
             },
-            thin_wait_ms: options.thin_wait_ms,
+            margin_wait_ms: options.margin_wait_ms,
             objects_dir: config.data_dir.join(OBJECTS_DIR),
         },
         cluster.groups().into_iter().map(|g| Arc::new(g) as _).collect(),

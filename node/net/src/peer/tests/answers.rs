@@ -15,16 +15,17 @@ impl Drop for Guard {
     }
 }
 
+#[async_trait]
 impl Service for Held {
-    fn call(&self, _: PeerIdentity, _: Bytes) -> BoxFuture<'_, Result<Vec<u8>, ServiceError>> {
+    async fn call(&self, _: PeerIdentity, _: Bytes) -> Result<Vec<u8>, ServiceError> {
         panic!("the server asks for the whole answer")
     }
-    fn answer(&self, _: PeerIdentity, body: Bytes) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    async fn answer(&self, _: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
         let until = if body.starts_with(b"late") { Instant::now() } else { Instant::now() + WAIT };
         let guard = Box::new(Guard(self.0.clone()));
         let departing = Some(Departing { until, guard });
         let body = body.to_vec();
-        Box::pin(async move { Ok(Answer { body, departing }) })
+        Ok(Answer { body, departing })
     }
 }
 
