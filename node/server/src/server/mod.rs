@@ -23,7 +23,7 @@ use quorate_http::middleware::Limits;
 use quorate_http::operator::OwnCluster;
 use quorate_http::serve::{self, Listener, ServeLimits};
 use quorate_http::{audit, registry};
-use quorate_net::config::{ClusterRole, Config, StoreKind as ConfiguredStore};
+use quorate_net::config::{ClusterRole, Config};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
@@ -33,7 +33,6 @@ use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, tls};
 use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions};
 use quorate_raft::recover::{self, RecoverError, Recovered};
 use quorate_raft::storage::{OBJECTS_DIR, Storage, StorageError, StorageOptions};
-use quorate_raft::store::StoreKind;
 use state::{NodeState, Role};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -185,11 +184,7 @@ fn no_node(authority: &str) -> StartError {
 }
 
 pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
-    let store = match config.store.kind {
-        ConfiguredStore::Redb => StoreKind::Redb,
-        ConfiguredStore::Sled => StoreKind::Sled,
-        ConfiguredStore::Memory => StoreKind::Memory,
-    };
+    let store = config.store.kind;
     let options =
         StorageOptions { store, groups: config.groups() as usize, ..StorageOptions::default() };
     Storage::open(&config.data_dir, options)
