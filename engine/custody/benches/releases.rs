@@ -1,13 +1,11 @@
-//! What a grant costs a custodian: read anew at every release, and remembered.
+//! Measures the cost of checking a grant, with and without the grant cache.
 //!
 //! ```text
-//! cargo bench -p quorate-engine --bench releases
+//! cargo bench -p quorate-custody --bench releases
 //! ```
 //!
-//! One custodian in memory, without consensus or disk: a leader's look at a
-//! grant before it proposes, and `apply` on each node. Contenders take turns in
-//! rounds; medians are printed, and how much faster remembering is. Without
-//! `--bench` every contender runs one round, to show that it works.
+//! It times the leader's check and `apply` in memory, without raft or a disk. The variants run in
+//! alternating rounds, and medians are printed. Without `--bench`, each runs once as a smoke test.
 #![allow(clippy::print_stdout, reason = "it is a report")]
 #![allow(clippy::unwrap_used, reason = "what it measures it made itself")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]

@@ -1,20 +1,32 @@
-//! A custodian from a node's configuration.
+//! Starts a custodian, from a node's configuration or from explicit parts.
 
-use crate::{
-    ClusterPeers, Custodian, CustodianOptions, EXCHANGE_EVERY, EXCHANGE_IN_FLIGHT_MAX,
-    GroupConsensus, HOME_IN_FLIGHT_MAX, INTERNAL_IN_FLIGHT_MAX, Neighbour, Neighbours, Parts,
-    SigningKeys, TrustedHome, Vault, VaultProblem, Webhook, WebhookProblem, admin::webhook,
-    own_provider,
+use crate::admin::webhook::{self, Webhook, WebhookProblem};
+use crate::consensus::{
+    self, ClusterPeers, Consensus, GroupConsensus, Peers, batch::Batcher, internal::InternalService,
 };
+use crate::custodian::{Custodian, CustodianOptions, Inner, KnownHomes, REQUESTS_MAX, SigningKeys};
+use crate::key_versions::{
+    ring::Ring,
+    vault::{Vault, VaultProblem},
+};
+use crate::metrics::{self, Metrics};
+use crate::requests::{departure::Gate, pool::Pool, service::HomeService};
+use crate::statements::exchange::{EXCHANGE_EVERY, ExchangeService};
+use crate::task_state::Restart;
+use crate::trust::{Neighbour, Neighbours, TrustedHome};
+use crate::unlock::provider::{KeyFile, OwnProvider};
+use crate::unlock::token::Token;
+use crate::{key_versions, log, statements};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::{Custody, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
-use quorate_net::clock::system_clock;
-use quorate_net::config::{ClusterRole, Config};
+use quorate_net::clock::{WallClock, system_clock};
+use quorate_net::config::{ClusterRole, Config, KeyProvider};
 use quorate_net::grants::GrantMemory;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
 use quorate_net::pki::Descriptor;
@@ -24,49 +36,39 @@ use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// A custodian's one raft group.
+/// A custodian's only raft group.
 pub const GROUP: quorate_raft::GroupId = 0;
 
-/// Why a node's configuration does not make a custodian.
+// Limits for requests in flight on one connection.
+const HOME_IN_FLIGHT_MAX: usize = 1_024;
+const INTERNAL_IN_FLIGHT_MAX: usize = 64;
+const EXCHANGE_IN_FLIGHT_MAX: usize = 16;
+
 #[derive(Debug, thiserror::Error)]
 pub enum OpenProblem {
-    /// A key file.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The key versions.
     #[error(transparent)]
     Vault(#[from] VaultProblem),
-    /// The own descriptor is no custodian's.
     #[error("descriptor of {0}: not a custodian's; this node's role must be `custodian`")]
     NotCustodian(String),
-    /// A key that signs is not configured.
     #[error("{0}: missing; name the key file that `custodian init` made")]
     NoKey(&'static str),
-    /// A key that signs is not the one others verify with.
     #[error(
         "{path}: not the {which} key in this custodian's descriptor; use the file `custodian init` made with it"
     )]
-    OtherKey {
-        /// `log` or `witness`.
-        which: &'static str,
-        /// The file.
-        path: PathBuf,
-    },
-    /// Whom to tell of orders.
+    OtherKey { which: &'static str, path: PathBuf },
     #[error(transparent)]
     Webhook(#[from] WebhookProblem),
-    /// The cluster runs no custodian's group.
     #[error("raft group {GROUP} does not run on this node")]
     NoGroup,
 }
 
-/// The state machine of the custodian that `own` describes; equal on all its nodes.
-///
-/// # Errors
-/// [`OpenProblem::NotCustodian`].
+/// Builds the state machine of the custodian that `own` describes.
 pub fn machine(own: &Descriptor) -> Result<Custody, OpenProblem> {
     let machine = Custody::new(custodian(own)?, own.identity_hash()).serving(own.deployment);
     Ok(machine.with_known_grants(Arc::new(GrantMemory::default())))
@@ -76,12 +78,104 @@ fn custodian(own: &Descriptor) -> Result<CustodianId, OpenProblem> {
     own.custodian().ok_or_else(|| OpenProblem::NotCustodian(own.id.clone()))
 }
 
+/// Returns the configured provider, or `None` if operators must unlock the node.
+fn own_provider(config: &Config) -> Option<Arc<dyn OwnProvider>> {
+    match config.keys.provider {
+        KeyProvider::KeyFile => Some(Arc::new(KeyFile(config.keys.key_file.clone()?))),
+        KeyProvider::Pkcs11 => Some(Arc::new(Token(config.keys.pkcs11.clone()?))),
+        _ => None,
+    }
+}
+
+/// The dependencies of a [`Custodian`].
+pub struct Parts {
+    pub place: Place,
+    pub signing: SigningKeys,
+    pub consensus: Arc<dyn Consensus>,
+    pub peers: Arc<dyn Peers>,
+    pub homes: KnownHomes,
+    pub neighbours: Arc<dyn Neighbours>,
+    pub clock: WallClock,
+    pub vault: Vault,
+    /// Unlocks the node without an operator.
+    pub provider: Option<Arc<dyn OwnProvider>>,
+    pub options: CustodianOptions,
+    /// SHA-256 of the configuration file. With `None`, this start is not logged.
+    pub config: Option<[u8; 32]>,
+}
+
+/// Limit for long-polling feed requests. Further ones are answered immediately.
+const FEEDS_HELD_MAX: usize = 256;
+
+fn spawn_until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+}
+
 impl Custodian {
-    /// Opens keys and vault, starts the custodian over `cluster`'s group, and
-    /// registers its services with `server`.
-    ///
-    /// # Errors
-    /// [`OpenProblem`].
+    /// Starts the custodian. Its background tasks run until `stop` is cancelled.
+    pub fn start(parts: Parts, stop: CancellationToken) -> Self {
+        metrics::describe();
+        let ring = Arc::new(Ring::of(&parts.vault));
+        let open = parts.vault.is_open();
+        parts.consensus.may_lead(open);
+        let metrics = Metrics::new(&parts.place.custodian, parts.consensus.node());
+        let batcher = Batcher::start(parts.consensus.clone(), metrics.clone(), stop.clone());
+        let custodian = Self(Arc::new(Inner {
+            place: parts.place,
+            signing: parts.signing,
+            options: parts.options,
+            consensus: parts.consensus,
+            peers: parts.peers,
+            homes: parts.homes,
+            neighbours: parts.neighbours,
+            exchange: Default::default(),
+            cosigning: Default::default(),
+            clock: parts.clock,
+            clock_state: RwLock::default(),
+            vault: Mutex::new(parts.vault),
+            ring: RwLock::new(ring),
+            open: AtomicBool::new(open),
+            provider: parts.provider,
+            ceremonies: Mutex::default(),
+            restart: Mutex::new(Restart { may_ask: !open, ..Restart::default() }),
+            rewrapping: Mutex::default(),
+            scrub: Mutex::default(),
+            ready_term: AtomicU64::new(0),
+            gate: Gate::new(),
+            batcher,
+            cache: Default::default(),
+            grants: GrantMemory::default(),
+            pool: Pool::new(),
+            metrics,
+            publisher: Default::default(),
+            requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
+            feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
+            restrictions: tokio::sync::watch::Sender::new(0),
+        }));
+        spawn_until(&stop, key_versions::maintenance::run(custodian.clone()));
+        spawn_until(&stop, statements::exchange::run(custodian.clone()));
+        spawn_until(&stop, log::publish::run(custodian.clone()));
+        spawn_until(&stop, log::cosigning::run(custodian.clone()));
+        if let Some(config) = parts.config {
+            spawn_until(&stop, log::started::run(custodian.clone(), config));
+        }
+        spawn_until(&stop, consensus::clock::run(custodian.clone()));
+        custodian
+    }
+
+    pub fn home_service(&self) -> Arc<HomeService> {
+        Arc::new(HomeService(self.clone()))
+    }
+
+    pub fn exchange_service(&self) -> Arc<ExchangeService> {
+        Arc::new(ExchangeService(self.clone()))
+    }
+
+    pub fn internal_service(&self) -> Arc<InternalService> {
+        Arc::new(InternalService(self.clone()))
+    }
+
+    /// Loads the keys, starts the custodian and registers its services with `server`.
     pub fn open(
         config: &Config,
         cluster: &Cluster,
@@ -105,16 +199,6 @@ impl Custodian {
             tracing::warn!("this node starts locked: unlock it with `quorate custodian unlock`");
         }
         let group = cluster.group(GROUP).ok_or(OpenProblem::NoGroup)?;
-        // Not a strong handle: the custodian's tasks must not keep a stopped cluster alive.
-        let (to_hand, of) = (group.clone(), cluster.downgrade());
-        let hand_over = move || -> futures::future::BoxFuture<'static, ()> {
-            let (group, cluster) = (to_hand.clone(), of.clone());
-            Box::pin(async move {
-                if let Some(cluster) = cluster.upgrade() {
-                    cluster.hand_over(&group).await;
-                }
-            })
-        };
         let rotation = config.keys.rotation.unwrap_or_default();
         let retention = config.retention.unwrap_or_default();
         let hours = |h: u64| Duration::from_secs(h * 60 * 60);
@@ -129,36 +213,29 @@ impl Custodian {
             ..CustodianOptions::default()
         };
         let neighbours = TrustedNeighbours(client.clone());
-        let homes = move || {
-            let all = trust.homes().into_iter();
-            all.map(|(id, (ca, _))| (id, ca)).collect()
+        let homes = move || trust.homes().into_iter().map(|(id, (ca, _))| (id, ca)).collect();
+        let webhook = config.webhook.as_ref().map(Webhook::of).transpose()?;
+        let parts = Parts {
+            place,
+            signing,
+            consensus: Arc::new(GroupConsensus { group, cluster: cluster.downgrade() }),
+            peers: Arc::new(ClusterPeers(client)),
+            homes: Arc::new(homes),
+            neighbours: Arc::new(neighbours),
+            clock: system_clock(),
+            vault,
+            provider,
+            options,
+            config: Some(config.file_hash),
         };
-        let told = config.webhook.as_ref().map(Webhook::of).transpose()?;
-        let stopped = stop.clone();
-        let custodian = Self::start(
-            Parts {
-                place,
-                signing,
-                consensus: Arc::new(GroupConsensus::new(group, hand_over)),
-                peers: Arc::new(ClusterPeers(client)),
-                homes: Arc::new(homes),
-                neighbours: Arc::new(neighbours),
-                clock: system_clock(),
-                vault,
-                provider,
-                options,
-                config: Some(config.file_hash),
-            },
-            stop,
-        );
+        let custodian = Self::start(parts, stop.clone());
         custodian.register(server);
-        if let Some(told) = told {
-            tokio::spawn(webhook::run(custodian.clone(), Arc::new(told), stopped));
+        if let Some(webhook) = webhook {
+            spawn_until(&stop, webhook::run(custodian.clone(), webhook));
         }
         Ok(custodian)
     }
 
-    /// Registers what homes and the other nodes ask.
     pub fn register(&self, server: &PeerServer) {
         server.register(services::CUSTODIAN, Allow::Homes, HOME_IN_FLIGHT_MAX, self.home_service());
         server.register(
@@ -176,17 +253,13 @@ impl Custodian {
     }
 }
 
-/// What this node's trust directory says, and the peer plane.
+/// The entities in this node's trust directory, reached over the peer plane.
 struct TrustedNeighbours(PeerClient);
 
 impl Neighbours for TrustedNeighbours {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let all = self.0.trust().homes().into_iter();
-        all.map(|(id, (ca, d))| {
-            let entity = d.legal_entity.clone();
-            (id, TrustedHome { entity, ca })
-        })
-        .collect()
+        all.map(|(id, (ca, d))| (id, TrustedHome { entity: d.legal_entity.clone(), ca })).collect()
     }
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         self.0.trust().authorities()
@@ -223,10 +296,7 @@ impl Neighbours for TrustedNeighbours {
     }
 }
 
-/// The key that signs receipts and sealing-key statements; it must be the one in `own`.
-///
-/// # Errors
-/// [`OpenProblem`] naming the key or its file.
+/// Reads the log key and checks it against the descriptor `own`.
 pub fn log_key(config: &Config, own: &Descriptor) -> Result<SigningKey, OpenProblem> {
     signing_key("log", "keys.log_key", config.keys.log_key.as_deref(), own.log_key.map(|k| k.0))
 }
@@ -245,8 +315,7 @@ fn signing_key(
     let path = path.ok_or(OpenProblem::NoKey(setting))?;
     let key = SigningKey::from_seed(&files::read_secret32(path)?);
     if described != Some(key.public()) {
-        let path = path.to_owned();
-        return Err(OpenProblem::OtherKey { which, path });
+        return Err(OpenProblem::OtherKey { which, path: path.to_owned() });
     }
     Ok(key)
 }

@@ -133,7 +133,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     let check = |holder: &str| {
         world.quorate(&["custodian", "keys", "check", "ch", "--share", &text(&file(holder))])
     };
-    assert!(check("bo").out.contains("here are bo"));
+    assert!(check("bo").out.contains("received bo"));
     assert_eq!(check("cy").out.matches("would open").count(), 3);
     let own = world.quorate_ok(&["custodian", "keys", "check", "ch", "--own"]);
     assert_eq!(own.matches("slot key-file would open").count(), 3, "{own}");

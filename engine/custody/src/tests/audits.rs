@@ -1,4 +1,4 @@
-//! Signed audits, what they let go, and the registers of homes.
+//! Signed audits, log pruning and the homes' disclosure registers.
 
 use super::officers::{DAY, carried, hand_in, paper, refused};
 use super::*;

@@ -1,4 +1,4 @@
-//! Whom a custodian with officers believes: nobody whom only an operator put forward.
+//! Homes, authorities and peer custodians count only after the officers approve them.
 
 use super::chains::{World, authority, founded, of_account};
 use super::officers::{carried, hand_in, order_release, paper, refused};

@@ -1,4 +1,4 @@
-//! What happens to nodes' own keys stands in the log; handovers are decided there.
+//! Logging of key events, and the limit on key handovers.
 
 use super::*;
 use quorate_log::EntryKind;

@@ -1,4 +1,4 @@
-//! A confirmed restriction means that nothing released before it leaves.
+//! No earlier release is sent after a restriction is confirmed.
 
 use super::*;
 

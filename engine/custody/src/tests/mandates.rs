@@ -1,5 +1,4 @@
-//! Every reason to refuse a deletion's mandate, decided in `apply`, with a log
-//! entry of its own; and what is counted of one that holds.
+//! Every reason to refuse a deletion's mandate, and the limits of a valid one.
 
 use super::*;
 use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, MandateRefusal, Whose};

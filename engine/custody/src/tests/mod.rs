@@ -1,4 +1,4 @@
-//! One custodian on a bench: every proposal is followed by a check of the log.
+//! Test fixture: one state machine, whose log is verified after every proposal.
 
 mod audits;
 mod believed;

@@ -1,5 +1,4 @@
-//! Officers and orders through `apply`: what takes a quorum, what is refused,
-//! what an order opens, and random orders against a plain account of them.
+//! Quorums, refusals and the scope of orders, including random orders against a model.
 
 use super::*;
 use proptest::prelude::*;

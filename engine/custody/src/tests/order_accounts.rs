@@ -1,5 +1,4 @@
-//! Orders that name accounts: which chats they lead to, that these are fixed when
-//! the order is submitted, and that there is a limit to them.
+//! An order's accounts resolve to a limited set of chats, fixed at submission.
 
 use super::chains::{World, of_chat};
 use super::officers::{DAY, hand_in, order_release, refused, say};

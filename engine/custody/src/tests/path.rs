@@ -1,4 +1,4 @@
-//! The way of a share through a custodian: opened, wrapped, released, sealed.
+//! A share's path through a custodian: unsealed, wrapped, released and sealed again.
 
 use super::*;
 use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};

@@ -1,4 +1,4 @@
-//! Auditors' questions are recorded and limited, and answers say what is there.
+//! Possession checks are logged, rate-limited and answered correctly.
 
 use super::*;
 use quorate_authz::auditor::Auditor;

@@ -1,4 +1,4 @@
-//! Exact effects of what happens to shares.
+//! Storing, releasing and destroying shares.
 
 use super::*;
 use quorate_log::{EntryKind, KeyOutcome};

@@ -119,7 +119,7 @@ fn a_deployment_is_set_up_before_anybody_can_cosign() {
     assert_eq!(b.effect(register_home("ae", "Home LLC", CA)), Effect::Done);
     b.effect(freeze(FreezeScope::All));
     assert_eq!(b.effect(thaw(FreezeScope::All)), Effect::Done);
-    // A dealing that was given up was no epoch; one that was opened lasts, also when it is destroyed.
+    // An abandoned key never became an epoch. A used one still counts after it is destroyed.
     b.effect(store(1, vec![item(1, 1, 1)]));
     b.effect(abandon(vec![key_ref(1, 1)]));
     assert_eq!(b.effect(register_home("be", "Home LLC", CA)), Effect::Done);

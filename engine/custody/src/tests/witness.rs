@@ -1,4 +1,4 @@
-//! Heads of other logs, recorded before they are cosigned, and the loss of one's own.
+//! Recording the checkpoints of peers, and detecting a rollback of the custodian's own log.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Trees, slots, ceremonies: who opens what, and what is refused.
+//! Holder trees, key slots and ceremonies.
 
 use super::*;
 use crate::Place;

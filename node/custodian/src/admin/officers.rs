@@ -1,8 +1,7 @@
 //! Submits officers' statements and reads their state. The state machine makes every decision.
 
-use crate::Custodian;
 use crate::admin::operator::{OperatorProblem, Recorded};
-use crate::consensus::view;
+use crate::custodian::Custodian;
 use crate::statements::exchange::{ExchangeAsk, ExchangeTold};
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
@@ -172,7 +171,7 @@ impl Custodian {
             let now_ms = log.time_for(clock_ms);
             Ok(Seen { position: log.size(), now_ms, value: read(kv, now_ms)? })
         };
-        view(&*self.0.consensus, read).map_err(|e| e.to_string())
+        self.view(read).map_err(|e| e.to_string())
     }
 
     /// Returns the roster and the open proposals.
@@ -202,9 +201,8 @@ impl Custodian {
         now_ms: WallMs,
     ) -> Result<OrderStatus, String> {
         let cool_off_ms = Self::cool_off_ms();
-        let status = view(&*self.0.consensus, |kv| {
-            quorate_custody::order_status(kv, state, roster, cool_off_ms, now_ms)
-        });
+        let status =
+            self.view(|kv| quorate_custody::order_status(kv, state, roster, cool_off_ms, now_ms));
         status.map_err(|e| e.to_string())
     }
 

@@ -1,7 +1,7 @@
 //! What operators can do and see at a custodian. The caller has checked their certificate.
 
-use crate::Custodian;
-use crate::consensus::{SubmitError, view};
+use crate::consensus::SubmitError;
+use crate::custodian::Custodian;
 use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use quorate_authz::RELEASE_AUTHORITY;
@@ -54,7 +54,9 @@ impl From<SubmitError> for OperatorProblem {
     fn from(e: SubmitError) -> Self {
         match e {
             SubmitError::NotLeader { leader } => Self::NotLeader { leader },
-            SubmitError::Busy(reason) => Self::Busy { reason, retry_ms: crate::RETRY_MS },
+            SubmitError::Busy(reason) => {
+                Self::Busy { reason, retry_ms: crate::custodian::RETRY_MS }
+            }
             SubmitError::Invalid(reason) => Self::Invalid(reason),
             SubmitError::Unknown(reason) => Self::Unknown(reason),
         }
@@ -70,9 +72,11 @@ impl From<OperatorProblem> for OperatorError {
             }
             OperatorProblem::Invalid(why) => Self::Invalid(why),
             OperatorProblem::Refused(why) => Self::Refused(why),
-            OperatorProblem::Unknown(detail) => {
-                Self::Unavailable { detail, retry_ms: crate::RETRY_MS, outcome: Outcome::Unknown }
-            }
+            OperatorProblem::Unknown(detail) => Self::Unavailable {
+                detail,
+                retry_ms: crate::custodian::RETRY_MS,
+                outcome: Outcome::Unknown,
+            },
         }
     }
 }
@@ -147,7 +151,7 @@ impl Custodian {
 
     /// Returns the version of `kind` in use, and its age in milliseconds.
     pub(crate) fn version_age(&self, kind: KeyKind) -> Result<Option<(u32, u64)>, String> {
-        let row = view(&*self.0.consensus, |kv| {
+        let row = self.view(|kv| {
             let version = quorate_custody::version_in_use(kv, kind)?;
             let row = version.map(|v| quorate_custody::key_version(kv, kind, v)).transpose()?;
             Ok(version.zip(row.flatten()))
@@ -157,15 +161,16 @@ impl Custodian {
     }
 
     pub fn status(&self) -> Result<CustodianStatus, String> {
-        let (overview, freezes, forks, programs) = view(&*self.0.consensus, |kv| {
-            Ok((
-                quorate_custody::overview(kv)?,
-                quorate_custody::freezes(kv)?,
-                quorate_custody::forks(kv)?,
-                quorate_custody::programs(kv)?,
-            ))
-        })
-        .map_err(|e| e.to_string())?;
+        let (overview, freezes, forks, programs) = self
+            .view(|kv| {
+                Ok((
+                    quorate_custody::overview(kv)?,
+                    quorate_custody::freezes(kv)?,
+                    quorate_custody::forks(kv)?,
+                    quorate_custody::programs(kv)?,
+                ))
+            })
+            .map_err(|e| e.to_string())?;
         let ring = self.ring();
         let clock = self.clock_state();
         let mut warnings = vec![format!("release authority: {RELEASE_AUTHORITY}")];

@@ -2,10 +2,9 @@
 //!
 //! A descriptor supplies only addresses and CAs. It has no other effect until it is approved.
 
-use crate::Custodian;
-use crate::consensus::view;
-use crate::requests::service::{Answered, busy, invalid};
-use crate::statements::exchange::Neighbour;
+use crate::consensus::{RequestResult, busy, invalid};
+use crate::custodian::Custodian;
+use crate::trust::Neighbour;
 use quorate_authz::Authorised;
 use quorate_authz::identity::{AuthorityKeys, AuthorityRecord};
 use quorate_core::types::AuthorityId;
@@ -14,14 +13,6 @@ use quorate_custody::{Command, Effect, Operator, Party, Unapproved};
 use quorate_http::registry::{FromAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
 use std::collections::BTreeMap;
-
-/// A home in the trust directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TrustedHome {
-    pub entity: String,
-    /// Hash of its CA.
-    pub ca: [u8; 32],
-}
 
 /// Legal entity and key (or hash of the key or CA) of each party.
 type Parties = BTreeMap<Party, (String, [u8; 32])>;
@@ -32,7 +23,7 @@ fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
 
 impl Custodian {
     fn approved_parties(&self) -> Result<Parties, KvError> {
-        view(&*self.0.consensus, |kv| {
+        self.view(|kv| {
             let mut all: Parties =
                 quorate_custody::authorities(kv)?.into_values().map(authority).collect();
             for (id, entity) in quorate_custody::homes(kv)? {
@@ -76,7 +67,7 @@ impl Custodian {
 
     /// Returns the other custodians whose descriptors match the officers' approval.
     pub(crate) fn believed(&self) -> Vec<Neighbour> {
-        let row = view(&*self.0.consensus, |kv| quorate_custody::custodians(kv));
+        let row = self.view(quorate_custody::custodians);
         let row = row.inspect_err(|e| tracing::warn!("cannot read the approved custodians: {e}"));
         let approved = row.ok().flatten().map(|row| row.others).unwrap_or_default();
         let mut all = self.0.neighbours.custodians();
@@ -90,9 +81,9 @@ impl Custodian {
     }
 
     /// Refuses a read by an unapproved home. The state machine checks all other requests.
-    pub(crate) fn approved(&self, who: &Authorised) -> Answered<()> {
+    pub(crate) fn approved(&self, who: &Authorised) -> RequestResult<()> {
         let home = who.home();
-        let row = view(&*self.0.consensus, |kv| quorate_custody::home_row(kv, home));
+        let row = self.view(|kv| quorate_custody::home_row(kv, home));
         match row.map_err(|e| busy(e.0))? {
             Some(row) if row.ca == *who.ca() => Ok(()),
             _ => Err(invalid(format!(
@@ -142,12 +133,13 @@ impl Custodian {
     /// Logs unapproved descriptors for auditors, and submits key rotations of approved authorities.
     pub(crate) async fn register_trusted(&self) -> Result<(), String> {
         self.submit_first_statements().await?;
-        let (policies, authorities) = view(&*self.0.consensus, |kv| {
-            Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
-        })
-        .map_err(|e| e.0)?;
+        let (policies, authorities) = self
+            .view(|kv| {
+                Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
+            })
+            .map_err(|e| e.0)?;
         let unapproved = self.unapproved()?;
-        self.0.figures.unapproved(unapproved.len());
+        self.0.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
         // During set-up, before the first policy, unapproved descriptors are normal.
         for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
             let what = format!("descriptor of {} with key {}", t.id, t.key);

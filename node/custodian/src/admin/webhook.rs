@@ -1,15 +1,13 @@
-//! Tells approvers that a disclosure order waits for them: a note to an address
-//! of their own, over HTTPS.
+//! Notifies officers over HTTPS that a disclosure order waits for their decision.
 //!
 //! ```text
 //! {"event":"order_waits","deployment":"…","custodian":"ch","order":"…","expires_ms":1800000000000}
 //! ```
 //!
-//! It says that there is something to decide and nothing of what it is about: officers read that
-//! with `quorate order show`. The leader sends it, so a change of leader may send it again; the
-//! order's id makes two of them one. Nothing waits for it, and nothing depends on it.
+//! The notification reveals nothing about the order; officers read it with `quorate order show`.
+//! Delivery is best effort. A new leader may repeat it, so receivers deduplicate by order id.
 
-use crate::Custodian;
+use crate::custodian::{Custodian, TaskResult};
 use axum::body::{Body, Bytes};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Request, Uri};
@@ -22,39 +20,29 @@ use quorate_net::pki::tls;
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_util::sync::CancellationToken;
 
-/// How often the leader looks for orders that wait.
 const EVERY: Duration = Duration::from_secs(2);
-/// Longest wait for one delivery, connecting included.
+/// The timeout for one delivery, including the connection setup.
 const POST_MAX: Duration = Duration::from_secs(10);
-/// First wait after a failed delivery; it doubles up to [`RETRY_MAX`].
+/// The first retry delay. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
-/// Deliveries of one note that are tried.
 const TRIES_MAX: u32 = 12;
-/// Deliveries, by outcome.
 const NOTES: &str = "quorate_custodian_order_notes_total";
 
-/// Why a configured address cannot be told anything.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookProblem {
-    /// The CA file.
     #[error(transparent)]
     File(#[from] FileError),
-    /// What is in it.
     #[error("webhook.ca: {0}; name a PEM file with the CA of webhook.url")]
     Ca(String),
-    /// The address.
     #[error("webhook.url: {0:?} is not https://HOST[:PORT]/PATH")]
     Url(String),
 }
 
-/// What is posted.
 #[derive(Debug, Serialize)]
 struct Note<'a> {
     event: &'static str,
@@ -64,7 +52,6 @@ struct Note<'a> {
     expires_ms: u64,
 }
 
-/// Where officers want to be told.
 pub struct Webhook {
     host: String,
     authority: String,
@@ -75,18 +62,11 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// From a node's configuration.
-    ///
-    /// # Errors
-    /// [`WebhookProblem`].
     pub fn of(configured: &config::Webhook) -> Result<Self, WebhookProblem> {
         let wrong = || WebhookProblem::Url(configured.url.clone());
         let uri: Uri = configured.url.parse().map_err(|_| wrong())?;
-        if uri.scheme_str() != Some("https") {
-            return Err(wrong());
-        }
         let authority = uri.authority().ok_or_else(wrong)?;
-        if authority.as_str().contains('@') {
+        if uri.scheme_str() != Some("https") || authority.as_str().contains('@') {
             return Err(wrong());
         }
         let host = authority.host().trim_matches(['[', ']']).to_owned();
@@ -105,61 +85,45 @@ impl Webhook {
         })
     }
 
-    async fn post(&self, body: Bytes) -> Result<(), String> {
-        let text = |e: &dyn std::fmt::Display| e.to_string();
-        let tcp =
-            TcpStream::connect((self.host.as_str(), self.port)).await.map_err(|e| text(&e))?;
-        let stream = self.tls.connect(self.name.clone(), tcp).await.map_err(|e| text(&e))?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|e| text(&e))?;
+    async fn post(&self, body: Bytes) -> TaskResult {
+        let tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        let stream = TokioIo::new(self.tls.connect(self.name.clone(), tcp).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         let request = Request::post(&self.path)
             .header(HOST, &self.authority)
             .header(CONTENT_TYPE, "application/json")
-            .body(Body::from(body))
-            .map_err(|e| text(&e))?;
-        // It ends with its sender, when the answer's status was read; nothing else of it is.
-        let exchange = async move {
-            let reply = sender.send_request(request).await.map_err(|e| text(&e))?;
-            match reply.status() {
-                status if status.is_success() => Ok(()),
-                status => Err(format!("it answered {status}")),
-            }
-        };
-        tokio::join!(exchange, connection).0
+            .body(Body::from(body))?;
+        // Only the status matters. Dropping the sender then closes the connection.
+        let exchange = async move { sender.send_request(request).await.map(|r| r.status()) };
+        let status = tokio::join!(exchange, connection).0?;
+        if status.is_success() { Ok(()) } else { Err(format!("it answered {status}").into()) }
     }
 }
 
-/// Where one note stands.
-enum Told {
-    Yes,
-    Waits { tries: u32, until: Instant },
-    GivenUp,
+/// The state of one order's notification.
+struct Delivery {
+    tries: u32,
+    /// `None` after success or after the last attempt.
+    next_try: Option<Instant>,
 }
 
-/// Sends notes as long as this node leads.
-pub(crate) async fn run(custodian: Custodian, webhook: Arc<Webhook>, stop: CancellationToken) {
-    let mut told: BTreeMap<OrderId, Told> = BTreeMap::new();
+pub(crate) async fn run(custodian: Custodian, webhook: Webhook) {
+    let mut deliveries: BTreeMap<OrderId, Delivery> = BTreeMap::new();
     loop {
-        if custodian.serves() {
-            match custodian.orders_that_wait() {
-                Ok(orders) => {
-                    told.retain(|id, _| orders.iter().any(|o| o.id() == *id));
-                    for order in &orders {
-                        let before = told.remove(&order.id());
-                        let after = deliver(&custodian, &webhook, order, before).await;
-                        told.insert(order.id(), after);
+        match if custodian.serves() { custodian.open_orders() } else { Ok(Vec::new()) } {
+            Ok(orders) => {
+                deliveries.retain(|id, _| orders.iter().any(|o| o.id() == *id));
+                for order in &orders {
+                    let new = Delivery { tries: 0, next_try: Some(Instant::now()) };
+                    let delivery = deliveries.entry(order.id()).or_insert(new);
+                    if delivery.next_try.is_some_and(|at| at <= Instant::now()) {
+                        *delivery = deliver(&custodian, &webhook, order, delivery.tries + 1).await;
                     }
                 }
-                Err(e) => tracing::warn!("orders that wait cannot be read: {e}"),
             }
-        } else {
-            told.clear();
+            Err(e) => tracing::warn!("cannot read the open orders: {e}"),
         }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(EVERY) => {}
-        }
+        tokio::time::sleep(EVERY).await;
     }
 }
 
@@ -167,13 +131,8 @@ async fn deliver(
     custodian: &Custodian,
     webhook: &Webhook,
     order: &OrderState,
-    before: Option<Told>,
-) -> Told {
-    let tries = match before {
-        Some(Told::Waits { tries, until }) if Instant::now() >= until => tries,
-        None => 0,
-        Some(other) => return other,
-    };
+    tries: u32,
+) -> Delivery {
     let note = Note {
         event: "order_waits",
         deployment: custodian.place().deployment.to_string(),
@@ -183,31 +142,25 @@ async fn deliver(
     };
     let body = serde_json::to_vec(&note).expect("strings and a number");
     let sent = tokio::time::timeout(POST_MAX, webhook.post(body.into())).await;
-    let sent = sent.unwrap_or_else(|_| Err("no answer in time".into()));
-    let count = |outcome: &'static str| metrics::counter!(NOTES, "outcome" => outcome).increment(1);
-    let tries = tries + 1;
-    match sent {
-        Ok(()) => {
-            count("sent");
-            Told::Yes
-        }
+    let (outcome, next_try) = match sent.unwrap_or_else(|_| Err("timed out".into())) {
+        Ok(()) => ("sent", None),
         Err(why) if tries >= TRIES_MAX => {
-            count("given_up");
-            tracing::error!(order = %order.id(), "officers are not told of an order that waits: {why}; given up after {tries} tries");
-            Told::GivenUp
+            tracing::error!(order = %order.id(), tries, "gave up notifying the officers: {why}");
+            ("given_up", None)
         }
         Err(why) => {
-            count("failed");
-            tracing::warn!(order = %order.id(), "officers are not told yet of an order that waits: {why}");
+            tracing::warn!(order = %order.id(), "cannot notify the officers, will retry: {why}");
             let wait = RETRY_MIN.saturating_mul(1 << (tries - 1).min(16)).min(RETRY_MAX);
-            Told::Waits { tries, until: Instant::now() + wait }
+            ("failed", Some(Instant::now() + wait))
         }
-    }
+    };
+    metrics::counter!(NOTES, "outcome" => outcome).increment(1);
+    Delivery { tries, next_try }
 }
 
 impl Custodian {
-    /// Orders that miss approvals.
-    fn orders_that_wait(&self) -> Result<Vec<OrderState>, String> {
+    /// Returns the orders that still need approvals.
+    fn open_orders(&self) -> Result<Vec<OrderState>, String> {
         let seen = self.orders()?;
         let (Some(roster), orders) = seen.value else {
             return Ok(Vec::new());

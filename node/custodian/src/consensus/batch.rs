@@ -1,9 +1,9 @@
-//! Proposals: commands that arrive while proposals are in flight travel
-//! together in the next one, so a lone client waits for nobody and a crowd
-//! shares its commits.
+//! Group commit: commands that arrive while proposals are in flight share the next proposal.
+//!
+//! There is no timer, so a single client sees no extra delay.
 
-use crate::consensus::{Consensus, SubmitError};
-use crate::metrics::Figures;
+use crate::consensus::{Consensus, SubmitError, busy};
+use crate::metrics::Metrics;
 use quorate_core::types::WallMs;
 use quorate_custody::{
     Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, Proposal, committed,
@@ -12,11 +12,10 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Commands waiting to be proposed; more are refused as busy.
 const QUEUE_MAX: usize = 8_192;
-/// Proposals in flight at once: one on its way to disk, one being gathered.
+/// One proposal is being written while the next one is collected.
 const IN_FLIGHT_MAX: usize = 2;
-/// Keys in one proposal: bounds its size to about a megabyte and a half.
+/// Limits a proposal to about 1.5 MB.
 const KEYS_PER_PROPOSAL_MAX: usize = 8_192;
 
 type Answer = Result<Committed<Applied>, SubmitError>;
@@ -34,24 +33,19 @@ pub(crate) struct Batcher {
 impl Batcher {
     pub(crate) fn start(
         consensus: Arc<dyn Consensus>,
-        figures: Figures,
+        metrics: Metrics,
         stop: CancellationToken,
     ) -> Self {
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(run(consensus, figures, jobs, stop));
+        tokio::spawn(stop.run_until_cancelled_owned(run(consensus, metrics, jobs)));
         Self { queue }
     }
 
-    /// Proposes `command` with this clock and waits for its commit.
     pub(crate) async fn submit(&self, command: Command, clock_ms: WallMs) -> Answer {
-        if let Err(reason) = command.within_limits() {
-            return Err(SubmitError::Invalid(reason));
-        }
+        command.within_limits().map_err(SubmitError::Invalid)?;
         let (answer, reply) = oneshot::channel();
         let job = Job { command, clock_ms, answer };
-        self.queue.try_send(job).map_err(|_| {
-            SubmitError::Busy(format!("{QUEUE_MAX} commands wait already, or shutdown"))
-        })?;
+        self.queue.try_send(job).map_err(|_| busy("the proposal queue is full or closed"))?;
         reply
             .await
             .unwrap_or_else(|_| Err(SubmitError::Unknown("the node is shutting down".into())))
@@ -67,33 +61,20 @@ fn keys(command: &Command) -> usize {
     }
 }
 
-async fn run(
-    consensus: Arc<dyn Consensus>,
-    figures: Figures,
-    mut jobs: mpsc::Receiver<Job>,
-    stop: CancellationToken,
-) {
+async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Receiver<Job>) {
     let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut held: Option<Job> = None;
     loop {
-        // The slot comes first: what arrives until one is free goes along.
+        // Wait for a slot first, so that commands accumulate in the meantime.
         let slot = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let first = match held.take() {
-            Some(job) => job,
-            None => tokio::select! {
-                () = stop.cancelled() => return,
-                job = jobs.recv() => match job {
-                    Some(job) => job,
-                    None => return,
-                },
-            },
-        };
+        let next = if held.is_some() { held.take() } else { jobs.recv().await };
+        let Some(first) = next else { return };
         let clock_ms = first.clock_ms;
         let mut count = keys(&first.command);
         let mut batch = vec![first];
         while batch.len() < COMMANDS_PER_PROPOSAL_MAX && count < KEYS_PER_PROPOSAL_MAX {
             let Ok(job) = jobs.try_recv() else { break };
-            // A command proposed without a clock never shares one.
+            // A command without a timestamp must not inherit one from its batch.
             if (job.clock_ms == 0) != (clock_ms == 0) {
                 held = Some(job);
                 break;
@@ -101,40 +82,30 @@ async fn run(
             count += keys(&job.command);
             batch.push(job);
         }
-        let (consensus, figures) = (consensus.clone(), figures.clone());
+        let (consensus, metrics) = (consensus.clone(), metrics.clone());
         tokio::spawn(async move {
-            propose(&*consensus, &figures, batch).await;
+            propose(&*consensus, &metrics, batch).await;
             drop(slot);
         });
     }
 }
 
-async fn propose(consensus: &dyn Consensus, figures: &Figures, batch: Vec<Job>) {
+async fn propose(consensus: &dyn Consensus, metrics: &Metrics, batch: Vec<Job>) {
     let clock_ms = batch.iter().map(|j| j.clock_ms).max().unwrap_or(0);
     let (commands, answers): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|j| (j.command, j.answer)).unzip();
     let bytes = Proposal::new(clock_ms, commands, &mut rand::rng()).encode();
-    figures.batch(answers.len());
-    let result = consensus.propose(bytes).await.and_then(|(position, reply)| {
-        committed(position, &reply).map_err(|e| SubmitError::Unknown(e.to_string()))
-    });
-    match result {
-        Ok(applied) if applied.len() == answers.len() => {
-            for (answer, applied) in answers.into_iter().zip(applied) {
-                let _ = answer.send(Ok(applied));
+    metrics.batch(answers.len());
+    let mut applied =
+        consensus.propose(bytes).await.and_then(|(position, reply)| {
+            match committed(position, &reply) {
+                Ok(all) if all.len() == answers.len() => Ok(all.into_iter()),
+                Ok(_) => Err(SubmitError::Unknown("wrong number of committed results".into())),
+                Err(e) => Err(SubmitError::Unknown(e.to_string())),
             }
-        }
-        Ok(applied) => {
-            let (got, asked) = (applied.len(), answers.len());
-            let why = format!("{got} answers to {asked} commands were committed");
-            fail_all(answers, &SubmitError::Unknown(why));
-        }
-        Err(e) => fail_all(answers, &e),
-    }
-}
-
-fn fail_all(answers: Vec<oneshot::Sender<Answer>>, e: &SubmitError) {
+        });
     for answer in answers {
-        let _ = answer.send(Err(e.clone()));
+        let result = applied.as_mut().map(|all| all.next().expect("the lengths are equal"));
+        let _ = answer.send(result.map_err(|e| e.clone()));
     }
 }

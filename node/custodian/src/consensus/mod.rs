@@ -1,113 +1,112 @@
-//! What a custodian needs of consensus and of the other nodes: two narrow
-//! traits, so that the whole service runs in tests without sockets or disks.
+//! Access to raft and to the cluster's other nodes, behind traits that tests can replace.
 
 pub(crate) mod batch;
 pub(crate) mod clock;
 pub(crate) mod internal;
+mod submit;
 
 use futures::future::BoxFuture;
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead, Position};
+use quorate_custody::{Effect, RequestError};
 use quorate_net::peer::{PeerClient, PeerTarget, services};
+use quorate_raft::cluster::WeakCluster;
 use quorate_raft::group::{Group, ProposeError, ReadError};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Who leads, as this node knows.
+/// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lead {
-    /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// Its term.
     pub term: u64,
-    /// Whether it is this node.
     pub is_leader: bool,
 }
 
-/// Why a command brought no reply.
+/// Why a request failed. Only after `Unknown` can it have been committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// Not proposed: another node leads.
     #[error("this node does not lead")]
-    NotLeader {
-        /// The leader this node knows of.
-        leader: Option<NodeId>,
-    },
-    /// Not proposed: too much is waiting, or the keys or the clock are not ready.
+    NotLeader { leader: Option<NodeId> },
+    /// A queue is full, or the keys, the clock or the store are not ready.
     #[error("busy: {0}")]
     Busy(String),
-    /// Not proposed: over a limit.
     #[error("invalid: {0}")]
     Invalid(String),
-    /// It may be committed, now or later.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }
 
-/// A custodian's one raft group.
+impl From<KvError> for SubmitError {
+    fn from(e: KvError) -> Self {
+        Self::Busy(e.0)
+    }
+}
+
+impl From<RequestError> for SubmitError {
+    fn from(e: RequestError) -> Self {
+        invalid(e)
+    }
+}
+
+pub(crate) type RequestResult<T> = Result<T, SubmitError>;
+
+pub(crate) fn busy(reason: impl ToString) -> SubmitError {
+    SubmitError::Busy(reason.to_string())
+}
+
+pub(crate) fn invalid(reason: impl ToString) -> SubmitError {
+    SubmitError::Invalid(reason.to_string())
+}
+
+/// Converts an effect that the caller did not expect into an error.
+pub(crate) fn unexpected(effect: Effect) -> SubmitError {
+    match effect {
+        Effect::Refused { reason } => SubmitError::Invalid(reason),
+        _ => invalid("the state machine returned an unexpected result"),
+    }
+}
+
+/// A custodian's raft group.
 pub trait Consensus: Send + Sync + 'static {
-    /// This node's id.
     fn node(&self) -> NodeId;
-    /// Who leads.
     fn lead(&self) -> Lead;
-    /// Commits a command; its position and the machine's reply.
+    /// Commits a command. Returns its position and the state machine's reply.
     fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(Position, Vec<u8>), SubmitError>>;
-    /// Waits until this node, as confirmed leader, has applied all that was committed before.
+    /// Confirms leadership and waits until all earlier commits are applied.
     fn read_index(&self) -> BoxFuture<'_, Result<u64, SubmitError>>;
     /// Reads this node's applied state.
-    ///
-    /// # Errors
-    /// [`KvError`] when the store cannot be read.
     fn view(&self, read: &mut dyn FnMut(&dyn KvRead)) -> Result<(), KvError>;
-    /// The voters of the newest membership.
     fn voters(&self) -> BTreeSet<NodeId>;
-    /// Voters and learners.
+    /// Returns voters and learners.
     fn members(&self) -> BTreeSet<NodeId>;
-    /// Where a member of the newest membership listens on the peer plane.
+    /// Returns a member's address on the peer plane.
     fn address(&self, node: NodeId) -> Option<String>;
-    /// Gives leadership to another voter, if one can take it.
+    /// Tries to transfer leadership to any other voter.
     fn hand_over(&self) -> BoxFuture<'_, ()>;
-    /// Gives leadership to this voter, if it can take it.
     fn hand_over_to(&self, node: NodeId) -> BoxFuture<'_, ()>;
-    /// Whether this node may stand for election.
+    /// Sets whether this node may stand for election.
     fn may_lead(&self, may: bool);
 }
 
-/// Reads the applied state and returns what `read` made of it.
 pub(crate) fn view<T>(
     consensus: &dyn Consensus,
     read: impl FnOnce(&dyn KvRead) -> Result<T, KvError>,
 ) -> Result<T, KvError> {
-    let mut read = Some(read);
-    let mut out = None;
-    consensus.view(&mut |kv| {
-        if let Some(read) = read.take() {
-            out = Some(read(kv));
-        }
-    })?;
+    let (mut read, mut out) = (Some(read), None);
+    consensus.view(&mut |kv| out = read.take().map(|read| read(kv)))?;
     out.ok_or_else(|| KvError("the store gave no view".into()))?
 }
 
-/// The other nodes of this custodian, over its internal service.
+/// Calls the internal service of this custodian's other nodes.
 pub trait Peers: Send + Sync + 'static {
-    /// Asks `node`; the error is in words.
     fn call(&self, node: NodeId, body: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, String>>;
 }
 
-/// A [`Group`] of this node's raft as a custodian's consensus.
-pub struct GroupConsensus {
-    group: Group,
-    hand_over: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
-}
-
-impl GroupConsensus {
-    /// `hand_over` gives leadership of `group` to another voter, as far as it can.
-    pub fn new(
-        group: Group,
-        hand_over: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static,
-    ) -> Self {
-        Self { group, hand_over: Box::new(hand_over) }
-    }
+pub(crate) struct GroupConsensus {
+    pub group: Group,
+    /// Weak, so that the custodian's tasks do not keep a stopped cluster alive.
+    pub cluster: WeakCluster,
 }
 
 impl From<ProposeError> for SubmitError {
@@ -157,12 +156,16 @@ impl Consensus for GroupConsensus {
         found.filter(|address| !address.is_empty())
     }
     fn hand_over(&self) -> BoxFuture<'_, ()> {
-        (self.hand_over)()
+        Box::pin(async move {
+            if let Some(cluster) = self.cluster.upgrade() {
+                cluster.hand_over(&self.group).await;
+            }
+        })
     }
     fn hand_over_to(&self, node: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(e) = self.group.transfer_to(node).await {
-                tracing::warn!(to = node, "leadership was not handed over: {e}");
+                tracing::warn!(to = node, "cannot transfer leadership: {e}");
             }
         })
     }
@@ -171,17 +174,14 @@ impl Consensus for GroupConsensus {
     }
 }
 
-/// Longest wait for another node's answer.
-const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
+pub(crate) const PEER_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The other nodes of this custodian over the peer plane.
 pub struct ClusterPeers(pub PeerClient);
 
 impl Peers for ClusterPeers {
     fn call(&self, node: NodeId, body: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, String>> {
         Box::pin(async move {
-            let own = self.0.own();
-            let to = PeerTarget { node, ..own };
+            let to = PeerTarget { node, ..self.0.own() };
             let call = self.0.call(&to, services::CUSTODIAN_INTERNAL, body, PEER_WAIT_MAX);
             call.await.map_err(|e| e.to_string())
         })

@@ -1,45 +1,30 @@
-//! The key versions a node has loaded, as requests use them: an immutable
-//! snapshot, replaced when a version comes or goes.
+//! An immutable snapshot of the loaded key versions, replaced whenever the vault changes.
 
 use crate::key_versions::vault::Vault;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{Secret, WrappingKey};
 use quorate_custody::{KeyKind, WrappingKeys, wrapping_fingerprint};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-/// Loaded key versions.
 #[derive(Default)]
 pub struct Ring {
-    wrapping: BTreeMap<u32, Arc<WrappingKey>>,
-    sealing: BTreeMap<u32, Arc<RecipientKey>>,
+    wrapping: BTreeMap<u32, WrappingKey>,
+    sealing: BTreeMap<u32, RecipientKey>,
 }
 
 impl Ring {
-    /// Everything in `vault`.
     pub fn of(vault: &Vault) -> Self {
-        let mut out = Self::default();
-        for (kind, version, key) in vault.keys() {
-            match kind {
-                KeyKind::Wrapping => {
-                    let key = Arc::new(WrappingKey(key.duplicate()));
-                    out.wrapping.insert(version, key);
-                }
-                KeyKind::Sealing => {
-                    let key = Arc::new(RecipientKey::from_seed(key));
-                    out.sealing.insert(version, key);
-                }
-            }
-        }
-        out
+        let keys = |wanted| vault.keys().filter(move |(kind, ..)| *kind == wanted);
+        let wrapping = keys(KeyKind::Wrapping).map(|(_, v, k)| (v, WrappingKey(k.duplicate())));
+        let sealing = keys(KeyKind::Sealing).map(|(_, v, k)| (v, RecipientKey::from_seed(k)));
+        Self { wrapping: wrapping.collect(), sealing: sealing.collect() }
     }
 
-    /// The private part of a sealing version.
-    pub fn sealing(&self, version: u32) -> Option<&Arc<RecipientKey>> {
+    pub fn sealing(&self, version: u32) -> Option<&RecipientKey> {
         self.sealing.get(&version)
     }
 
-    /// Numbers of the versions of `kind`, lowest first.
+    /// Returns the version numbers in ascending order.
     pub fn versions(&self, kind: KeyKind) -> Vec<u32> {
         match kind {
             KeyKind::Wrapping => self.wrapping.keys().copied().collect(),
@@ -47,10 +32,9 @@ impl Ring {
         }
     }
 
-    /// What attestations call this version.
     pub fn fingerprint(&self, kind: KeyKind, version: u32) -> Option<[u8; 32]> {
         match kind {
-            KeyKind::Wrapping => self.wrapping.get(&version).map(|k| wrapping_fingerprint(k)),
+            KeyKind::Wrapping => self.wrapping.get(&version).map(wrapping_fingerprint),
             KeyKind::Sealing => self.sealing.get(&version).map(|k| k.public().hash()),
         }
     }
@@ -58,11 +42,11 @@ impl Ring {
 
 impl WrappingKeys for Ring {
     fn wrapping_key(&self, version: u32) -> Option<&WrappingKey> {
-        self.wrapping.get(&version).map(Arc::as_ref)
+        self.wrapping.get(&version)
     }
 }
 
-/// What attestations call a key that is not in a ring yet.
+/// Returns the fingerprint that identifies a key in attestations.
 pub(crate) fn fingerprint_of(kind: KeyKind, key: &Secret<32>) -> [u8; 32] {
     match kind {
         KeyKind::Wrapping => wrapping_fingerprint(&WrappingKey(key.duplicate())),

@@ -1,26 +1,14 @@
-//! A node's key versions on disk: `keys.vault`. It holds the table of key slots
-//! and every key version encrypted under the root that the slots seal, and is
-//! replaced in one step: slots and keys never belong to different roots.
+//! The file `keys.vault`: a node's key slots, and its key versions encrypted under the root key.
 //!
-//! ```text
-//! offset  bytes
-//! 0       1       format version, 2
-//! 1       ..      bincode: table of key slots (length-prefixed bytes, at most 64 KiB), then a
-//!                 list of entries: kind (u8), version (u32 varint),
-//!                 locked key (72 bytes: 24 nonce, 32 key, 16 tag)
-//! ```
+//! The file is replaced atomically, so slots and keys always belong to the same root key. Each
+//! entry is bound to its deployment, custodian, node, kind and version. `docs/format.md` has the
+//! layout.
 //!
-//! The label bound into each entry names deployment, custodian, node, kind and
-//! version: an entry moved to another place or node does not open. Removing a
-//! version rewrites the file without it; what the disk keeps in free blocks is
-//! only as readable as the root key, which is why destruction is attested and
-//! never proven. Whenever the slots change, a new root is drawn and everything
-//! is encrypted anew: an old slot's secret opens old files only.
-//!
-//! Format 1 had no slots; its root stood in the key file itself. Opening such a
-//! file with its key file makes it format 2.
+//! Destroying a version rewrites the file, but free disk blocks may keep a copy that the root key
+//! opens. Destruction can therefore be attested, not proven. Every change of the slots generates a
+//! new root key, so the secret of an old slot opens only old files.
 
-use crate::unlock::provider::OwnProvider;
+use crate::unlock::provider::{KEY_FILE_SLOT, OwnProvider};
 use quorate_core::crypto::vault as seal;
 use quorate_core::types::{CustodianId, DataKey, NodeId, RootKey, Secret, codec};
 use quorate_custody::unlock::{Provider, SlotError, SlotPublic, SlotTable};
@@ -35,65 +23,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
-/// Stands beside it while an operator's lock holds.
+/// Exists from an operator's lock until the next unlock.
 const LOCKED_FILE: &str = "keys.locked";
-/// Most key versions one node keeps.
 pub const VERSIONS_MAX: usize = 1024;
-/// The slot that a key file opens.
-pub const KEY_FILE_SLOT: &str = "key-file";
 const FORMAT: u8 = 2;
-const FORMAT_WITHOUT_SLOTS: u8 = 1;
 
-/// Why key versions cannot be loaded or kept.
 #[derive(Debug, thiserror::Error)]
 pub enum VaultProblem {
-    /// The file or its directory.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Not a vault of this format.
-    #[error("{path}: {reason}; restore this node as a new one: its peers send it the keys")]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What the codec said.
-        reason: String,
-    },
-    /// The root key is not the one it was encrypted under.
-    #[error(
-        "{path}: {kind} key version {version} does not open; give this node the root key file it was made with"
-    )]
-    WrongRoot {
-        /// The file.
-        path: PathBuf,
-        /// Which key.
-        kind: &'static str,
-        /// Which version.
-        version: u32,
-    },
-    /// A key slot.
+    #[error("{path}: {reason}; replace this node, and its peers will send it the keys")]
+    Damaged { path: PathBuf, reason: String },
+    #[error("{path}: {kind} key version {version} does not open under this node's root key")]
+    WrongRoot { path: PathBuf, kind: &'static str, version: u32 },
     #[error(transparent)]
     Slot(#[from] SlotError),
-    /// The node's own provider.
     #[error("{0}")]
     Provider(String),
-    /// The root is not here.
     #[error("this node is locked; unlock it first (`quorate custodian unlock`)")]
     Locked,
-    /// Over the limit of key versions.
-    #[error("{VERSIONS_MAX} key versions are kept already; drop some first")]
+    #[error("{VERSIONS_MAX} key versions are already stored; drop some first")]
     Full,
-    /// Another key stands under this version.
-    #[error("another {kind} key is kept as version {version} already")]
-    Taken {
-        /// Which key.
-        kind: &'static str,
-        /// Which version.
-        version: u32,
-    },
-    /// The system gives no randomness.
+    #[error("another {kind} key is already stored as version {version}")]
+    Taken { kind: &'static str, version: u32 },
     #[error("the system's random generator failed: {0}")]
     Random(String),
-    /// The system gives no memory for the root.
     #[error("no memory for the root key: {0}")]
     Memory(std::io::Error),
 }
@@ -106,9 +60,11 @@ struct Entry {
     locked: Vec<u8>,
 }
 
+type Keys = BTreeMap<(KeyKind, u32), Secret<32>>;
+
 struct Open {
     root: LockedKey,
-    keys: BTreeMap<(KeyKind, u32), Secret<32>>,
+    keys: Keys,
 }
 
 impl Open {
@@ -125,16 +81,13 @@ pub struct Vault {
     slab: Arc<LockedSlab>,
     table: SlotTable,
     entries: Vec<Entry>,
-    /// Format 1: the key file's content is the root.
-    without_slots: bool,
     open: Option<Open>,
 }
 
 impl Vault {
-    /// Reads `dir/keys.vault`, which may not be there yet, and opens nothing.
+    /// Reads the vault in `dir`, if there is one, and leaves it locked.
     ///
-    /// # Errors
-    /// [`VaultProblem`]; a file that others may read is refused with the way to mend it.
+    /// Refuses a file that has another format or that other users can read.
     pub fn load(dir: &Path, place: &Place, node: NodeId) -> Result<Self, VaultProblem> {
         let mut vault = Self {
             path: dir.join(VAULT_FILE),
@@ -143,7 +96,6 @@ impl Vault {
             slab: LockedSlab::new(1).map_err(VaultProblem::Memory)?,
             table: SlotTable::default(),
             entries: Vec::new(),
-            without_slots: false,
             open: None,
         };
         if !vault.path.exists() {
@@ -151,16 +103,10 @@ impl Vault {
         }
         let bytes = files::read_secret(&vault.path)?;
         let damaged = |reason: String| VaultProblem::Damaged { path: vault.path.clone(), reason };
-        if bytes.first() == Some(&FORMAT_WITHOUT_SLOTS) {
-            let entries = codec::decode("key vault", FORMAT_WITHOUT_SLOTS, &bytes);
-            vault.entries = entries.map_err(|e| damaged(e.to_string()))?;
-            vault.without_slots = true;
-        } else {
-            let (table, entries): (serde_bytes::ByteBuf, Vec<Entry>) =
-                codec::decode("key vault", FORMAT, &bytes).map_err(|e| damaged(e.to_string()))?;
-            vault.table = SlotTable::decode(&table).map_err(|e| damaged(e.to_string()))?;
-            vault.entries = entries;
-        }
+        let (table, entries): (serde_bytes::ByteBuf, Vec<Entry>) =
+            codec::decode("key vault", FORMAT, &bytes).map_err(|e| damaged(e.to_string()))?;
+        vault.table = SlotTable::decode(&table).map_err(|e| damaged(e.to_string()))?;
+        vault.entries = entries;
         if vault.entries.len() > VERSIONS_MAX {
             let n = vault.entries.len();
             return Err(damaged(format!("{n} key versions, at most {VERSIONS_MAX}")));
@@ -168,10 +114,7 @@ impl Vault {
         Ok(vault)
     }
 
-    /// The vault in `dir`, opened by what a key file holds. A new vault gets a slot for it.
-    ///
-    /// # Errors
-    /// [`VaultProblem`].
+    /// Loads the vault and unlocks it if it has a key file slot. A new vault gets such a slot.
     pub fn open(
         dir: &Path,
         place: &Place,
@@ -179,23 +122,21 @@ impl Vault {
         key_file: Secret<32>,
     ) -> Result<Self, VaultProblem> {
         let mut vault = Self::load(dir, place, node)?;
-        vault.open_by_key_file(&key_file)?;
+        let slot = vault.slots().find(|s| s.provider == Provider::KeyFile).cloned();
+        if let Some(slot) = slot {
+            vault.unlock(slot.name.as_str(), &key_file)?;
+        } else if vault.is_new() {
+            let name = CustodianId::new(KEY_FILE_SLOT).expect("a valid name");
+            vault.put_slot(SlotPublic::new(name, Provider::KeyFile, &key_file))?;
+        }
         Ok(vault)
     }
 
-    /// Opens through the slot that the node's own provider opens, if there is one; a new vault
-    /// gets one. False when it has other slots only: then it stays locked until people come.
-    ///
-    /// # Errors
-    /// [`VaultProblem`].
+    /// Unlocks with `provider`; a new vault gets a slot for it. Returns false if no slot fits.
     pub fn open_by(&mut self, provider: &dyn OwnProvider) -> Result<bool, VaultProblem> {
-        if self.without_slots || self.is_new() {
+        if self.is_new() {
             let name = CustodianId::new(provider.slot_name()).expect("a valid name");
             let slot = provider.new_slot(name).map_err(VaultProblem::Provider)?;
-            if self.without_slots {
-                let key = provider.unlock_key(&slot).map_err(VaultProblem::Provider)?;
-                return self.open_by_key_file(&key);
-            }
             return self.put_slot(slot).map(|()| true);
         }
         let Some(slot) = self.slots().find(|s| provider.opens(&s.provider)).cloned() else {
@@ -205,34 +146,9 @@ impl Vault {
         self.unlock(slot.name.as_str(), &key).map(|()| true)
     }
 
-    /// Opens by what a key file holds, if there is such a slot; a new vault gets one.
-    /// False when the vault has other slots only: then it stays locked.
-    ///
-    /// # Errors
-    /// [`VaultProblem`].
-    pub fn open_by_key_file(&mut self, unlock_key: &Secret<32>) -> Result<bool, VaultProblem> {
-        let name = CustodianId::new(KEY_FILE_SLOT).expect("a valid name");
-        if self.without_slots {
-            let root = RootKey(unlock_key.duplicate());
-            self.open = Some(self.opened(root)?);
-        } else if !self.table.is_empty() {
-            let slot = self.slots().find(|s| s.provider == Provider::KeyFile);
-            let Some(slot) = slot.map(|s| s.name.clone()) else {
-                return Ok(false);
-            };
-            return self.unlock(slot.as_str(), unlock_key).map(|()| true);
-        }
-        self.put_slot(SlotPublic::new(name, Provider::KeyFile, unlock_key))?;
-        Ok(true)
-    }
-
-    /// Opens the vault through one slot.
-    ///
-    /// # Errors
-    /// [`VaultProblem`]; then it is as locked as before.
     pub fn unlock(&mut self, slot: &str, unlock_key: &Secret<32>) -> Result<(), VaultProblem> {
         let root = self.table.open(&self.place, self.node, slot, unlock_key)?;
-        self.open = Some(self.opened(root)?);
+        self.open = Some(Open { keys: self.decrypted(&root)?, root: self.protect(root)? });
         self.mark_locked(false)
     }
 
@@ -240,15 +156,11 @@ impl Vault {
         self.path.with_file_name(LOCKED_FILE)
     }
 
-    /// Whether an operator locked this node, since nobody unlocked it.
     pub fn is_locked_by_operator(&self) -> bool {
         self.mark().exists()
     }
 
-    /// Remembers across restarts that an operator locked this node, or forgets it.
-    ///
-    /// # Errors
-    /// [`VaultProblem::File`].
+    /// Sets or clears the marker that keeps an operator's lock across restarts.
     pub fn mark_locked(&self, locked: bool) -> Result<(), VaultProblem> {
         let mark = self.mark();
         match (locked, mark.exists()) {
@@ -260,53 +172,39 @@ impl Vault {
         Ok(())
     }
 
-    /// Proves that `unlock_key` would open every key version through `slot`, and keeps nothing.
-    ///
-    /// # Errors
-    /// [`VaultProblem`] with what does not open.
+    /// Verifies that the slot opens all key versions, without unlocking. Returns their number.
     pub fn check(&self, slot: &str, unlock_key: &Secret<32>) -> Result<usize, VaultProblem> {
         let root = self.table.open(&self.place, self.node, slot, unlock_key)?;
-        let opened = self.decrypted(&root)?;
-        Ok(opened.len())
+        Ok(self.decrypted(&root)?.len())
     }
 
-    /// Drops root and keys.
     pub fn lock(&mut self) {
         self.open = None;
     }
 
-    /// Whether root and keys are here.
     pub fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Whether the root's memory is locked and left out of core dumps.
+    /// Returns whether the root key's memory is locked and excluded from core dumps.
     pub fn memory_locked(&self) -> bool {
         self.slab.is_locked()
     }
 
-    /// Whether nothing was set up here yet: no slot, no key.
+    /// Returns whether no slot was set up yet.
     pub fn is_new(&self) -> bool {
-        self.table.is_empty() && !self.without_slots
+        self.table.is_empty()
     }
 
-    /// The key slots.
     pub fn slots(&self) -> impl Iterator<Item = &SlotPublic> {
         self.table.slots()
     }
 
-    /// One key slot.
-    ///
-    /// # Errors
-    /// [`SlotError::NoSlot`].
     pub fn slot(&self, name: &str) -> Result<&SlotPublic, SlotError> {
         self.table.slot(name).map(|s| &s.of)
     }
 
-    /// Puts a slot in, in the place of one of the same name, and draws a new root for all of them.
-    ///
-    /// # Errors
-    /// [`VaultProblem`]; then the old slots and the old root hold. A vault that is new opens by this.
+    /// Adds or replaces a slot, under a new root key. This also unlocks a new vault.
     pub fn put_slot(&mut self, slot: SlotPublic) -> Result<(), VaultProblem> {
         let mut slots: Vec<SlotPublic> = self.slots().cloned().collect();
         match slots.iter_mut().find(|s| s.name == slot.name) {
@@ -316,10 +214,7 @@ impl Vault {
         self.reseal(&slots)
     }
 
-    /// Takes a slot out and draws a new root for the others. The last one stays.
-    ///
-    /// # Errors
-    /// [`VaultProblem`]; then nothing changed.
+    /// Removes a slot and generates a new root key. Fails for the last slot.
     pub fn remove_slot(&mut self, name: &str) -> Result<(), VaultProblem> {
         self.table.slot(name)?;
         let others = self.slots().filter(|s| s.name.as_str() != name);
@@ -327,30 +222,15 @@ impl Vault {
         self.reseal(&others)
     }
 
-    /// Opens a locked vault with keys that a peer handed over: a new root, sealed to the slots that
-    /// the peer has (those on this disk could have been changed while it was off).
+    /// Unlocks the vault with keys from a peer, under a new root key. Stays locked on error.
     ///
-    /// # Errors
-    /// [`VaultProblem`]; then it is as locked as before.
-    pub fn restore(
-        &mut self,
-        slots: &[SlotPublic],
-        keys: Vec<(KeyKind, u32, Secret<32>)>,
-    ) -> Result<(), VaultProblem> {
+    /// It uses the peer's slots, because the local ones could have been altered during downtime.
+    pub fn restore(&mut self, slots: &[SlotPublic], keys: Keys) -> Result<(), VaultProblem> {
         if keys.len() > VERSIONS_MAX {
             return Err(VaultProblem::Full);
         }
-        let root = RootKey(draw()?);
-        let keys = keys.into_iter().map(|(k, v, key)| ((k, v), key)).collect();
-        let no_room = || VaultProblem::Memory(std::io::ErrorKind::OutOfMemory.into());
-        let held = DataKey(root.0.duplicate());
-        let root = self.slab.store(held).ok_or_else(no_room)?;
-        self.open = Some(Open { root, keys });
-        let done = self.reseal(slots);
-        if done.is_err() {
-            self.open = None;
-        }
-        done
+        self.open = Some(Open { root: self.protect(RootKey(draw()?))?, keys });
+        self.reseal(slots).inspect_err(|_| self.lock())
     }
 
     fn reseal(&mut self, slots: &[SlotPublic]) -> Result<(), VaultProblem> {
@@ -361,33 +241,20 @@ impl Vault {
         let root = RootKey(draw()?);
         let generation = self.table.generation() + 1;
         let table = SlotTable::seal(&self.place, self.node, generation, slots, &root, &mut rng)?;
-        let mut entries = Vec::new();
-        let keys = self.open.iter().flat_map(|o| &o.keys);
-        for ((kind, version), key) in keys {
-            entries.push(self.locked_entry(&root, *kind, *version, key)?);
-        }
-        let fresh = Self::encoded(&table, &entries);
-        files::replace(&self.path, &fresh, Access::Secret)?;
-        self.table = table;
-        self.entries = entries;
-        self.without_slots = false;
-        self.open = Some(self.opened(root)?);
+        let entries = self.keys().map(|(kind, v, key)| self.locked_entry(&root, kind, v, key));
+        let entries = entries.collect::<Result<_, _>>()?;
+        self.write(table, entries)?;
+        self.open = Some(Open { keys: self.decrypted(&root)?, root: self.protect(root)? });
         Ok(())
     }
 
-    fn opened(&self, root: RootKey) -> Result<Open, VaultProblem> {
-        let keys = self.decrypted(&root)?;
-        // The slab has room for both while one root replaces another.
-        let root = self.slab.store(DataKey(root.0));
-        let no_room = || VaultProblem::Memory(std::io::ErrorKind::OutOfMemory.into());
-        let root = root.ok_or_else(no_room)?;
-        Ok(Open { root, keys })
+    /// Moves a root key into locked memory, which has room for the old and the new one.
+    fn protect(&self, root: RootKey) -> Result<LockedKey, VaultProblem> {
+        let stored = self.slab.store(DataKey(root.0));
+        stored.ok_or_else(|| VaultProblem::Memory(std::io::ErrorKind::OutOfMemory.into()))
     }
 
-    fn decrypted(
-        &self,
-        root: &RootKey,
-    ) -> Result<BTreeMap<(KeyKind, u32), Secret<32>>, VaultProblem> {
+    fn decrypted(&self, root: &RootKey) -> Result<Keys, VaultProblem> {
         let one = |e: &Entry| {
             let label = self.label(e.kind, e.version);
             let key = seal::unlock(root, &label, &e.locked);
@@ -416,28 +283,21 @@ impl Vault {
     ) -> Result<Entry, VaultProblem> {
         let mut nonce = [0; 24];
         fill(&mut nonce)?;
-        Ok(Entry {
-            kind,
-            version,
-            locked: seal::lock(root, &self.label(kind, version), nonce, key),
-        })
+        let locked = seal::lock(root, &self.label(kind, version), nonce, key);
+        Ok(Entry { kind, version, locked })
     }
 
-    /// The key versions it holds; none while it is locked.
+    /// Returns all key versions, or none while the vault is locked.
     pub fn keys(&self) -> impl Iterator<Item = (KeyKind, u32, &Secret<32>)> {
         let all = self.open.iter().flat_map(|o| &o.keys);
         all.map(|((kind, version), key)| (*kind, *version, key))
     }
 
-    /// One key version, unless the vault is locked.
     pub fn get(&self, kind: KeyKind, version: u32) -> Option<&Secret<32>> {
         self.open.as_ref()?.keys.get(&(kind, version))
     }
 
-    /// Keeps a key version. When this returns, it survives a power cut.
-    ///
-    /// # Errors
-    /// [`VaultProblem`]; then nothing was kept.
+    /// Stores a key version durably. On error, nothing changes.
     pub fn keep(
         &mut self,
         kind: KeyKind,
@@ -455,40 +315,32 @@ impl Vault {
         let entry = self.locked_entry(&open.root(), kind, version, &key)?;
         let mut entries = self.entries.clone();
         entries.push(entry);
-        self.write(entries)?;
+        self.write(self.table.clone(), entries)?;
         if let Some(open) = &mut self.open {
             open.keys.insert((kind, version), key);
         }
         Ok(())
     }
 
-    /// Destroys a key version, locked or not. When this returns, the file is without it.
-    ///
-    /// # Errors
-    /// [`VaultProblem`]; then it is still there.
+    /// Removes a key version durably, even while the vault is locked.
     pub fn destroy(&mut self, kind: KeyKind, version: u32) -> Result<(), VaultProblem> {
         let is = |e: &Entry| e.kind == kind && e.version == version;
         if !self.entries.iter().any(is) {
             return Ok(());
         }
         let left = self.entries.iter().filter(|e| !is(e)).cloned().collect();
-        self.write(left)?;
+        self.write(self.table.clone(), left)?;
         if let Some(open) = &mut self.open {
             open.keys.remove(&(kind, version));
         }
         Ok(())
     }
 
-    fn write(&mut self, entries: Vec<Entry>) -> Result<(), VaultProblem> {
-        let bytes = Self::encoded(&self.table, &entries);
+    fn write(&mut self, table: SlotTable, entries: Vec<Entry>) -> Result<(), VaultProblem> {
+        let bytes = codec::encode(FORMAT, &(serde_bytes::ByteBuf::from(table.encode()), &entries));
         files::replace(&self.path, &bytes, Access::Secret)?;
-        self.entries = entries;
+        (self.table, self.entries) = (table, entries);
         Ok(())
-    }
-
-    fn encoded(table: &SlotTable, entries: &[Entry]) -> Vec<u8> {
-        let table = serde_bytes::ByteBuf::from(table.encode());
-        codec::encode(FORMAT, &(table, entries))
     }
 }
 
@@ -496,16 +348,13 @@ fn fill(bytes: &mut [u8]) -> Result<(), VaultProblem> {
     rand::rngs::SysRng.try_fill_bytes(bytes).map_err(|e| VaultProblem::Random(e.to_string()))
 }
 
-/// A generator seeded by the system, for what takes a generator.
+/// Returns a generator seeded by the operating system.
 pub(crate) fn seeded() -> Result<rand::rngs::StdRng, VaultProblem> {
     rand::SeedableRng::try_from_rng(&mut rand::rngs::SysRng)
         .map_err(|e| VaultProblem::Random(e.to_string()))
 }
 
-/// A fresh key, straight from the system's generator.
-///
-/// # Errors
-/// [`VaultProblem::Random`].
+/// Generates a key directly from the operating system's randomness.
 pub(crate) fn draw() -> Result<Secret<32>, VaultProblem> {
     let mut out = Secret::take(&mut [0; 32]);
     fill(out.expose_mut())?;

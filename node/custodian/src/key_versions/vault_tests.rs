@@ -1,4 +1,4 @@
-//! The vault: locked and open, slots that come and go, damage.
+//! Tests of the vault: locking, changing slots and damaged files.
 
 use super::*;
 use quorate_core::types::{CustodianId, DeploymentId};
@@ -69,7 +69,7 @@ fn a_failed_write_keeps_nothing() {
 }
 
 #[test]
-fn a_vault_without_slots_becomes_one_with_a_new_root() {
+fn a_vault_of_another_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let old = RootKey(secret(9));
     let label = format!("{}/ch/1/wrapping/1", place().deployment);
@@ -79,15 +79,10 @@ fn a_vault_without_slots_becomes_one_with_a_new_root() {
         locked: seal::lock(&old, &label, [1; 24], &secret(0xa1)),
     };
     let file = dir.path().join(VAULT_FILE);
-    let bytes = codec::encode(FORMAT_WITHOUT_SLOTS, &vec![entry]);
+    let bytes = codec::encode(1, &vec![entry]);
     files::create(&file, &bytes, Access::Secret).unwrap();
-    assert!(matches!(open(dir.path(), 1, 8), Err(VaultProblem::WrongRoot { .. })));
+    assert!(matches!(open(dir.path(), 1, 9), Err(VaultProblem::Damaged { .. })));
     assert_eq!(std::fs::read(&file).unwrap(), bytes, "nothing was changed");
-    for _ in 0..2 {
-        let v = open(dir.path(), 1, 9).unwrap();
-        assert_eq!(v.get(KeyKind::Wrapping, 1).unwrap().expose()[0], 0xa1);
-        assert!(v.decrypted(&old).is_err(), "what stood in the key file opens nothing by itself");
-    }
 }
 
 #[test]

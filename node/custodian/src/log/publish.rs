@@ -1,13 +1,12 @@
-//! The log as this node publishes it: signed checkpoints, tiles, and openings.
+//! Publishes the log: signed checkpoints, tiles and disclosed fields.
 //!
-//! Everything comes out of applied rows, at the side of consensus: a release
-//! never waits for it. Every node publishes what it has applied itself. All
-//! nodes apply the same log and Ed25519 is deterministic, so two of them never
-//! sign different things; one that lags publishes a smaller tree for a while.
+//! Each node publishes its own applied state, so releases never wait for this. All nodes apply the
+//! same log and Ed25519 is deterministic, so their signatures never conflict. A lagging node just
+//! publishes a smaller tree.
 
-use crate::Custodian;
-use crate::consensus::view;
-use crate::requests::service::{Answered, busy, invalid};
+use crate::consensus::{RequestResult, busy, invalid};
+use crate::custodian::Custodian;
+use crate::task_state::SignedCheckpoint;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::{AuditorRefusal, AuditorShown, AuditorToken, decide_auditor};
@@ -15,59 +14,39 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{PossessionAnswer, PossessionAsked};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_log::publish::{
-    Checkpoint, Note, PathHashes, Tile, TileKind, WIDTH, WitnessRefusal, encode_bundle, log_name,
+    Checkpoint, PathHashes, Tile, TileKind, WIDTH, WitnessRefusal, encode_bundle, log_name,
     tile_hashes,
 };
 use quorate_log::{Log, NodeRows, entry_bytes, openings};
 use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, OrderPapers};
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-/// What was applied is published within this.
 pub const PUBLISH_EVERY: Duration = Duration::from_millis(250);
 /// Full tiles kept in memory, 8 KiB each.
 const TILES_KEPT_MAX: usize = 1_024;
 
-/// A checkpoint of this node's.
-pub(crate) struct Head {
-    pub(crate) checkpoint: Checkpoint,
-    /// Signed by the log key.
-    pub(crate) note: Note,
-}
-
-#[derive(Default)]
-pub(crate) struct Publisher {
-    head: RwLock<Option<Arc<Head>>>,
-    full: Mutex<BTreeMap<Tile, Bytes>>,
-}
-
-/// Publishes what was applied, until `stop`.
-pub(crate) async fn run(custodian: Custodian, stop: CancellationToken) {
-    let mut said = String::new();
+pub(crate) async fn run(custodian: Custodian) {
+    let mut last_error = String::new();
     loop {
         match custodian.publish() {
-            Ok(_) => said.clear(),
-            Err(e) if e.0 != said => {
-                tracing::error!("the log is not published: {e}");
-                said = e.0;
+            Ok(_) => last_error.clear(),
+            Err(e) if e.0 != last_error => {
+                tracing::error!("cannot publish the log: {e}");
+                last_error = e.0;
             }
             Err(_) => {}
         }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(PUBLISH_EVERY) => {}
-        }
+        tokio::time::sleep(PUBLISH_EVERY).await;
     }
 }
 
 impl Custodian {
-    /// Signs what was applied since the last time.
-    pub(crate) fn publish(&self) -> Result<Arc<Head>, KvError> {
-        let log = view(&*self.0.consensus, |kv| Log::load(kv))?;
-        let known = self.published();
+    /// Returns the newest checkpoint, signing a new one if the log has grown.
+    pub(crate) fn publish(&self) -> Result<Arc<SignedCheckpoint>, KvError> {
+        let log = self.view(|kv| Log::load(kv))?;
+        let known = self.0.publisher.head.read().clone();
         if let Some(known) = known.filter(|h| h.checkpoint.size >= log.size()) {
             return Ok(known);
         }
@@ -76,47 +55,34 @@ impl Custodian {
         let mut note = checkpoint.to_note().map_err(|e| KvError(e.to_string()))?;
         let line = note.sign(&name, &self.0.signing.log);
         note.add(line).map_err(|e| KvError(e.to_string()))?;
-        let head = Arc::new(Head { checkpoint, note });
-        let mut newest = self.0.publisher.head.write().unwrap_or_else(PoisonError::into_inner);
-        let size = |h: &Arc<Head>| h.checkpoint.size;
+        let head = Arc::new(SignedCheckpoint { checkpoint, note });
+        let mut newest = self.0.publisher.head.write();
+        let size = |h: &Arc<SignedCheckpoint>| h.checkpoint.size;
         if newest.as_ref().is_none_or(|h| size(h) < size(&head)) {
             *newest = Some(head.clone());
         }
         Ok(newest.clone().unwrap_or(head))
     }
 
-    /// The newest checkpoint that was signed here.
-    pub(crate) fn published(&self) -> Option<Arc<Head>> {
-        let head = self.0.publisher.head.read();
-        head.unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// A tile of the published tree.
     async fn tile_bytes(&self, tile: Tile) -> AuditResult<Bytes> {
-        let published = self.publish().map_err(unread)?;
-        if !tile.fits(published.checkpoint.size) {
-            let size = published.checkpoint.size;
+        let size = self.publish().map_err(unavailable)?.checkpoint.size;
+        if !tile.fits(size) {
             return Err(AuditError::Unknown(format!(
                 "{tile} is not in the tree of {size} entries"
             )));
         }
-        let kept = |publisher: &Publisher| {
-            let full = publisher.full.lock().unwrap_or_else(PoisonError::into_inner);
-            full.get(&tile).cloned()
-        };
-        if let Some(bytes) = kept(&self.0.publisher) {
-            return Ok(bytes);
+        if let Some(bytes) = self.0.publisher.full.lock().get(&tile) {
+            return Ok(bytes.clone());
         }
         if tile.kind == TileKind::Entries {
-            self.still_there(tile.start())?;
+            self.require_not_pruned(tile.start())?;
         }
         let bytes = self.blocking(move |kv| read_tile(kv, &tile)).await?;
-        // Bundles are large and asked for by few.
+        // Entry bundles are large and rarely requested, so they are not cached.
         if tile.width == WIDTH && tile.kind != TileKind::Entries {
-            let publisher = &self.0.publisher;
-            let mut full = publisher.full.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut full = self.0.publisher.full.lock();
             if full.len() >= TILES_KEPT_MAX {
-                // The lowest: level 0, and of it the oldest.
+                // Evicts the oldest tile of the lowest level.
                 full.pop_first();
             }
             full.insert(tile, bytes.clone());
@@ -124,22 +90,16 @@ impl Custodian {
         Ok(bytes)
     }
 
-    /// That `entries` are in the log, by its newest checkpoint that others cosigned.
-    pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> Answered<CustodianReply> {
+    /// Proves the inclusion of `entries` in the newest cosigned checkpoint.
+    pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> RequestResult<CustodianReply> {
         if entries.len() > KEYS_PER_REQUEST_MAX {
             let n = entries.len();
-            return Err(invalid(format!(
-                "{n} entries, a proof is of {KEYS_PER_REQUEST_MAX} at most"
-            )));
+            return Err(invalid(format!("{n} entries, at most {KEYS_PER_REQUEST_MAX} per proof")));
         }
         let alone = self.0.neighbours.custodians().is_empty();
-        let plain = match alone {
-            true => Some(self.publish().map_err(|e| busy(e.0))?),
-            false => None,
-        };
+        let plain = alone.then(|| self.publish()).transpose()?;
         let read = move |kv: &dyn KvRead| {
             let cosigned = quorate_custody::cosigned(kv)?.map(|row| (row.note, row.size));
-            let plain = plain.as_ref();
             let plain = plain.map(|h| (h.note.to_string(), h.checkpoint.size));
             let Some((note, size)) = plain.or(cosigned) else {
                 return Ok(None);
@@ -149,23 +109,22 @@ impl Custodian {
             let hashes = hashes.map_err(|e| KvError(e.to_string()))?;
             Ok(Some(LogProof { note, hashes }))
         };
-        let proof = self.blocking(read).await;
-        Ok(CustodianReply::Proven(proof.map_err(|e| busy(e.to_string()))?))
+        Ok(CustodianReply::Proven(self.blocking(read).await.map_err(busy)?))
     }
 
-    /// Reads applied state where it may take a while.
+    /// Runs a slow read on a blocking thread.
     async fn blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
-        let consensus = self.0.consensus.clone();
-        let work = tokio::task::spawn_blocking(move || view(&*consensus, read));
+        let this = self.clone();
+        let work = tokio::task::spawn_blocking(move || this.view(read));
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
-        done.map_err(unread)
+        done.map_err(unavailable)
     }
 }
 
-fn unread(e: KvError) -> AuditError {
+fn unavailable(e: KvError) -> AuditError {
     AuditError::Unavailable(e.to_string())
 }
 
@@ -175,7 +134,7 @@ fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Bytes, KvError> {
         return Ok(hashes.into());
     }
     let one = |index: u64| {
-        entry_bytes(kv, index)?.ok_or_else(|| KvError(format!("entry {index} is not there")))
+        entry_bytes(kv, index)?.ok_or_else(|| KvError(format!("entry {index} is missing")))
     };
     let range = tile.start()..tile.start() + u64::from(tile.width);
     let entries = range.map(one).collect::<Result<Vec<_>, _>>()?;
@@ -184,7 +143,7 @@ fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Bytes, KvError> {
 
 impl AuditApi for Custodian {
     fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
-        Box::pin(async move { self.served_checkpoint().await.map_err(unread) })
+        Box::pin(async move { self.served_checkpoint().await.map_err(unavailable) })
     }
 
     fn add_checkpoint(
@@ -202,11 +161,12 @@ impl AuditApi for Custodian {
             Ok(token) => token,
             Err(why) => return Ok(Err(why)),
         };
-        let (admitted, now_ms) = view(&*self.0.consensus, |kv| {
-            let now_ms = Log::load(kv)?.time_for(self.now());
-            Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
-        })
-        .map_err(unread)?;
+        let (admitted, now_ms) = self
+            .view(|kv| {
+                let now_ms = Log::load(kv)?.time_for(self.now());
+                Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
+            })
+            .map_err(unavailable)?;
         let shown = AuditorShown {
             deployment: &self.0.place.deployment,
             custodian: &self.0.place.custodian,
@@ -230,14 +190,14 @@ impl AuditApi for Custodian {
 
     fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>> {
         Box::pin(async move {
-            let size = self.publish().map_err(unread)?.checkpoint.size;
+            let size = self.publish().map_err(unavailable)?.checkpoint.size;
             let from = bundle.saturating_mul(WIDTH.into());
             if from >= size {
                 return Err(AuditError::Unknown(format!(
                     "bundle {bundle} is not in the tree of {size} entries"
                 )));
             }
-            self.still_there(from)?;
+            self.require_not_pruned(from)?;
             let to = size.min(from + u64::from(WIDTH));
             let read = move |kv: &dyn KvRead| {
                 let mut out = Vec::new();
@@ -259,8 +219,7 @@ impl AuditApi for Custodian {
     }
 
     fn orders(&self) -> AuditResult<OrderPapers> {
-        let orders = view(&*self.0.consensus, |kv| quorate_custody::orders(kv)).map_err(unread)?;
-        let papers = orders.into_iter().map(|o| o.envelope);
-        Ok(OrderPapers { orders: papers.collect() })
+        let orders = self.view(quorate_custody::orders).map_err(unavailable)?;
+        Ok(OrderPapers { orders: orders.into_iter().map(|o| o.envelope).collect() })
     }
 }

@@ -1,24 +1,20 @@
-//! What this node runs, said once at its start and recorded in the log.
+//! Logs the hashes of this node's program and configuration at startup.
 
-use crate::consensus::internal::{Ask, ask};
-use crate::consensus::view;
-use crate::{Custodian, KEPT_EVERY};
-use quorate_custody::{Command, FileHash, NodeStarted, Program, StartedRow};
+use crate::consensus::internal::Report;
+use crate::custodian::Custodian;
+use quorate_custody::{FileHash, NodeStarted, Program, StartedRow};
 use std::fs::File;
 use std::io::Read;
 use std::sync::OnceLock;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
-/// Longest wait for the leader to record it.
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// Read at once, in bytes.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PART_BYTES: usize = 1 << 20;
 
-/// SHA-256 of the file that this process runs, also when another lies in its place by now.
-/// Read once: it is as long as the program is large.
-pub fn running_binary() -> Result<[u8; 32], String> {
+/// Returns the SHA-256 of the running executable, even if its file was replaced.
+///
+/// The result is cached, because hashing takes long.
+fn running_binary() -> Result<[u8; 32], String> {
     static HASH: OnceLock<Result<[u8; 32], String>> = OnceLock::new();
     let read = || -> std::io::Result<[u8; 32]> {
         let file = File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?));
@@ -31,15 +27,15 @@ pub fn running_binary() -> Result<[u8; 32], String> {
             }
         }
     };
-    let read = || read().map_err(|e| format!("this program's own file cannot be read: {e}"));
+    let read = || read().map_err(|e| format!("cannot read the executable: {e}"));
     HASH.get_or_init(read).clone()
 }
 
-/// Has this start recorded, as soon as there is a leader. `config`: SHA-256 of the file that was read.
-pub(crate) async fn run(custodian: Custodian, config: [u8; 32], stop: CancellationToken) {
+/// Retries until the start is recorded. `config` is the configuration file's SHA-256.
+pub(crate) async fn run(custodian: Custodian, config: [u8; 32]) {
     let binary = match tokio::task::spawn_blocking(running_binary).await {
         Ok(Ok(binary)) => binary,
-        Ok(Err(e)) => return tracing::error!("what this node runs is not recorded: {e}"),
+        Ok(Err(e)) => return tracing::error!("cannot record this start: {e}"),
         Err(_) => return, // Shutdown.
     };
     let started = NodeStarted {
@@ -47,35 +43,12 @@ pub(crate) async fn run(custodian: Custodian, config: [u8; 32], stop: Cancellati
         run: rand::random(),
         program: Program { version: env!("CARGO_PKG_VERSION").into(), binary, config },
     };
-    while !custodian.recorded(&started) {
-        if let Err(e) = custodian.record_start(&started).await {
+    // Check the state, because the reply to a successful attempt may have been lost.
+    let same = |(node, row): &(_, StartedRow)| *node == started.node && row.run == started.run;
+    while !custodian.view(quorate_custody::programs).is_ok_and(|rows| rows.iter().any(same)) {
+        if let Err(e) = custodian.report(Report::Started(started.clone())).await {
             tracing::debug!("this start is not recorded yet: {e}");
         }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(KEPT_EVERY) => {}
-        }
-    }
-}
-
-impl Custodian {
-    /// Whether it stands in the state: an answer may have been lost.
-    fn recorded(&self, started: &NodeStarted) -> bool {
-        let rows = view(&*self.0.consensus, |kv| quorate_custody::programs(kv));
-        let same = |(node, row): &(_, StartedRow)| *node == started.node && row.run == started.run;
-        rows.is_ok_and(|rows| rows.iter().any(same))
-    }
-
-    async fn record_start(&self, started: &NodeStarted) -> Result<(), String> {
-        let lead = self.0.consensus.lead();
-        if lead.is_leader {
-            let done = self.submit(Command::NodeStarted(started.clone())).await;
-            return done.map(drop).map_err(|e| e.to_string());
-        }
-        let leader = lead.leader.ok_or("no leader is known")?;
-        let what = Ask::Started { started: started.clone() };
-        let call = ask(&*self.0.peers, leader, &what);
-        let told = tokio::time::timeout(LEADER_WAIT_MAX, call).await;
-        told.unwrap_or_else(|_| Err("the leader does not answer".into())).map(drop)
+        tokio::time::sleep(RETRY_AFTER).await;
     }
 }

@@ -2,32 +2,23 @@
 //!
 //! `quorate-custody` decides when a decision takes effect.
 
-use crate::Custodian;
-use crate::consensus::view;
+use crate::custodian::Custodian;
 use crate::log::cosigning::{COSIGNING_LAG_WARN, WitnessLag};
+use crate::task_state::CosignatureWaiters;
 use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_custody::{WaitsFor, Witnesses};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// Longest wait for cosignatures. It is below the five seconds that homes wait for an answer.
 pub const COSIGNED_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Connects the requests that wait for cosignatures with the task that collects them.
-#[derive(Default)]
-pub(crate) struct Asked {
-    waiting: AtomicUsize,
-    asked: Notify,
-    rounds: watch::Sender<u64>,
-}
-
 /// Counts one waiting request until it is dropped.
-struct Asking<'a>(&'a Asked);
+struct Asking<'a>(&'a CosignatureWaiters);
 
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
@@ -35,7 +26,7 @@ impl Drop for Asking<'_> {
     }
 }
 
-impl Asked {
+impl CosignatureWaiters {
     fn ask(&self) -> Asking<'_> {
         self.waiting.fetch_add(1, Ordering::AcqRel);
         self.asked.notify_one();
@@ -71,7 +62,7 @@ pub struct Waiting {
 
 impl Custodian {
     fn waits_for(&self) -> Result<WaitsFor, KvError> {
-        view(&*self.0.consensus, |kv| quorate_custody::waits_for(kv))
+        self.view(quorate_custody::waits_for)
     }
 
     /// Waits up to [`COSIGNED_WAIT_MAX`] for cosignatures of `entry`, and describes missing ones.
@@ -109,7 +100,7 @@ impl Custodian {
 
     /// Like [`Self::cosigned_entry`], for the newest restriction in `chain`.
     pub(crate) async fn chain_cosigned(&self, chain: &ChainId) -> Option<String> {
-        let at = view(&*self.0.consensus, |kv| quorate_custody::restricted_at(kv, chain));
+        let at = self.view(|kv| quorate_custody::restricted_at(kv, chain));
         match at {
             Ok(Some(entry)) => self.cosigned_entry(entry).await,
             Ok(None) => None,
@@ -120,7 +111,7 @@ impl Custodian {
     /// Returns the waiting permissions, oldest first.
     pub(crate) fn waiting(&self) -> Result<Vec<Waiting>, KvError> {
         let now = self.now();
-        view(&*self.0.consensus, |kv| {
+        self.view(|kv| {
             let waits = quorate_custody::waits_for(kv)?;
             let one = |(entry, row): (u64, quorate_custody::WaitingRow)| {
                 let (have, needed, missing) = match &waits {

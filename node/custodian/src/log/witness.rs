@@ -1,17 +1,11 @@
-//! A custodian as a witness: it records the newest head of another custodian's
-//! log, and then cosigns it (C2SP tlog-witness).
+//! Cosigns the checkpoints of peer custodians (C2SP tlog-witness).
 //!
-//! ```text
-//!  peer plane: another custodian's leader ─┐
-//!  audit plane: POST /add-checkpoint ──────┴▶ add_checkpoint ─▶ the log's signature ─▶ Witness, committed ─▶ cosignature
-//! ```
-//!
-//! The decision is the engine's, on replicated rows: neither a restart nor a
-//! change of leader makes a witness forget what it cosigned.
+//! Requests arrive on the peer plane or at `POST /add-checkpoint`. A checkpoint is committed before
+//! it is cosigned, so the witness remembers it across restarts and leader changes.
 
-use crate::Custodian;
-use crate::consensus::internal::{Ask, Told, ask};
-use crate::consensus::{SubmitError, view};
+use crate::consensus::internal::{NodeReply, NodeRequest, ask};
+use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
+use crate::custodian::Custodian;
 use quorate_core::types::CustodianId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{Command, Effect, Witness};
@@ -19,31 +13,27 @@ use quorate_log::publish::{
     Checkpoint, Note, SeenHead, Submission, WitnessRefusal, decide_checkpoint, witness_name,
 };
 
-/// A head that was recorded so lately is cosigned again without recording it anew, in seconds.
+/// A checkpoint recorded this recently is cosigned again without a new commit.
 const FRESH_S: u64 = 60;
 
-/// What a submitted checkpoint led to: signature lines, or why there are none.
+/// The signature lines for a submitted checkpoint, or the refusal.
 pub(crate) type Cosignature = Result<String, WitnessRefusal>;
 
 impl Custodian {
-    /// Cosigns another log's checkpoint if it continues what was cosigned before, whoever brought the request.
-    pub(crate) async fn add_checkpoint(&self, body: &[u8]) -> Result<Cosignature, SubmitError> {
+    /// Cosigns a checkpoint that is consistent with the previous one. Anyone may submit it.
+    pub(crate) async fn add_checkpoint(&self, body: &[u8]) -> RequestResult<Cosignature> {
         let (log, asked, new) = match self.read_submission(body) {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
         };
-        let lead = self.0.consensus.lead();
-        if !lead.is_leader {
-            let leader = lead.leader;
-            return Err(SubmitError::NotLeader { leader });
+        self.require_leader()?;
+        // A rolled-back witness no longer knows what it has cosigned.
+        self.require_log_compared()?;
+        if self.closed()?.is_some() {
+            return Err(busy("this custodian lost a part of its log and is closed"));
         }
-        // One that was rolled back does not know any more what it cosigned.
-        if let Some(why) = self.log_in_doubt() {
-            return Err(SubmitError::Busy(why));
-        }
-        let seen = view(&*self.0.consensus, |kv| quorate_custody::witnessed(kv, &log));
-        let seen = seen.map_err(|e| SubmitError::Busy(e.0))?.map(|r| r.head);
-        // What would be refused costs no commit; what counts is decided there.
+        let seen = self.view(|kv| quorate_custody::witnessed(kv, &log))?.map(|r| r.head);
+        // This check only saves a commit. `apply` makes the binding decision.
         if let Err(why) = decide_checkpoint(seen.as_ref(), asked.old, &asked.proof, &new) {
             return Ok(Err(why));
         }
@@ -51,38 +41,33 @@ impl Custodian {
         if let Some(seen) = seen.filter(fresh) {
             return self.cosignature(&seen, &asked.note);
         }
-        let command = Command::Witness(Witness {
-            log,
-            old: asked.old,
-            proof: asked.proof,
-            note: asked.note.to_string(),
-        });
+        let Submission { old, proof, note } = asked;
+        let command = Command::Witness(Witness { log, old, proof, note: note.to_string() });
         match self.submit(command).await?.into_value().effect {
-            Effect::Witnessed(head) => self.cosignature(&head, &asked.note),
+            Effect::Witnessed(head) => self.cosignature(&head, &note),
             Effect::NotWitnessed(why) => Ok(Err(why)),
-            other => Err(SubmitError::Invalid(format!("answered by {other:?}"))),
+            other => Err(unexpected(other)),
         }
     }
 
-    /// The same, on whichever node of this cluster the request came.
+    /// Cosigns a checkpoint, through the leader if this node is a follower.
     pub(crate) async fn add_checkpoint_anywhere(
         &self,
         body: Vec<u8>,
-    ) -> Result<Cosignature, SubmitError> {
+    ) -> RequestResult<Cosignature> {
         match self.add_checkpoint(&body).await {
             Err(SubmitError::NotLeader { leader: Some(leader) }) => {
-                let what = Ask::AddCheckpoint { body: body.into() };
-                match ask(&*self.0.peers, leader, &what).await {
-                    Ok(Told::Cosigned { answer }) => Ok(answer),
-                    Ok(_) => Err(SubmitError::Busy("the leader answered another thing".into())),
-                    Err(why) => Err(SubmitError::Busy(why)),
+                let request = NodeRequest::AddCheckpoint(body.into());
+                match ask(&*self.0.peers, leader, &request).await.map_err(busy)? {
+                    NodeReply::Cosigned(answer) => Ok(answer),
+                    _ => Err(busy("unexpected reply from the leader")),
                 }
             }
             answer => answer,
         }
     }
 
-    /// Whose log it is of, and the request with that log's signatures alone.
+    /// Identifies the log, verifies its signature and removes all other signatures.
     fn read_submission(
         &self,
         body: &[u8],
@@ -106,21 +91,17 @@ impl Custodian {
         Ok((of.id.clone(), asked, new))
     }
 
-    fn cosignature(&self, head: &SeenHead, note: &Note) -> Result<Cosignature, SubmitError> {
+    fn cosignature(&self, head: &SeenHead, note: &Note) -> RequestResult<Cosignature> {
         let place = &self.0.place;
         let name = witness_name(&place.deployment, &place.custodian);
         let line = head.cosign(note, &name, &self.0.signing.witness);
-        let line = line.ok_or_else(|| SubmitError::Invalid("another head was recorded".into()))?;
-        Ok(Ok(line.to_string()))
+        Ok(Ok(line.ok_or_else(|| invalid("another checkpoint was recorded"))?.to_string()))
     }
 
-    /// The newest checkpoint of a custodian's log that was recorded here, as it signed it.
-    pub(crate) fn seen_of(&self, log: &str) -> Result<Option<String>, KvError> {
-        let Ok(log) = CustodianId::new(log) else {
-            return Ok(None);
-        };
-        let row = view(&*self.0.consensus, |kv| quorate_custody::witnessed(kv, &log));
-        let note = row?.map(|row| row.note);
-        Ok(note.filter(|note| !note.is_empty()))
+    /// Returns the newest recorded checkpoint of a peer, with the peer's signature.
+    pub(crate) fn witnessed_checkpoint(&self, log: &str) -> Result<Option<String>, KvError> {
+        let Ok(log) = CustodianId::new(log) else { return Ok(None) };
+        let row = self.view(|kv| quorate_custody::witnessed(kv, &log))?;
+        Ok(row.map(|row| row.note).filter(|note| !note.is_empty()))
     }
 }

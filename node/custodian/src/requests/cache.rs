@@ -1,25 +1,22 @@
-//! Key agreements worth keeping: one decapsulation per seal session, one
-//! encapsulation per lease key. Both bounded; the latter also aged, so that a
-//! home's lease key never sees one encapsulation for longer than a lease.
+//! Caches key agreements: one decapsulation per seal session, one encapsulation per lease key.
 
+use lru::LruCache;
+use parking_lot::Mutex;
 use quorate_core::crypto::seal::Receiver;
 use quorate_custody::LeaseSender;
 use quorate_protocol::peer::SealSession;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Most seal sessions kept.
 const SESSIONS_MAX: usize = 4_096;
-/// Most lease keys kept.
 const LEASES_MAX: usize = 1_024;
-/// Oldest encapsulation to a lease key that is used again.
+/// An encapsulation is reused for no longer than a lease lasts.
 const LEASE_AGE_MAX: Duration = Duration::from_secs(600);
 
 type Digest = [u8; 32];
 
-/// Names a session by all that its receiver depends on, never by the id alone:
-/// an id is the home's to choose.
+/// Identifies a session by its contents. Its id is unsuitable, because the home chooses it.
 pub(crate) fn session_digest(session: &SealSession) -> Digest {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&session.version.to_le_bytes());
@@ -27,77 +24,49 @@ pub(crate) fn session_digest(session: &SealSession) -> Digest {
     *hasher.finalize().as_bytes()
 }
 
-#[derive(Default)]
-struct Sessions {
-    by: BTreeMap<Digest, (u32, Arc<Receiver>)>,
-    order: VecDeque<Digest>,
-}
-
-#[derive(Default)]
-struct Leases {
-    by: BTreeMap<Digest, (Instant, Arc<LeaseSender>)>,
-    order: VecDeque<(Instant, Digest)>,
-}
-
-#[derive(Default)]
+/// Lookups use `peek`, so entries are evicted in insertion order.
 pub(crate) struct Cache {
-    sessions: Mutex<Sessions>,
-    leases: Mutex<Leases>,
+    sessions: Mutex<LruCache<Digest, (u32, Arc<Receiver>)>>,
+    leases: Mutex<LruCache<Digest, (Instant, Arc<LeaseSender>)>>,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        let size = |n| NonZeroUsize::new(n).expect("the limits are not zero");
+        let sessions = Mutex::new(LruCache::new(size(SESSIONS_MAX)));
+        Self { sessions, leases: Mutex::new(LruCache::new(size(LEASES_MAX))) }
+    }
 }
 
 impl Cache {
     pub(crate) fn session(&self, digest: &Digest) -> Option<Arc<Receiver>> {
-        let s = self.sessions.lock().expect("no holder panics");
-        s.by.get(digest).map(|(_, r)| r.clone())
+        self.sessions.lock().peek(digest).map(|(_, receiver)| receiver.clone())
     }
 
     pub(crate) fn put_session(&self, digest: Digest, version: u32, receiver: Arc<Receiver>) {
-        let mut s = self.sessions.lock().expect("no holder panics");
-        if s.by.insert(digest, (version, receiver)).is_none() {
-            s.order.push_back(digest);
-        }
-        while s.order.len() > SESSIONS_MAX {
-            if let Some(old) = s.order.pop_front() {
-                s.by.remove(&old);
-            }
-        }
+        self.sessions.lock().put(digest, (version, receiver));
     }
 
-    /// Forgets all sessions of a sealing version: its private part is being destroyed.
+    /// Removes the sessions of a destroyed sealing key.
     pub(crate) fn forget_sealing(&self, version: u32) {
-        let mut s = self.sessions.lock().expect("no holder panics");
-        s.by.retain(|_, (v, _)| *v != version);
-        let Sessions { by, order } = &mut *s;
-        order.retain(|d| by.contains_key(d));
+        self.sessions.lock().retain(|_, (v, _)| *v != version);
     }
 
-    /// Forgets everything: the node's keys are being dropped.
     pub(crate) fn forget_all(&self) {
-        *self.sessions.lock().expect("no holder panics") = Sessions::default();
-        *self.leases.lock().expect("no holder panics") = Leases::default();
+        self.sessions.lock().clear();
+        self.leases.lock().clear();
     }
 
     pub(crate) fn lease(&self, lease_key: &Digest, now: Instant) -> Option<Arc<LeaseSender>> {
-        let l = self.leases.lock().expect("no holder panics");
-        let (made, sender) = l.by.get(lease_key)?;
-        (now.duration_since(*made) < LEASE_AGE_MAX).then(|| sender.clone())
+        let (created, sender) = self.leases.lock().peek(lease_key)?.clone();
+        (now - created < LEASE_AGE_MAX).then_some(sender)
     }
 
     pub(crate) fn put_lease(&self, sender: Arc<LeaseSender>, now: Instant) {
-        let mut l = self.leases.lock().expect("no holder panics");
-        let digest = *sender.lease_key();
-        l.by.insert(digest, (now, sender));
-        l.order.push_back((now, digest));
-        while l.order.front().is_some_and(|(made, _)| now.duration_since(*made) >= LEASE_AGE_MAX)
-            || l.order.len() > LEASES_MAX
-        {
-            let Some((made, old)) = l.order.pop_front() else {
-                break;
-            };
-            // A newer encapsulation may stand under the same key.
-            if l.by.get(&old).is_some_and(|(at, _)| *at == made) {
-                l.by.remove(&old);
-            }
+        let mut leases = self.leases.lock();
+        leases.put(*sender.lease_key(), (now, sender));
+        while leases.peek_lru().is_some_and(|(_, (created, _))| now - *created >= LEASE_AGE_MAX) {
+            leases.pop_lru();
         }
     }
 }
@@ -123,7 +92,7 @@ mod tests {
         assert!(cache.lease(&digest, t + LEASE_AGE_MAX).is_none());
         cache.put_lease(lease, t + LEASE_AGE_MAX);
         assert!(cache.lease(&digest, t + LEASE_AGE_MAX).is_some());
-        assert_eq!(cache.leases.lock().unwrap().order.len(), 1);
+        assert_eq!(cache.leases.lock().len(), 1);
 
         let (_, encapsulated) = Sender::new(&key.public(), b"x", &mut rng).unwrap();
         let receiver = Arc::new(Receiver::new(&key, &encapsulated, b"x").unwrap());
@@ -133,10 +102,10 @@ mod tests {
             cache.put_session(digest, (n % 2) as u32, receiver.clone());
         }
         assert!(cache.session(&[0; 32]).is_none(), "the oldest made room");
-        assert_eq!(cache.sessions.lock().unwrap().by.len(), SESSIONS_MAX);
+        assert_eq!(cache.sessions.lock().len(), SESSIONS_MAX);
         cache.forget_sealing(1);
-        let s = cache.sessions.lock().unwrap();
-        assert!(s.by.values().all(|(v, _)| *v == 0));
-        assert_eq!(s.order.len(), s.by.len());
+        let s = cache.sessions.lock();
+        assert!(s.iter().all(|(_, (v, _))| *v == 0));
+        assert_eq!(s.len(), SESSIONS_MAX / 2);
     }
 }

@@ -1,16 +1,13 @@
-//! Where shares are opened and sealed: off the threads that raft runs on,
-//! as many at once as there are cores.
+//! Runs cryptography on shares outside raft's threads, with one task per core.
 
 use tokio::sync::Semaphore;
 
-/// A bounded place for work on secrets.
 pub(crate) struct Pool {
     slots: Semaphore,
 }
 
-/// Work up to this many shares, with the key agreement cached, is done in
-/// place: it takes well under a millisecond, less than handing it over costs a
-/// lone client.
+/// Up to this many shares with a cached key agreement are processed inline. That takes well under a
+/// millisecond, which is less than a thread handoff.
 pub(crate) const INLINE_SHARES_MAX: usize = 16;
 
 impl Pool {
@@ -19,7 +16,7 @@ impl Pool {
         Self { slots: Semaphore::new(cores) }
     }
 
-    /// Runs `work`, in place when it is `small`.
+    /// Runs `work`, inline if it is `small`.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         small: bool,
@@ -29,8 +26,6 @@ impl Pool {
             return Ok(work());
         }
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|e| format!("work on shares ended badly: {e}"))
+        tokio::task::spawn_blocking(work).await.map_err(|e| format!("a worker failed: {e}"))
     }
 }

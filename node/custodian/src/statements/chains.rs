@@ -1,12 +1,10 @@
-//! Signed statements about accounts and chats, from authorities, homes and
-//! other custodians; and what this custodian says of accounts and members.
+//! Submits signed statements about accounts and chats, and answers queries about them.
 //!
-//! Signatures are looked at before anything is proposed, so that what nobody
-//! signed leaves no entry in the log. Everything else `apply` decides.
+//! Signatures are verified before proposing, so forged statements leave no log entry. `apply`
+//! decides everything else.
 
-use crate::consensus::{SubmitError, view};
-use crate::requests::service::{Answered, busy, invalid};
-use crate::{Custodian, RETRY_MS};
+use crate::consensus::{RequestResult, SubmitError, invalid};
+use crate::custodian::{Custodian, RETRY_MS};
 use futures::future::BoxFuture;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
@@ -24,18 +22,16 @@ use quorate_protocol::peer::{
 };
 use std::collections::BTreeMap;
 
-/// Longest code that is taken out of a refusal's words.
 const CODE_BYTES_MAX: usize = 40;
 
-/// The other custodians that told a statement, by the identity each is believed under.
-pub(crate) type ToldBy = BTreeMap<CustodianId, [u8; 32]>;
+/// The peer custodians that sent a statement, with their identity key hashes.
+pub(crate) type Senders = BTreeMap<CustodianId, [u8; 32]>;
 
-/// Where a statement comes from that no other custodian told.
-pub(crate) fn by_client() -> (Source, ToldBy) {
-    (Source::Client, ToldBy::new())
+/// Returns the origin of a statement that did not come from a peer custodian.
+pub(crate) fn by_client() -> (Source, Senders) {
+    (Source::Client, Senders::new())
 }
 
-/// Which kind of chain a statement belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Account,
@@ -63,47 +59,37 @@ impl Kind {
     }
 }
 
-/// Place of a statement in its chain, as it says itself.
-pub(crate) struct Place {
+/// The position in a chain that a statement claims.
+pub(crate) struct ChainPosition {
     pub(crate) chain: ChainId,
     pub(crate) number: u64,
     pub(crate) previous: Option<[u8; 32]>,
 }
 
-/// Reads where a statement belongs.
-pub(crate) fn place_of(kind: Kind, statement: &Envelope) -> Result<Place, String> {
-    let words = |e: quorate_authz::envelope::EnvelopeError| e.to_string();
-    Ok(match kind {
-        Kind::Account => match statement.read("account statement").map_err(words)? {
-            AccountPayload::Genesis(_) => {
-                Place { chain: ChainId::Account(account_id(statement)), number: 0, previous: None }
+pub(crate) fn position_of(kind: Kind, statement: &Envelope) -> Result<ChainPosition, String> {
+    let text = |e: quorate_authz::envelope::EnvelopeError| e.to_string();
+    let (chain, number, previous) = match kind {
+        Kind::Account => match statement.read("account statement").map_err(text)? {
+            AccountPayload::Genesis(_) => (ChainId::Account(account_id(statement)), 0, None),
+            AccountPayload::Statement(s) => {
+                (ChainId::Account(s.account), s.number, Some(s.previous.0))
             }
-            AccountPayload::Statement(s) => Place {
-                chain: ChainId::Account(s.account),
-                number: s.number,
-                previous: Some(s.previous.0),
-            },
         },
-        Kind::Chat => match statement.read("statement about a chat").map_err(words)? {
-            ChatPayload::Genesis(_) => {
-                Place { chain: ChainId::Chat(chat_id(statement)), number: 0, previous: None }
-            }
-            ChatPayload::Statement(s) => Place {
-                chain: ChainId::Chat(s.chat),
-                number: s.number,
-                previous: Some(s.previous.0),
-            },
+        Kind::Chat => match statement.read("statement about a chat").map_err(text)? {
+            ChatPayload::Genesis(_) => (ChainId::Chat(chat_id(statement)), 0, None),
+            ChatPayload::Statement(s) => (ChainId::Chat(s.chat), s.number, Some(s.previous.0)),
         },
-    })
+    };
+    Ok(ChainPosition { chain, number, previous })
 }
 
 fn refused(code: &str, reason: impl Into<String>) -> StatementRefused {
     StatementRefused { code: code.into(), reason: reason.into(), have: None }
 }
 
-/// The code that begins a refusal's words, `code: words`.
-fn code_of(words: &str) -> &str {
-    let code = words.split_once(": ").map_or("", |(code, _)| code);
+/// Extracts the code from a refusal of the form `code: text`.
+fn code_of(reason: &str) -> &str {
+    let code = reason.split_once(": ").map_or("", |(code, _)| code);
     let plain = |c: char| c.is_ascii_lowercase() || c == '_';
     match (1..=CODE_BYTES_MAX).contains(&code.len()) && code.chars().all(plain) {
         true => code,
@@ -112,119 +98,111 @@ fn code_of(words: &str) -> &str {
 }
 
 impl Custodian {
-    /// Has `apply` decide about a statement; the head of its chain, signed, when it stands.
-    pub(crate) async fn take_statement(
+    /// Submits a statement. Returns the chain's signed tip if the statement is accepted.
+    pub(crate) async fn submit_statement(
         &self,
         kind: Kind,
-        (source, told_by): (Source, ToldBy),
+        (source, told_by): (Source, Senders),
         statement: Envelope,
     ) -> Result<Result<SignedHead, StatementRefused>, SubmitError> {
-        let place = match self.readable(kind, &statement) {
+        let place = match self.verify_statement(kind, &statement) {
             Ok(place) => place,
             Err(refusal) => {
                 self.count_statement(kind, Err(&refusal));
                 return Ok(Err(refusal));
             }
         };
-        // Another custodian does not wait for its signature.
+        // Peer custodians do not need the signed tip, so only clients wait for cosignatures.
         let asked = source == Source::Client;
         let chained = Chained { source, told_by, envelope: statement };
-        let committed = self
-            .submit(match kind {
-                Kind::Account => Command::AccountStatement(chained),
-                Kind::Chat => Command::ChatStatement(chained),
-            })
-            .await?;
+        let command = match kind {
+            Kind::Account => Command::AccountStatement(chained),
+            Kind::Chat => Command::ChatStatement(chained),
+        };
+        let committed = self.submit(command).await?;
         let term = committed.position().term;
         let applied = committed.into_value();
         let answer = match applied.effect {
             Effect::Chained { chain, number, hash } => {
-                Ok(self.sign_head(chain, (number, hash.0), &applied.entry))
+                Ok(self.sign_tip(chain, (number, hash.0), &applied.entry))
             }
-            Effect::Unchanged => self.standing_head(&place.chain, &applied.entry),
-            Effect::Behind { have, got } => Err(StatementRefused {
-                have,
-                ..refused(
-                    "behind",
-                    match have {
-                        Some(n) => format!("statement {got} cannot follow {n}"),
-                        None => format!("statement {got} of a chain that is not known here"),
-                    },
-                )
-            }),
+            Effect::Unchanged => {
+                match self.view(|kv| quorate_custody::chain_head(kv, &place.chain)) {
+                    Ok(Some(tip)) => Ok(self.sign_stored_tip(&tip)),
+                    Ok(None) => Err(refused("refused", "the chain is unknown")),
+                    Err(e) => Err(refused("refused", e.0)),
+                }
+            }
+            Effect::Behind { have, got } => {
+                let reason = match have {
+                    Some(n) => format!("statement {got} cannot follow {n}"),
+                    None => format!("statement {got} of a chain that is not known here"),
+                };
+                Err(StatementRefused { have, ..refused("behind", reason) })
+            }
             Effect::Forked { marked: false } => Err(refused(
                 "fork",
-                "another statement has this number here; read the head and sign the change anew",
+                "another statement has this number here; read the tip and sign the change again",
             )),
             Effect::Forked { marked: true } => Err(refused(
                 "forked",
-                "two statements of one number were signed: nothing changes in this chain until officers settled it",
+                "two statements have the same number; officers must resolve the fork first",
             )),
             Effect::Refused { reason } => Err(refused(code_of(&reason), reason.as_str())),
-            other => Err(refused("refused", format!("answered by {other:?}"))),
+            _ => Err(refused("refused", "the state machine returned an unexpected result")),
         };
         self.count_statement(kind, answer.as_ref().map(|_| ()));
         if answer.is_ok() {
-            // A signed head may say that someone is out: no share for them leaves after it.
+            // The statement may revoke access. No affected share may be sent after the reply.
             self.0.gate.confirmed(term).await;
             if asked && let Some(missing) = self.chain_cosigned(&place.chain).await {
-                return Ok(Err(refused(
-                    UNCONFIRMED,
-                    format!("it is in force here, and not signed yet: {missing}"),
-                )));
+                let reason = format!("it is in force here, but not confirmed yet: {missing}");
+                return Ok(Err(refused(UNCONFIRMED, reason)));
             }
         }
         Ok(answer)
     }
 
-    /// What can be seen without state: form, signatures.
-    fn readable(&self, kind: Kind, statement: &Envelope) -> Result<Place, StatementRefused> {
-        let place = place_of(kind, statement).map_err(|e| refused("malformed", e))?;
+    /// Runs the checks that need no state: syntax and signatures.
+    fn verify_statement(
+        &self,
+        kind: Kind,
+        statement: &Envelope,
+    ) -> Result<ChainPosition, StatementRefused> {
+        let place = position_of(kind, statement).map_err(|e| refused("malformed", e))?;
         let signed = statement.signers(kind.label(), &self.0.place.deployment);
         signed.map_err(|e| refused("envelope", e.to_string()))?;
         Ok(place)
     }
 
     fn count_statement(&self, kind: Kind, answer: Result<(), &StatementRefused>) {
-        if let Err(refusal) = answer {
-            tracing::warn!(
-                chain = kind.as_str(),
-                code = refusal.code,
-                "a statement was refused: {}",
-                refusal.reason
-            );
+        if let Err(StatementRefused { code, reason, .. }) = answer {
+            tracing::warn!(chain = kind.as_str(), code, "a statement was refused: {reason}");
         }
         let code = answer.map_or_else(|r| r.code.clone(), |()| "stands".into());
-        self.0.figures.statement(kind.as_str(), code);
+        self.0.metrics.statement(kind.as_str(), code);
     }
 
-    fn sign_head(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedHead {
+    fn sign_tip(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedHead {
         let (place, key) = (&self.0.place, &self.0.signing.log);
         SignedHead::sign(&place.deployment, place.custodian.clone(), chain, head, entry, key)
     }
 
-    fn standing_head(
-        &self,
-        chain: &ChainId,
-        entry: &EntryRef,
-    ) -> Result<SignedHead, StatementRefused> {
-        let head = view(&*self.0.consensus, |kv| quorate_custody::chain_head(kv, chain));
-        match head {
-            Ok(Some(h)) => Ok(self.sign_head(h.chain, (h.number, h.hash.0), &found(&h, entry))),
-            Ok(None) => Err(refused("refused", "the chain is not here")),
-            Err(e) => Err(refused("refused", e.0)),
-        }
+    fn sign_stored_tip(&self, tip: &ChainHead) -> SignedHead {
+        // The signature does not cover the leaf hash.
+        let entry = EntryRef { index: tip.entry, time_ms: tip.time_ms, leaf: [0; 32] };
+        self.sign_tip(tip.chain, (tip.number, tip.hash.0), &entry)
     }
 
-    /// Where a device and its account stand.
-    pub(crate) async fn lookup(&self, r: &LookupRequest) -> Answered<CustodianReply> {
+    /// Returns the status of a device, and of its account in the given chats.
+    pub(crate) async fn lookup(&self, r: &LookupRequest) -> RequestResult<CustodianReply> {
         if r.chats.len() > CHATS_PER_LOOKUP_MAX {
             let n = r.chats.len();
             return Err(invalid(format!("{n} chats, a lookup has at most {CHATS_PER_LOOKUP_MAX}")));
         }
         self.0.consensus.read_index().await?;
         let now = self.now();
-        let reply = view(&*self.0.consensus, |kv| {
+        let reply = self.view(|kv| {
             let chats = r.chats.iter().map(|c| quorate_custody::member(kv, c, &r.account));
             Ok(LookupReply {
                 position: quorate_custody::feed(kv)?.position,
@@ -232,25 +210,22 @@ impl Custodian {
                 chats: chats.collect::<Result<_, _>>()?,
             })
         });
-        Ok(CustodianReply::Lookup(reply.map_err(|e| busy(e.0))?))
+        Ok(CustodianReply::Lookup(reply?))
     }
 
-    /// The end of an account's chain, signed, and its statements from a number on.
-    pub(crate) async fn account_chain(&self, r: &ChainRequest) -> Answered<CustodianReply> {
+    /// Returns an account chain's signed tip and its statements from `r.from` on.
+    pub(crate) async fn account_chain(&self, r: &ChainRequest) -> RequestResult<CustodianReply> {
         self.0.consensus.read_index().await?;
         let chain = ChainId::Account(r.account);
-        let read = view(&*self.0.consensus, |kv| {
+        let read = self.view(|kv| {
             Ok((
                 quorate_custody::chain_head(kv, &chain)?,
                 quorate_custody::statements(kv, &chain, r.from)?,
             ))
         });
-        let (head, statements) = read.map_err(|e| busy(e.0))?;
-        let told = head.map(|h| {
-            let entry = EntryRef { index: h.entry, time_ms: h.time_ms, leaf: [0; 32] };
-            ChainTold { head: self.sign_head(h.chain, (h.number, h.hash.0), &entry), statements }
-        });
-        Ok(CustodianReply::AccountChain(told))
+        let (head, statements) = read?;
+        let reply = head.map(|tip| ChainTold { head: self.sign_stored_tip(&tip), statements });
+        Ok(CustodianReply::AccountChain(reply))
     }
 
     async fn account_for(
@@ -260,23 +235,17 @@ impl Custodian {
     ) -> RegistryResult<(AccountState, ChainHead)> {
         self.0.consensus.read_index().await?;
         let chain = ChainId::Account(id);
-        let found = view(&*self.0.consensus, |kv| {
+        let found = self.view(|kv| {
             Ok((quorate_custody::account(kv, &id)?, quorate_custody::chain_head(kv, &chain)?))
         });
-        let found = found.map_err(|e| SubmitError::Busy(e.0))?;
-        match found {
-            // To others the account is not there: which people an authority attests is its own.
+        match found.map_err(SubmitError::from)? {
+            // Other authorities must not learn that the account exists.
             (Some(state), Some(head)) if state.authorities.contains(&by.authority) => {
                 Ok((state, head))
             }
             _ => Err(RegistryError::NotFound(id)),
         }
     }
-}
-
-/// The entry at which the head was taken in; the leaf is not part of a signed head.
-fn found(head: &ChainHead, now: &EntryRef) -> EntryRef {
-    EntryRef { index: head.entry, time_ms: head.time_ms, leaf: now.leaf }
 }
 
 impl From<SubmitError> for RegistryError {
@@ -301,7 +270,7 @@ impl RegistryApi for Custodian {
         Box::pin(async move {
             let no =
                 |code: &str, reason: String| RegistryError::Refused { code: code.into(), reason };
-            let place = place_of(Kind::Account, &statement).map_err(|e| no("malformed", e))?;
+            let place = position_of(Kind::Account, &statement).map_err(|e| no("malformed", e))?;
             match account {
                 None if place.number != 0 => {
                     let what = "this route takes the genesis of an account";
@@ -313,18 +282,14 @@ impl RegistryApi for Custodian {
                 }
                 _ => {}
             }
-            let head =
-                self.take_statement(Kind::Account, by_client(), statement).await?.map_err(|r| {
-                    match r.code == UNCONFIRMED {
-                        true => RegistryError::Unavailable {
-                            detail: r.reason,
-                            retry_ms: RETRY_MS,
-                            outcome: Outcome::Unknown,
-                        },
-                        false => no(&r.code, r.reason),
-                    }
-                })?;
-            tracing::info!(authority = %by.authority, number = head.number, "a statement about an account stands");
+            let head = match self.submit_statement(Kind::Account, by_client(), statement).await? {
+                Ok(head) => head,
+                Err(r) if r.code == UNCONFIRMED => {
+                    return Err(SubmitError::Unknown(r.reason).into());
+                }
+                Err(r) => return Err(no(&r.code, r.reason)),
+            };
+            tracing::info!(authority = %by.authority, number = head.number, "accepted an account statement");
             let ChainId::Account(id) = place.chain else {
                 return Err(no("wrong_kind", "not about an account".into()));
             };

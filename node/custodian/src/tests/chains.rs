@@ -1,5 +1,4 @@
-//! Three custodians of one node each, which believe the same authorities:
-//! statements from authorities and homes, and what one tells another.
+//! Submitting statements to three single-node custodians, and their synchronisation.
 
 use super::people::{added, bank, chat_of, founded, key_of_bank, of_account, signed};
 use super::*;
@@ -217,8 +216,8 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     assert_eq!(ch.head(ChainId::Chat(chat)), None);
-    assert!(ch.c.behind([chat], None).unwrap().contains("newer"));
-    assert!(ch.c.behind([ChatId([1; 32])], None).is_none());
+    assert!(ch.c.why_behind([chat], None).unwrap().contains("newer"));
+    assert!(ch.c.why_behind([ChatId([1; 32])], None).is_none());
     let release = ReleaseRequest {
         keys: vec![KeyRef { chat, key_id: key(1) }],
         ..Home::stranger(&ch.c).await.release(1, &[1])
@@ -235,7 +234,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     world.cut.write().unwrap().clear();
     ch.c.exchange_round().await;
     assert_eq!(ch.head(ChainId::Chat(chat)), Some((1, false)));
-    assert_eq!(ch.c.behind([chat], None), None);
+    assert_eq!(ch.c.why_behind([chat], None), None);
     let reply = ask().await;
     assert!(matches!(reply, CustodianReply::Release(_)), "{reply:?}");
     let member = ch.lookup(2, account_id(&founded(2)), chat).await;
@@ -273,7 +272,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     world.cut.write().unwrap().remove(&custodian_id("is"));
     let refused = || {
         let disputed = ch.c.0.exchange.open();
-        disputed.contains(&chain) && ch.c.behind([chat], None).is_none()
+        disputed.contains(&chain) && ch.c.why_behind([chat], None).is_none()
     };
     ch.bench.until(refused).await;
     assert_eq!(ch.head(chain), Some((0, false)), "not taken here");
@@ -281,7 +280,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     let before = ch.bench.log_size();
     for _ in 0..3 {
         ch.c.exchange_round().await;
-        assert_eq!(ch.c.behind([chat], None), None);
+        assert_eq!(ch.c.why_behind([chat], None), None);
     }
     assert_eq!(ch.bench.log_size(), before);
 
@@ -289,7 +288,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     br.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().clear();
     ch.bench.until(|| ch.head(chain) == Some((1, false))).await;
-    assert_eq!(ch.c.behind([chat], None), None);
+    assert_eq!(ch.c.why_behind([chat], None), None);
     assert!(!ch.c.0.exchange.open().contains(&chain));
 }
 
@@ -366,5 +365,15 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     bench.start(1);
     bench.elect(1).await;
     bench.node(1).exchange_round().await;
-    assert_eq!(bench.node(1).behind([ChatId([5; 32])], None), None);
+    assert_eq!(bench.node(1).why_behind([ChatId([5; 32])], None), None);
+}
+
+impl Custodian {
+    fn why_behind<const N: usize>(
+        &self,
+        chats: [ChatId; N],
+        account: Option<AccountId>,
+    ) -> Option<String> {
+        self.require_current(chats, account).err().map(|e| e.to_string())
+    }
 }

@@ -1,4 +1,4 @@
-//! A restriction that is confirmed lets nothing leave that was released before.
+//! No earlier release is sent after a restriction is confirmed.
 
 use super::*;
 use quorate_core::types::codec;

@@ -1,4 +1,4 @@
-//! What a custodian does for homes and operators, and how it looks after its keys.
+//! Requests of homes and operators, and key maintenance.
 
 use super::*;
 use crate::consensus::internal;
@@ -226,13 +226,13 @@ async fn a_removed_node_gets_no_key() {
     let bench = Bench::new(3).await;
     bench.shared.members.write().unwrap().remove(&3);
     let stranger = From(3, bench.wire.clone());
-    let what = internal::Ask::Fetch { kind: KeyKind::Wrapping, version: 1 };
+    let what = internal::NodeRequest::Fetch { kind: KeyKind::Wrapping, version: 1 };
     let told = internal::ask(&stranger, 1, &what).await;
-    assert!(told.is_err_and(|e| e.contains("no member")));
+    assert!(told.is_err_and(|e| e.contains("not a member")));
     let member = From(2, bench.wire.clone());
     assert!(matches!(
         internal::ask(&member, 1, &what).await,
-        Ok(internal::Told::Key { key: Some(_) })
+        Ok(internal::NodeReply::Key { key: Some(_) })
     ));
 }
 

@@ -1,6 +1,4 @@
-//! A home with a good certificate shows grants that do not hold. Each is
-//! refused for its own reason, which stands in the log and is counted; the good
-//! grant beside it succeeds each time.
+//! Invalid grants are refused, logged and counted by reason, while valid ones succeed.
 
 use super::people::*;
 use super::*;

@@ -1,5 +1,4 @@
-//! Three nodes of one custodian over a log that commits at once: everything
-//! but sockets and disks of raft. The vaults are real files.
+//! Test fixture: three nodes with real vault files, and an in-memory log in place of raft.
 
 mod chains;
 mod departure;
@@ -26,18 +25,22 @@ use quorate_authz::officers::{
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
+use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
 use quorate_core::types::*;
-use quorate_custody::{Custody, KeyKind, Operator};
+use quorate_custody::{Custody, KeyKind, Operator, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 const T0: u64 = 1_700_000_000_000;
 const DAY: u64 = 24 * 60 * 60 * 1000;

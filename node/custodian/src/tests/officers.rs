@@ -1,4 +1,4 @@
-//! Officers and orders on a node: what is handed in, what is read of it.
+//! Submitting and querying officers' statements and disclosure orders.
 
 use super::*;
 use quorate_authz::envelope::Envelope;

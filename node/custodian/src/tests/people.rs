@@ -1,4 +1,4 @@
-//! An authority, people with one device each, and their chats: what they sign.
+//! Test fixture: an authority, accounts with one device each, and their signed statements.
 
 use super::*;
 use quorate_authz::chain::Source;

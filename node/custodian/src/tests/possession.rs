@@ -1,4 +1,4 @@
-//! A node goes through its own shares and says which are gone or damaged.
+//! A node finds missing and damaged shares on its own disk.
 
 use super::*;
 

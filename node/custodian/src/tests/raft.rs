@@ -1,5 +1,4 @@
-//! The same over real raft, real TLS and real files: three nodes of one
-//! custodian opened from their configurations, and a home node that asks them.
+//! Three nodes with real raft, TLS and files answer a home node.
 
 use super::*;
 use quorate_core::types::codec;

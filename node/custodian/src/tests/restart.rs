@@ -1,7 +1,6 @@
-//! A node that restarts without people, and the peer that decides whether it gets its keys.
+//! Unattended restarts, and the conditions for a key handover.
 
 use super::*;
-use crate::consensus::internal::Told;
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::keys::{KeysStep, LockRequest};
 
@@ -66,7 +65,7 @@ async fn after_the_window_nothing_is_handed_over() {
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
         let told = bench.node(giver).hand_keys_to(2).await;
-        assert!(matches!(&told, Told::No { reason } if reason.contains("within the window")));
+        assert!(told.is_err_and(|e| e.to_string().contains("within the window")));
     }
     assert!(handovers(&bench).is_empty(), "nothing was to be recorded");
 }
@@ -82,14 +81,14 @@ async fn locking_drops_the_keys_at_once_and_closes_the_window() {
     let status = node.status().unwrap();
     assert!(!node.unlocked() && !status.serves);
     assert!(status.wrapping_loaded.is_empty() && status.sealing_loaded.is_empty());
-    assert_eq!(node.0.vault.lock().unwrap().keys().count(), 0);
+    assert_eq!(node.0.vault.lock().keys().count(), 0);
     // Not after a restart either, and whoever takes the node's place gets nothing from its peers.
     bench.start_locked(2);
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
         let told = bench.node(giver).hand_keys_to(2).await;
-        assert!(matches!(told, Told::No { .. }));
+        assert!(told.is_err());
     }
     assert!(handovers(&bench).is_empty());
     bench.start(2);

@@ -1,4 +1,4 @@
-//! Wrapping keys follow each other: shares go along, and nothing is lost on the way.
+//! Rotating the wrapping key rewraps every share and loses none.
 
 use super::*;
 use crate::key_versions::vault::draw;
@@ -113,7 +113,7 @@ async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_
             assert!(matches!(&e, Err(OperatorProblem::Refused(why)) if why.contains("majority")));
         } else {
             let key = draw().unwrap();
-            c.keep_key(KeyKind::Wrapping, 2, key).await.unwrap();
+            c.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
         }
         assert_eq!(wrapping_on_disk(&bench, 1), [1, 2]);
         stored(&c, home.store(&[21], None)).await;
@@ -156,7 +156,7 @@ async fn a_version_that_was_handed_over_and_not_attested_is_gone_on_with() {
     for n in [1, 2] {
         let key = key.duplicate();
         let node = bench.node(n);
-        node.keep_key(KeyKind::Wrapping, 2, key).await.unwrap();
+        node.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
     }
     bench.kill(1);
     bench.elect(2).await;
@@ -231,7 +231,7 @@ async fn an_operator_who_asks_twice_rotates_once_and_stands_in_the_log() {
 /// How many of a home's sealed shares open with the vault in `dir`.
 fn opened(dir: &Path, outbox: &StoreRequest) -> usize {
     let ring = Ring::of(&open_vault(dir, 1));
-    let key = ring.sealing(outbox.session.version).map(|k| &**k);
+    let key = ring.sealing(outbox.session.version);
     // What the session says of its end keeps no thief from trying.
     let Ok(receiver) = quorate_custody::open_session(&place(), key, &outbox.session, T0) else {
         return 0;

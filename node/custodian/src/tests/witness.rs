@@ -1,4 +1,4 @@
-//! Custodians that witness one another's logs, and what a hostile or a restored one gets.
+//! Cosigning between custodians, including hostile and rolled-back ones.
 
 use super::chains::{Site, World, custodian_id};
 use super::people::founded;

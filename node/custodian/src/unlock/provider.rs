@@ -1,39 +1,23 @@
-//! Key providers that open a node's root without people: what its configuration names.
+//! Key providers that unlock a node without an operator.
 
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{KeyProvider, Provider, SlotPublic};
-use quorate_net::config::{Config, KeyProvider as Configured};
 use quorate_net::pki::files;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-/// A provider that a node can ask by itself.
+/// The default name of the slot that a key file opens.
+pub(crate) const KEY_FILE_SLOT: &str = "key-file";
+
+/// A provider that a node can use by itself.
 pub trait OwnProvider: KeyProvider + Send + Sync + 'static {
-    /// Whether it opens slots of this kind.
+    /// Returns whether it can open a slot with these parameters.
     fn opens(&self, provider: &Provider) -> bool;
-    /// A slot that it opens.
-    ///
-    /// # Errors
-    /// In words.
     fn new_slot(&self, name: CustodianId) -> Result<SlotPublic, String>;
-    /// What such a slot is called when nobody names it.
+    /// Returns the default name of its slot.
     fn slot_name(&self) -> &'static str;
 }
 
-/// The provider that `config` names; `None` when people must come.
-pub fn own_provider(config: &Config) -> Option<Arc<dyn OwnProvider>> {
-    match (config.keys.provider, &config.keys.key_file) {
-        (Configured::KeyFile, Some(path)) => Some(Arc::new(KeyFile(path.clone()))),
-        (Configured::Pkcs11, _) => {
-            let token = config.keys.pkcs11.clone()?;
-            Some(Arc::new(crate::unlock::token::Token(token)))
-        }
-        _ => None,
-    }
-}
-
-/// A file with the unlock key, beside the configuration. For development:
-/// whoever copies the disk has both.
+/// A file with the unlock key. For development only: a copy of the disk includes the key.
 pub struct KeyFile(pub PathBuf);
 
 impl KeyProvider for KeyFile {
@@ -51,6 +35,6 @@ impl OwnProvider for KeyFile {
         Ok(SlotPublic::new(name, Provider::KeyFile, &key))
     }
     fn slot_name(&self) -> &'static str {
-        crate::key_versions::vault::KEY_FILE_SLOT
+        KEY_FILE_SLOT
     }
 }

@@ -1,0 +1,129 @@
+//! The in-memory state of the background tasks. None of it is replicated or stored.
+//!
+//! It is defined apart from the tasks, which all depend on the `Custodian` that holds it.
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use quorate_authz::chain::ChainId;
+use quorate_core::types::{CustodianId, KeyId, NodeId};
+use quorate_custody::KeyEvent;
+use quorate_custody::unlock::{Gathering, Rekey};
+use quorate_log::publish::{Checkpoint, Note, Tile};
+use quorate_protocol::api::keys::Purpose;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::Instant;
+use tokio::sync::{Notify, Semaphore, watch};
+
+/// The result of a clock comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockState {
+    /// The distance from the median of the peers' clocks.
+    pub off_ms: u64,
+    /// How many peers answered.
+    pub peers: usize,
+    /// A single-node cluster cannot check its clock.
+    pub alone: bool,
+}
+
+/// The leader's state between rounds.
+#[derive(Default)]
+pub(crate) struct Exchange {
+    /// The term in which this leader completed a round, or 0.
+    pub term: AtomicU64,
+    /// Chains that are known to be longer elsewhere.
+    pub behind: Mutex<BTreeSet<ChainId>>,
+    /// Hashes of statements that were refused for their age.
+    pub aged: Mutex<BTreeSet<[u8; 32]>>,
+    /// Statements that a peer accepted and this custodian refused, with the time of the refusal.
+    pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
+    /// Items of the trust directory that were refused.
+    pub refused: Mutex<BTreeSet<String>>,
+    /// For each peer, the next log entry to ask for and its last known leader.
+    pub at: Mutex<BTreeMap<CustodianId, (u64, Option<NodeId>)>>,
+}
+
+pub(crate) struct Cosigning {
+    /// The term in which this leader compared its log with the witnesses, or 0.
+    pub term: AtomicU64,
+    pub others: Mutex<BTreeMap<CustodianId, WitnessState>>,
+    pub readers: Semaphore,
+    pub asked: CosignatureWaiters,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct WitnessState {
+    pub leader: Option<NodeId>,
+    /// The log size that the witness recorded last.
+    pub seen: Option<u64>,
+    /// The size and time of its last cosignature.
+    pub done: Option<(u64, tokio::time::Instant)>,
+    /// The time and reason of the last failure, and the number of consecutive failures.
+    pub failed: Option<(tokio::time::Instant, String, usize)>,
+}
+
+/// Connects the requests that wait for cosignatures with the task that collects them.
+#[derive(Default)]
+pub(crate) struct CosignatureWaiters {
+    pub waiting: AtomicUsize,
+    pub asked: Notify,
+    pub rounds: watch::Sender<u64>,
+}
+
+pub(crate) struct SignedCheckpoint {
+    pub checkpoint: Checkpoint,
+    /// Signed by the log key.
+    pub note: Note,
+}
+
+#[derive(Default)]
+pub(crate) struct Publisher {
+    pub head: RwLock<Option<Arc<SignedCheckpoint>>>,
+    pub full: Mutex<BTreeMap<Tile, Bytes>>,
+}
+
+/// Ceremonies in progress, and events that are not logged yet.
+#[derive(Default)]
+pub(crate) struct Ceremonies {
+    pub gathering: Option<(Purpose, Gathering)>,
+    pub rekey: Option<Rekey>,
+    pub events: VecDeque<KeyEvent>,
+}
+
+#[derive(Default)]
+pub(crate) struct Restart {
+    /// When each peer last proved that it has a key.
+    pub proved: BTreeMap<NodeId, Instant>,
+    pub challenged: Option<Instant>,
+    pub asked: Option<Instant>,
+    /// When this node stops asking for its keys.
+    pub asks_until: Option<Instant>,
+    /// Set if the node started locked; cleared by a handover or an operator's lock.
+    pub may_ask: bool,
+}
+
+/// One leader's progress with one rotation.
+#[derive(Default)]
+pub(crate) struct RewrapProgress {
+    /// The term and the target version.
+    pub of: (u64, Option<u32>),
+    /// The last share scanned in this pass.
+    pub at: Option<KeyId>,
+    pub damaged: usize,
+    /// Damaged shares in the last complete pass.
+    pub damaged_last: usize,
+    pub rest_until: Option<Instant>,
+    /// When each old version was first seen without shares.
+    pub empty_since: BTreeMap<u32, Instant>,
+}
+
+#[derive(Default)]
+pub(crate) struct ScrubProgress {
+    /// The cursor of the current pass.
+    pub at: Option<Vec<u8>>,
+    pub rest_until: Option<Instant>,
+    /// Keys whose shares are missing or damaged, in the current pass and in the previous one.
+    pub unsound: BTreeSet<KeyId>,
+    pub unsound_before: BTreeSet<KeyId>,
+}

@@ -1,0 +1,45 @@
+//! The homes, authorities and peer custodians in this node's trust directory.
+
+use futures::future::BoxFuture;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::AuthorityRecord;
+use quorate_core::types::{CustodianId, HomeId, NodeId};
+use quorate_log::publish::VerifierKey;
+use std::collections::BTreeMap;
+
+/// A home in the trust directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrustedHome {
+    pub entity: String,
+    /// Hash of its CA.
+    pub ca: [u8; 32],
+}
+
+/// A peer custodian from the trust directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbour {
+    pub id: CustodianId,
+    /// The legal entity that runs it.
+    pub entity: String,
+    /// Hash of its identity key, as policies name it.
+    pub identity: [u8; 32],
+    pub nodes: Vec<NodeId>,
+    /// Verifies its checkpoints.
+    pub log: VerifierKey,
+    /// Verifies its cosignatures.
+    pub witness: VerifierKey,
+}
+
+/// The entities in this node's trust directory, and access to the custodians among them.
+pub trait Neighbours: Send + Sync + 'static {
+    fn homes(&self) -> BTreeMap<HomeId, TrustedHome>;
+    /// Returns the identity authorities, each with its signed key rotations.
+    fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)>;
+    fn custodians(&self) -> Vec<Neighbour>;
+    fn call<'a>(
+        &'a self,
+        custodian: &'a CustodianId,
+        node: NodeId,
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
+}
