@@ -228,7 +228,7 @@ impl Custodian {
         Ok(CustodianReply::AccountChain(reply))
     }
 
-    async fn account_for(
+    pub(crate) async fn account_for(
         &self,
         by: &FromAuthority,
         id: AccountId,

@@ -142,7 +142,10 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
 
     let shown = ch.c.account(by("bank"), account).await.unwrap();
     assert_eq!(shown.devices[0].id, device_id(&public(1)).to_string(), "{shown:?}");
-    let other = ch.c.account(by("post"), account).await;
+    let unapproved = ch.c.account(by("post"), account).await;
+    assert!(matches!(unapproved, Err(RegistryError::Refused { .. })), "{unapproved:?}");
+    // Even with the officers' approval, another authority would not find the account.
+    let other = ch.c.account_for(&by("post"), account).await;
     assert!(matches!(other, Err(RegistryError::NotFound(_))));
 
     // The authority alone adds nothing; what nobody signed leaves no entry.
@@ -215,6 +218,9 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     // for statements that old, and enough to release nothing.
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
+    // The first round of a new custodian runs before its officers have approved any peer.
+    ch.bench.until(|| ch.c.believed().len() == 2).await;
+    ch.c.exchange_round().await;
     assert_eq!(ch.head(ChainId::Chat(chat)), None);
     assert!(ch.c.why_behind([chat], None).unwrap().contains("newer"));
     assert!(ch.c.why_behind([ChatId([1; 32])], None).is_none());
