@@ -80,7 +80,8 @@ impl Attacker<'_> {
     /// Records an attack that every custodian must refuse.
     fn refused(&mut self, who: &'static str, tried: &'static str, agreed: usize, why: Vec<String>) {
         let (held, count) = (agreed == 0 && !why.is_empty(), why.len());
-        let why = Vec::from_iter(BTreeSet::from_iter(why)).join("; ");
+        let why =
+            Vec::from_iter(BTreeSet::from_iter(why)).join("; ").replace("grant refused: ", "");
         let got = format!("{count} of {} custodians refused: {why}", count + agreed);
         self.rows.push(Attack { who, tried, got, control: false, held });
     }
