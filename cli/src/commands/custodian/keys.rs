@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroize;
 
 #[derive(Debug, clap::Args)]
-pub struct Open {
+pub struct UnlockArgs {
     /// The custodian
     custodian: String,
     /// Only this node [default: all]
@@ -45,7 +45,7 @@ pub struct Open {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Lock {
+pub struct LockArgs {
     #[command(flatten)]
     at: At,
     /// Only this node [default: all]
@@ -61,7 +61,7 @@ pub enum KeysCommand {
         custodian: String,
     },
     /// Check that a slot would unlock the nodes, without unlocking them
-    Check(Open),
+    Check(UnlockArgs),
     /// Add a key slot or replace it: a passphrase, new shares, or the node's own provider
     #[command(alias = "rekey")]
     ReplaceSlot(ReplaceSlot),
@@ -150,7 +150,7 @@ impl Node {
     }
 }
 
-/// The nodes that answer, and what is wrong with the others.
+/// Returns the nodes that answer, and an outcome for each of the others.
 async fn nodes(
     custodian: &str,
     only: Option<u64>,
@@ -182,7 +182,7 @@ async fn ask_all<B: Serialize>(nodes: &[Node], path: &str, body: &B) -> Vec<Outc
 }
 
 /// `quorate custodian unlock` and `quorate custodian keys check`.
-pub async fn open(args: Open, purpose: Purpose, context: &Context) -> CommandResult {
+pub async fn open(args: UnlockArgs, purpose: Purpose, context: &Context) -> CommandResult {
     let (nodes, mut outcomes) = nodes(&args.custodian, args.node, context).await?;
     let share = args.share.as_deref().map(read_share).transpose()?.map(|share| share.to_text());
     let mut typed: Option<Passphrase> = None;
@@ -223,7 +223,7 @@ pub async fn open(args: Open, purpose: Purpose, context: &Context) -> CommandRes
     show(&outcomes, context)
 }
 
-/// The slot of this name, or the only one that a passphrase opens.
+/// Returns the slot of this name, or else the only passphrase slot.
 fn passphrase_slot(view: &KeysView, name: Option<&str>) -> Result<SlotPublic, Failure> {
     let mut found = Vec::new();
     for slot in &view.slots {
@@ -246,7 +246,7 @@ fn passphrase_slot(view: &KeysView, name: Option<&str>) -> Result<SlotPublic, Fa
 }
 
 /// `quorate custodian lock`.
-pub async fn lock(Lock { at, node }: Lock, context: &Context) -> CommandResult {
+pub async fn lock(LockArgs { at, node }: LockArgs, context: &Context) -> CommandResult {
     let (nodes, mut outcomes) = nodes(&at.custodian, node, context).await?;
     let request = LockRequest { reason: at.reason };
     let locked = nodes.iter().map(|n| n.ask("/v1/keys/lock", &request));
@@ -268,9 +268,9 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
         KeysCommand::Cancel { at: At { custodian, reason }, ceremony } => {
             let (nodes, _) = nodes(&custodian, None, context).await?;
             let is = |n: &&Node| {
-                let dealing = n.view.rekey.as_ref().map(|r| &r.ceremony);
+                let split = n.view.rekey.as_ref().map(|r| &r.ceremony);
                 let gathering = n.view.gathering.as_ref().map(|g| &g.ceremony);
-                dealing == Some(&ceremony) || gathering == Some(&ceremony)
+                split == Some(&ceremony) || gathering == Some(&ceremony)
             };
             let node =
                 nodes.iter().find(is).ok_or_else(|| wrong("no such ceremony is under way"))?;
@@ -370,8 +370,8 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
     show(&outcomes, context)
 }
 
-/// The node that hands out new shares.
-fn dealer(nodes: &[Node]) -> Result<(&Node, &RekeyView), Failure> {
+/// Returns the node that runs the ceremony for new shares.
+fn ceremony_node(nodes: &[Node]) -> Result<(&Node, &RekeyView), Failure> {
     let found = nodes.iter().find_map(|n| Some((n, n.view.rekey.as_ref()?)));
     let next = "begin with `quorate custodian keys replace-slot --holders`";
     found.ok_or_else(|| Failure::usage("no ceremony with new shares is under way", next))
@@ -384,8 +384,8 @@ async fn fetch_share(
     context: &Context,
 ) -> CommandResult {
     let (nodes, _) = nodes(custodian, None, context).await?;
-    let (node, rekey) = dealer(&nodes)?;
-    // The file first: a share that was handed out and cannot be stored costs a ceremony.
+    let (node, rekey) = ceremony_node(&nodes)?;
+    // Create the file first: a share can be fetched only once.
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(out);
     let mut file = file.map_err(|e| Failure::file("create", out, &e))?;
@@ -410,7 +410,7 @@ async fn fetch_share(
 async fn verify_share(custodian: &str, share: &Path, context: &Context) -> CommandResult {
     let held = read_share(share)?;
     let (mut nodes, missing) = nodes(custodian, None, context).await?;
-    let (node, rekey) = dealer(&nodes)?;
+    let (node, rekey) = ceremony_node(&nodes)?;
     let mut challenge = [0u8; 32];
     hex::decode_to_slice(&rekey.challenge, &mut challenge).map_err(wrong)?;
     let request = ConfirmRequest {

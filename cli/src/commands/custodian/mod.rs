@@ -33,9 +33,9 @@ pub enum CustodianCommand {
         chat: Option<String>,
     },
     /// Unlock nodes: with a passphrase, holders' shares, or the nodes' own provider
-    Unlock(keys::Open),
+    Unlock(keys::UnlockArgs),
     /// Lock nodes: they drop their keys and serve nothing until they are unlocked
-    Lock(keys::Lock),
+    Lock(keys::LockArgs),
     /// Manage key slots: what unlocks a custodian's nodes
     #[command(subcommand)]
     Keys(KeysCommand),

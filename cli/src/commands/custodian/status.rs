@@ -8,7 +8,7 @@ use quorate_protocol::api::operator::{
     GroupStatus, LogStatus, OperatorStatus, VersionsStatus, WitnessStatus,
 };
 
-/// Prints what each node says. A node that does not answer is named.
+/// Prints each node's status, and names the nodes that do not answer.
 pub(crate) async fn show(cluster: &str, context: &Context) -> CommandResult {
     let (answers, missing) = ask_each::<OperatorStatus>(cluster, "/v1/status", context).await?;
     let all: Vec<OperatorStatus> = answers.into_iter().map(|(_, status)| status).collect();
@@ -24,7 +24,7 @@ fn node(s: &OperatorStatus) -> String {
     let mut lines = vec![format!("{} node {}: {state}, version {}", s.cluster, s.node, s.version)];
     lines.extend(s.groups.iter().map(group));
     lines.extend(s.versions.as_ref().map(versions));
-    // Whole hashes, to be compared.
+    // Print whole hashes, so that operators can compare them.
     lines.extend(s.programs.iter().map(|p| {
         let (node, version, binary, config) = (p.node, &p.version, &p.binary, &p.config);
         format!("node {node} runs {version}, binary {binary}, configuration {config} (declared, log entry {})", p.entry)

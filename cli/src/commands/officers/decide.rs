@@ -4,7 +4,7 @@ use super::statements::{
     confirm, custodian_id, deployment_id, officer_of, officers, read_key, signed, submit_and_show,
     wrong,
 };
-use super::text::{describe, names_of, verdict as verb};
+use super::text::{describe_proposal, verdict as verb};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::operator::newest;
@@ -44,11 +44,7 @@ pub async fn run(args: ApproveArgs, context: &Context) -> CommandResult {
         return Err(wrong(format!("{id} is not a proposal")));
     }
     let all = officers(&args.at.custodian, context).await?;
-    let mut shown = describe(&envelope, Some(&all))?;
-    shown += &format!("\n  approved by {}", names_of(&all, &view.approvals));
-    if !view.rejections.is_empty() {
-        shown += &format!("\n  rejected by {}", names_of(&all, &view.rejections));
-    }
+    let shown = describe_proposal(&view, &all)?;
     let verdict = match (args.reject, args.withdraw) {
         (true, _) => Verdict::Reject,
         (_, true) => Verdict::Withdraw,

@@ -4,6 +4,7 @@ pub(crate) mod decide;
 pub(crate) mod objects;
 pub(crate) mod officer;
 pub(crate) mod order;
+mod parts;
 pub(crate) mod propose;
 pub(crate) mod result;
 pub(crate) mod statements;

@@ -3,7 +3,7 @@
 //! The home's operator fetches the encrypted chunks, and their keys encrypted for the recipient. The
 //! recipient decrypts all of them or none.
 
-use super::result::{PARTS_MAX, altered, read_parts};
+use super::parts::{PARTS_MAX, altered, begin_dir, finish_dir, read_parts};
 use super::statements::wrong;
 use crate::commands::Context;
 use crate::progress::Progress;
@@ -31,19 +31,18 @@ use std::path::{Path, PathBuf};
 
 /// Chunks requested at once.
 const CHUNKS_AT_ONCE: usize = 3;
-/// Longest name that a file keeps behind its object's id, in bytes.
+/// Longest part of an object's name that is kept in its file name.
 const NAME_BYTES_MAX: usize = 100;
 
-/// Whom to ask for an order's result.
+/// The home's endpoint that executes an order.
 pub(crate) struct Source<'a> {
     pub(crate) client: &'a Client,
     pub(crate) path: &'a str,
     pub(crate) envelope: &'a Envelope,
 }
 
-/// What was fetched.
 #[derive(Default)]
-pub(crate) struct Fetched {
+pub(crate) struct ObjectCounts {
     pub(crate) objects: usize,
     pub(crate) bytes: u64,
     pub(crate) withheld: usize,
@@ -82,14 +81,14 @@ impl Source<'_> {
     }
 }
 
-/// Keeps what the home has of the objects of `chats`.
+/// Downloads the encrypted objects of `chats` into `dir`.
 pub(crate) async fn fetch(
     source: &Source<'_>,
     chats: &BTreeSet<ChatId>,
     dir: &Path,
     context: &Context,
-) -> Result<Fetched, Failure> {
-    let mut fetched = Fetched::default();
+) -> Result<ObjectCounts, Failure> {
+    let mut fetched = ObjectCounts::default();
     let mut parts = 0;
     let mut listed: Vec<(ChatId, ListedObject)> = Vec::new();
     for chat in chats {
@@ -132,7 +131,7 @@ pub(crate) async fn fetch(
     Ok(fetched)
 }
 
-/// A result on disk, whose records were opened already.
+/// A result on disk whose records have been decrypted.
 pub(crate) struct ObjectsOfResult<'a> {
     pub(crate) dir: &'a Path,
     pub(crate) order: (&'a OrderId, &'a Order),
@@ -140,7 +139,7 @@ pub(crate) struct ObjectsOfResult<'a> {
     pub(crate) chats: BTreeSet<ChatId>,
 }
 
-/// One object that was opened, and the file it is in.
+/// A decrypted object and its file.
 #[derive(Serialize)]
 pub(crate) struct ObjectFile {
     chat: ChatId,
@@ -158,7 +157,7 @@ pub(crate) fn files_of(out: &Path) -> PathBuf {
     out.with_extension("files")
 }
 
-/// Opens every object of a result into files beside `out`, or none.
+/// Decrypts all objects of a result into files next to `out`, or none.
 pub(crate) fn open(
     result: &ObjectsOfResult<'_>,
     key: &RecipientKey,
@@ -172,29 +171,13 @@ pub(crate) fn open(
     if objects.is_empty() {
         return Ok((manifests, Vec::new()));
     }
-    let files = files_of(out);
-    if files.exists() {
-        return Err(wrong(format!("{} is there already", files.display())));
-    }
-    let partial = files.with_extension("partial");
-    make_dir(&partial)?;
-    let write = || -> Result<Vec<ObjectFile>, Failure> {
-        objects.iter().map(|o| one(result.dir, o, &partial)).collect()
-    };
-    let written = write().and_then(|written| {
-        let named = std::fs::rename(&partial, &files);
-        named.map_err(|e| Failure::file("name", &files, &e))?;
-        Ok(written)
-    });
-    if written.is_err() {
-        // Nothing more can be done about a directory that cannot be removed.
-        let _ = std::fs::remove_dir_all(&partial);
-    }
-    Ok((manifests, written?))
+    let (files, partial) = (files_of(out), out.with_extension("partial"));
+    begin_dir(&partial, &files)?;
+    let written = objects.iter().map(|o| decrypt_object(result.dir, o, &partial)).collect();
+    Ok((manifests, finish_dir(&partial, &files, written)?))
 }
 
-/// Writes one object's bytes into a file of `to`.
-fn one(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {
+fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {
     let (key, chunks) = object.open().map_err(altered)?;
     let file = file_name(&object.object, object.name.as_deref());
     let path = to.join(&file);
@@ -230,14 +213,14 @@ fn one(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Fa
     })
 }
 
-/// The object's id, and as much of its name as is harmless in a directory.
+/// Joins the object's id with a sanitised form of its name.
 fn file_name(object: &BlobId, name: Option<&str>) -> String {
     let harmless = |c: char| match c {
         c if c.is_alphanumeric() || matches!(c, '.' | '-' | '_') => c,
         _ => '_',
     };
     let name: String = name.unwrap_or_default().chars().map(harmless).collect();
-    // Its end says what kind of file it is.
+    // Keep the end, which has the file extension.
     let mut from = name.len().saturating_sub(NAME_BYTES_MAX);
     while !name.is_char_boundary(from) {
         from += 1;

@@ -2,10 +2,10 @@
 
 use super::propose::{DAY_MS, ProposalArgs, Proposer, WaitsArgs, floor, officer};
 use super::statements::{
-    add_signature, confirm_statement, custodian_id, deployment_id, load, officer_of, officers,
-    read_key, save, signed, submit_and_show, wrong,
+    add_signature, confirm, custodian_id, deployment_id, load, officer_of, officers, read_key,
+    save, signed, submit_and_show, wrong,
 };
-use super::text::{describe, names_of};
+use super::text::{describe, describe_proposal};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::key_file;
@@ -132,7 +132,7 @@ pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
         OfficerCommand::Sign { statement: path, signer } => {
             let mut envelope = load(&path)?;
             let (deployment, key) = (deployment_id(context)?, read_key(&signer.key)?);
-            confirm_statement(&envelope, signer.yes)?;
+            confirm(&describe(&envelope, None)?, signer.yes)?;
             add_signature(&mut envelope, &deployment, &key)?;
             write(&envelope, &path, context)
         }
@@ -202,15 +202,7 @@ fn list(view: &OfficersView) -> Result<String, Failure> {
         );
     }
     for p in &view.proposals {
-        let text = describe(&Envelope::from(&p.statement), Some(view))?;
-        out += &format!(
-            "\n\nproposal {}\n{text}\n  approved by {}",
-            p.id,
-            names_of(view, &p.approvals)
-        );
-        if !p.rejections.is_empty() {
-            out += &format!("\n  rejected by {}", names_of(view, &p.rejections));
-        }
+        out += &format!("\n\nproposal {}\n{}", p.id, describe_proposal(p, view)?);
     }
     Ok(out)
 }

@@ -25,7 +25,7 @@ const EPOCHS_SHOWN_MAX: usize = 64;
 #[derive(Debug, clap::Subcommand)]
 pub enum OrderCommand {
     /// Write and sign an order, and submit it to custodians that you operate
-    Open(Box<Open>),
+    Open(Box<OrderArgs>),
     /// Show an order, its state, and every chat and key epoch that it covers
     Show {
         /// The custodian
@@ -42,11 +42,11 @@ pub enum OrderCommand {
         pending: bool,
     },
     /// Approve an order; its submitter cannot
-    Approve(Decide),
+    Approve(VoteArgs),
     /// Reject an order for good; this also revokes your own approval
-    Reject(Decide),
+    Reject(VoteArgs),
     /// Withdraw an order that you submitted
-    Withdraw(Decide),
+    Withdraw(VoteArgs),
     /// Create the key pair that results are encrypted for
     RecipientKey {
         /// New key file; its public half is written next to it, with .pub
@@ -60,7 +60,7 @@ pub enum OrderCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Open {
+pub struct OrderArgs {
     /// Custodians to submit it to [default: none, only write it to a file]
     custodians: Vec<String>,
     /// The submitter's key file; this key cannot decide about the order
@@ -102,7 +102,7 @@ pub struct Open {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Decide {
+pub struct VoteArgs {
     #[command(flatten)]
     at: At,
     /// The order's id: the hash of its bytes
@@ -112,7 +112,7 @@ pub struct Decide {
 }
 
 pub async fn run(command: OrderCommand, context: &Context) -> CommandResult {
-    let vote = async |args: Decide, verdict| {
+    let vote = async |args: VoteArgs, verdict| {
         let (detail, view, order) = fetch(&args.at.custodian, &args.order, context).await?;
         let shown = describe(&detail, &view, &order);
         decide(args.at, Subject::Order(args.order), verdict, &shown, &args.signer, context).await
@@ -142,7 +142,7 @@ pub(crate) fn document_hash(path: &Path) -> Result<DocumentHash, Failure> {
     Ok(DocumentHash(*hasher.finalize().as_bytes()))
 }
 
-async fn open(args: Open, context: &Context) -> CommandResult {
+async fn open(args: OrderArgs, context: &Context) -> CommandResult {
     if args.custodians.is_empty() && args.out.is_none() {
         return Err(wrong("name a custodian to submit it to, or --out FILE"));
     }
@@ -194,7 +194,7 @@ async fn fetch(
     Ok((detail, officers(custodian, context).await?, order))
 }
 
-/// The order itself. What the node gave counts only if its hash is the id.
+/// Parses the order, after checking that the node sent the statement with this id.
 fn order_of(view: &OrderView) -> Result<Order, Failure> {
     let envelope = Envelope::from(&view.statement);
     if order_id(&envelope).to_string() != view.id {

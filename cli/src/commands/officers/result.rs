@@ -3,34 +3,30 @@
 //! The home's operator gets encrypted records and signed manifests. The recipient decrypts all of
 //! them or none: a result that anybody changed is refused.
 
-use super::objects::{self, Fetched, ObjectFile, ObjectsOfResult, Source};
+use super::objects::{self, ObjectCounts, ObjectFile, ObjectsOfResult, Source};
+use super::parts::{PARTS_MAX, altered, begin_dir, finish_dir, read_parts};
 use super::statements::{deployment_id, load, wrong};
-use crate::audit::results::signed_by;
 use crate::commands::Context;
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::orders::Order;
-use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
 use quorate_core::types::{ChatId, OrderId, WallMs};
 use quorate_net::pki::Descriptor;
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{
-    Disclosed, DisclosureError, ExecuteOrder, Manifest, PART_JSON_BYTES_MAX, Part, SignedPart,
-    Withheld, WithheldEpoch, open_result as decrypt, read_listing, read_order,
+    Disclosed, ExecuteOrder, Manifest, SignedPart, Withheld, WithheldEpoch, open_result as decrypt,
+    read_listing, read_order,
 };
 use serde::Serialize;
-use std::io::Read as _;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The order's file in a result's directory.
 const ORDER: &str = "order.json";
-/// Most parts of one result.
-pub(crate) const PARTS_MAX: usize = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub struct Execute {
@@ -76,7 +72,7 @@ pub(crate) fn make_key(out: &Path, context: &Context) -> CommandResult {
     })
 }
 
-/// A recipient's public key: hex, or a file that has it.
+/// Reads a recipient's public key from hex, or from the file of that name.
 pub(crate) fn recipient(text: &str) -> Result<String, Failure> {
     let usable = |hex_text: &str| {
         let public = RecipientPublic(hex::decode(hex_text).ok()?);
@@ -96,11 +92,11 @@ fn part_name(n: usize) -> String {
 }
 
 #[derive(Default)]
-struct Kept {
+struct ResultCounts {
     parts: usize,
     records: usize,
     withheld: usize,
-    objects: Fetched,
+    objects: ObjectCounts,
 }
 
 /// Has the home execute the order, chat by chat, and keeps the result.
@@ -108,19 +104,11 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     let envelope = load(&args.order)?;
     let (id, order, _) = read_order(&envelope, &deployment_id(context)?).map_err(wrong)?;
     let out = args.out.display();
-    if args.out.exists() {
-        return Err(wrong(format!("{out} is there already")));
-    }
-    // The directory is complete or does not exist: what was fetched before a failure is deleted.
     let partial = with_suffix(&args.out, ".partial");
-    let made = std::fs::DirBuilder::new().mode(0o700).create(&partial);
-    made.map_err(|e| Failure::file("create the directory", &partial, &e))?;
-    let kept = fetch(&partial, &envelope, (&id, &order), context).await.inspect_err(|_| {
-        // Nothing more can be done about a directory that cannot be removed.
-        let _ = std::fs::remove_dir_all(&partial);
-    })?;
-    std::fs::rename(&partial, &args.out).map_err(|e| Failure::file("write", &args.out, &e))?;
-    let Kept { parts, records, objects: Fetched { objects, bytes, .. }, .. } = kept;
+    begin_dir(&partial, &args.out)?;
+    let fetched = fetch(&partial, &envelope, (&id, &order), context).await;
+    let kept = finish_dir(&partial, &args.out, fetched)?;
+    let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
     let value = serde_json::json!({
         "order": id, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
@@ -140,13 +128,13 @@ async fn fetch(
     envelope: &Envelope,
     (id, order): (&OrderId, &Order),
     context: &Context,
-) -> Result<Kept, Failure> {
+) -> Result<ResultCounts, Failure> {
     let deployment = context.deployment()?;
     let client = deployment.operator(&deployment.file.home)?;
     let path = format!("/v1/orders/{id}/execute");
     let text = serde_json::to_vec_pretty(envelope).map_err(wrong)?;
     private_file::create(&dir.join(ORDER), &text, "write the result to")?;
-    let mut kept = Kept::default();
+    let mut kept = ResultCounts::default();
     let ask = async |chat: Option<ChatId>, from, n| {
         let body = ExecuteOrder { statement: envelope.into(), chat, from, objects: None };
         let part: SignedPart = client.post(&path, &body).await?;
@@ -179,14 +167,8 @@ async fn fetch(
     Ok(kept)
 }
 
-/// A result that was changed. Nothing of it was written.
-pub(crate) fn altered(why: impl std::fmt::Display) -> Failure {
-    let next = "nothing was decrypted; ask the home for the whole result again, and tell the court that this one was changed or is damaged";
-    Failure::new(Exit::Failed, "result", format!("the result is refused: {why}"), next)
-}
-
 #[derive(Serialize)]
-struct Opened<'a> {
+struct DecryptedResult<'a> {
     order: String,
     home: &'a str,
     home_fingerprint: String,
@@ -222,7 +204,7 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         chats: manifests.iter().map(|m| m.chat).collect(),
     };
     let (object_manifests, objects) = objects::open(&result, &key, &out)?;
-    let shown = Opened {
+    let shown = DecryptedResult {
         order: id.to_string(),
         home: &home.id,
         home_fingerprint: home.fingerprint(),
@@ -273,37 +255,4 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
         format!("\n  chat {chat}, epoch {}: {} {what} withheld at {at}: {why}", w.epoch, w.records)
     };
     epochs.iter().map(one).collect()
-}
-
-/// Parts 1, 2, … of a result, each signed by a node of the home.
-pub(crate) fn read_parts(
-    home: &Descriptor,
-    path: impl Fn(usize) -> PathBuf,
-) -> Result<Vec<Part>, Failure> {
-    let mut parts = Vec::new();
-    while let Some(part) = read_part(&path(parts.len() + 1))? {
-        let by = (part.certificate.as_str(), part.signature.as_str());
-        let signed = signed_by(home, &part.part.manifest, by);
-        signed.map_err(|why| altered(DisclosureError::Part { part: parts.len() + 1, why }))?;
-        parts.push(part.part);
-    }
-    Ok(parts)
-}
-
-fn read_part(path: &Path) -> Result<Option<SignedPart>, Failure> {
-    let failed = |e: &std::io::Error| Failure::file("read", path, e);
-    let file = match std::fs::File::open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(failed(&e)),
-    };
-    let mut bytes = Vec::new();
-    let most = PART_JSON_BYTES_MAX as u64;
-    file.take(most + 1).read_to_end(&mut bytes).map_err(|e| failed(&e))?;
-    if bytes.len() as u64 > most {
-        return Err(altered(format!("{} is too long", path.display())));
-    }
-    let part = serde_json::from_slice(&bytes);
-    let part = part.map_err(|e| altered(format!("{}: {e}", path.display())))?;
-    Ok(Some(part))
 }

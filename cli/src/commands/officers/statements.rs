@@ -3,7 +3,6 @@
 //! An officer signs a statement as this program read it. What a node says about it is shown, never
 //! signed.
 
-use super::text::describe;
 use crate::commands::Context;
 use crate::commands::operator::{newest, with_entry};
 use crate::key_file;
@@ -157,11 +156,6 @@ pub(crate) fn confirm(what: &str, yes: bool) -> Result<(), Failure> {
     }
     let next = "read the text above; to sign it, run the command again with --yes";
     Err(Failure::usage("nothing was signed", next))
-}
-
-/// As [`confirm`], for a statement in a file, which may lack signatures.
-pub(crate) fn confirm_statement(envelope: &Envelope, yes: bool) -> Result<(), Failure> {
-    confirm(&describe(envelope, None)?, yes)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use quorate_authz::orders::Order;
 use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
 use quorate_core::types::{OfficerId, Structure};
-use quorate_protocol::api::officers::OfficersView;
+use quorate_protocol::api::officers::{OfficersView, ProposalView};
 
 /// An officer's name, if `view` has it; else the beginning of the id.
 pub(crate) fn name_of(view: &OfficersView, id: &str) -> String {
@@ -19,8 +19,19 @@ pub(crate) fn name_of(view: &OfficersView, id: &str) -> String {
     found.map_or_else(|| id.get(..16).unwrap_or(id).to_owned(), |o| o.name.clone())
 }
 
-pub(crate) fn names_of(view: &OfficersView, ids: &[String]) -> String {
-    ids.iter().map(|id| name_of(view, id)).collect::<Vec<_>>().join(", ")
+/// Describes a proposal and the votes on it.
+pub(crate) fn describe_proposal(
+    proposal: &ProposalView,
+    view: &OfficersView,
+) -> Result<String, Failure> {
+    let names =
+        |ids: &[String]| ids.iter().map(|id| name_of(view, id)).collect::<Vec<_>>().join(", ");
+    let mut text = describe(&Envelope::from(&proposal.statement), Some(view))?;
+    text += &format!("\n  approved by {}", names(&proposal.approvals));
+    if !proposal.rejections.is_empty() {
+        text += &format!("\n  rejected by {}", names(&proposal.rejections));
+    }
+    Ok(text)
 }
 
 pub(crate) fn verdict(verdict: Verdict) -> &'static str {
@@ -31,7 +42,7 @@ pub(crate) fn verdict(verdict: Verdict) -> &'static str {
     }
 }
 
-/// What a statement says. It may lack signatures.
+/// Describes a statement, which may lack signatures.
 pub(crate) fn describe(
     envelope: &Envelope,
     view: Option<&OfficersView>,
@@ -115,7 +126,6 @@ fn waits(waits: &Waits) -> String {
     orders.into_iter().chain(recoveries).collect::<Vec<_>>().join("; ")
 }
 
-/// What a proposal would do.
 fn action(act: &Act, name: &dyn Fn(&OfficerId) -> String) -> Result<String, Failure> {
     Ok(match act {
         Act::AddOfficer { officer } => {

@@ -1,8 +1,8 @@
-//! Lays a whole deployment out on disk: every entity's keys and files, everyone
-//! trusting everyone, and a `layout.toml` that says where everything is.
+//! Creates the files of a local deployment, in which all entities trust each other.
 //!
 //! ```text
 //!  DIR/layout.toml
+//!  DIR/officers/          keys of the officers of all custodians
 //!  DIR/ENTITY/            keys, descriptor.json, operator.crt (see `pki::entity`)
 //!  DIR/ENTITY/node-N/     config.toml, certificates, data/
 //!  DIR/AUTHORITY/         an identity authority's keys, descriptor.json, authority.crt
@@ -17,31 +17,22 @@ use quorate_net::pki::files::{self, Access, FileError};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-/// First of the ports tried when none is asked for; below the range the system
-/// hands out for outgoing connections, so that a node can be restarted on its own.
+/// The ports are below the ephemeral range, so that a restarted node finds its ports free.
 const PORT_FIRST: u16 = 20_000;
-/// Last of them.
 const PORT_LAST: u16 = 31_999;
-/// First port at each address of its own that a topology names, unless it says `base_port`.
+/// First port of a node with an address of its own, unless the topology sets `base_port`.
 const OWN_HOST_PORT: u16 = 7_001;
-/// Sockets per node: peer, operator, health, client or registry, audit.
-const PORTS_PER_NODE: u16 = 5;
 
-/// Why a deployment could not be laid out.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
-    /// An entity's keys or files.
     #[error(transparent)]
     Entity(#[from] EntityError),
-    /// Other files.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The directory holds something already.
     #[error(
         "{0} exists and is not empty; choose another directory, or remove it if its data may go"
     )]
     Exists(PathBuf),
-    /// Bad host or store in the topology's options.
     #[error("topology options: {0}")]
     Option(String),
     #[error("the officers cannot approve the topology: {0}")]
@@ -63,7 +54,7 @@ impl Ports {
     fn new(host: IpAddr, base: Option<u16>) -> Self {
         match base {
             Some(next) if next != 0 => Self { host, next, fixed: true },
-            // Start somewhere else each time: several test deployments run side by side.
+            // Start at a random port: several test deployments may run at the same time.
             _ => Self { host, next: rand::random_range(PORT_FIRST..PORT_LAST), fixed: false },
         }
     }
@@ -84,10 +75,7 @@ impl Ports {
     }
 }
 
-/// Makes every entity of `topology` under `dir` (new or empty) and has them trust each other.
-///
-/// # Errors
-/// [`LayoutError`]; what exists is never overwritten.
+/// Creates every entity of `topology` in `dir`, which must be new or empty.
 pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     if std::fs::read_dir(dir).is_ok_and(|mut d| d.next().is_some()) {
         return Err(LayoutError::Exists(dir.to_owned()));
@@ -169,16 +157,9 @@ fn entity_of(
     ports: &mut Ports,
 ) -> Result<(Entity, ClusterLayout), LayoutError> {
     let options = &topology.options;
-    let store = match options.store.as_deref() {
-        None | Some("redb") => StoreKind::Redb,
-        Some("sled") => StoreKind::Sled,
-        Some("memory") => StoreKind::Memory,
-        Some(other) => {
-            return Err(LayoutError::Option(format!(
-                "store {other:?}: choose redb, sled or memory"
-            )));
-        }
-    };
+    let store = options.store.as_deref().unwrap_or("redb");
+    let unknown = |_| LayoutError::Option(format!("store {store:?}: choose redb, sled or memory"));
+    let store: StoreKind = store.parse().map_err(unknown)?;
     let mut raft = RaftOptions::default();
     if let Some(n) = options.snapshot_entries {
         raft.snapshot_entries = n;
@@ -205,18 +186,9 @@ fn entity_of(
             peer: ports.take()?,
             operator: ports.take()?,
             health: ports.take()?,
-            client: match role {
-                ClusterRole::Home => Some(ports.take()?),
-                _ => None,
-            },
-            registry: match role {
-                ClusterRole::Custodian => Some(ports.take()?),
-                _ => None,
-            },
-            audit: match role {
-                ClusterRole::Custodian => Some(ports.take()?),
-                _ => None,
-            },
+            client: (role == ClusterRole::Home).then(|| ports.take()).transpose()?,
+            registry: (role == ClusterRole::Custodian).then(|| ports.take()).transpose()?,
+            audit: (role == ClusterRole::Custodian).then(|| ports.take()).transpose()?,
         };
         layouts.push(NodeLayout {
             id,
@@ -234,7 +206,7 @@ fn entity_of(
     let entity = entity::init(
         &entity_dir,
         &entity::EntitySpec {
-            key_provider: quorate_net::config::KeyProvider::KeyFile,
+            key_provider: KeyProvider::KeyFile,
             deployment,
             role,
             id: spec.name.clone(),
@@ -263,11 +235,6 @@ fn entity_of(
         nodes: layouts,
     };
     Ok((entity, cluster))
-}
-
-/// Sockets a deployment of `nodes` nodes takes at most.
-pub fn ports_needed(nodes: usize) -> usize {
-    nodes * PORTS_PER_NODE as usize
 }
 
 #[cfg(test)]
@@ -305,7 +272,7 @@ mod tests {
                 }
             }
         }
-        assert!(sockets.len() <= ports_needed(21));
+        assert!(sockets.len() <= 21 * 5);
         for authority in &layout.authorities {
             let entity = Entity::open(&authority.dir).unwrap();
             assert_eq!(entity.descriptor.role, ClusterRole::Authority);

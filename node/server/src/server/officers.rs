@@ -1,11 +1,11 @@
-//! What the operator plane shows of officers and orders.
+//! Converts officers, proposals and orders into the operator API's views.
 
 use quorate_authz::auditor::Auditor;
 use quorate_authz::identity::RECOVERY_WAIT_MS;
 use quorate_authz::officers::{ProposalId, ProposalState, Roster};
 use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::{OrderId, Outcome, WallMs};
-use quorate_custodian_node::{Custodian, OrderHere, Seen};
+use quorate_custodian_node::{Custodian, Seen};
 use quorate_custody::ChatEpochs;
 use quorate_http::operator::{OperatorError, OperatorResult};
 use quorate_protocol::api::officers::{
@@ -14,11 +14,11 @@ use quorate_protocol::api::officers::{
 };
 use quorate_protocol::api::registry::Statement;
 
-/// What a store that cannot be read now suggests to wait, in milliseconds.
-const AGAIN_MS: u64 = 1_000;
+/// Suggested wait after the store could not be read.
+const RETRY_MS: u64 = 1_000;
 
-fn unread(detail: String) -> OperatorError {
-    OperatorError::Unavailable { detail, retry_ms: AGAIN_MS, outcome: Outcome::NotDone }
+fn unreadable(detail: String) -> OperatorError {
+    OperatorError::Unavailable { detail, retry_ms: RETRY_MS, outcome: Outcome::NotDone }
 }
 
 fn roster_view(roster: &Roster) -> RosterView {
@@ -86,14 +86,9 @@ fn scope_view(c: &ChatEpochs) -> ChatScope {
     }
 }
 
-fn here(c: &Custodian, o: &OrderHere, now_ms: WallMs) -> OperatorResult<OrderView> {
-    let status = c.order_status(&o.state, &o.roster, now_ms);
-    Ok(order_view(&o.state, status.map_err(unread)?))
-}
-
 pub(super) fn officers(c: &Custodian) -> OperatorResult<OfficersView> {
     let place = c.place();
-    let seen = c.officers().map_err(unread)?;
+    let seen = c.officers().map_err(unreadable)?;
     let (roster, proposals) = &seen.value;
     let own = Custodian::floor();
     let raised = roster.as_ref().and_then(Roster::floor);
@@ -107,37 +102,34 @@ pub(super) fn officers(c: &Custodian) -> OperatorResult<OfficersView> {
         recovery_wait_ms: waits.recovery_ms.unwrap_or(RECOVERY_WAIT_MS),
         roster: roster.as_ref().map(roster_view),
         proposals: proposals.iter().map(proposal_view).collect(),
-        auditors: c.auditors().map_err(unread)?.iter().map(auditor_view).collect(),
-        trusted: c.trusted().map_err(unread)?,
+        auditors: c.auditors().map_err(unreadable)?.iter().map(auditor_view).collect(),
+        trusted: c.trusted().map_err(unreadable)?,
     })
 }
 
 pub(super) fn proposal(c: &Custodian, id: &ProposalId) -> OperatorResult<Option<ProposalView>> {
-    let found = c.proposal(id).map_err(unread)?;
+    let found = c.proposal(id).map_err(unreadable)?;
     Ok(found.as_ref().map(proposal_view))
 }
 
 pub(super) fn orders(c: &Custodian) -> OperatorResult<OrdersView> {
-    let seen = c.orders().map_err(unread)?;
+    let seen = c.orders().map_err(unreadable)?;
     let (roster, orders) = &seen.value;
-    // Orders are taken in from a roster on, and rosters never go.
+    // There is no order without a roster.
     let shown = roster.iter().flat_map(|roster| {
         orders.iter().map(|o| {
             let status = c.order_status(o, roster, seen.now_ms);
-            Ok(order_view(o, status.map_err(unread)?))
+            Ok(order_view(o, status.map_err(unreadable)?))
         })
     });
     Ok(OrdersView { position: seen.position, orders: shown.collect::<OperatorResult<_>>()? })
 }
 
 pub(super) fn order(c: &Custodian, id: &OrderId) -> OperatorResult<Option<OrderDetail>> {
-    let found: Option<Seen<OrderHere>> = c.order(id).map_err(unread)?;
-    let shown = found.map(|seen| {
-        Ok(OrderDetail {
-            position: seen.position,
-            order: here(c, &seen.value, seen.now_ms)?,
-            scope: seen.value.scope.iter().map(scope_view).collect(),
-        })
-    });
-    shown.transpose()
+    let Some(Seen { position, now_ms, value }) = c.order(id).map_err(unreadable)? else {
+        return Ok(None);
+    };
+    let status = c.order_status(&value.state, &value.roster, now_ms).map_err(unreadable)?;
+    let scope = value.scope.iter().map(scope_view).collect();
+    Ok(Some(OrderDetail { position, order: order_view(&value.state, status), scope }))
 }

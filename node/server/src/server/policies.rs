@@ -1,4 +1,4 @@
-//! The policy file, judged against the descriptors this node believes.
+//! Loads a home's policy file, and checks it against the trusted descriptors.
 
 use quorate_core::policy::{NamedPolicy, load};
 use quorate_net::config::Config;
@@ -6,39 +6,21 @@ use quorate_net::pki::TrustStore;
 use quorate_net::pki::facts;
 use std::path::PathBuf;
 
-/// The policy that new epochs are dealt under.
+/// The name of the policy under which new keys are split.
 pub const DEFAULT_POLICY: &str = "default";
 
-/// Why there is no usable policy.
 #[derive(Debug, thiserror::Error)]
 pub enum PoliciesError {
-    /// It cannot be read.
     #[error("policy file {path}: {source}; write one (`quorate policy lint` checks it)")]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// It is refused, with all reasons.
+    Read { path: PathBuf, source: std::io::Error },
     #[error("policy file {path} is refused: {reasons}")]
-    Refused {
-        /// The file.
-        path: PathBuf,
-        /// Why, and the way out of each.
-        reasons: String,
-    },
-    /// There is no `[policy.default]`.
+    Refused { path: PathBuf, reasons: String },
     #[error(
-        "policy file {path} has no [policy.{DEFAULT_POLICY}]; name the policy that new epochs are dealt under so"
+        "policy file {path} has no [policy.{DEFAULT_POLICY}]; add it: new keys are split under it"
     )]
-    NoDefault {
-        /// The file.
-        path: PathBuf,
-    },
+    NoDefault { path: PathBuf },
 }
 
-/// The policy a home deals under.
 pub fn of_home(config: &Config, trust: &TrustStore) -> Result<NamedPolicy, PoliciesError> {
     let path = config.trust.policy.clone().unwrap_or_default();
     let text = std::fs::read_to_string(&path)

@@ -1,47 +1,56 @@
-//! A custodian that lies: it has the real one's name, certificate and log key,
-//! and answers every release with shares that it makes up.
-//!
-//! The demo and the chaos tests put it in a custodian's place. A home must
-//! blame it by name, because no made-up share matches its commitment, and read
-//! on with the others.
+//! A compromised custodian for the demo: it has the real certificate and log key, and sends random
+//! shares. The home must detect them by their commitments, and use the other custodians.
 
+use crate::server::StartError;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, PolicyId, Share, codec};
-use quorate_net::config::ClusterRole;
-use quorate_net::peer::{PeerIdentity, Service, ServiceError};
+use quorate_net::config::Config;
+use quorate_net::peer::server::ServerOptions;
+use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
+use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, Feed, PROTOCOL_VERSION, Receipt, ReleaseReply,
     ReleaseRequest, ShareResult,
 };
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio_util::sync::CancellationToken;
 
-/// Answers a custodian's service with false shares.
-pub struct Liar {
+pub struct FalseShares {
     deployment: DeploymentId,
     custodian: CustodianId,
     policy: PolicyId,
     log_key: SigningKey,
-    told: AtomicU64,
+    sent: AtomicU64,
 }
 
-impl Liar {
-    /// In the place of `custodian`, whose log key it stole; shares are dealt under `policy`.
-    pub fn new(
-        deployment: DeploymentId,
-        custodian: CustodianId,
+impl FalseShares {
+    /// Answers homes at the address of the node that `config` describes.
+    pub async fn serve(
+        config: &Config,
         policy: PolicyId,
-        log_key: SigningKey,
-    ) -> Self {
-        Self { deployment, custodian, policy, log_key, told: AtomicU64::new(0) }
+        stop: CancellationToken,
+    ) -> Result<Arc<Self>, StartError> {
+        let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
+        let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
+        let custodian =
+            CustodianId::new(&config.cluster).map_err(|e| StartError::Mismatch(e.to_string()))?;
+        let log_key = quorate_custodian_node::log_key(config, trust.own())?;
+        let (deployment, address) = (config.deployment, config.listen.peer);
+        let service = Arc::new(Self { deployment, custodian, policy, log_key, sent: 0.into() });
+        let server = PeerServer::new(trust, certs, ServerOptions::default());
+        server.register(services::CUSTODIAN, Allow::Homes, 64, service.clone());
+        let failed = |source| StartError::Listen { address, plane: "peer", source };
+        server.serve(tokio::net::TcpListener::bind(address).await.map_err(failed)?, stop);
+        Ok(service)
     }
 
-    /// How many false shares it has told.
-    pub fn told(&self) -> u64 {
-        self.told.load(Ordering::Relaxed)
+    pub fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
     }
 
     fn release(
@@ -50,7 +59,7 @@ impl Liar {
         request: &ReleaseRequest,
     ) -> Result<ReleaseReply, String> {
         let mut rng = rand::rng();
-        // It binds its lies as an honest custodian would: only the share is false.
+        // Seal as an honest custodian would, so that only the share is false.
         let authority = GrantHash::of(&request.grant).0;
         let info = release_info(&self.deployment, &self.custodian);
         let (sender, encapsulated) =
@@ -70,10 +79,10 @@ impl Liar {
             ShareResult::Share { sealed }
         });
         let shares: Vec<_> = shares.collect();
-        self.told.fetch_add(shares.len() as u64, Ordering::Relaxed);
+        self.sent.fetch_add(shares.len() as u64, Ordering::Relaxed);
         let mut receipt = Receipt {
             custodian: self.custodian.clone(),
-            entry: self.told(),
+            entry: self.sent(),
             leaf: rand::random(),
             time_ms: 0,
             request: request.request,
@@ -85,11 +94,8 @@ impl Liar {
 }
 
 #[async_trait]
-impl Service for Liar {
+impl Service for FalseShares {
     async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
-        if from.role != ClusterRole::Home {
-            return Err(ServiceError::Forbidden(format!("{from} is no home")));
-        }
         let request = codec::decode("custodian request", PROTOCOL_VERSION, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         let reply = match request {
@@ -97,11 +103,11 @@ impl Service for Liar {
                 Ok(reply) => CustodianReply::Release(reply),
                 Err(reason) => CustodianReply::Invalid { reason },
             },
-            // A liar that is to be asked has to look alive.
+            // The home asks only custodians whose feed answers.
             CustodianRequest::Feed { .. } => {
                 CustodianReply::Feed(Feed { position: 1, freezes: Vec::new() })
             }
-            _ => CustodianReply::Busy { reason: "out to lunch".into(), retry_ms: 1_000 },
+            _ => CustodianReply::Busy { reason: "not available".into(), retry_ms: 1_000 },
         };
         Ok(codec::encode(PROTOCOL_VERSION, &reply))
     }
