@@ -210,6 +210,8 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     refused(submit(&real), "this is version 2");
     refused(thaw("anna", "bo"), "no officer");
     assert!(done(thaw("di", "ed")).contains("carried out: thaw"));
-    let audit = world.quorate(&["--json", "audit", "run", "--key", auditor.to_str().unwrap()]);
+    let keep = format!("--keep={}/kept", world.scratch().display());
+    let audit =
+        world.quorate(&["--json", "audit", "run", &keep, "--key", auditor.to_str().unwrap()]);
     assert!(audit.out.contains("officers_replaced"), "{audit:?}");
 }

@@ -55,7 +55,8 @@ pub(super) fn founded(n: u8) -> Envelope {
     signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[n, 100])
 }
 fn told(source: Source, envelope: Envelope) -> Chained {
-    Chained { source, ..Chained::by_client(envelope) }
+    let relayed = (source != Source::Client).then(|| (custodian("is"), [3; 32]));
+    Chained { source, told_by: relayed.into_iter().collect(), envelope }
 }
 pub(super) fn of_account(envelope: Envelope, source: Source) -> Command {
     Command::AccountStatement(told(source, envelope))
@@ -216,6 +217,7 @@ fn a_revoked_device_changes_nothing_any_more() {
 #[test]
 fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let mut w = World::new();
+    w.b.effect(by_quorum(kit::approve_custodians(&policy())));
     let chat = w.chat();
     let ours = w.add(chat);
     let theirs = w.next(chat, ChatChange::SetPublic { public: true });
@@ -255,6 +257,7 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
     let add = ahead.add(chat);
     ahead.b.effect(of_chat(add, Source::Client));
     let mut behind = World::new();
+    behind.b.effect(by_quorum(kit::approve_custodians(&policy())));
     let all = changed_since(&ahead.b.kv, 0, 100).unwrap();
     assert_eq!(all.len(), 3, "one row a chain: {all:?}");
     assert!(all.windows(2).all(|w| w[0].entry < w[1].entry));

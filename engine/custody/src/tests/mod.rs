@@ -35,7 +35,6 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 const HOUR: u64 = 60 * 60 * 1000;
 const T0: u64 = 1_700_000_000_000;
@@ -131,7 +130,7 @@ fn claims(h: &HomeId, keys: &[KeyRef], time_ms: u64) -> Claims {
 }
 
 /// `command`, with a good grant where it is a release without one.
-fn granted(mut command: Command, time_ms: u64) -> Command {
+fn granted(mut command: Command, time_ms: u64, number: u64) -> Command {
     if let Command::Release(c) = &mut command
         && c.grant.is_empty()
     {
@@ -142,8 +141,6 @@ fn granted(mut command: Command, time_ms: u64) -> Command {
     if let Command::Officers(c) = &mut command
         && let Ok((act, reason)) = serde_json::from_str::<(Act, String)>(&c.statement.payload)
     {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         c.statement =
             kit::keyring(DEPLOYMENT, &custodian("ch")).decide(act, &reason, number, time_ms);
     }
@@ -236,7 +233,11 @@ impl Bench {
         let count = commands.len();
         let before = Log::load(&self.kv).unwrap();
         let time_ms = before.time_for(self.clock);
-        let commands = commands.into_iter().map(|c| granted(c, time_ms)).collect();
+        let commands = commands
+            .into_iter()
+            .zip(before.size()..)
+            .map(|(c, n)| granted(c, time_ms, n))
+            .collect();
         let bytes = Proposal::new(self.clock, commands, &mut self.rng).encode();
         self.index += 1;
         let at = Position { term: 1, index: self.index };

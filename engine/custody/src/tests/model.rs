@@ -409,7 +409,7 @@ proptest! {
     fn state_is_a_function_of_the_log(
         ops in prop::collection::vec(op(), 1..30), cut in 1usize..6, seed in any::<u64>(),
     ) {
-        let commands: Vec<Command> = ops.iter().filter_map(|op| command(op, 1)).map(|c| granted(c, T0 + 1)).collect();
+        let commands: Vec<Command> = ops.iter().filter_map(|op| command(op, 1)).zip(0..).map(|(c, n)| granted(c, T0 + 1, n)).collect();
         let mut rng = rand_chacha::ChaCha20Rng::seed_from_u64(seed);
         let whole = Proposal::new(T0 + 1, commands, &mut rng);
         let start = Bench::ready();

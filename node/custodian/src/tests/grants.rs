@@ -309,6 +309,9 @@ async fn chats(s: &mut Stage) {
     s.refuses("a chat nobody founded", G::ChatUnknown, request).await;
 
     let genesis = chat_at(T0, 1, 8);
+    let statement = signed_by_quorum(&s.c, kit::approve_custodians(&policy()));
+    let approval = quorate_custody::Officers { operator: operator(), statement };
+    applied(&s.c, quorate_custody::Command::Officers(approval)).await;
     // Late statements are another custodian's word.
     for statement in [genesis.clone(), of_chat(&genesis, &genesis, 1, adds(2, 0))] {
         applied(&s.c, of_chat_chain(Source::Vouched, statement)).await;

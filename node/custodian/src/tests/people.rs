@@ -143,7 +143,8 @@ pub(super) fn of_account_chain(envelope: Envelope) -> Command {
 }
 
 pub(super) fn of_chat_chain(source: Source, envelope: Envelope) -> Command {
-    Command::ChatStatement(Chained { source, ..Chained::by_client(envelope) })
+    let relayed = (source != Source::Client).then(|| (CustodianId::new("is").unwrap(), [3; 32]));
+    Command::ChatStatement(Chained { source, told_by: relayed.into_iter().collect(), envelope })
 }
 
 /// Has `c` apply `command`; it must change something, or have done so before.
