@@ -114,7 +114,7 @@ impl Run<'_> {
         draft.entry.home = Some(c.home.clone());
         draft.entry.number = Some(c.head.number);
         draft.entry.statement = Some(HexBytes(c.head.hash));
-        if self.turned_away(draft, (&c.home, &c.ca))? {
+        if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             let reason = draft.entry.refused.clone().unwrap_or_default();
             return Ok(Effect::Refused { reason });
         }

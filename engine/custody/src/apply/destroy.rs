@@ -29,7 +29,7 @@ impl Run<'_> {
         c: &Abandon,
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
-        if self.turned_away(draft, (&c.home, &c.ca))? {
+        if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             draft.refuse_keys(&c.keys, KeyOutcome::HomeNotApproved);
             return Ok(Effect::Abandoned(vec![AbandonOutcome::Refused; c.keys.len()]));
         }

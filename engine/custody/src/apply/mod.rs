@@ -188,7 +188,7 @@ impl Run<'_> {
         let time_ms = self.log.time_for(self.clock_ms);
         let command = &stamped.command;
         let Some(kind) = command.kind() else {
-            return self.beside_the_log(stamped, time_ms);
+            return self.apply_unlogged(stamped, time_ms);
         };
         let mut draft = self.draft(&stamped.blinds, self.log.size(), time_ms, kind);
         let mut effect = match command.within_limits() {

@@ -110,7 +110,7 @@ impl Run<'_> {
             draft.refuse(denial.to_string());
             denial.into_refusal().map(|refusal| vec![Err(refusal); keys.len()])
         };
-        let results = if self.turned_away(draft, (home, &ca))? {
+        let results = if self.refuse_unapproved_home(draft, (home, &ca))? {
             vec![Err(Refusal::HomeNotApproved); keys.len()]
         } else {
             // `verify` also runs for a reused request id, so that the entry names the account.

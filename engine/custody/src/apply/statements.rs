@@ -124,7 +124,7 @@ impl Run<'_> {
         if let Some(device) = device {
             draft.open(OpeningKind::Device, device.0);
         }
-        if let Some(refused) = self.not_to_be_heard(draft, c)? {
+        if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
         if self.is_forked(&chain)? {
@@ -195,7 +195,7 @@ impl Run<'_> {
         if let Some(subject) = subject {
             draft.open(OpeningKind::Account, subject.0);
         }
-        if let Some(refused) = self.not_to_be_heard(draft, c)? {
+        if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
         if self.is_forked(&chain)? {

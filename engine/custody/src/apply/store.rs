@@ -48,7 +48,7 @@ impl Run<'_> {
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
         draft.entry.version = Some(c.version);
-        if self.turned_away(draft, (&c.home, &c.ca))? {
+        if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             for i in &c.items {
                 draft.key(&i.chat, i.key_id, KeyOutcome::HomeNotApproved, None);
             }

@@ -100,7 +100,7 @@ impl Run<'_> {
     }
 
     /// Refuses the entry and returns `true` unless the officers approved `home` with this CA.
-    pub(super) fn turned_away(
+    pub(super) fn refuse_unapproved_home(
         &self,
         draft: &mut Draft<'_>,
         (home, ca): (&HomeId, &[u8; 32]),
@@ -116,7 +116,7 @@ impl Run<'_> {
     }
 
     /// Refuses a statement that was relayed by a custodian that the officers did not approve.
-    pub(super) fn not_to_be_heard(
+    pub(super) fn refuse_unapproved_relay(
         &self,
         draft: &mut Draft<'_>,
         c: &Chained,

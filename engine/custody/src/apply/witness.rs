@@ -19,7 +19,7 @@ fn checkpoint(note: &str) -> Result<Checkpoint, String> {
 
 impl Run<'_> {
     /// Applies a command that writes no log entry.
-    pub(super) fn beside_the_log(
+    pub(super) fn apply_unlogged(
         &mut self,
         stamped: &Stamped,
         time_ms: WallMs,
