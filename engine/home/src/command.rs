@@ -151,14 +151,14 @@ pub struct EpochIntent {
     /// Commits to the data key.
     pub check: [u8; 32],
     /// One per leaf of the policy, in canonical order.
-    pub leaves: Vec<DealtLeaf>,
+    pub leaves: Vec<SplitLeaf>,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
 }
 
 /// One leaf's part of a key split.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DealtLeaf {
+pub struct SplitLeaf {
     pub custodian: CustodianId,
     /// Commitment to its share.
     pub commitment: [u8; 32],
@@ -339,7 +339,7 @@ pub enum Repeat {
 /// Why a compare-and-set failed, with the current values of the chat's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
-    pub why: ConflictWhy,
+    pub why: ConflictReason,
     pub next: MessageId,
     pub open: Option<(EpochNo, KeyId)>,
     pub intent: Option<(EpochNo, KeyId)>,
@@ -347,7 +347,7 @@ pub struct Conflict {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ConflictWhy {
+pub enum ConflictReason {
     /// The first id is not the chat's next.
     NextId,
     /// The key does not belong to the open epoch, or no epoch is open.

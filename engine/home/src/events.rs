@@ -301,7 +301,7 @@ mod tests {
         node.apply(Op::Members);
         let mut here = Watcher::at(Cursor::default());
         assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap().len(), 1);
-        // A node that is late says the same as one that took it back: nothing follows from that.
+        // A lagging node looks like one that undid the statement, so no event is sent.
         let mut elsewhere = Watcher::at(here.cursor());
         let head = Head { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
         node.head(head);

@@ -29,7 +29,7 @@ impl Default for LeaseLimits {
 
 /// A key to lease, and where it came from.
 #[derive(Debug)]
-pub struct Grantee<K> {
+pub struct NewLease<K> {
     pub key: KeyRef,
     pub epoch: EpochNo,
     pub policy: Arc<Policy>,
@@ -42,7 +42,7 @@ pub struct Grantee<K> {
 
 /// Why a key was not leased. The caller must drop it, and may fetch it again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum LeaseRefusal {
     #[error("the release by {custodian} precedes a known freeze")]
     BeforeFreeze { custodian: CustodianId },
     #[error("live and unfrozen custodians do not satisfy the policy")]
@@ -110,38 +110,38 @@ impl<K> LeaseTable<K> {
     }
 
     /// Leases a key and returns the evicted ones. An error hands the key back to be dropped.
-    pub fn insert(&mut self, now: Mono, grantee: Grantee<K>) -> Result<Vec<K>, (Refused, K)> {
-        let refused = self.refusal(now, &grantee);
-        let Grantee { key, epoch, policy, asked, holder, .. } = grantee;
+    pub fn insert(&mut self, now: Mono, request: NewLease<K>) -> Result<Vec<K>, (LeaseRefusal, K)> {
+        let refused = self.refusal(now, &request);
+        let NewLease { key, epoch, policy, asked, holder, .. } = request;
         if let Some(refused) = refused {
             return Err((refused, holder));
         }
         // If two readers fetched the same key, the later lease replaces the earlier one.
-        let mut gone = Vec::from_iter(self.remove(&key.key_id));
+        let mut removed = Vec::from_iter(self.remove(&key.key_id));
         while self.leases.len() >= self.limits.max {
             let Some((_, &oldest)) = self.order.first_key_value() else { break };
-            gone.extend(self.remove(&oldest));
+            removed.extend(self.remove(&oldest));
         }
         self.uses += 1;
         self.order.insert(self.uses, key.key_id);
         self.ages.insert((asked, key.key_id));
         let lease = Lease { key, epoch, policy, since: asked, used: self.uses, holder };
         self.leases.insert(key.key_id, lease);
-        Ok(gone)
+        Ok(removed)
     }
 
-    fn refusal(&self, now: Mono, grantee: &Grantee<K>) -> Option<Refused> {
-        let chat = &grantee.key.chat;
-        if now.saturating_sub(grantee.asked) >= self.limits.age_ms_max {
-            return Some(Refused::TooOld);
+    fn refusal(&self, now: Mono, request: &NewLease<K>) -> Option<LeaseRefusal> {
+        let chat = &request.key.chat;
+        if now.saturating_sub(request.asked) >= self.limits.age_ms_max {
+            return Some(LeaseRefusal::TooOld);
         }
-        for (custodian, entry) in &grantee.releases {
+        for (custodian, entry) in &request.releases {
             if self.view.before_freeze(custodian, chat, *entry) {
-                return Some(Refused::BeforeFreeze { custodian: custodian.clone() });
+                return Some(LeaseRefusal::BeforeFreeze { custodian: custodian.clone() });
             }
         }
-        if !grantee.policy.satisfied_by(&self.view.usable(now, chat)) {
-            return Some(Refused::Unavailable);
+        if !request.policy.satisfied_by(&self.view.usable(now, chat)) {
+            return Some(LeaseRefusal::Unavailable);
         }
         None
     }
@@ -170,15 +170,15 @@ impl<K> LeaseTable<K> {
 
     /// Removes the keys that have expired or whose custodians have been silent too long.
     pub fn sweep(&mut self, now: Mono) -> Vec<K> {
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         while let Some((since, key_id)) = self.ages.first().copied() {
             if now.saturating_sub(since) < self.limits.age_ms_max {
                 break;
             }
-            gone.extend(self.remove(&key_id));
+            removed.extend(self.remove(&key_id));
         }
-        gone.extend(self.drop_unavailable(now));
-        gone
+        removed.extend(self.drop_unavailable(now));
+        removed
     }
 
     /// Returns the deadline for the next [`LeaseTable::sweep`].

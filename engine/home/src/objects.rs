@@ -68,7 +68,7 @@ pub struct BeginUpload {
     pub layout: Layout,
     #[serde(with = "serde_bytes")]
     pub wrapped_key: Vec<u8>,
-    /// Name and media type, sealed.
+    /// Name and media type, encrypted.
     #[serde(with = "serde_bytes")]
     pub about: Vec<u8>,
 }
@@ -134,7 +134,7 @@ pub struct ObjectHead {
     pub layout: Layout,
     #[serde(with = "serde_bytes")]
     pub wrapped_key: Vec<u8>,
-    /// Name and media type, sealed.
+    /// Name and media type, encrypted.
     #[serde(with = "serde_bytes")]
     pub about: Vec<u8>,
 }

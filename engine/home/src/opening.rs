@@ -1,20 +1,20 @@
 //! The protocol by which a shard's leader opens an epoch.
 //!
 //! ```text
-//!  prepare ─▶ Prepared ── command() ──▶ raft ── Reply::Intent ──▶ committed() ─▶ Opening
+//!  prepare ─▶ PreparedIntent ─ command() ─▶ raft ─ Reply::Intent ─▶ committed() ─▶ Opening
 //!                │ its shares cannot be sent                         │ sends shares, counts acks
 //!                ▼ dropped without a trace                           ▼ opened or abandoned
 //! ```
 //!
 //! The types enforce "persist before send": only the reply that confirms the intent turns a
-//! [`Prepared`] into an [`Opening`]. A new leader resumes from a [`PendingIntent`], which can only be
+//! [`PreparedIntent`] into an [`Opening`]. A new leader resumes from a [`PendingIntent`], which can only be
 //! read from applied state. It never learns the data key, so it delivers the old leader's shares or
 //! abandons the epoch. Both types hold the shares of one key id, so key splits cannot be mixed.
 //!
 //! The style of a protocol state machine without I/O follows Oxide's trust-quorum.
 
 use crate::command::{
-    Command, Conflict, DealingState, DealtLeaf, EpochAck, EpochIntent, Reply, SealedLeaf,
+    Command, Conflict, DealingState, EpochAck, EpochIntent, Reply, SealedLeaf, SplitLeaf,
 };
 use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX};
 use crate::read::PendingIntent;
@@ -51,7 +51,7 @@ pub struct UncommittedSession {
 }
 
 /// A committed seal session.
-pub struct DealSession {
+pub struct CommittedSession {
     session: SealSession,
     sender: Sender,
     made: Mono,
@@ -82,13 +82,13 @@ impl UncommittedSession {
         &self.session
     }
     /// Activates the session. `reply` must answer the `SealSessions` command that contained it.
-    pub fn committed(self, reply: &Reply, now: Mono) -> Option<DealSession> {
+    pub fn committed(self, reply: &Reply, now: Mono) -> Option<CommittedSession> {
         let Self { session, sender } = self;
-        (reply == &Reply::Done).then_some(DealSession { session, sender, made: now })
+        (reply == &Reply::Done).then_some(CommittedSession { session, sender, made: now })
     }
 }
 
-impl DealSession {
+impl CommittedSession {
     pub fn session(&self) -> &SealSession {
         &self.session
     }
@@ -99,7 +99,7 @@ impl DealSession {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct DealContext {
+pub struct EpochTarget {
     pub deployment: DeploymentId,
     pub chat: ChatId,
     pub epoch: EpochNo,
@@ -110,7 +110,7 @@ pub struct DealContext {
 }
 
 /// A key split whose intent is not committed, so its shares must not be sent.
-pub struct Prepared {
+pub struct PreparedIntent {
     intent: EpochIntent,
     key: DataKey,
 }
@@ -119,11 +119,11 @@ pub struct Prepared {
 ///
 /// Custodians without a session get no share. Fails if the others do not satisfy the policy.
 pub fn prepare<R: CryptoRng + ?Sized>(
-    cx: &DealContext,
+    cx: &EpochTarget,
     policy: &Policy,
-    sessions: &BTreeMap<CustodianId, &DealSession>,
+    sessions: &BTreeMap<CustodianId, &CommittedSession>,
     rng: &mut R,
-) -> Result<Prepared, KeySplitError> {
+) -> Result<PreparedIntent, KeySplitError> {
     let all = policy.custodians();
     let sealable: BTreeSet<CustodianId> = sessions.keys().cloned().collect();
     if !policy.satisfied_by(&all.intersection(&sealable).cloned().collect()) {
@@ -160,7 +160,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
             rng.fill_bytes(&mut nonce);
             SealedLeaf { session: s.session.id, bytes: s.sender.seal(&binding, None, nonce, share) }
         });
-        leaves.push(DealtLeaf { custodian: custodian.clone(), commitment, sealed });
+        leaves.push(SplitLeaf { custodian: custodian.clone(), commitment, sealed });
     }
     let intent = EpochIntent {
         chat: cx.chat,
@@ -172,10 +172,10 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         leaves,
         expires_ms: cx.expires_ms,
     };
-    Ok(Prepared { intent, key })
+    Ok(PreparedIntent { intent, key })
 }
 
-impl Prepared {
+impl PreparedIntent {
     pub fn key(&self) -> KeyRef {
         KeyRef { chat: self.intent.chat, key_id: self.intent.key_id }
     }
@@ -190,11 +190,11 @@ impl Prepared {
         policy: Policy,
         margins: Margins,
         now: Mono,
-    ) -> Result<Opening, NotCommitted> {
+    ) -> Result<Opening, IntentError> {
         match reply {
             Reply::Intent(key) if *key == self.key() && policy.id() == self.intent.policy => {}
-            Reply::Conflict(c) => return Err(NotCommitted::Conflict(*c)),
-            other => return Err(NotCommitted::Refused(other.clone())),
+            Reply::Conflict(c) => return Err(IntentError::Conflict(*c)),
+            other => return Err(IntentError::Refused(other.clone())),
         }
         let key = self.key();
         let EpochIntent { chat, epoch, key_id, expires_ms, .. } = self.intent;
@@ -215,7 +215,7 @@ impl Prepared {
 
 /// Why an intent was not committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotCommitted {
+pub enum IntentError {
     #[error("the chat's epoch has changed: {0:?}")]
     Conflict(Conflict),
     #[error("the shard refused the intent: {0:?}")]

@@ -172,12 +172,12 @@ pub struct OpenEpoch {
     pub epoch: EpochNo,
     pub key_id: KeyId,
     pub opened_ms: WallMs,
-    /// Records sealed under it, edits included.
+    /// Records encrypted under its key, edits included.
     pub records: u32,
     pub under_replicated: bool,
 }
 
-/// A sealed record and its visible metadata.
+/// An encrypted record and its visible metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRow {
     pub kind: RecordKind,

@@ -489,7 +489,7 @@ pub async fn open(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::people::ANNA;
+    use crate::tests::accounts::ANNA;
     use crate::tests::world::{World, append, caller};
     use futures::StreamExt;
     use quorate_http::home_api::HomeApi;

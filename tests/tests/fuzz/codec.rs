@@ -285,7 +285,7 @@ fn script() -> Vec<Command> {
         expires_ms: 1_800_000_001_000,
     };
     let ended = service_id(&service.public);
-    let leaf = |rng: &mut FuzzRng, c: &str| DealtLeaf {
+    let leaf = |rng: &mut FuzzRng, c: &str| SplitLeaf {
         custodian: name(c),
         commitment: [7; 32],
         sealed: Some(SealedLeaf { session: SessionId([3; 16]), bytes: rng.bytes(72) }),

@@ -1,6 +1,6 @@
 //! State and helpers that all commands share.
 
-use crate::command::{Conflict, ConflictWhy, Reply};
+use crate::command::{Conflict, ConflictReason, Reply};
 use crate::rows::{self, ChatRow, KvResult, Meta};
 use quorate_core::types::kv::{Kv, Position, Row};
 use quorate_core::types::{ChatId, WallMs};
@@ -25,7 +25,7 @@ impl Context<'_> {
     }
 }
 
-pub(super) fn conflict(chat: &ChatRow, why: ConflictWhy) -> Reply {
+pub(super) fn conflict(chat: &ChatRow, why: ConflictReason) -> Reply {
     Reply::Conflict(Conflict {
         why,
         next: chat.next,

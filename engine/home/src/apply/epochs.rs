@@ -5,7 +5,7 @@
 //! are never mixed under one id.
 
 use crate::apply::context::{Context, conflict};
-use crate::command::{ConflictWhy, DealingState, DealtLeaf, EpochAck, EpochIntent, Reply};
+use crate::command::{ConflictReason, DealingState, EpochAck, EpochIntent, Reply, SplitLeaf};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{
@@ -27,7 +27,7 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
     let hash = blake3::derive_key(labels::EPOCH_INTENT, &codec::encode(rows::ROW_VERSION, &intent));
     if read::key_split(cx.kv, &intent.key_id)?.is_some() {
         let same = read::epoch_of(cx.kv, &key)?.is_some_and(|(_, row)| row.intent == hash);
-        return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictWhy::Intent) });
+        return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictReason::Intent) });
     }
     let Some(next) = chat.last.map_or(Some(0), |(epoch, _)| epoch.checked_add(1)) else {
         return Ok(Reply::invalid("the chat has used up its epoch numbers"));
@@ -36,7 +36,7 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         || chat.last.map(|(_, key)| key) != intent.previous
         || intent.epoch != next
     {
-        return Ok(conflict(&chat, ConflictWhy::Intent));
+        return Ok(conflict(&chat, ConflictReason::Intent));
     }
     if let Some(reason) = validate(cx, &intent)? {
         return Ok(Reply::invalid(reason));
@@ -58,7 +58,7 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
             cx.meta.outbox += 1;
         }
         let state = if session.is_some() { LeafState::Pending } else { LeafState::Expired };
-        let DealtLeaf { custodian, commitment, .. } = leaf;
+        let SplitLeaf { custodian, commitment, .. } = leaf;
         leaves.push(LeafRow { custodian, commitment, session, state });
     }
     let row = EpochRow {
@@ -87,8 +87,8 @@ fn validate(cx: &Context<'_>, intent: &EpochIntent) -> KvResult<Option<String>> 
     let Some((policy, _)) = read::policy(cx.kv, &intent.policy)? else {
         return Ok(Some(format!("policy {} was never set here", intent.policy)));
     };
-    let dealt: Vec<&CustodianId> = intent.leaves.iter().map(|l| &l.custodian).collect();
-    if dealt != policy.structure().leaves() {
+    let leaves: Vec<&CustodianId> = intent.leaves.iter().map(|l| &l.custodian).collect();
+    if leaves != policy.structure().leaves() {
         return Ok(Some("the key split's leaves are not the policy's".into()));
     }
     let mut sealed_to = BTreeSet::new();
@@ -227,7 +227,7 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
         return Ok(if is_known(cx, &key)? { Reply::Done } else { Reply::NotFound });
     };
     if chat.intent != Some((epoch, key.key_id)) {
-        return Ok(conflict(&chat, ConflictWhy::AlreadyOpen));
+        return Ok(conflict(&chat, ConflictReason::AlreadyOpen));
     }
     for leaf in &row.leaves {
         let Some(session) = leaf.session else {
@@ -267,7 +267,7 @@ pub(super) fn close(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
         close_row(cx, &key, &open)?;
         cx.put_chat(&key.chat, &chat)?;
     } else if read::epoch_of(cx.kv, &key)?.is_none_or(|(_, row)| row.closed_ms.is_none()) {
-        return Ok(conflict(&chat, ConflictWhy::NotOpen));
+        return Ok(conflict(&chat, ConflictReason::NotOpen));
     }
     Ok(Reply::Done)
 }

@@ -5,7 +5,7 @@
 
 use crate::apply::context::{Context, conflict};
 use crate::command::{
-    ConflictWhy, EditMessage, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
+    ConflictReason, EditMessage, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
 };
 use crate::events::{self, EditRow};
 use crate::limits::{
@@ -34,7 +34,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         return Ok(Reply::Written(found));
     }
     if !found.is_empty() || keys.iter().collect::<BTreeSet<_>>().len() != keys.len() {
-        return Ok(conflict(&chat, ConflictWhy::Repeats));
+        return Ok(conflict(&chat, ConflictReason::Repeats));
     }
     let count = u32::try_from(c.records.len()).unwrap_or(u32::MAX);
     let epoch = match writable_epoch(cx, &chat, &c.key.key_id, count) {
@@ -42,7 +42,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         Err(why) => return Ok(conflict(&chat, why)),
     };
     if c.first != chat.next {
-        return Ok(conflict(&chat, ConflictWhy::NextId));
+        return Ok(conflict(&chat, ConflictReason::NextId));
     }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {
@@ -149,14 +149,14 @@ pub(super) fn writable_epoch<'c>(
     chat: &'c ChatRow,
     key_id: &KeyId,
     count: u32,
-) -> Result<&'c OpenEpoch, ConflictWhy> {
+) -> Result<&'c OpenEpoch, ConflictReason> {
     let open = chat.open.as_ref().filter(|o| &o.key_id == key_id);
-    let open = open.ok_or(ConflictWhy::NotOpen)?;
+    let open = open.ok_or(ConflictReason::NotOpen)?;
     if open.records.saturating_add(count) > EPOCH_RECORDS_MAX {
-        return Err(ConflictWhy::EpochFull);
+        return Err(ConflictReason::EpochFull);
     }
     if cx.now.saturating_sub(open.opened_ms) >= EPOCH_AGE_MS_MAX {
-        return Err(ConflictWhy::EpochOld);
+        return Err(ConflictReason::EpochOld);
     }
     Ok(open)
 }

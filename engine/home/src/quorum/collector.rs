@@ -1,4 +1,4 @@
-//! The collector's state machine. See the [module](super) for the picture.
+//! The collector's state machine. See the [module](super) for an overview.
 
 use crate::quorum::result::{NoQuorum, Quorum, is_temporary};
 use quorate_core::planted::planted;
@@ -14,7 +14,7 @@ pub const KEYS_MAX: usize = quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 
 /// One key to collect.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct WantedKey {
     pub key: KeyRef,
     pub policy: Arc<Policy>,
     /// Commitments to the shares. A custodian without one is never asked.
@@ -90,13 +90,13 @@ enum Verdict {
     Lost,
 }
 
-struct Key {
-    wanted: Wanted,
+struct KeyCollection {
+    wanted: WantedKey,
     states: BTreeMap<CustodianId, ShareState>,
     verdict: Verdict,
 }
 
-struct Flight {
+struct PendingRequest {
     custodian: CustodianId,
     keys: Vec<usize>,
     hedge_at: Option<Mono>,
@@ -106,9 +106,9 @@ struct Flight {
 /// Collects the shares of up to [`KEYS_MAX`] keys.
 pub struct Collector {
     config: CollectorConfig,
-    keys: Vec<Key>,
+    keys: Vec<KeyCollection>,
     known: BTreeMap<CustodianId, (Hint, Option<LatencyMs>)>,
-    flights: BTreeMap<AskId, Flight>,
+    flights: BTreeMap<AskId, PendingRequest>,
     asks: Vec<Ask>,
     next_ask: u32,
 }
@@ -121,12 +121,15 @@ impl Collector {
     pub fn new(
         now: Mono,
         config: CollectorConfig,
-        wanted: Vec<Wanted>,
+        wanted: Vec<WantedKey>,
         known: BTreeMap<CustodianId, (Hint, Option<LatencyMs>)>,
     ) -> Self {
         let keys = wanted.into_iter().take(KEYS_MAX);
-        let keys =
-            keys.map(|wanted| Key { wanted, states: BTreeMap::new(), verdict: Verdict::Open });
+        let keys = keys.map(|wanted| KeyCollection {
+            wanted,
+            states: BTreeMap::new(),
+            verdict: Verdict::Open,
+        });
         let mut collector = Self {
             config,
             keys: keys.collect(),
@@ -260,7 +263,7 @@ impl Collector {
                 continue;
             }
             let excluded = key.excluded();
-            let hopeful =
+            let expected =
                 key.in_state(|s| matches!(s, ShareState::Good(_) | ShareState::Asked { .. }));
             let prompt = key
                 .in_state(|s| matches!(s, ShareState::Good(_) | ShareState::Asked { late: false }));
@@ -278,10 +281,10 @@ impl Collector {
                     .or_insert_with(|| cheapest(known, policy.what_would_suffice(have, without)))
                     .clone()
             };
-            let late: BTreeSet<_> = hopeful.difference(&prompt).cloned().collect();
+            let late: BTreeSet<_> = expected.difference(&prompt).cloned().collect();
             let not_late = excluded.union(&late).cloned().collect();
             let chosen = choose(&prompt, &not_late)
-                .or_else(|| choose(&hopeful, &excluded))
+                .or_else(|| choose(&expected, &excluded))
                 .unwrap_or_default();
             for custodian in chosen {
                 if !key.states.contains_key(&custodian) {
@@ -311,11 +314,11 @@ impl Collector {
             deadline,
         });
         let hedge_at = Some(now.saturating_add(hedge)).filter(|at| *at < deadline);
-        self.flights.insert(id, Flight { custodian, keys, hedge_at, deadline });
+        self.flights.insert(id, PendingRequest { custodian, keys, hedge_at, deadline });
     }
 }
 
-impl Key {
+impl KeyCollection {
     fn check(&self, custodian: &CustodianId, share: Share) -> ShareState {
         let key_id = &self.wanted.key.key_id;
         let valid = self.wanted.commitments.get(custodian).is_some_and(|c| {

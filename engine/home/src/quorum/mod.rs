@@ -1,7 +1,7 @@
 //! Decides which custodians to ask for shares, which to blame, and when to give up.
 //!
 //! ```text
-//!   Wanted (policy, commitments) ─▶ Collector ─▶ Ask { custodian, keys }
+//!   WantedKey (with commitments) ─▶ Collector ─▶ Ask { custodian, keys }
 //!                                      ▲              │ the node sends it
 //!                                      └── Answer ────┘
 //!                              take(key) ─▶ shares of an authorised set, or NoQuorum
@@ -19,5 +19,5 @@ mod result;
 mod tests;
 
 pub use collector::KEYS_MAX;
-pub use collector::{Answer, Ask, AskId, Collector, CollectorConfig, Hint, Wanted};
+pub use collector::{Answer, Ask, AskId, Collector, CollectorConfig, Hint, WantedKey};
 pub use result::{NoQuorum, Quorum, join_names};

@@ -40,21 +40,21 @@ fn default_policy() -> Policy {
 }
 
 /// One key split with everyone's share.
-struct Dealing {
-    wanted: Wanted,
+struct SplitFixture {
+    wanted: WantedKey,
     shares: BTreeMap<CustodianId, Share>,
     key: DataKey,
 }
 
-fn deal(policy: &Policy, n: u8) -> Dealing {
+fn deal(policy: &Policy, n: u8) -> SplitFixture {
     let mut rng = ChaCha20Rng::seed_from_u64(u64::from(n));
     let key = DataKey::generate(&mut rng);
     let key_id = KeyId([n; 16]);
     let shares = sharing::split(policy.structure(), &key, &mut rng).unwrap();
     let commitments = shares.iter().map(|(c, s)| (c.clone(), sharing::commitment(&key_id, c, s)));
     let chat = ChatId([n; 32]);
-    Dealing {
-        wanted: Wanted {
+    SplitFixture {
+        wanted: WantedKey {
             key: KeyRef { chat, key_id },
             policy: Arc::new(policy.clone()),
             commitments: commitments.collect(),
@@ -76,7 +76,7 @@ enum Fate {
 const FATES: [Fate; 6] =
     [Fate::Share, Fate::LateShare, Fate::Lie, Fate::Refuse, Fate::Silence, Fate::Fail];
 
-fn answer(key_split: &Dealing, custodian: &CustodianId, fate: Fate) -> Answer {
+fn answer(key_split: &SplitFixture, custodian: &CustodianId, fate: Fate) -> Answer {
     match fate {
         Fate::Lie => Answer::Share(Share::generate(&mut ChaCha20Rng::seed_from_u64(99))),
         Fate::Refuse => Answer::Refused(Refusal::Frozen),
@@ -85,7 +85,7 @@ fn answer(key_split: &Dealing, custodian: &CustodianId, fate: Fate) -> Answer {
 }
 
 /// Runs one assignment to its end and checks what must hold on the way.
-fn run(key_split: &Dealing, fates: &BTreeMap<CustodianId, Fate>) {
+fn run(key_split: &SplitFixture, fates: &BTreeMap<CustodianId, Fate>) {
     let policy = &key_split.wanted.policy;
     let latency = |c: &CustodianId| 10 + 10 * fates.keys().position(|k| k == c).unwrap() as u64;
     let known = fates.keys().map(|c| (c.clone(), (Hint::Good, Some(latency(c)))));
@@ -280,7 +280,7 @@ fn the_bad_are_asked_last_and_not_never() {
 #[test]
 fn one_request_carries_many_keys_and_each_key_has_its_own_end() {
     let policy = policy_of(gate(2, leaves(&["a", "b", "c"])));
-    let d: Vec<Dealing> = (1..=3).map(|n| deal(&policy, n)).collect();
+    let d: Vec<SplitFixture> = (1..=3).map(|n| deal(&policy, n)).collect();
     let wanted = d.iter().map(|d| d.wanted.clone()).collect();
     let near = known(&[("a", Hint::Good, 1), ("b", Hint::Good, 2), ("c", Hint::Good, 3)]);
     let mut c = Collector::new(0, CollectorConfig::default(), wanted, near);

@@ -19,7 +19,7 @@ fn ready() -> (Shard, KeyRef) {
     (shard, key)
 }
 
-fn conflict_of(reply: Reply) -> (ConflictWhy, u64) {
+fn conflict_of(reply: Reply) -> (ConflictReason, u64) {
     match reply {
         Reply::Conflict(c) => (c.why, c.next),
         other => panic!("{other:?}"),
@@ -60,15 +60,15 @@ fn an_intent_is_compared_and_set_and_its_repetition_is_success() {
     assert_eq!(read::meta(&shard.kv).unwrap().outbox, 6);
     // A second leader that opens the same epoch with another key.
     let other = fake_intent(chat, 0, None, 2);
-    assert_eq!(conflict_of(shard.apply(22, propose(&other))).0, ConflictWhy::Intent);
+    assert_eq!(conflict_of(shard.apply(22, propose(&other))).0, ConflictReason::Intent);
     // The same key id with another commitment is another key split.
     let mut forged = intent.clone();
     forged.leaves[0].commitment = [9; 32];
-    assert_eq!(conflict_of(shard.apply(22, propose(&forged))).0, ConflictWhy::Intent);
+    assert_eq!(conflict_of(shard.apply(22, propose(&forged))).0, ConflictReason::Intent);
     // And with the key id of a key split of another chat.
     let chat_b = shard.chat("b");
     let stolen = fake_intent(chat_b, 0, None, 1);
-    assert_eq!(conflict_of(shard.apply(22, propose(&stolen))).0, ConflictWhy::Intent);
+    assert_eq!(conflict_of(shard.apply(22, propose(&stolen))).0, ConflictReason::Intent);
     assert_eq!(read::meta(&shard.kv).unwrap().outbox, 6);
 }
 
@@ -165,16 +165,16 @@ fn abandoning_is_for_intents_only_and_leaves_a_tombstone() {
     assert_eq!(read::abandoned(&shard.kv, &id("ch"), 9).unwrap(), vec![key]);
     shard.apply(22, Command::AbandonAcks(vec![(id("ch"), key.key_id)]));
     assert_eq!(read::abandoned(&shard.kv, &id("ch"), 9).unwrap(), vec![]);
-    // The key id is spent, for ever; the epoch's number is not.
+    // The key id is used up for ever; the epoch's number is not.
     let again = shard.apply(23, Command::EpochIntent(intent));
-    assert_eq!(conflict_of(again).0, ConflictWhy::Intent);
+    assert_eq!(conflict_of(again).0, ConflictReason::Intent);
     let all: Vec<_> = policy().custodians().into_iter().collect();
     let late = shard.apply(24, Command::EpochAcks(vec![ack(key, &all, true)]));
     assert_eq!(late, Reply::Acks(vec![DealingState::Abandoned]));
     let second = shard.open(25, chat, 2);
     assert_eq!(read::chat(&shard.kv, &chat).unwrap().unwrap().last, Some((0, KeyId([2; 16]))));
     let open = shard.apply(26, Command::Abandon(second));
-    assert_eq!(conflict_of(open).0, ConflictWhy::AlreadyOpen);
+    assert_eq!(conflict_of(open).0, ConflictReason::AlreadyOpen);
     let late = shard.apply(27, Command::EpochAcks(vec![ack(key, &all, true)]));
     assert_eq!(late, Reply::Acks(vec![DealingState::Abandoned]));
 }
@@ -222,13 +222,13 @@ fn writes_are_all_or_none_and_need_the_next_id_and_the_open_key() {
     let (mut shard, key) = ready();
     let before = shard.kv.clone();
     let wrong_id = write(key, 5, vec![record(5, "x", 1)]);
-    assert_eq!(conflict_of(shard.apply(30, wrong_id)), (ConflictWhy::NextId, 1));
+    assert_eq!(conflict_of(shard.apply(30, wrong_id)), (ConflictReason::NextId, 1));
     let mut other = key;
     other.key_id.0[0] ^= 1;
     let wrong_key = write(other, 1, vec![record(1, "x", 1)]);
-    assert_eq!(conflict_of(shard.apply(30, wrong_key)).0, ConflictWhy::NotOpen);
+    assert_eq!(conflict_of(shard.apply(30, wrong_key)).0, ConflictReason::NotOpen);
     let twice = write(key, 1, vec![record(1, "x", 1), record(2, "x", 2)]);
-    assert_eq!(conflict_of(shard.apply(30, twice)).0, ConflictWhy::Repeats);
+    assert_eq!(conflict_of(shard.apply(30, twice)).0, ConflictReason::Repeats);
     let mut kind = record(1, "x", 1);
     kind.kind = quorate_core::crypto::message::RecordKind::Profile;
     let reply = shard.apply(30, write(key, 1, vec![kind]));
@@ -251,7 +251,7 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     assert_eq!(written(mismatch), vec![(1, 0, 30, Repeat::Mismatch)]);
     // Partly repeated: the caller leaves those out.
     let partly = write(key, 2, vec![record(2, "x", 1), record(3, "z", 3)]);
-    assert_eq!(conflict_of(shard.apply(33, partly)).0, ConflictWhy::Repeats);
+    assert_eq!(conflict_of(shard.apply(33, partly)).0, ConflictReason::Repeats);
     // Under the next epoch's key, even though that write names a closed epoch's.
     let next = shard.open(40, key.chat, 2);
     let elsewhere = shard.apply(41, write(next, 2, vec![record(2, "x", 7)]));
@@ -279,7 +279,7 @@ fn an_edit_needs_the_revision_and_is_sealed_under_the_open_key() {
             record: record(message, idem, content),
         })
     };
-    assert_eq!(conflict_of(shard.apply(50, edit(key, 1, 0, "e", 5))).0, ConflictWhy::NotOpen);
+    assert_eq!(conflict_of(shard.apply(50, edit(key, 1, 0, "e", 5))).0, ConflictReason::NotOpen);
     assert_eq!(shard.apply(50, edit(next, 9, 0, "e", 5)), Reply::NotFound);
     let ok = shard.apply(50, edit(next, 1, 0, "e", 5));
     assert_eq!(written(ok), vec![(1, 1, 50, Repeat::First)]);
@@ -303,7 +303,7 @@ fn an_epoch_closes_when_full_or_old_or_told() {
     }
     let rest = u64::from(EPOCH_RECORDS_MAX) - next;
     let over = (next..=next + rest).map(|i| record(i, &format!("m{i}"), 1)).collect();
-    assert_eq!(conflict_of(shard.apply(30, write(key, next, over))).0, ConflictWhy::EpochFull);
+    assert_eq!(conflict_of(shard.apply(30, write(key, next, over))).0, ConflictReason::EpochFull);
     let fits = (next..next + rest).map(|i| record(i, &format!("m{i}"), 1)).collect();
     assert!(matches!(shard.apply(30, write(key, next, fits)), Reply::Written(_)));
     let next = next + rest;
@@ -311,11 +311,11 @@ fn an_epoch_closes_when_full_or_old_or_told() {
     assert_eq!(read::epoch(&shard.kv, &key.chat, 0).unwrap().unwrap().closed_ms, Some(40));
     let old = write(second, next, vec![record(next, "old", 1)]);
     let at = 40 + EPOCH_AGE_MS_MAX;
-    assert_eq!(conflict_of(shard.apply(at, old)).0, ConflictWhy::EpochOld);
+    assert_eq!(conflict_of(shard.apply(at, old)).0, ConflictReason::EpochOld);
     assert_eq!(shard.apply(at, Command::CloseEpoch(second)), Reply::Done);
     assert_eq!(shard.apply(at, Command::CloseEpoch(second)), Reply::Done);
     let closed = write(second, next, vec![record(next, "closed", 1)]);
-    assert_eq!(conflict_of(shard.apply(at, closed)).0, ConflictWhy::NotOpen);
+    assert_eq!(conflict_of(shard.apply(at, closed)).0, ConflictReason::NotOpen);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl World {
             let reply = self.propose(Command::SealSessions(vec![made.session().clone()]))?;
             sessions.insert(custodian, made.committed(&reply, self.now).unwrap());
         }
-        let cx = DealContext {
+        let cx = EpochTarget {
             deployment: DEPLOYMENT,
             chat: self.chat,
             epoch: chat.last.map_or(0, |(e, _)| e + 1),

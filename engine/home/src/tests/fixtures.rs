@@ -1,8 +1,8 @@
-//! What the tests share: a policy, a shard in memory, custodians in memory.
+//! Shared fixtures: a policy, an in-memory shard and in-memory custodians.
 
 use crate::command::{
-    ChatStatement, Command, DealtLeaf, EpochAck, EpochIntent, NewRecord, Proposal, Reply,
-    SealedLeaf, SetPolicy, WriteMessages,
+    ChatStatement, Command, EpochAck, EpochIntent, NewRecord, Proposal, Reply, SealedLeaf,
+    SetPolicy, SplitLeaf, WriteMessages,
 };
 use crate::{apply, read};
 use quorate_authz::envelope::Envelope;
@@ -160,7 +160,7 @@ pub fn session(custodian: &CustodianId) -> SealSession {
 
 pub fn fake_intent(chat: ChatId, epoch: u32, previous: Option<KeyId>, key: u8) -> EpochIntent {
     let policy = policy();
-    let leaves = policy.structure().leaves().into_iter().map(|c| DealtLeaf {
+    let leaves = policy.structure().leaves().into_iter().map(|c| SplitLeaf {
         custodian: c.clone(),
         commitment: [key; 32],
         sealed: Some(SealedLeaf { session: session_id(c), bytes: vec![key; 72] }),

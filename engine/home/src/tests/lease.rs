@@ -14,8 +14,8 @@ fn key(n: u8) -> KeyRef {
     KeyRef { chat: ChatId([n % 4; 32]), key_id: KeyId([n; 16]) }
 }
 
-fn grantee(n: u8, asked: Mono, releases: &[(&str, u64)]) -> Grantee<u8> {
-    Grantee {
+fn grantee(n: u8, asked: Mono, releases: &[(&str, u64)]) -> NewLease<u8> {
+    NewLease {
         key: key(n),
         epoch: 0,
         policy: Arc::new(policy()),
@@ -66,7 +66,7 @@ fn it_is_bounded_in_age_from_the_moment_of_asking() {
     assert!(t.get(100 + LEASE_MS_MAX, &key(1)).is_none());
     assert_eq!(t.sweep(100 + LEASE_MS_MAX), vec![1]);
     let late = t.insert(LEASE_MS_MAX, grantee(2, 0, &[]));
-    assert_eq!(late, Err((Refused::TooOld, 2)));
+    assert_eq!(late, Err((LeaseRefusal::TooOld, 2)));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn freezes_that_block_the_policy_drop_leases_of_their_scope() {
     assert_eq!(t.on_feed(2, &id("is"), &feed(5, &[(FreezeScope::All, 5)])), NONE);
     assert_eq!(t.on_feed(2, &id("sg"), &feed(5, &[(chat, 5)])), vec![1]);
     assert!(t.get(3, &key(2)).is_some());
-    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Unavailable, 1)));
+    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((LeaseRefusal::Unavailable, 1)));
     // One half of the bloc is not the bloc.
     assert_eq!(t.on_feed(4, &id("de"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
     assert_eq!(t.on_feed(4, &id("br"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
@@ -114,11 +114,11 @@ fn a_release_before_a_freeze_already_seen_is_never_leased() {
     t.on_feed(2, &id("ch"), &feed(8, &[(FreezeScope::Chat(key(1).chat), 6)]));
     let early = t.insert(3, grantee(1, 3, &[("is", 2), ("ch", 5)]));
     let custodian = id("ch");
-    assert_eq!(early, Err((Refused::BeforeFreeze { custodian: custodian.clone() }, 1)));
+    assert_eq!(early, Err((LeaseRefusal::BeforeFreeze { custodian: custodian.clone() }, 1)));
     // Also after the thaw; a release after it is leased.
     t.on_feed(4, &id("ch"), &feed(9, &[]));
     let early = t.insert(5, grantee(1, 5, &[("is", 2), ("ch", 5)]));
-    assert_eq!(early, Err((Refused::BeforeFreeze { custodian }, 1)));
+    assert_eq!(early, Err((LeaseRefusal::BeforeFreeze { custodian }, 1)));
     assert!(t.insert(5, grantee(2, 5, &[("ch", 5)])).is_ok(), "another chat");
     assert!(t.insert(5, grantee(1, 5, &[("is", 2), ("ch", 9)])).is_ok());
 }
@@ -131,7 +131,7 @@ fn a_lagging_feed_does_not_undo_a_freeze() {
     }
     t.on_feed(3, &id("ch"), &feed(7, &[]));
     assert!(t.view().frozen(&id("ch"), &key(1).chat));
-    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((Refused::Unavailable, 1)));
+    assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((LeaseRefusal::Unavailable, 1)));
 }
 
 proptest! {

@@ -247,7 +247,7 @@ fn the_newest_statement_alone_is_taken_back() {
         rows
     };
     assert_eq!(rows_of(&shard.kv), rows_of(&before), "as if never said");
-    // Told again, or about the one before it, of which nothing is kept.
+    // Repeated, or for the one before it, of which nothing is kept.
     refused(undo(&mut shard, 2, &removal));
     refused(undo(&mut shard, 1, &first));
     let other = next(&shard, chat, 1, add(3));

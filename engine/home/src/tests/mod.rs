@@ -1,5 +1,4 @@
-//! Tests of the home's decisions: exact effects, a model of the shard, crashes
-//! at every step of an opening, the lease table.
+//! Tests of the state machine, epoch opening and the lease table.
 
 mod apply;
 mod crash;

@@ -1,5 +1,4 @@
-//! Random commands against a model that is nothing but maps; and two appliers
-//! of one log, one of them through bytes, that must agree in every byte.
+//! Compares random commands with a simple model, and checks that two replicas stay byte-identical.
 
 use super::fixtures::*;
 use crate::command::*;
@@ -11,7 +10,7 @@ use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
-enum Op {
+enum ShardOp {
     Create(u8),
     Intent { chat: u8, key: u8, stale: bool },
     Ack { key: u8, mask: u8, waited: bool },
@@ -22,30 +21,30 @@ enum Op {
     Sweep,
 }
 
-fn op() -> impl Strategy<Value = Op> {
+fn op() -> impl Strategy<Value = ShardOp> {
     let chat = || 0u8..3;
     prop_oneof![
-        2 => chat().prop_map(Op::Create),
+        2 => chat().prop_map(ShardOp::Create),
         4 => (chat(), 0u8..12, prop::bool::weighted(0.1))
-            .prop_map(|(chat, key, stale)| Op::Intent { chat, key, stale }),
+            .prop_map(|(chat, key, stale)| ShardOp::Intent { chat, key, stale }),
         6 => (0u8..12, any::<u8>(), any::<bool>())
-            .prop_map(|(key, mask, waited)| Op::Ack { key, mask, waited }),
-        1 => (0u8..12).prop_map(|key| Op::Abandon { key }),
-        1 => chat().prop_map(|chat| Op::Close { chat }),
+            .prop_map(|(key, mask, waited)| ShardOp::Ack { key, mask, waited }),
+        1 => (0u8..12).prop_map(|key| ShardOp::Abandon { key }),
+        1 => chat().prop_map(|chat| ShardOp::Close { chat }),
         8 => (chat(), prop::option::weighted(0.1, 0u8..12), 0u8..8, 0u8..30, 1u8..4, 0u8..3)
-            .prop_map(|(chat, key, off, idem, count, content)| Op::Write {
+            .prop_map(|(chat, key, off, idem, count, content)| ShardOp::Write {
                 chat, key, off, idem, count, content,
             }),
         3 => (chat(), 0u8..6, 0u8..3, 0u8..30, 0u8..3)
-            .prop_map(|(chat, message, revision, idem, content)| Op::Edit {
+            .prop_map(|(chat, message, revision, idem, content)| ShardOp::Edit {
                 chat, message, revision, idem, content,
             }),
-        1 => Just(Op::Sweep),
+        1 => Just(ShardOp::Sweep),
     ]
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Dealing {
+enum SplitModel {
     Intent(u8),
     Opened,
     Abandoned,
@@ -54,7 +53,7 @@ enum Dealing {
 #[derive(Default)]
 struct Model {
     chats: BTreeMap<u8, Chat>,
-    dealings: BTreeMap<u8, (u8, Dealing)>,
+    splits: BTreeMap<u8, (u8, SplitModel)>,
 }
 
 #[derive(Default)]
@@ -109,46 +108,46 @@ impl Run {
         KeyRef { chat: self.ids[&chat], key_id: KeyId([key; 16]) }
     }
 
-    fn run(&mut self, op: Op) -> Result<(), TestCaseError> {
+    fn run(&mut self, op: ShardOp) -> Result<(), TestCaseError> {
         match op {
-            Op::Create(n) => {
+            ShardOp::Create(n) => {
                 let reply = self.apply(Command::CreateChat(genesis(&n.to_string())));
                 let there = self.model.chats.contains_key(&n);
                 let ok = matches!(reply, Reply::Chat { repeated, .. } if repeated == there);
                 prop_assert!(ok, "{:?}", reply);
                 self.model.chats.entry(n).or_default();
             }
-            Op::Intent { chat, key, stale } => self.intent(chat, key, stale)?,
-            Op::Ack { key, mask, waited } => self.ack(key, mask, waited)?,
-            Op::Abandon { key } => {
-                let Some((chat, key_split)) = self.model.dealings.get(&key).cloned() else {
+            ShardOp::Intent { chat, key, stale } => self.intent(chat, key, stale)?,
+            ShardOp::Ack { key, mask, waited } => self.ack(key, mask, waited)?,
+            ShardOp::Abandon { key } => {
+                let Some((chat, key_split)) = self.model.splits.get(&key).cloned() else {
                     return Ok(());
                 };
                 let reply = self.apply(Command::Abandon(self.key(chat, key)));
                 match key_split {
-                    Dealing::Opened => prop_assert!(matches!(reply, Reply::Conflict(_))),
+                    SplitModel::Opened => prop_assert!(matches!(reply, Reply::Conflict(_))),
                     _ => {
                         prop_assert_eq!(reply, Reply::Done);
-                        self.model.dealings.insert(key, (chat, Dealing::Abandoned));
+                        self.model.splits.insert(key, (chat, SplitModel::Abandoned));
                         let chat = self.model.chats.get_mut(&chat).unwrap();
                         chat.intent = chat.intent.filter(|k| *k != key);
                     }
                 }
             }
-            Op::Close { chat } => {
+            ShardOp::Close { chat } => {
                 let Some(key) = self.model.chats.get(&chat).and_then(|c| c.open) else {
                     return Ok(());
                 };
                 prop_assert_eq!(self.apply(Command::CloseEpoch(self.key(chat, key))), Reply::Done);
                 self.model.chats.get_mut(&chat).unwrap().open = None;
             }
-            Op::Write { chat, key, off, idem, count, content } => {
+            ShardOp::Write { chat, key, off, idem, count, content } => {
                 self.write(chat, key, off, idem, count, content)?;
             }
-            Op::Edit { chat, message, revision, idem, content } => {
+            ShardOp::Edit { chat, message, revision, idem, content } => {
                 self.edit(chat, message, revision, idem, content)?;
             }
-            Op::Sweep => prop_assert_eq!(self.apply(Command::Sweep), Reply::Done),
+            ShardOp::Sweep => prop_assert_eq!(self.apply(Command::Sweep), Reply::Done),
         }
         Ok(())
     }
@@ -163,12 +162,12 @@ impl Run {
             prop_assert_eq!(reply, Reply::NotFound);
             return Ok(());
         };
-        let fresh = !self.model.dealings.contains_key(&key);
+        let fresh = !self.model.splits.contains_key(&key);
         let same = model.intent == Some(key) && !stale;
         if same || (fresh && model.intent.is_none() && !stale) {
             prop_assert_eq!(reply, Reply::Intent(self.key(chat, key)));
             self.model.chats.get_mut(&chat).unwrap().intent = Some(key);
-            self.model.dealings.entry(key).or_insert((chat, Dealing::Intent(0)));
+            self.model.splits.entry(key).or_insert((chat, SplitModel::Intent(0)));
         } else {
             prop_assert!(matches!(reply, Reply::Conflict(_)), "{reply:?}");
         }
@@ -176,7 +175,7 @@ impl Run {
     }
 
     fn ack(&mut self, key: u8, mask: u8, waited: bool) -> Result<(), TestCaseError> {
-        let Some((chat, key_split)) = self.model.dealings.get(&key).cloned() else {
+        let Some((chat, key_split)) = self.model.splits.get(&key).cloned() else {
             return Ok(());
         };
         let acked: Vec<_> = (0..6).filter(|i| mask >> i & 1 == 1).map(|i| id(NAMES[i])).collect();
@@ -185,23 +184,23 @@ impl Run {
             return Err(TestCaseError::fail("not acks"));
         };
         match key_split {
-            Dealing::Abandoned => prop_assert_eq!(states[0], DealingState::Abandoned),
-            Dealing::Opened => {
+            SplitModel::Abandoned => prop_assert_eq!(states[0], DealingState::Abandoned),
+            SplitModel::Opened => {
                 let ok = matches!(states[0], DealingState::Open { .. } | DealingState::Closed);
                 prop_assert!(ok, "{:?}", states);
             }
-            Dealing::Intent(had) => {
+            SplitModel::Intent(had) => {
                 let has = (had | mask) & 0x3f;
                 if margin_one(has) || (waited && authorised(has)) {
                     let under_replicated = !margin_one(has);
                     prop_assert_eq!(states[0], DealingState::Open { under_replicated });
-                    self.model.dealings.insert(key, (chat, Dealing::Opened));
+                    self.model.splits.insert(key, (chat, SplitModel::Opened));
                     let chat = self.model.chats.get_mut(&chat).unwrap();
                     chat.last = Some((chat.last.map_or(0, |(e, _)| e + 1), key));
                     (chat.open, chat.intent) = (Some(key), None);
                 } else {
                     prop_assert_eq!(states[0], DealingState::Intent);
-                    self.model.dealings.insert(key, (chat, Dealing::Intent(has)));
+                    self.model.splits.insert(key, (chat, SplitModel::Intent(has)));
                 }
             }
         }

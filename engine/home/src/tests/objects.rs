@@ -1,7 +1,7 @@
-//! Uploads: exact replies and rows, and a model that is nothing but maps.
+//! Checks the replies and rows of uploads, and compares them with a simple model.
 
 use super::fixtures::*;
-use crate::command::{Command, ConflictWhy, Reply};
+use crate::command::{Command, ConflictReason, Reply};
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectRef,
     UPLOAD_MS_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
@@ -195,7 +195,7 @@ fn what_cannot_be_an_upload_changes_nothing() {
     let mut other = good.clone();
     other.key.key_id.0[0] ^= 1;
     let reply = begin(&mut shard, 30, other);
-    assert!(matches!(reply, Reply::Conflict(c) if c.why == ConflictWhy::NotOpen));
+    assert!(matches!(reply, Reply::Conflict(c) if c.why == ConflictReason::NotOpen));
     let at = of(key.chat, 1);
     assert_eq!(store(&mut shard, 30, at, &[(0, 1)]), Reply::NotFound);
     assert!(matches!(store(&mut shard, 30, at, &[]), Reply::Invalid { .. }));

@@ -15,7 +15,7 @@ struct World {
     shard: Shard,
     chat: ChatId,
     rng: ChaCha20Rng,
-    sessions: BTreeMap<CustodianId, DealSession>,
+    sessions: BTreeMap<CustodianId, CommittedSession>,
 }
 
 fn world(margins: Margins) -> World {
@@ -34,8 +34,8 @@ fn world(margins: Margins) -> World {
 }
 
 impl World {
-    fn prepare(&mut self, without: &[&str]) -> Result<Prepared, KeySplitError> {
-        let cx = DealContext {
+    fn prepare(&mut self, without: &[&str]) -> Result<PreparedIntent, KeySplitError> {
+        let cx = EpochTarget {
             deployment: DEPLOYMENT,
             chat: self.chat,
             epoch: 0,
@@ -175,13 +175,13 @@ fn shares_stay_out_of_reach_without_the_commit_of_this_very_intent() {
     let (first, second) = (w.prepare(&[]).unwrap(), w.prepare(&[]).unwrap());
     let reply = w.shard.apply(2, first.command());
     let other = second.committed(&reply, policy(), MARGINS, 0);
-    assert!(matches!(other, Err(NotCommitted::Refused(_))));
+    assert!(matches!(other, Err(IntentError::Refused(_))));
     let second = w.prepare(&[]).unwrap();
     let conflict = w.shard.apply(3, second.command());
     let other = second.committed(&conflict, policy(), MARGINS, 0);
-    assert!(matches!(other, Err(NotCommitted::Conflict(_))));
+    assert!(matches!(other, Err(IntentError::Conflict(_))));
     let refused = first.committed(&Reply::Done, policy(), MARGINS, 0);
-    assert!(matches!(refused, Err(NotCommitted::Refused(_))));
+    assert!(matches!(refused, Err(IntentError::Refused(_))));
 }
 
 #[test]

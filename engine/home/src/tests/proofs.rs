@@ -1,4 +1,4 @@
-//! Receipts wait for their proof, get it once, and are forgotten with it.
+//! A receipt is proved once, and expires together with its proof.
 
 use super::fixtures::{Shard, id};
 use crate::command::Prove;

@@ -98,9 +98,9 @@ impl BrowserSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::people::{ANNA, BORIS};
+    use crate::tests::accounts::{ANNA, BORIS};
 
-    fn granted(who: crate::tests::people::Person) -> Arc<Grant> {
+    fn granted(who: crate::tests::accounts::Person) -> Arc<Grant> {
         Arc::new(Grant::parse(&who.calls(&[]).grant).unwrap())
     }
 

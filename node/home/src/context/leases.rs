@@ -5,7 +5,7 @@ use crate::shard::Clock;
 use parking_lot::Mutex;
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::types::{ChatId, CustodianId, DataKey};
-use quorate_home::lease::{Grantee, LeaseLimits, LeaseTable, Refused};
+use quorate_home::lease::{LeaseLimits, LeaseRefusal, LeaseTable, NewLease};
 use quorate_net::locked::{LockedKey, LockedSlab};
 use quorate_protocol::peer::{Feed, FreezeScope, KeyRef};
 use std::collections::BTreeSet;
@@ -57,35 +57,35 @@ impl Leases {
     }
 
     /// Fails with the outer error if locked memory is full, and the inner if the table refuses.
-    pub fn insert(&self, lease: Grantee<DataKey>) -> Result<Result<LeasedKey, Refused>> {
-        let Grantee { key, epoch, policy, releases, asked, holder } = lease;
+    pub fn insert(&self, lease: NewLease<DataKey>) -> Result<Result<LeasedKey, LeaseRefusal>> {
+        let NewLease { key, epoch, policy, releases, asked, holder } = lease;
         let locked = self.slab.store(holder).ok_or_else(|| not_done("all key slots are in use"))?;
         let leased = LeasedKey { key: Arc::new(locked), generated: releases.is_empty() };
-        let lease = Grantee { key, epoch, policy, releases, asked, holder: leased.clone() };
+        let lease = NewLease { key, epoch, policy, releases, asked, holder: leased.clone() };
         let inserted = self.table.lock().insert(self.clock.mono(), lease);
         Ok(inserted.map(|_evicted| leased).map_err(|(refused, _)| refused))
     }
 
     pub fn on_feed(&self, custodian: &CustodianId, feed: &Feed) {
-        let gone = self.table.lock().on_feed(self.clock.mono(), custodian, feed);
-        count_dropped("freeze", gone.len());
+        let removed = self.table.lock().on_feed(self.clock.mono(), custodian, feed);
+        count_dropped("freeze", removed.len());
     }
 
     /// Drops expired leases and updates the gauges.
     pub fn sweep(&self) {
         let now = self.clock.mono();
         let mut table = self.table.lock();
-        let gone = table.sweep(now);
+        let removed = table.sweep(now);
         let (live, oldest) = (table.len(), table.oldest_ms(now));
         drop(table);
-        count_dropped("age", gone.len());
+        count_dropped("age", removed.len());
         metrics::gauge!("quorate_home_leases_live").set(live as f64);
         metrics::gauge!("quorate_home_leases_oldest_seconds").set(oldest as f64 / 1000.0);
     }
 
     pub fn remove_if(&self, which: impl FnMut(&KeyRef) -> bool) {
-        let gone = self.table.lock().remove_if(which);
-        count_dropped("leadership", gone.len());
+        let removed = self.table.lock().remove_if(which);
+        count_dropped("leadership", removed.len());
     }
 
     /// Returns the number of leases, the age of the oldest in milliseconds, and the limits.
@@ -104,7 +104,7 @@ impl Leases {
     }
 
     /// Whether a custodian's feed arrived within the grace period.
-    pub fn heard(&self, custodian: &CustodianId) -> bool {
+    pub fn is_live(&self, custodian: &CustodianId) -> bool {
         self.table.lock().view().live(self.clock.mono(), custodian)
     }
 

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, HomeId, NodeId, PolicyId};
-use quorate_home::lease::{Grantee, LeaseLimits};
+use quorate_home::lease::{LeaseLimits, NewLease};
 use quorate_home::quorum::NoQuorum;
 use quorate_home::read;
 use quorate_home::rows::Meta;
@@ -169,10 +169,10 @@ impl Context {
             }
             // Waiting helps only if feeds are missing, as after a start. It cannot end a freeze.
             let leaves = policy.custodians();
-            let silent = leaves.iter().any(|c| !self.leases.heard(c));
-            let hopeful: BTreeSet<CustodianId> =
+            let silent = leaves.iter().any(|c| !self.leases.is_live(c));
+            let unfrozen: BTreeSet<CustodianId> =
                 leaves.iter().filter(|c| !self.leases.frozen(c, chat)).cloned().collect();
-            if !silent || !policy.satisfied_by(&hopeful) || self.clock.mono() >= deadline {
+            if !silent || !policy.satisfied_by(&unfrozen) || self.clock.mono() >= deadline {
                 return Err(self.why_unavailable(policy, chat));
             }
             self.poll_feeds.notify_waiters();
@@ -190,7 +190,7 @@ impl Context {
     }
 
     /// Moves a key into locked memory and leases it. On failure the key is wiped.
-    pub fn lease(&self, lease: Grantee<DataKey>) -> Result<LeasedKey> {
+    pub fn lease(&self, lease: NewLease<DataKey>) -> Result<LeasedKey> {
         let (key, policy) = (lease.key, lease.policy.clone());
         self.leases.insert(lease)?.map_err(|why| {
             tracing::info!(key = %key.key_id, "key not leased: {why}");

@@ -15,7 +15,7 @@ use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::{CustodianId, DataKey, EpochNo, KeyId, OrderId, PolicyId, RequestId};
 use quorate_home::quorum::{
-    Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum, Wanted,
+    Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum, WantedKey,
 };
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, KeyRef, MandateReleaseRequest, OrderReleaseRequest, Reason,
@@ -116,7 +116,7 @@ pub async fn gather(
         return Vec::new();
     }
     let asked = cx.clock.mono();
-    let want = |d: &KeySplit| Wanted {
+    let want = |d: &KeySplit| WantedKey {
         key: d.key,
         policy: d.policy.clone(),
         commitments: d.commitments.clone(),

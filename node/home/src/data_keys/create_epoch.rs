@@ -13,8 +13,8 @@ use futures::stream::FuturesUnordered;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, SessionId};
 use quorate_home::command::EpochAck;
-use quorate_home::lease::Grantee;
-use quorate_home::opening::{self, DealContext, Effect, End, KeySplitError, NotCommitted, Opening};
+use quorate_home::lease::NewLease;
+use quorate_home::opening::{self, Effect, End, EpochTarget, IntentError, KeySplitError, Opening};
 use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, read};
@@ -114,7 +114,7 @@ async fn open_next(
     let policy = Arc::new(policy);
     cx.wait_usable(&policy, chat).await?;
     let sessions = cx.sessions.ensure(cx, shard, &policy).await?;
-    let target = DealContext {
+    let target = EpochTarget {
         deployment: cx.config.deployment,
         chat: *chat,
         epoch: next_epoch(row),
@@ -133,7 +133,7 @@ async fn open_next(
     let committed = prepared.committed(&reply, (*policy).clone(), margins, cx.clock.mono());
     let opening = match committed {
         Ok(opening) => opening,
-        Err(NotCommitted::Conflict(_)) => return Ok(None),
+        Err(IntentError::Conflict(_)) => return Ok(None),
         Err(e) => return Err(not_done(e)),
     };
     let sessions = sessions.values().map(|s| (s.session().id, Arc::new(s.session().clone())));
@@ -142,7 +142,7 @@ async fn open_next(
         End::Opened { .. } => {
             let (key, epoch) = (opening.key(), opening.epoch());
             let holder = opening.into_key().ok_or_else(|| not_done("the new epoch has no key"))?;
-            let lease = Grantee { key, epoch, policy, releases: Vec::new(), asked, holder };
+            let lease = NewLease { key, epoch, policy, releases: Vec::new(), asked, holder };
             Ok(Some((key, cx.lease(lease)?)))
         }
         End::Superseded => Ok(None),

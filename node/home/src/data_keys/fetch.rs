@@ -11,7 +11,7 @@ use quorate_authz::grant::{Grant, GrantHash, GrantRefusal};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyId};
-use quorate_home::lease::Grantee;
+use quorate_home::lease::NewLease;
 use quorate_home::quorum::{KEYS_MAX, NoQuorum, join_names};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::peer::{KeyRef, Reason, Refusal};
@@ -128,7 +128,7 @@ async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<RecipientKey>, batch: Batc
         };
         let KeySplit { key, policy, .. } = split;
         let result = opened.and_then(|UnleasedKey { epoch, data_key, releases }| {
-            cx.lease(Grantee { key, epoch, policy, releases, asked, holder: data_key })
+            cx.lease(NewLease { key, epoch, policy, releases, asked, holder: data_key })
         });
         let outcome = if result.is_ok() { "leased" } else { "failed" };
         metrics::counter!("quorate_home_keys_total", "outcome" => outcome).increment(1);
@@ -239,7 +239,7 @@ mod tests {
         ];
         let why = Some(GrantRefusal::CeilingSpent);
         assert_eq!(denied(failed(&most, &[])), why);
-        // Two refuse the grant, and one is away: who is away is as much in the way.
+        // Two refuse the grant, and one is away: the grant is not the only obstacle.
         assert_eq!(denied(failed(&most[1..], &["br"])), None);
         let e = failed(&[frozen, most[0], most[1]], &[]);
         assert!(matches!(e, HomeError::Quorum { .. }), "{e:?}");

@@ -9,12 +9,12 @@ use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, SessionId};
 use quorate_home::Command;
-use quorate_home::opening::{DealSession, UncommittedSession};
+use quorate_home::opening::{CommittedSession, UncommittedSession};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-type LiveSessions = BTreeMap<CustodianId, Arc<DealSession>>;
+type LiveSessions = BTreeMap<CustodianId, Arc<CommittedSession>>;
 
 /// Sessions by shard.
 pub struct SealSessions(Vec<Mutex<LiveSessions>>);

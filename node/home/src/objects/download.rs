@@ -2,8 +2,8 @@
 
 use crate::access::AuthorizedCaller;
 use crate::error::{Result, not_found};
-use crate::objects::about::{self, Description};
-use crate::objects::holders::{self, ChunkCheck};
+use crate::objects::description::{self, Description};
+use crate::objects::replicas::{self, ChunkCheck};
 use crate::objects::{Objects, damaged, no_object};
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub async fn describe(
     of: &ObjectRef,
     row: ObjectRow,
 ) -> Result<Object> {
-    let key = about::fetch_key(cx, who, of, &row.head, Reason::Read).await?;
+    let key = description::fetch_key(cx, who, of, &row.head, Reason::Read).await?;
     to_api(of, &row, Some(key))
 }
 
@@ -62,7 +62,7 @@ pub async fn list(
     let objects = rows.iter().map(|(blob, row)| {
         let of = ObjectRef { chat: *chat, blob: *blob };
         let lease = leases.get(&row.head.key_id).and_then(|lease| lease.as_ref().ok());
-        to_api(&of, row, lease.map(|l| about::unwrap_key(cx, &of, &row.head, l)).transpose()?)
+        to_api(&of, row, lease.map(|l| description::unwrap_key(cx, &of, &row.head, l)).transpose()?)
     });
     Ok(ObjectList { objects: objects.collect::<Result<_>>()?, next })
 }
@@ -77,7 +77,7 @@ pub async fn chunk(
     let _permit = cx.permits.acquire().await;
     let found = shard.view(|kv| Ok(read::object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
     let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
-    let key = about::fetch_key(cx, who, &of, &row.head, Reason::Read).await?;
+    let key = description::fetch_key(cx, who, &of, &row.head, Reason::Read).await?;
     let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;
     let Some(tag) = manifest.tag(index) else {
         return Err(not_found(format!("chunk {index} of object {}", of.blob)));
@@ -89,10 +89,10 @@ pub async fn chunk(
         Some(Bytes::from(std::mem::take(&mut *opened.ok()?)))
     });
     metrics::counter!("quorate_home_chunks_read_total").increment(1);
-    if let Some(plain) = holders::read_local(cx, chunk, &open).await {
+    if let Some(plain) = replicas::read_local(cx, chunk, &open).await {
         return Ok(plain);
     }
-    let found = holders::fetch(cx, shard, chunk, &open).await?;
+    let found = replicas::fetch(cx, shard, chunk, &open).await?;
     let (plain, sealed) = found.ok_or_else(|| damaged(&of, &BlobError::Chunk { index }))?;
     super::repair::restore(cx, chunk, sealed, "read").await;
     Ok(plain)

@@ -9,10 +9,10 @@
 //! Only the leader has the keys, and it checks permission for every chunk. So a freeze, revocation
 //! or expired grant also stops a running download. Chunks bypass raft to keep snapshots small.
 
-pub mod about;
+pub mod description;
 pub mod download;
-pub mod holders;
 pub mod repair;
+pub mod replicas;
 pub mod service;
 pub mod store;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done};
 use crate::objects::Objects;
-use crate::objects::holders::{self, ChunkCheck};
+use crate::objects::replicas::{self, ChunkCheck};
 use crate::objects::store::SealedChunk;
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
@@ -32,7 +32,7 @@ pub async fn restore(
     sealed: Arc<SealedChunk>,
     found_by: &'static str,
 ) -> bool {
-    if let Err(e) = holders::store_local(cx, chunk, sealed).await {
+    if let Err(e) = replicas::store_local(cx, chunk, sealed).await {
         tracing::warn!("could not repair a chunk: {e}");
         return false;
     }
@@ -108,7 +108,7 @@ async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
 /// Fetches one chunk. Checking its tag is enough, because the sender has verified the file's hash.
 async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
     let same: ChunkCheck<()> = Arc::new(move |b| (chunk_tag(b) == Some(chunk.tag)).then_some(()));
-    match holders::fetch(cx, shard, chunk, &same).await {
+    match replicas::fetch(cx, shard, chunk, &same).await {
         Ok(Some((_, sealed))) => return restore(cx, chunk, sealed, "search").await,
         Err(e) => tracing::debug!("a chunk is still missing: {e}"),
         Ok(None) => {
@@ -128,7 +128,7 @@ async fn check(cx: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -
     let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), CHECKED_MAX))?;
     *after = step.last().copied().filter(|_| step.len() == CHECKED_MAX);
     for chunk in step {
-        holders::load_local(cx, chunk).await;
+        replicas::load_local(cx, chunk).await;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::access::admit;
 use crate::error::{OperationError, Result};
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkReply, ChunkRequest, WIRE_VERSION, ask};
-use crate::objects::{Objects, download, holders, repair, upload};
+use crate::objects::{Objects, download, repair, replicas, upload};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::grant::Action;
@@ -102,10 +102,10 @@ impl Service for Chunks {
             ChunkRequest::Put { chunk, sealed_ms, sealed } => {
                 let bytes = sealed.into_vec();
                 let sealed = Arc::new(SealedChunk { sealed_ms, bytes });
-                ChunkReply::Stored(holders::store_local(&self.0, chunk, sealed).await)
+                ChunkReply::Stored(replicas::store_local(&self.0, chunk, sealed).await)
             }
             ChunkRequest::Get(chunk) => {
-                let found = holders::load_local(&self.0, chunk).await;
+                let found = replicas::load_local(&self.0, chunk).await;
                 ChunkReply::Chunk(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
             }
             ChunkRequest::Lacks { shard, index } => {

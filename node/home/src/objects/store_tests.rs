@@ -1,4 +1,4 @@
-//! Files of chunks: whole or not there, whatever happened to them.
+//! The chunk store returns a chunk intact or not at all.
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn a_chunk_is_read_back_and_a_former_sealing_stays_beside_it() {
     assert_eq!(store.all().unwrap(), [first.0.of]);
     let wrong = store.put(&first.0, &second.1).unwrap_err();
     assert_eq!(wrong.kind(), ErrorKind::InvalidData);
-    // SealedChunk at 1,000: not older than that.
+    // Sealed at 1,000: not older than that.
     assert!(!store.delete_older(&first.0, 1_000).unwrap());
     assert!(store.delete_older(&first.0, 1_001).unwrap());
     assert!(!store.delete_older(&first.0, 1_001).unwrap());

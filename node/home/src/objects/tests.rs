@@ -1,7 +1,7 @@
 //! Objects over shards and custodians in memory, and two nodes' chunks in directories.
 
 use super::repair;
-use crate::tests::people::{ANNA, BORIS};
+use crate::tests::accounts::{ANNA, BORIS};
 use crate::tests::world::{World, append, caller};
 use bytes::Bytes;
 use quorate_authz::grant::GrantRefusal;

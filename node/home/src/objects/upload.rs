@@ -4,9 +4,9 @@ use crate::access::{Author, AuthorizedCaller};
 use crate::context::blocking;
 use crate::data_keys::create_epoch;
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, rejected};
-use crate::objects::about::{self, Description};
+use crate::objects::description::{self, Description};
 use crate::objects::store::SealedChunk;
-use crate::objects::{Objects, damaged, download, holders, no_object, no_upload};
+use crate::objects::{Objects, damaged, download, no_object, no_upload, replicas};
 use crate::shard::Shard;
 use bytes::Bytes;
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
@@ -71,7 +71,7 @@ pub async fn begin(
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut rand::rng());
-        let place = about::binding(cx.config.deployment, &of, key.key_id);
+        let place = description::binding(cx.config.deployment, &of, key.key_id);
         let wrapped = blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key);
         let step = UploadStep::Begin(objects::BeginUpload {
             key,
@@ -129,7 +129,7 @@ async fn compare(
     match cx.key_to_write(key, head.epoch, who).await {
         Ok(lease) => {
             let opened =
-                Description::open(&about::unwrap_key(cx, of, head, &lease)?, of, &head.about);
+                Description::open(&description::unwrap_key(cx, of, head, &lease)?, of, &head.about);
             let same = opened.map_err(|e| damaged(of, &e))? == *about;
             same.then_some(()).ok_or_else(other)
         }
@@ -206,7 +206,7 @@ pub async fn put_chunk(
         return Err(invalid(detail));
     }
     let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
-    let blob_key = about::fetch_key(cx, who, &of, &row.head, Reason::Write).await?;
+    let blob_key = description::fetch_key(cx, who, &of, &row.head, Reason::Write).await?;
     let sealed = blocking(move || {
         let last = layout.is_last(index);
         blob::seal_chunk(&blob_key, &of.blob, index, last, rand::random(), &plain)
@@ -217,7 +217,7 @@ pub async fn put_chunk(
     let time = shard.view(read::meta)?.time_ms;
     let sealed_ms = cx.clock.wall().max(time);
     let chunk = ChunkRef { of, index, tag };
-    holders::store(cx, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
+    replicas::store(cx, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
     quorate_net::failpoint!("home::chunk_stored");
     let step =
         UploadStep::Stored(ChunksStored { upload: of, sealed_ms, chunks: vec![(index, tag)] });
@@ -254,7 +254,7 @@ pub async fn complete(
             let detail = format!("only {} of {chunks} chunks are stored", row.stored);
             return Err(refusal(UploadRefusal::Incomplete, detail));
         }
-        let key = about::fetch_key(cx, who, of, &row.head, Reason::Write).await?;
+        let key = description::fetch_key(cx, who, of, &row.head, Reason::Write).await?;
         let manifest = manifest(shard, of, row.head.layout)?.seal(&key, &of.blob, rand::random());
         let step =
             UploadStep::Complete(CompleteUpload { upload: *of, changes: row.changes, manifest });

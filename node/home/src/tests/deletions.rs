@@ -1,6 +1,6 @@
-//! Deletion statements at a home: what it keeps, and which keys it gets by them.
+//! Storing deletion statements, and obtaining keys under their mandates.
 
-use super::people::{ANNA, BORIS, Person};
+use super::accounts::{ANNA, BORIS, Person};
 use super::world::{DEPLOYMENT, World, append, caller, id, policy, wall};
 use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, Whose};
 use quorate_authz::grant::{Action, Claims};
@@ -10,7 +10,7 @@ use quorate_core::types::{ChatId, HomeId, Nonce};
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{Deletion as Told, PostDeletion};
+use quorate_protocol::api::{Deletion as DeletionReply, PostDeletion};
 use quorate_protocol::peer::{FreezeScope, KeyRef};
 
 /// A chat of Anna's with messages 1 and 2 in its first epoch.
@@ -44,14 +44,14 @@ async fn tell(
     d: &Deletion,
     signer: Person,
     check: bool,
-) -> Result<Told, HomeError> {
+) -> Result<DeletionReply, HomeError> {
     let statement = Statement::from(&d.sign(&signer.key()).unwrap());
     let request = PostDeletion { statement, check };
     // Through the node that does not lead.
     Ok(w.homes[1].delete(caller, d.chat, request).await?.value)
 }
 
-fn code(told: Result<Told, HomeError>) -> String {
+fn code(told: Result<DeletionReply, HomeError>) -> String {
     match told {
         Err(HomeError::Statement { code, .. }) => code,
         other => format!("{other:?}"),

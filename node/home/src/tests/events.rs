@@ -1,7 +1,7 @@
 //! Event streams over shards and custodians in memory.
 
+use super::accounts::BORIS;
 use super::grants::{add, next, ready, say};
-use super::people::BORIS;
 use super::*;
 use futures::StreamExt;
 use futures::stream::BoxStream;

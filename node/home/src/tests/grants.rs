@@ -1,6 +1,6 @@
-//! Who is let in and under which grant; statements on their way to custodians.
+//! Access control with grants, and relaying statements to custodians.
 
-use super::people::{ANNA, BORIS, Person, chat_named};
+use super::accounts::{ANNA, BORIS, Person, chat_named};
 use super::world::{Mode, PATIENCE, World, append, caller, content, id, policy, wall};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Action, Claims, Grant, GrantRefusal};
@@ -309,9 +309,9 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spent_budget_says_when_to_come_back_and_opens_no_epoch() {
     let (w, chat) = ready().await;
-    let spend = |names: &[&str], spent: Option<Refusal>| {
+    let spend = |names: &[&str], exhausted: Option<Refusal>| {
         for name in names {
-            w.net.get(&id(name)).spent = spent;
+            w.net.get(&id(name)).exhausted = exhausted;
         }
     };
     let all = ["br", "ch", "de", "is", "nl", "sg"];
@@ -319,17 +319,17 @@ async fn a_spent_budget_says_when_to_come_back_and_opens_no_epoch() {
     spend(&all, Some(Refusal::AccountBudget { retry_ms }));
     w.drop_leases();
     let read = || w.home().message(caller(), chat, 1);
-    let spent = |e: HomeError| match e {
+    let exhausted = |e: HomeError| match e {
         HomeError::Spent { retry_ms, account, .. } => (retry_ms, account),
         other => panic!("{other:?}"),
     };
-    assert_eq!(spent(read().await.unwrap_err()), (5_000, true));
+    assert_eq!(exhausted(read().await.unwrap_err()), (5_000, true));
     let written = w.home().append(caller(), chat, append(&["y"])).await;
-    assert_eq!(spent(written.unwrap_err()), (5_000, true));
+    assert_eq!(exhausted(written.unwrap_err()), (5_000, true));
     let shown = w.home().chat(caller(), chat, false).await.unwrap().value;
     assert_eq!((shown.messages, shown.epochs), (1, 1));
     spend(&all, Some(Refusal::HomeNodeBudget { retry_ms }));
-    assert_eq!(spent(read().await.unwrap_err()), (5_000, false));
+    assert_eq!(exhausted(read().await.unwrap_err()), (5_000, false));
     spend(&all, None);
     assert!(read().await.is_ok());
 }

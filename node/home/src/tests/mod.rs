@@ -1,20 +1,20 @@
 //! The home over shards and custodians in memory.
 
+pub mod accounts;
 mod calls;
 mod deletions;
 mod events;
 mod grants;
 mod leaders;
 mod orders;
-pub mod people;
 mod services;
 pub mod world;
 
-use people::ANNA;
+use accounts::ANNA;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::types::Outcome;
 use quorate_home::command::Command;
-use quorate_home::opening::{self, DealContext};
+use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::{CreateChat, Edit};
@@ -39,7 +39,7 @@ async fn what_is_written_is_read_back_through_any_node() {
     let shown = w.homes[1].chat(caller(), chat, true).await.unwrap().value;
     assert_eq!((shown.messages, shown.epochs, shown.under_replicated), (4, 1, false));
     assert_eq!(shown.profile, Some(content("a")));
-    // No share left a custodian: the leader dealt the key itself.
+    // No share left a custodian: the leader generated the key itself.
     let releases = || policy().custodians().iter().map(|c| w.net.get(c).releases).sum::<u64>();
     assert_eq!(releases(), 0);
     w.drop_leases();
@@ -59,7 +59,7 @@ async fn repeating_is_safe_and_other_content_is_refused() {
     let w = World::new();
     let chat = w.chat("a").await;
     assert_eq!(w.chat("a").await, chat);
-    let other = CreateChat { profile: content("another profile"), ..people::ANNA.founds("a") };
+    let other = CreateChat { profile: content("another profile"), ..accounts::ANNA.founds("a") };
     let other = w.home().create_chat(caller(), other).await;
     assert!(matches!(other, Err(HomeError::IdempotencyMismatch)), "{other:?}");
     let first = w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap().value;
@@ -154,7 +154,7 @@ async fn two_custodians_lost_is_thin_and_heals() {
     let down: Vec<_> =
         status.clusters.iter().filter(|c| !c.available).map(|c| c.name.as_str()).collect();
     assert_eq!(down, ["ch", "sg"]);
-    // Back: the next chat has all; then lost again after dealing sessions are made.
+    // Back: the next chat has all; then lost again after seal sessions are made.
     w.net.set(&["ch", "sg"], Mode::Honest);
     tokio::time::sleep(std::time::Duration::from_millis(1200)).await;
     w.chat("b").await;
@@ -222,7 +222,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     // The old leader dies after the intent committed and before anything was sent.
     let sessions = parts.sessions.ensure(parts, &shard, &policy()).await.unwrap();
     let prepared = {
-        let cx = DealContext {
+        let cx = EpochTarget {
             deployment: world::DEPLOYMENT,
             chat,
             epoch: last.0 + 1,

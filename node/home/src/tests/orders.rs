@@ -1,4 +1,4 @@
-//! Disclosure orders at a home: what comes out, for whom, and with whose consent.
+//! The scope, recipient and required approvals of disclosure orders.
 
 use super::world::{DEPLOYMENT, World, append, caller, id};
 use base64::Engine as _;
@@ -27,7 +27,7 @@ fn recipient() -> RecipientKey {
     RecipientKey::from_seed(&Secret::take(&mut [3; 32]))
 }
 
-fn paper(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
+fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
     let clerk = SigningKey::from_seed(&Secret::take(&mut [9; 32]));
     let order = Order {
         issuer: "a court".into(),
@@ -55,21 +55,21 @@ fn approve(w: &World, order: OrderId, names: &[&str], refuses: Option<Refusal>) 
 
 async fn ask(
     w: &World,
-    paper: &Envelope,
+    signed_order: &Envelope,
     chat: impl Into<Option<ChatId>>,
 ) -> Result<Part, HomeError> {
     let request =
-        ExecuteOrder { statement: paper.into(), chat: chat.into(), from: 0, objects: None };
+        ExecuteOrder { statement: signed_order.into(), chat: chat.into(), from: 0, objects: None };
     // Through the node that does not lead.
     Ok(w.homes[1].disclose(request).await?.value)
 }
 
 /// The whole result, opened by its recipient.
-async fn result(w: &World, paper: &Envelope) -> (Vec<Manifest>, Vec<Disclosed>) {
-    let (id, order, _) = read_order(paper, &DEPLOYMENT).unwrap();
+async fn result(w: &World, signed_order: &Envelope) -> (Vec<Manifest>, Vec<Disclosed>) {
+    let (id, order, _) = read_order(signed_order, &DEPLOYMENT).unwrap();
     let mut parts = Vec::new();
     for chat in &order.scope.chats {
-        parts.push(ask(w, paper, *chat).await.unwrap());
+        parts.push(ask(w, signed_order, *chat).await.unwrap());
     }
     open_result((&id, &order), &DEPLOYMENT, &parts, &recipient()).unwrap()
 }
@@ -99,9 +99,9 @@ async fn written(w: &World) -> (ChatId, Vec<u64>) {
 
 /// Has the chat's next epoch opened, with one message in it. Nothing is leased then.
 async fn next_epoch(w: &World, chat: ChatId) {
-    let spend = |spent| {
+    let spend = |exhausted| {
         for name in ALL {
-            w.net.get(&id(name)).spent = spent;
+            w.net.get(&id(name)).exhausted = exhausted;
         }
     };
     // Who cannot have the key opens the next epoch.
@@ -117,17 +117,17 @@ async fn next_epoch(w: &World, chat: ChatId) {
 async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     let w = World::new();
     let (chat, sent) = written(&w).await;
-    let paper = paper(&[chat], sent[0], sent[1]);
-    let (order, ..) = read_order(&paper, &DEPLOYMENT).unwrap();
+    let signed_order = signed_order(&[chat], sent[0], sent[1]);
+    let (order, ..) = read_order(&signed_order, &DEPLOYMENT).unwrap();
     let refused = |e: HomeError| match e {
         HomeError::Quorum { detail, .. } => detail,
         other => panic!("{other:?}"),
     };
-    let why = refused(ask(&w, &paper, chat).await.unwrap_err());
+    let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(why.contains("must release"), "{why}");
     // Germany and the Netherlands are one: approvals of both count once.
     approve(&w, order, &["ch", "de", "nl"], None);
-    let why = refused(ask(&w, &paper, chat).await.unwrap_err());
+    let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(
         why.contains("1 more legal system must release")
             && why.contains("order is not in force there")
@@ -135,7 +135,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
         "{why}"
     );
     approve(&w, order, &["is"], None);
-    let (manifests, records) = result(&w, &paper).await;
+    let (manifests, records) = result(&w, &signed_order).await;
     assert_eq!(records.len(), 1);
     let record = &records[0];
     assert_eq!((record.message, record.sent_ms), (1, sent[0]));
@@ -152,7 +152,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     for name in ["ch", "br"] {
         w.net.get(&id(name)).freeze(FreezeScope::All);
     }
-    let why = refused(ask(&w, &paper, chat).await.unwrap_err());
+    let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(why.contains("frozen"), "{why}");
 }
 
@@ -162,10 +162,10 @@ async fn what_is_not_disclosed_is_named() {
     let (chat, sent) = written(&w).await;
     // Behind every other: chats come in order of their ids.
     let elsewhere = ChatId([0xff; 32]);
-    let paper = paper(&[chat, elsewhere], 0, u64::MAX);
-    let (order, ..) = read_order(&paper, &DEPLOYMENT).unwrap();
+    let signed_order = signed_order(&[chat, elsewhere], 0, u64::MAX);
+    let (order, ..) = read_order(&signed_order, &DEPLOYMENT).unwrap();
     approve(&w, order, &ALL, None);
-    let (manifests, records) = result(&w, &paper).await;
+    let (manifests, records) = result(&w, &signed_order).await;
     let found: Vec<_> = records.iter().map(|r| r.message).collect();
     assert_eq!(found, [0, 1, 2], "the profile and the first epoch");
     assert_eq!(records[1].sent_ms, sent[0]);
@@ -179,7 +179,7 @@ async fn what_is_not_disclosed_is_named() {
 
     // Custodians whose clocks say otherwise, then ones that destroyed their shares.
     approve(&w, order, &["br", "ch", "is"], Some(Refusal::NotAuthorised));
-    let (manifests, records) = result(&w, &paper).await;
+    let (manifests, records) = result(&w, &signed_order).await;
     assert!(records.is_empty());
     assert!(named(&manifests[0]).contains(&(0, Withheld::OutsideThere, 3)), "{manifests:?}");
     approve(&w, order, &ALL, None);
@@ -189,7 +189,7 @@ async fn what_is_not_disclosed_is_named() {
         custodian.stored.remove(&key);
         custodian.tombstones.insert(key);
     }
-    let (manifests, _) = result(&w, &paper).await;
+    let (manifests, _) = result(&w, &signed_order).await;
     assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 3)), "{manifests:?}");
 }
 
@@ -199,7 +199,7 @@ async fn a_chat_the_order_does_not_name_and_an_unsigned_order_are_not_even_asked
     let (chat, _) = written(&w).await;
     let other = w.chat("b").await;
     let before: Vec<u64> = ALL.map(|n| w.net.get(&id(n)).releases).to_vec();
-    let good = paper(&[chat], 0, u64::MAX);
+    let good = signed_order(&[chat], 0, u64::MAX);
     let e = ask(&w, &good, other).await.unwrap_err();
     assert!(e.to_string().contains("does not name chat"), "{e}");
     let mut altered = good.clone();
@@ -237,11 +237,11 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let within = put("within").await;
     next_epoch(&w, chat).await;
-    let paper = paper(&[chat], before.at_ms + 1, u64::MAX);
-    let (order, read, _) = read_order(&paper, &DEPLOYMENT).unwrap();
+    let signed_order = signed_order(&[chat], before.at_ms + 1, u64::MAX);
+    let (order, read, _) = read_order(&signed_order, &DEPLOYMENT).unwrap();
     let asked = async |objects| {
         let request = ExecuteOrder {
-            statement: (&paper).into(),
+            statement: (&signed_order).into(),
             chat: Some(chat),
             from: 0,
             objects: Some(objects),

@@ -1,6 +1,6 @@
-//! Service credentials at the home: they append, and nothing is opened for them.
+//! Service credentials can append, but never cause a release.
 
-use super::people::{ANNA, BORIS};
+use super::accounts::{ANNA, BORIS};
 use super::world::{DEPLOYMENT, World, append, caller, content, policy, wall};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::{ServiceClaims, ServiceKey, ServiceRefusal, ServiceToken, service_id};
@@ -69,7 +69,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
         let shown = w.home().chat(caller(), chat, false).await.unwrap();
         shown.value.epochs
     };
-    // Under the lease of what was dealt here.
+    // Under the lease of a key that was generated here.
     let done = w.homes[1].append(service.clone(), chat, append(&["s1", "s2"])).await;
     let ids: Vec<_> = done.unwrap().value.messages.iter().map(|m| m.id).collect();
     assert_eq!((ids, epochs().await), (vec![2, 3], 1));
@@ -77,7 +77,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     let again = w.home().append(service.clone(), chat, append(&["s1", "s2"])).await;
     assert!(again.unwrap().value.messages.iter().all(|m| m.repeated));
 
-    // When that has lived out, the next epoch is dealt and no old one opened again.
+    // When that has expired, a new epoch is created and no old one opened again.
     w.drop_leases();
     let done = w.home().append(service.clone(), chat, append(&["s3"])).await;
     assert_eq!(done.unwrap().value.messages[0].id, 4);

@@ -1,8 +1,8 @@
 //! A deployment in memory: shards that apply at once, custodians that really
 //! open, keep and release shares, homes on several nodes.
 
-pub use super::people::caller;
-use super::people::{ANNA, Registry};
+pub use super::accounts::caller;
+use super::accounts::{ANNA, Registry};
 use crate::custodians::Transport;
 use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
@@ -80,8 +80,8 @@ pub struct FakeCustodian {
     pub tombstones: BTreeSet<KeyId>,
     pub releases: u64,
     pub registry: Registry,
-    /// When set, no key is released: the budget is spent.
-    pub spent: Option<Refusal>,
+    /// When set, no key is released: the budget is exhausted.
+    pub exhausted: Option<Refusal>,
     /// Lookups answered.
     pub lookups: u64,
     /// Orders its officers approved, and what it refuses under them all the same.
@@ -107,7 +107,7 @@ impl FakeCustodian {
             tombstones: BTreeSet::new(),
             releases: 0,
             registry: Registry::default(),
-            spent: None,
+            exhausted: None,
             lookups: 0,
             orders: BTreeMap::new(),
             served: BTreeSet::new(),
@@ -244,7 +244,7 @@ impl FakeCustodian {
             let epoch = self.stored.get(&key.key_id).map(|row| row.1);
             match self.registry.allows(r, &key.chat, epoch) {
                 Err(why) => Some(Refusal::Grant(why)),
-                Ok(()) => self.spent,
+                Ok(()) => self.exhausted,
             }
         });
         let refused = may.collect();
@@ -261,7 +261,7 @@ impl FakeCustodian {
             match allowed {
                 Err(why) => Some(Refusal::Mandate(why)),
                 Ok(()) if !fresh => Some(Refusal::Mandate(MandateRefusal::LeaseKeyUsed)),
-                Ok(()) => self.spent,
+                Ok(()) => self.exhausted,
             }
         });
         let refused = may.collect();
@@ -557,7 +557,7 @@ impl World {
         }
     }
 
-    /// As if every lease had lived out.
+    /// As if every lease had expired.
     pub fn drop_leases(&self) {
         for home in &self.homes {
             home.parts.leases.remove_if(|_| true);

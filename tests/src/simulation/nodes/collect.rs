@@ -10,7 +10,7 @@ use quorate_core::crypto::subkeys;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, Mono, RequestId};
-use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Wanted};
+use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, WantedKey};
 use quorate_home::read;
 use quorate_protocol::peer::*;
 use rand::Rng;
@@ -50,7 +50,7 @@ impl World {
             };
             let commitments =
                 row.leaves.iter().map(|l| (l.custodian.clone(), l.commitment)).collect();
-            wanted.push(Wanted { key: *key, policy: self.policy.clone(), commitments });
+            wanted.push(WantedKey { key: *key, policy: self.policy.clone(), commitments });
             all.push((*key, epoch, self.policy.clone(), row.check));
         }
         let Some((first, ..)) = all.first() else {

@@ -10,9 +10,9 @@ use quorate_core::types::{
     ChatId, CustodianId, DataKey, EpochNo, KeyId, Mono, RequestId, SessionId,
 };
 use quorate_home::command::{EpochAck, Reply};
-use quorate_home::lease::{Grantee, LeaseLimits, LeaseTable};
+use quorate_home::lease::{LeaseLimits, LeaseTable, NewLease};
 use quorate_home::opening::{
-    self, DealContext, DealSession, Effect, End, Opening, Prepared, UncommittedSession,
+    self, CommittedSession, Effect, End, EpochTarget, Opening, PreparedIntent, UncommittedSession,
 };
 use quorate_home::quorum::Ask;
 use quorate_home::{Command, FEED_GRACE_MS, read};
@@ -29,7 +29,7 @@ const FEED_EVERY_MS: u64 = 4_000;
 /// The work that waits for a proposal's outcome.
 pub enum LeaderTicket {
     Sessions(ChatId, Vec<UncommittedSession>),
-    Intent(Box<Prepared>, Arc<Policy>, Mono),
+    Intent(Box<PreparedIntent>, Arc<Policy>, Mono),
     Opening(ChatId),
     Op(u64),
     Nobody,
@@ -58,7 +58,7 @@ pub struct Leader {
     pub term: u64,
     /// The offset of its wall clock.
     pub skew_ms: i64,
-    sessions: BTreeMap<CustodianId, DealSession>,
+    sessions: BTreeMap<CustodianId, CommittedSession>,
     pub leases: LeaseTable<DataKey>,
     pub lease_key: RecipientKey,
     pub(crate) receivers: BTreeMap<Vec<u8>, Receiver>,
@@ -163,7 +163,7 @@ impl World {
         holder: DataKey,
     ) -> bool {
         let copy = holder.duplicate();
-        let grantee = Grantee { key, epoch, policy: policy.clone(), releases, asked, holder };
+        let grantee = NewLease { key, epoch, policy: policy.clone(), releases, asked, holder };
         let taken = l.leases.insert(self.now, grantee).is_ok();
         if taken {
             l.born.insert(key.key_id, (asked, policy.clone()));
@@ -214,7 +214,7 @@ impl World {
         let Some(row) = read::chat(self.view(l), &chat).expect("memory does not fail") else {
             return;
         };
-        let cx = DealContext {
+        let cx = EpochTarget {
             deployment: DEPLOYMENT,
             chat,
             epoch: row.last.map_or(0, |(e, _)| e + 1),

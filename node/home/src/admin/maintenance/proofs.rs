@@ -79,8 +79,8 @@ async fn prove_some(
                 }
                 _ => return Err(not_done("unexpected reply")),
             };
-        let head = verify_checkpoint(cx, custodian, &proof.note)?;
-        let (size, root) = (head.size, &head.root);
+        let checkpoint = verify_checkpoint(cx, custodian, &proof.note)?;
+        let (size, root) = (checkpoint.size, &checkpoint.root);
         let mut receipts = Vec::with_capacity(some.len());
         for one in some.iter().filter(|one| one.receipt.entry < size) {
             let (entry, leaf) = (one.receipt.entry, &one.receipt.leaf);
@@ -122,11 +122,11 @@ pub fn log_status(cx: &Context, custodian: &CustodianId) -> Option<LogStatus> {
     let newest = cx.shards.iter().filter_map(newest);
     let row = newest.max_by_key(|row| row.size)?;
     let note = Note::parse(row.note.as_bytes()).ok()?;
-    let head = Checkpoint::parse(note.text()).ok()?;
+    let checkpoint = Checkpoint::parse(note.text()).ok()?;
     let cosigned = note.verify(&keys(cx, custodian).1).ok()?;
     Some(LogStatus {
-        size: head.size,
-        root: hex::encode(head.root),
+        size: checkpoint.size,
+        root: hex::encode(checkpoint.root),
         cosigned_ms: cosigned.iter().filter_map(|s| s.time_s).max()? * 1_000,
     })
 }
@@ -136,16 +136,16 @@ fn verify_checkpoint(cx: &Context, custodian: &CustodianId, note: &str) -> Resul
     let (log, witnesses) = keys(cx, custodian);
     let log = log.ok_or_else(|| not_done("its descriptor has no log key"))?;
     let note = Note::parse(note.as_bytes()).map_err(not_done)?;
-    let head = Checkpoint::parse(note.text()).map_err(not_done)?;
+    let checkpoint = Checkpoint::parse(note.text()).map_err(not_done)?;
     let signed = note.verify(std::slice::from_ref(&log)).map_err(not_done)?;
-    if signed.is_empty() || head.origin != log.name().as_str() {
+    if signed.is_empty() || checkpoint.origin != log.name().as_str() {
         return Err(not_done("the checkpoint lacks the custodian's signature"));
     }
     let (have, others) = (note.verify(&witnesses).map_err(not_done)?.len(), witnesses.len());
     if others > 0 && have <= others / 2 {
         return Err(not_done(format!("only {have} of {others} custodians have cosigned its log")));
     }
-    Ok(head)
+    Ok(checkpoint)
 }
 
 /// Returns the stored proof for a receipt, as a C2SP tlog-proof.

@@ -4,8 +4,8 @@
 
 use crate::context::blocking;
 use crate::error::{Result, unavailable};
-use crate::objects::about::{self, Description};
-use crate::objects::{Objects, damaged, holders, no_object};
+use crate::objects::description::{self, Description};
+use crate::objects::{Objects, damaged, no_object, replicas};
 use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys};
 use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope};
 use crate::shard::Shard;
@@ -26,7 +26,7 @@ use quorate_protocol::api::disclosure::{ExecuteOrder, PART_BYTES_MAX, Part};
 use quorate_protocol::api::keys::SecretText;
 use std::sync::Arc;
 
-/// An object in scope, with its sealed list of chunks.
+/// An object in scope, with its encrypted manifest.
 type ObjectInScope = (BlobId, ObjectRow, Vec<u8>);
 
 /// Builds a part with either the keys of a chat's objects or one chunk.
@@ -112,7 +112,7 @@ fn scan(
     })
 }
 
-/// Seals the keys of the objects whose epochs were opened to the recipient.
+/// Seals each object key that can be unwrapped to the recipient.
 fn seal(
     place: PartBinding,
     mut manifest: ObjectsManifest,
@@ -130,7 +130,7 @@ fn seal(
             continue;
         };
         let of = ObjectRef { chat: place.chat, blob };
-        let binding = about::binding(place.deployment, &of, head.key_id);
+        let binding = description::binding(place.deployment, &of, head.key_id);
         let broken = |e| damaged(&of, &e);
         let subkeys = Subkeys::derive(&epoch.data_key);
         let key = blob::unwrap_key(&subkeys, &binding, &head.wrapped_key).map_err(broken)?;
@@ -173,12 +173,12 @@ async fn chunk(cx: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> R
     })?;
     let tag = tag.ok_or_else(|| no_object(&of))?;
     let chunk = ChunkRef { of, index, tag };
-    let right: holders::ChunkCheck<Vec<u8>> =
+    let right: replicas::ChunkCheck<Vec<u8>> =
         Arc::new(move |sealed| (blob::chunk_tag(sealed) == Some(tag)).then(|| sealed.to_vec()));
-    let sealed = match holders::read_local(cx, chunk, &right).await {
+    let sealed = match replicas::read_local(cx, chunk, &right).await {
         Some(sealed) => sealed,
         None => {
-            let found = holders::fetch(cx, shard, chunk, &right).await.map_err(unavailable)?;
+            let found = replicas::fetch(cx, shard, chunk, &right).await.map_err(unavailable)?;
             found.ok_or_else(|| damaged(&of, &blob::BlobError::Chunk { index }))?.0
         }
     };

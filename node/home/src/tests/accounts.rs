@@ -1,5 +1,4 @@
-//! People with one device each, who found chats, sign statements and show
-//! grants; and what a custodian in memory knows of them.
+//! Test accounts with one device each, and an in-memory custodian's registry of them.
 
 use super::world::{DEPLOYMENT, content, wall};
 use quorate_authz::chain::{Misplaced, Source};
@@ -190,8 +189,8 @@ impl MembershipReads for Reads<'_> {
 
 impl Default for Registry {
     fn default() -> Self {
-        let people = (1..=PEOPLE).map(Person);
-        let known = people.map(|p| {
+        let accounts = (1..=PEOPLE).map(Person);
+        let known = accounts.map(|p| {
             let public = p.public();
             (p.device(), (p.account(), DeviceStanding::Live { public }))
         });
