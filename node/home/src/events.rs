@@ -507,6 +507,11 @@ mod tests {
         let full = open().await;
         assert!(matches!(full, Err(HomeError::Unavailable { .. })));
         let cx = &w.home().events;
+        // The first poll of a chat wakes its streams, although the chat has not changed.
+        while cx.table.lock().chats[&chat].seen.is_none() {
+            crate::shard::sleep_ms(POLL_MS).await;
+        }
+        cx.table.lock().by_id.values().for_each(|s| s.unread.store(0, Ordering::Relaxed));
         let late = || cx.clock.mono() + UNREAD_MS_MAX + 1;
         close_unread(cx, late());
         assert_eq!(cx.table.lock().by_id.len(), all.len(), "nothing happened");

@@ -345,7 +345,7 @@ fn expect(model: &mut BTreeMap<(u8, bool), Known>, now: u64, fresh: u8, op: &Op)
         Op::Store { name, index, tag, aged } => match model.get_mut(&of_name(name)) {
             None => Reply::NotFound,
             Some(k) if k.ends.is_none() => Reply::Upload(UploadReply::AlreadyComplete),
-            Some(_) if *index >= CHUNKS => Reply::invalid("a chunk behind the last"),
+            Some(_) if *index >= CHUNKS => Reply::invalid("a chunk index is out of range"),
             Some(_) if *aged && now > CHUNK_RECORD_MS_MAX => Reply::Upload(UploadReply::Late),
             Some(k) => {
                 if k.chunks.insert(*index, *tag) != Some(*tag) {
