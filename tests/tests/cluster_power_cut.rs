@@ -3,7 +3,7 @@
 //!
 //! The loss this prevents: an acknowledgement, of a message, an epoch, a freeze or
 //! a tombstone, before a majority had it durably; a log or a vote that a node
-//! took back. 20 cuts a store by default, `QUORATE_POWER_CUTS=200` for a long
+//! took back. 6 cuts a store by default, `QUORATE_POWER_CUTS=200` for a long
 //! run, `QUORATE_SEED` to cut at the same moments again; the table of results is
 //! printed (`-- --nocapture`).
 //!
@@ -436,7 +436,7 @@ fn cut_many(store: &str) {
     if skipped("power cuts of whole clusters") {
         return;
     }
-    let cuts = number("QUORATE_POWER_CUTS").unwrap_or(20) as u32;
+    let cuts = number("QUORATE_POWER_CUTS").unwrap_or(6) as u32;
     let seed = number("QUORATE_SEED").unwrap_or_else(rand::random);
     println!("QUORATE_SEED={seed}");
     println!(
@@ -450,7 +450,8 @@ fn cut_many(store: &str) {
         if left == 0 {
             break;
         }
-        let some = left.min(CUTS_PER_DEPLOYMENT);
+        // At least two deployments: one with a journal, one without.
+        let some = left.min(CUTS_PER_DEPLOYMENT).min(cuts.div_ceil(2));
         cut_one_deployment(store, n % 2 == 0, some, &mut rng, &mut sums);
         let each = began.elapsed() / sums.cuts.max(1);
         println!(

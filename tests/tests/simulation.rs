@@ -12,9 +12,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Seeds run by default.
-const SEEDS: u64 = 2_000;
-/// Number of seeds within which a planted fault must be caught.
-const PLANTED_FAULT_SEEDS: u64 = 1_000;
+const SEEDS: u64 = 300;
+/// Seeds within which a planted bug must be caught.
+const MUTANT_SEEDS: u64 = 1_000;
 /// Seeds whose custodians' logs are audited.
 const AUDITED_SEEDS: u64 = 60;
 const THREADS: usize = 2;

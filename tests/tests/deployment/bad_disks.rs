@@ -2,7 +2,7 @@
 //! says why, and holds nobody up.
 
 use super::load::{Load, check};
-use super::world::{HOME, World, eventually, node, topology};
+use super::world::{HOME, World, eventually, node, run_within, topology};
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, run, skipped};
@@ -14,6 +14,24 @@ const IMAGE_MIB: u64 = 256;
 const HUNG_MAX: Duration = Duration::from_secs(90);
 /// Whoever needs a custodian that does not answer has another one, or is told, within.
 const HELD_UP_MAX: Duration = Duration::from_secs(20);
+/// The client gives up after six attempts of 30 s.
+const RETRIES_MAX: Duration = Duration::from_secs(200);
+
+/// Thaws a file system even if the test fails: a process that waits for it cannot be killed.
+struct FrozenDisk<'a>(&'a str);
+
+impl<'a> FrozenDisk<'a> {
+    fn new(mount: &'a str) -> Self {
+        run("fsfreeze", &["--freeze", mount]).unwrap();
+        Self(mount)
+    }
+}
+
+impl Drop for FrozenDisk<'_> {
+    fn drop(&mut self) {
+        let _ = run("fsfreeze", &["--unfreeze", self.0]);
+    }
+}
 
 /// Lays out one node of each custodian but three of the first, with logs where no test breaks the disk.
 fn lay_out(first: usize) -> World {
@@ -44,7 +62,7 @@ fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
     world.send(&chat, &["a record".into()]);
     // A home that starts again has no lease, and has to ask custodians.
     world.d.stop(&home).unwrap();
-    run("fsfreeze", &["--freeze", place.to_str().unwrap()]).unwrap();
+    let frozen = FrozenDisk::new(place.to_str().unwrap());
     let hung = Instant::now();
     world.d.start_node(&home).unwrap();
     let first = eventually(HELD_UP_MAX, || {
@@ -55,7 +73,8 @@ fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
     assert_eq!(first.unwrap(), 1);
     // Its own people are told that it is not done, and do not wait for ever.
     let freeze = ["custodian", "freeze", "ch", "--reason", "while it hangs"];
-    let told = world.quorate(&freeze);
+    let deployment = ["--deployment", world.dir().to_str().unwrap()];
+    let told = run_within(RETRIES_MAX, "quorate", &[&deployment[..], &freeze].concat());
     assert!(matches!(told.code, Some(code) if code != 0), "{told:?}");
     let log = world.d.log_of(&ch);
     let why = eventually(HUNG_MAX.saturating_sub(hung.elapsed()), || {
@@ -63,8 +82,7 @@ fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
         anyhow::ensure!(said.contains("the disk has not answered for"), "{said}");
         Ok(())
     });
-    // Before anything else: a process that waits for this disk cannot even be killed.
-    run("fsfreeze", &["--unfreeze", place.to_str().unwrap()]).unwrap();
+    drop(frozen);
     why.unwrap();
     let mut process = world.d.running.remove(&ch).unwrap();
     let code = process.wait(Duration::from_secs(20)).unwrap();

@@ -1,6 +1,6 @@
 //! A freeze stops releases immediately and makes the home drop its leases.
 
-use super::world::{CUSTODIANS, World, eventually, run_within, topology, topology_text, turn};
+use super::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
 
 #[test]
 fn a_drill_measures_time_to_dark_told_cut_off_and_through_a_restart() {
-    let _turn = turn();
+    let _slot = Slot::acquire();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("small.toml");
     std::fs::write(&file, topology_text(3, [1; 3], "")).unwrap();

@@ -1,8 +1,6 @@
 //! One small deployment of real processes, a client of it and the `quorate` binary.
 //!
-//! Every process of a deployment costs memory and elections; so the topologies
-//! here are the smallest in which a statement can be false, and tests of this
-//! file take turns.
+//! Every process costs memory and elections, so each test uses the smallest topology in which it can fail.
 
 use anyhow::Context;
 use quorate_client::accounts::Signer;
@@ -17,9 +15,10 @@ use quorate_protocol::api::{Content, NewMessage};
 use quorate_tests::deployment::{Deployment, NodeName, binary, http_get};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -36,11 +35,28 @@ pub const POLL: Duration = Duration::from_millis(100);
 /// Default timeout for a command.
 const RUN_MAX: Duration = Duration::from_secs(60);
 
-static TURN: Mutex<()> = Mutex::new(());
+/// Deployments that run at once. Most of a test is waiting, but more would delay elections on two cores.
+const SLOTS: u16 = 4;
+/// The slots' ports are below those that the kernel and `quorate dev` choose from.
+const FIRST_PORT: u16 = 8_200;
+const PORTS_PER_SLOT: u16 = 150;
 
-/// Tests of this file take turns: elections must not wait for another test's load.
-pub fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+/// The right to run one deployment, on ports that no other test uses.
+///
+/// The lock is a listener on the slot's first port, so it also works between processes.
+pub struct Slot(TcpListener);
+
+impl Slot {
+    /// Waits for a free slot.
+    pub fn acquire() -> Self {
+        let bind = |slot| TcpListener::bind(("127.0.0.1", FIRST_PORT + slot * PORTS_PER_SLOT)).ok();
+        let free = || (0..SLOTS).find_map(bind).context("all ports for deployments are in use");
+        Self(eventually(Duration::from_secs(1_800), free).unwrap())
+    }
+
+    fn base_port(&self) -> u16 {
+        self.0.local_addr().unwrap().port() + 1
+    }
 }
 
 /// Builds a home and three custodians (2 of 3) with the given node counts.
@@ -106,7 +122,7 @@ pub struct World {
     pub rt: Runtime,
     person: OnceLock<Arc<Signer>>,
     dir: TempDir,
-    _turn: MutexGuard<'static, ()>,
+    _slot: Slot,
 }
 
 impl World {
@@ -120,15 +136,17 @@ impl World {
 
     /// Lays `topology` out and starts nothing.
     pub fn lay_out(topology: &Topology) -> Self {
-        let turn = turn();
+        let slot = Slot::acquire();
+        let mut topology = topology.clone();
+        topology.options.base_port = Some(slot.base_port());
         let dir = tempfile::tempdir().unwrap();
-        let d = Deployment::lay_out(topology, &dir.path().join("d")).unwrap();
+        let d = Deployment::lay_out(&topology, &dir.path().join("d")).unwrap();
         let rt = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .unwrap();
-        Self { d, rt, person: OnceLock::new(), dir, _turn: turn }
+        Self { d, rt, person: OnceLock::new(), dir, _slot: slot }
     }
 
     /// Waits until every running node is ready.
@@ -199,7 +217,7 @@ impl World {
     /// Runs `quorate` on this deployment as the logged-in user `name`.
     pub fn quorate_as(&self, name: &str, args: &[&str]) -> Ran {
         let dir = self.dir().to_str().unwrap();
-        let all = [&["--deployment", dir, "--as", name], args].concat();
+        let all = [&["--deployment", dir, "--identity", name], args].concat();
         run("quorate", &all)
     }
 
