@@ -9,6 +9,7 @@ use crate::run::{Common, Spec, run, say};
 use crate::verdict::{EXIT_HARNESS_FAILED, Verdict};
 use crate::{cluster, doctor, nemesis, store, workload};
 use clap::{Args, Parser, Subcommand};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -34,7 +35,7 @@ enum Command {
     List,
     /// Start a cluster, run clients and faults, and print a verdict
     Run(Run),
-    /// Start several runs, one after the other
+    /// Start a fixed list of runs
     Suite(Suite),
     /// Repeat a run with other seeds until a verdict is false
     Soak(Soak),
@@ -77,6 +78,9 @@ struct Suite {
     /// Seed of the first run; each later run has the next
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// How many runs to start at once; each needs about half a core
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroUsize,
     #[command(flatten)]
     common: Common,
 }
@@ -101,6 +105,9 @@ struct SelfTest {
     /// Runs with different seeds until a planted fault is found
     #[arg(long, default_value_t = 3)]
     tries: u64,
+    /// How many runs to start at once; each needs about half a core
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroUsize,
     /// Directory for the results of runs
     #[arg(long, default_value = "store")]
     store: PathBuf,

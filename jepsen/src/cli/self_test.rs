@@ -3,6 +3,7 @@
 use super::{Common, SelfTest, child, print};
 use crate::run::PATIENCE_S;
 use crate::verdict::Verdict;
+use futures::{StreamExt, TryStreamExt, stream};
 
 /// A planted fault and the run that finds it.
 struct Planted {
@@ -39,12 +40,12 @@ const PLANTED: &[Planted] = &[
     planted("freeze-unchecked", "append", "dark", (40, 40)),
     planted("share-unchecked", "append", "liar", (45, 40)),
     planted("idempotency-forgotten", "append", "kill,rolling", (70, 40)),
-    // After a stop in order nothing is applied again that would bring them back.
+    // After a graceful stop, no log replay restores the tombstones.
     planted("tombstone-forgotten", "custody", "rolling", (90, 40)),
     planted("apply-skips", "append", "kill", (40, 40)),
     // A leader that is cut off from its peers alone still has clients, keys and custodians.
     planted("stale-read", "register", "partition-leader", (45, 60)),
-    // The entries that a leader passed on are there, and the home gave up: only a client that waits longer is told a lie.
+    // Only a client that waits longer than the home sees the false report of a failure.
     Planted { patience_s: 30, ..planted("timeout-as-failure", "append", "deaf", (70, 60)) },
     planted("skip-fsync", "set", "power-all", (60, 60)),
     planted("flush-not-awaited", "set", "power-all,power-home", (90, 80)),
@@ -56,7 +57,23 @@ const FAST: usize = 3;
 const CONTROL: Planted = planted("none", "append", "kill,partition", (40, 40));
 
 impl Planted {
-    /// Runs it with one seed; the exit code.
+    /// Returns whether the verdict was the expected one, and a line for the summary.
+    async fn check(&self, tries: u64, common: &Common) -> anyhow::Result<(bool, String)> {
+        if self.name == CONTROL.name {
+            let code = self.run(1, 6, common).await?;
+            let clean = code == Verdict::True.exit_code();
+            let word = if clean { "clean" } else { "NOT CLEAN" };
+            return Ok((clean, format!("{word:<9}  none (exit code {code})")));
+        }
+        for seed in 1..=tries {
+            if self.run(seed, 12, common).await? == Verdict::False.exit_code() {
+                return Ok((true, format!("found      {} (in run {seed})", self.name)));
+            }
+        }
+        Ok((false, format!("NOT FOUND  {} (in {tries} runs)", self.name)))
+    }
+
+    /// Starts one run and returns its exit code.
     async fn run(&self, seed: u64, concurrency: u64, common: &Common) -> anyhow::Result<u8> {
         let Self { workload, nemesis, time_s, rate, patience_s, .. } = self;
         let name = if self.name == CONTROL.name { "" } else { self.name };
@@ -81,27 +98,11 @@ pub(super) async fn self_test(args: &SelfTest) -> anyhow::Result<u8> {
         );
     }
     let common = Common { store: args.store.clone(), ..Common::default() };
-    let mut lines = Vec::new();
-    let mut bad = 0;
-    for planted in PLANTED[..count].iter().filter(|p| asked(p.name)) {
-        let mut codes = Vec::new();
-        let found = |codes: &[u8]| codes.last() == Some(&Verdict::False.exit_code());
-        while (codes.len() as u64) < args.tries && !found(&codes) {
-            codes.push(planted.run(codes.len() as u64 + 1, 12, &common).await?);
-        }
-        bad += u32::from(!found(&codes));
-        let word = if found(&codes) { "found    " } else { "NOT FOUND" };
-        lines.push(format!("{word}  {} (exit codes {codes:?})", planted.name));
-    }
-    if asked(CONTROL.name) {
-        let code = CONTROL.run(1, 6, &common).await?;
-        let clean = code == Verdict::True.exit_code();
-        bad += u32::from(!clean);
-        let word = if clean { "clean    " } else { "NOT CLEAN" };
-        lines.push(format!("{word}  none (exit code {code})"));
-    }
-    lines.iter().for_each(|line| print(line));
-    Ok(if bad == 0 { 0 } else { Verdict::False.exit_code() })
+    let chosen = PLANTED[..count].iter().chain([&CONTROL]).filter(|p| asked(p.name));
+    let checks = stream::iter(chosen).map(|planted| planted.check(args.tries, &common));
+    let results: Vec<_> = checks.buffer_unordered(args.jobs.get()).try_collect().await?;
+    results.iter().for_each(|(_, line)| print(line));
+    Ok(if results.iter().all(|(passed, _)| *passed) { 0 } else { Verdict::False.exit_code() })
 }
 
 #[cfg(test)]
@@ -116,6 +117,6 @@ mod tests {
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere);
         let named: std::collections::BTreeSet<&str> = named.collect();
         assert_eq!(named, PLANTED_FAULTS.iter().copied().collect());
-        assert_eq!(named.len(), PLANTED.len() + elsewhere.len(), "one stands twice");
+        assert_eq!(named.len(), PLANTED.len() + elsewhere.len(), "a fault is listed twice");
     }
 }

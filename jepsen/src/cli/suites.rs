@@ -4,6 +4,7 @@ use super::{Common, Spec, Suite, child, print};
 use crate::nemesis;
 use crate::nemesis::points::POINTS;
 use crate::verdict::Verdict;
+use futures::{StreamExt, TryStreamExt, stream};
 
 /// Workload, nemeses, topology, seconds.
 type Line = (&'static str, &'static [&'static str], &'static str, u64);
@@ -28,10 +29,10 @@ const NIGHTLY: &[Line] = &[
     ("log", &["twin", "kill", "rollback-custodian", "partition-authorities"], "tiny", 300),
 ];
 
-/// A run at each durable step of a workload's path: workload, how its points begin, topology.
+/// A run at each durable step of a workload's path: workload, prefixes of its failpoints, topology.
 const SWEEP: &[(&str, &[&str], &str)] = &[
     ("append", &["home::before_write", "home::after_write", "home::before_reply"], "tiny"),
-    // Chats come and go there all the time, each with a key of its own.
+    // This workload keeps creating chats, and so new keys.
     ("log", &["home::intent", "home::before_send", "home::after_send"], "tiny"),
     ("log", &["home::before_decide", "home::after_decide", "custodian-store-"], "tiny"),
     ("append", &["custodian-before-reply", "custodian-release-"], "tiny"),
@@ -53,7 +54,7 @@ fn lines(name: &str, seed: u64) -> Vec<(&'static str, Vec<String>, &'static str,
                 let points = points.filter(|p| begin.iter().any(|b| p.starts_with(b)));
                 let names: Vec<String> = points.map(|p| format!("crash:{p}")).collect();
                 let time = nemesis::time_for_each(seed + n as u64, &names);
-                // A node is armed, leads, and may come there late; what comes after it begins later, too.
+                // A node may reach its failpoint late, which delays all later steps.
                 let late_s = 15 * names.len() as u64;
                 (*workload, names, *topology, time.as_secs() + 5 + late_s)
             };
@@ -68,13 +69,11 @@ fn lines(name: &str, seed: u64) -> Vec<(&'static str, Vec<String>, &'static str,
 /// How far the seed of a run is from the one that it repeats.
 const AGAIN: u64 = 1_000;
 
-/// Starts one run after the other, and prints their verdicts. A run that could not tell is tried once more.
+/// Starts the runs and prints their verdicts. An inconclusive run is repeated once.
 pub(super) async fn suite(args: &Suite) -> anyhow::Result<u8> {
-    let mut codes = Vec::new();
-    let mut summary = Vec::new();
-    for (n, (workload, nemesis, topology, time_s)) in
-        lines(&args.name, args.seed).into_iter().enumerate()
-    {
+    let runs = stream::iter(lines(&args.name, args.seed)).enumerate();
+    let runs = runs.map(|(n, (workload, nemesis, topology, time_s))| async move {
+        let mut summary = Vec::new();
         let mut common = Common { topology: topology.to_owned(), ..args.common.clone() };
         if args.name == "sweep" {
             (common.rate, common.concurrency) = SWEEP_LOAD;
@@ -95,8 +94,10 @@ pub(super) async fn suite(args: &Suite) -> anyhow::Result<u8> {
             _ => "HARNESS FAILED",
         };
         summary.push(format!("{what:<8} {}", spec.command()));
-        codes.push(code);
-    }
+        anyhow::Ok((code, summary.join("\n")))
+    });
+    let (codes, summary): (Vec<u8>, Vec<String>) =
+        runs.buffer_unordered(args.jobs.get()).try_collect().await?;
     summary.iter().for_each(|line| print(line));
     // Worst first: false over a failed harness over unknown over true.
     Ok([1, 3, 2].into_iter().find(|c| codes.contains(c)).unwrap_or(0))
