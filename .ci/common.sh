@@ -1,0 +1,41 @@
+# shellcheck shell=bash
+# Shared by .ci/run and tests/nightly.sh: timed phases, and the tools that tests need.
+
+export PATH="$PATH:/usr/sbin:/sbin"
+timings=
+
+# phase NAME COMMAND...: runs the command and records its time. A failure ends the script.
+phase() {
+    current_phase=$1
+    local started=$SECONDS
+    printf '\n=== %s  %s\n' "$(date -u +%H:%M:%SZ)" "$1"
+    "${@:2}"
+    timings+=$(printf '%6d s  %s' $((SECONDS - started)) "$1")$'\n'
+}
+
+summary() {
+    local code=$?
+    printf '\n%s%6d s  total\n' "$timings" "$SECONDS"
+    [ "$code" -eq 0 ] || echo "FAILED in phase '${current_phase:-}' with exit code $code" >&2
+}
+
+# Installs only missing Debian packages, so a prepared machine needs no network.
+install_tools() {
+    local -A packages=(
+        [gcc]=build-essential [strace]=strace [nft]=nftables [ip]=iproute2 [softhsm2-util]=softhsm2
+        [mkfs.ext4]=e2fsprogs [openssl]=openssl [git]=git [mount]=mount [losetup]=util-linux
+        [chromium]=chromium [go]=golang-go
+    )
+    local missing=() tool
+    for tool in "${!packages[@]}"; do
+        command -v "$tool" >/dev/null || missing+=("${packages[$tool]}")
+    done
+    # tests/interop verifies our logs with Go's own library, which Debian ships as source.
+    [ -d /usr/share/gocode/src/golang.org/x/mod/sumdb/note ] || missing+=(golang-golang-x-mod-dev)
+    if [ "${#missing[@]}" -gt 0 ]; then
+        apt-get update -q
+        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}"
+    fi
+    cargo fetch --locked
+    echo "$(rustc --version), $(nproc) cores, Linux $(uname -r), CI=${CI:-}"
+}

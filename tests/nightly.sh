@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs the suites that are too slow for every change. Needs root on Debian.
+#
+#   tests/nightly.sh            all parts
+#   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores
+#
+#   simulation    2,000 seeded deployments
+#   fuzz          every fuzz target, with five new seeds
+#   power-cuts    20 power cuts of a whole deployment, for each state store
+#   planted       the chaos harness must find every planted fault
+#   sweep         a crash at each durable step, under load
+#   chaos         nine runs of five minutes with mixed faults
+#   package       the release programs and their size limit
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source .ci/common.sh
+
+run_tests() { cargo test --locked -p quorate-tests --test "$@"; }
+harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
+
+part_simulation() { QUORATE_SIM_SEEDS=2000 run_tests simulation seeded_deployments; }
+part_fuzz() { for _ in 1 2 3 4 5; do QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; done; }
+part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
+part_planted() { harness self-test; }
+part_sweep() { harness suite sweep; }
+part_chaos() { harness suite nightly; }
+part_package() { .ci/package; }
+
+[ $# -gt 0 ] || set -- simulation fuzz power-cuts planted sweep chaos package
+for part in "$@"; do
+    if ! declare -F "part_$part" >/dev/null; then
+        sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
+        [ "$part" != --help ] || exit 0
+        echo "There is no part '$part'. Choose from the list above." >&2
+        exit 2
+    fi
+done
+
+trap summary EXIT
+phase "tools" install_tools
+phase "build" cargo build --locked --workspace --bins
+for part in "$@"; do phase "$part" "part_$part"; done
