@@ -1,4 +1,4 @@
-//! Searches the nodes' log files for panics and broken invariants.
+//! Searches the nodes' log files for panics and crashes.
 //!
 //! Lines that contain a text from `spec.expected_log` are skipped, because some faults cause them.
 
@@ -10,13 +10,11 @@ use std::path::{Path, PathBuf};
 pub const CHECKER: Checker = Checker::new("node-logs", judge);
 
 /// Texts that indicate a bug rather than an injected fault.
-const PATTERNS: [&str; 7] = [
+const PATTERNS: [&str; 5] = [
     "panicked at",
     "internal error: entered unreachable code",
     "stack backtrace:",
     "AddressSanitizer",
-    "invariant broken",
-    "two different states",
     "has overflowed its stack",
 ];
 

@@ -9,6 +9,7 @@ pub use members::Change;
 pub use quorate_client::Signer;
 pub use quorate_core::types::{ChatId, Outcome};
 
+use crate::checker::health::responses::UNEXPECTED;
 use bytes::Bytes;
 use quorate_client::client::transport::tls_config;
 use quorate_client::operation::{Operation, PageLimit};
@@ -58,6 +59,9 @@ impl From<ClientError> for Failure {
         // Checkers cannot use an error with the outcome "done", so it counts as unknown.
         let certain = e.outcome() == Outcome::NotDone;
         let outcome = if certain { Outcome::NotDone } else { Outcome::Unknown };
+        if matches!(e, ClientError::Malformed { .. }) {
+            return Self { outcome, ..Self::certain(format!("{UNEXPECTED} {e}")) };
+        }
         let ClientError::Problem(p) = e else {
             return Self { outcome, ..Self::certain(e) };
         };
@@ -160,4 +164,16 @@ impl Client {
 
 pub fn open_keystore(deployment: &Path, dir: &Path) -> anyhow::Result<Arc<Signer>> {
     Ok(Deployment::find(Some(deployment))?.signer(&Keystore::load(dir)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_reply_is_marked_for_the_checker_and_a_timeout_is_not() {
+        let marked = |e: ClientError| Failure::from(e).why.starts_with(UNEXPECTED);
+        assert!(marked(ClientError::Malformed { path: "/".into(), detail: "not JSON".into() }));
+        assert!(!marked(ClientError::Unknown { detail: "timeout".into() }));
+    }
 }
