@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
-use support::{FakeHome, wallet_in};
+use support::{FakeHome, keystore_in};
 
 struct Shell {
     home: FakeHome,
@@ -49,7 +49,7 @@ fn quorate(deployment: &Path, args: &[&str]) -> Said {
     let out = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(args)
         .env("QUORATE_DEPLOYMENT", deployment)
-        .env("QUORATE_WALLET", wallet_in(deployment))
+        .env("QUORATE_WALLET", keystore_in(deployment))
         .stdin(Stdio::null())
         .output()
         .unwrap();
@@ -411,7 +411,7 @@ fn completions_name_the_commands() {
 #[test]
 fn without_a_wallet_the_next_step_is_said() {
     let s = Shell::new();
-    std::fs::remove_dir_all(wallet_in(s.dir.path())).unwrap();
+    std::fs::remove_dir_all(keystore_in(s.dir.path())).unwrap();
     let (code, _, err) = s.run(&["chat", "list"]);
     assert_eq!(code, 2, "{err}");
     assert!(err.contains("no keystore in "), "{err}");
@@ -428,7 +428,7 @@ fn without_a_wallet_the_next_step_is_said() {
 fn a_wallet_that_others_may_read_is_refused() {
     use std::os::unix::fs::PermissionsExt;
     let s = Shell::new();
-    let file = wallet_in(s.dir.path()).join("device.json");
+    let file = keystore_in(s.dir.path()).join("device.json");
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
     let (code, _, err) = s.run(&["chat", "list"]);
     assert_eq!(code, 2, "{err}");

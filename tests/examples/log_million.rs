@@ -20,15 +20,15 @@ use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, HomeId, KeyId, NodeId, Secret, Structure, codec,
 };
 use quorate_custodian_node::{
-    Consensus, Custodian, CustodianOptions, ExchangeAsk, ExchangeTold, Lead, Neighbour, Neighbours,
-    Parts, Peers, SigningKeys, SubmitError, TrustedHome, Vault,
+    Consensus, Custodian, CustodianOptions, ExchangeReply, ExchangeRequest, Lead, Parts,
+    PeerCustodian, Peers, SigningKeys, SubmitError, TrustDirectory, TrustedHome, Vault,
 };
 use quorate_custody::{
     Command, Custody, KeyKind, Place, Proposal, StoreItem, StoreShares, Wrapped,
 };
 use quorate_http::audit::AuditApi;
 use quorate_log::publish::{
-    Checkpoint, LogRange, Note, Published, Submission, Tile, check_entries, check_log, log_vkey,
+    Checkpoint, LogRange, Note, PublishedLog, Submission, Tile, check_entries, check_log, log_vkey,
     witness_name, witness_vkey,
 };
 use quorate_log::{
@@ -154,15 +154,15 @@ impl Peers for Nobody {
 /// Two peer custodians that cosign any checkpoint.
 struct Witnesses;
 
-impl Neighbours for Witnesses {
+impl TrustDirectory for Witnesses {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         BTreeMap::new()
     }
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         Vec::new()
     }
-    fn custodians(&self) -> Vec<Neighbour> {
-        let one = |(name, b): (&str, u8)| Neighbour {
+    fn custodians(&self) -> Vec<PeerCustodian> {
+        let one = |(name, b): (&str, u8)| PeerCustodian {
             id: id(name),
             entity: format!("Keys of {name}"),
             identity: [b; 32],
@@ -179,15 +179,15 @@ impl Neighbours for Witnesses {
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         let told = match codec::decode("ask", CODEC, &body).unwrap() {
-            ExchangeAsk::AddCheckpoint(asked) => {
+            ExchangeRequest::AddCheckpoint(asked) => {
                 let note = Submission::parse(asked.as_bytes()).unwrap().note;
                 let seed = if custodian.as_str() == "br" { 1 } else { 3 };
                 let name = witness_name(&DEPLOYMENT, custodian);
                 let time_s = system_clock()() / 1000;
-                ExchangeTold::Cosigned(Ok(note.cosign(&name, &key(seed), time_s).to_string()))
+                ExchangeReply::Cosigned(Ok(note.cosign(&name, &key(seed), time_s).to_string()))
             }
-            ExchangeAsk::Witnessed => ExchangeTold::Witnessed(None),
-            _ => ExchangeTold::Changed(Vec::new()),
+            ExchangeRequest::Witnessed => ExchangeReply::Witnessed(None),
+            _ => ExchangeReply::Changed(Vec::new()),
         };
         Box::pin(async move { Ok(codec::encode(CODEC, &told)) })
     }
@@ -205,7 +205,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
         consensus: node.clone(),
         peers: Arc::new(Nobody),
         homes: Arc::new(BTreeMap::new),
-        neighbours: Arc::new(Witnesses),
+        trust_directory: Arc::new(Witnesses),
         clock: system_clock(),
         vault: Vault::open(dir, &place(), 1, Secret::take(&mut [7; 32])).unwrap(),
         provider: None,
@@ -265,7 +265,7 @@ fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
 /// The audit plane without its sockets.
 struct Served<'a>(&'a Custodian, tokio::runtime::Handle);
 
-impl Published for Served<'_> {
+impl PublishedLog for Served<'_> {
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
         let bytes = self.1.block_on(AuditApi::tile(self.0, *tile));
         bytes.map(|b| b.to_vec()).map_err(|e| e.to_string())

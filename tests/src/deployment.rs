@@ -141,9 +141,9 @@ impl Deployment {
     /// # Errors
     /// When the custodians reject the account.
     pub async fn log_in(&self, name: &str) -> anyhow::Result<Keystore> {
-        let dir = self.layout.dir.join("wallets").join(name);
-        let (wallet, _) = log_in(&self.layout, &dir, name, None).await?;
-        Ok(wallet)
+        let dir = self.layout.dir.join("keystores").join(name);
+        let (keystore, _) = log_in(&self.layout, &dir, name, None).await?;
+        Ok(keystore)
     }
 
     /// Every node's name, home first.

@@ -17,12 +17,12 @@ mod world;
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
-use quorate_authz::officers::{Act, Keyring, ShredKey};
+use quorate_authz::officers::{Action, Keyring, ShredKey};
 use quorate_cli::commands::{decide_locally, local_keyring};
 use quorate_client::client::{Client, NewChat};
 use quorate_client::deployment::Deployment as Reach;
 use quorate_protocol::api::NewMessage;
-use quorate_protocol::api::operator::{FreezeRequest, OperatorDone, OperatorStatus};
+use quorate_protocol::api::operator::{FreezeRequest, OperatorReply, OperatorStatus};
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, skipped};
 use rand::rngs::StdRng;
@@ -281,7 +281,7 @@ impl Site {
                 let done = self.world.wait(decide_locally(
                     &client,
                     &keyring,
-                    Act::Shred { keys },
+                    Action::Shred { keys },
                     "again",
                 ))?;
                 let (_, said) = done.detail.split_once("shares: ").context("shares")?;
@@ -342,7 +342,7 @@ async fn restrict(client: Client, keyring: Keyring, ledger: Shared) {
     loop {
         let chat = hex::encode(rand::random::<[u8; 32]>());
         let freeze = FreezeRequest { scope: chat.clone(), reason: "power cut".into() };
-        let done: Result<OperatorDone, _> = client.post("/v1/freeze", &freeze).await;
+        let done: Result<OperatorReply, _> = client.post("/v1/freeze", &freeze).await;
         if done.is_ok() {
             note(&ledger, |l| {
                 let frozen = l.frozen.entry(custodian.into()).or_default();
@@ -350,7 +350,7 @@ async fn restrict(client: Client, keyring: Keyring, ledger: Shared) {
             });
         }
         let key_id = hex::encode(rand::random::<[u8; 16]>());
-        let shred = Act::Shred { keys: vec![shred_key(&chat, &key_id)] };
+        let shred = Action::Shred { keys: vec![shred_key(&chat, &key_id)] };
         let done = decide_locally(&client, &keyring, shred, "power cut").await;
         if done.is_ok() {
             note(&ledger, |l| {

@@ -244,7 +244,7 @@ impl Deployment {
             let what = format!("the service credential is for home {home} of {deployment}");
             return Err(Failure::usage(what, "name that deployment with --deployment DIR"));
         }
-        Ok(self.client(None)?.with_service(Arc::new(file.at_work(account))))
+        Ok(self.client(None)?.with_service(Arc::new(file.for_account(account))))
     }
 
     /// Connects to the home. Without a `signer` the client can only ask for the status.

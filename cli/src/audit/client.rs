@@ -11,9 +11,9 @@ use hyper::{Method, Request, StatusCode};
 use quorate_client::client::transport::{SendError, Transport};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::DeploymentId;
-use quorate_custody::{PossessionAnswer, PossessionAsked};
+use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
-use quorate_log::publish::{Checkpoint, Note, TileKind, TileSource, Wanted, tiles_of};
+use quorate_log::publish::{Checkpoint, Note, TileKind, TileRecorder, TileSource, tiles_of};
 use quorate_review::entry_tiles;
 use std::sync::Arc;
 use std::time::Duration;
@@ -228,7 +228,7 @@ impl LogClient {
 
     /// Fetches the hashes that prove entry `index` of a tree of `size`.
     pub async fn hashes(&self, index: u64, size: u64) -> Result<TileSource, Failure> {
-        let wanted = Wanted::new(size);
+        let wanted = TileRecorder::new(size);
         inclusion_proof(&wanted, index, size).map_err(|e| self.failure(e))?;
         let mut out = TileSource::new(size);
         for tile in wanted.into_tiles() {
@@ -239,7 +239,7 @@ impl LogClient {
     }
 
     /// Sends a possession check, and verifies the signature of the answer.
-    pub async fn possession(&self, asked: &PossessionAsked) -> Result<PossessionAnswer, Failure> {
+    pub async fn possession(&self, asked: &PossessionRequest) -> Result<PossessionAnswer, Failure> {
         let body = serde_json::to_vec(asked).map_err(|e| self.failure(e))?;
         let bytes = self.fetch("possession", true, Some(&body.into())).await?;
         let answer: PossessionAnswer =

@@ -11,7 +11,7 @@ use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_core::types::CustodianId;
-use quorate_log::publish::{TlogPolicy, TrustedHead, WIDTH};
+use quorate_log::publish::{TlogPolicy, TrustedCheckpoint, WIDTH};
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_review::{
@@ -163,7 +163,7 @@ impl Collector<'_> {
         let (note, head) = loop {
             let note = client.checkpoint().await?;
             let head = self.policy.verify(&note, clock());
-            let behind = |h: &TrustedHead| h.checkpoint.size < least;
+            let behind = |h: &TrustedCheckpoint| h.checkpoint.size < least;
             tries -= 1;
             if tries == 0 || !head.as_ref().is_ok_and(behind) {
                 break (note, head);

@@ -1,7 +1,7 @@
 //! An audit's files on disk, as a directory or as a bundle.
 
 use quorate_client::exit::{Exit, Failure};
-use quorate_log::publish::{Published, Tile};
+use quorate_log::publish::{PublishedLog, Tile};
 use quorate_review::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, ManifestEntry, Packer};
 use serde::Serialize;
 use std::fs::File;
@@ -88,7 +88,7 @@ impl Files for Dir {
     }
 }
 
-impl Published for Dir {
+impl PublishedLog for Dir {
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
         self.read(&tile.to_string())?.ok_or_else(|| "there is no such file".into())
     }

@@ -15,7 +15,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, KeyId};
-use quorate_custody::{PossessionAnswer, PossessionAsked};
+use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::HexBytes;
 use quorate_protocol::api::drills::ShareAnswer;
 use quorate_protocol::api::drills::{Drilled, PostDrill};
@@ -69,7 +69,7 @@ pub async fn ask(
         for keys in own.chunks(KEYS_PER_REQUEST_MAX) {
             let keys = keys.to_vec();
             let count = keys.len() as u64;
-            match client.possession(&PossessionAsked { nonce, keys }).await {
+            match client.possession(&PossessionRequest { nonce, keys }).await {
                 Ok(answer) => answers.push(answer),
                 Err(e) => {
                     failed = Some(e.what);

@@ -109,7 +109,7 @@ impl CustodianBench {
             let (key, genesis) = authorities.new_account()?;
             authorities.registry.register_at(&self.custodian, &genesis).await?;
             let signer = Signer::new(account_id(&genesis), key, deployment, home.clone());
-            let (chat, statement) = signer.found_chat(false);
+            let (chat, statement) = signer.sign_chat_genesis(false);
             let request = StatementRequest { home: home.clone(), deployment, statement };
             let reply = self.ask(CustodianRequest::ChatStatement(request)).await?;
             if !matches!(reply, CustodianReply::Statement(Ok(_))) {

@@ -4,7 +4,7 @@ use super::Context;
 use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_protocol::api::operator::OperatorDone;
+use quorate_protocol::api::operator::OperatorReply;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -64,11 +64,11 @@ pub(crate) async fn operate<B: Serialize>(
     body: &B,
     context: &Context,
 ) -> CommandResult {
-    let done: OperatorDone = context.deployment()?.operator(cluster)?.post(path, body).await?;
+    let done: OperatorReply = context.deployment()?.operator(cluster)?.post(path, body).await?;
     context.done(&done, || with_entry(&done))
 }
 
-pub(crate) fn with_entry(done: &OperatorDone) -> String {
+pub(crate) fn with_entry(done: &OperatorReply) -> String {
     let entry = done.entry.map_or_else(String::new, |entry| format!(" (log entry {entry})"));
     format!("{}{entry}", done.detail)
 }

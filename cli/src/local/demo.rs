@@ -237,7 +237,7 @@ impl Demo {
         }
         self.embedded.stop_cluster("br").await;
         let policy = self.client.status().await?.policy.id;
-        self.embedded.start_liar("br", policy).await.map_err(failed)?;
+        self.embedded.start_false_shares("br", policy).await.map_err(failed)?;
         let (mut warning, mut tries) = (None, 0..LIAR_TRIES_MAX);
         while warning.is_none() && tries.next().is_some() {
             restart_home(&mut self.embedded).await.map_err(failed)?;
@@ -252,7 +252,7 @@ impl Demo {
                 warning = warning.or(all.find(|w| w.contains("commitment") && w.contains("br")));
             }
         }
-        let sent = self.embedded.stop_liar("br").await;
+        let sent = self.embedded.stop_false_shares("br").await;
         let named = if warning.is_some() { "Brazil" } else { "nobody" };
         let seen = format!("read every chat despite {sent} false shares; the home blames {named}");
         self.end(sent > 0 && warning.is_some(), &seen)

@@ -12,7 +12,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::{ClientError, ClientOptions, Deployment, Signer};
 use quorate_home::FEED_GRACE_MS;
 use quorate_node::embedded::Embedded;
-use quorate_protocol::api::operator::{FreezeRequest, OperatorDone};
+use quorate_protocol::api::operator::{FreezeRequest, OperatorReply};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,13 +42,13 @@ pub struct FreezeResult {
     /// From the request to the last custodian's confirmation.
     pub confirmed_ms: u64,
     /// From that confirmation to the last successful read; 0 if there was none.
-    #[serde(rename = "dark_ms")]
+    #[serde(rename = "unavailable_ms")]
     pub last_read_ms: u64,
     pub limit_ms: u64,
     /// Successful reads after that confirmation.
     pub reads_after: u64,
     /// From the thaw until every node serves reads; `None` without a thaw.
-    #[serde(rename = "light_ms")]
+    #[serde(rename = "available_ms")]
     pub thaw_ms: Option<u64>,
     /// Reads stopped within the limit, and did not resume.
     pub held: bool,
@@ -187,7 +187,7 @@ impl FreezeDrill {
         let start = Instant::now();
         let requests = self.custodians.iter().map(async |custodian| {
             let operator = self.deployment.operator(custodian)?;
-            Ok::<OperatorDone, Failure>(operator.post("/v1/freeze", &self.freeze).await?)
+            Ok::<OperatorReply, Failure>(operator.post("/v1/freeze", &self.freeze).await?)
         });
         try_join_all(requests).await?;
         let (confirmed, before) = (Instant::now(), readers.count());

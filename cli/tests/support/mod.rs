@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_authz::grant::{Action, Grant};
+use quorate_authz::grant::{Grant, GrantAction};
 use quorate_authz::membership::chat_id;
 use quorate_client::accounts::keystore::Keystore;
 use quorate_client::accounts::{enrolment, now_ms};
@@ -135,8 +135,8 @@ impl FakeHome {
             operator: BTreeMap::new(),
         };
         file.write(dir).unwrap();
-        if !Keystore::exists(&wallet_in(dir)) {
-            wallet(&wallet_in(dir));
+        if !Keystore::exists(&keystore_in(dir)) {
+            keystore(&keystore_in(dir));
         }
     }
 
@@ -149,8 +149,8 @@ impl FakeHome {
 }
 
 /// The wallet beside a deployment that points to a home in memory.
-pub fn wallet_in(deployment: &Path) -> std::path::PathBuf {
-    deployment.join("wallet")
+pub fn keystore_in(deployment: &Path) -> std::path::PathBuf {
+    deployment.join("keystore")
 }
 
 fn key() -> SigningKey {
@@ -158,13 +158,13 @@ fn key() -> SigningKey {
 }
 
 /// Makes a wallet whose device every home in memory knows.
-pub fn wallet(dir: &Path) -> Keystore {
+pub fn keystore(dir: &Path) -> Keystore {
     let authorities = [AuthorityId::new("id-ee").unwrap()].into();
     let genesis = enrolment::sign_genesis(&DeploymentId([0; 16]), authorities, &key()).unwrap();
-    let mut wallet = Keystore::new(dir, "anna", genesis, key()).unwrap();
-    wallet.enrolled = true;
-    wallet.save().unwrap();
-    wallet
+    let mut keystore = Keystore::new(dir, "anna", genesis, key()).unwrap();
+    keystore.enrolled = true;
+    keystore.save().unwrap();
+    keystore
 }
 
 /// The device that a request's grant is signed by; the grant must hold and cover the request.
@@ -179,12 +179,12 @@ fn device(shared: &Shared, parts: &hyper::http::request::Parts, chat: Option<&st
     let now_s = now_ms() / 1000;
     assert!((claims.not_before_s..claims.expires_s).contains(&now_s));
     let action = match parts.method {
-        Method::GET => Action::Read,
-        _ => Action::Write,
+        Method::GET => GrantAction::Read,
+        _ => GrantAction::Write,
     };
     assert!(grant.allows(action), "{} needs more", parts.method);
     // It names what it is for and nothing else.
-    assert_eq!(grant.allows(Action::Write), action == Action::Write);
+    assert_eq!(grant.allows(GrantAction::Write), action == GrantAction::Write);
     if let Some(chat) = chat {
         let named: Vec<_> = claims.chats.iter().map(|c| c.chat.to_string()).collect();
         assert_eq!(named, [chat], "a grant for the chat of the request alone");

@@ -106,7 +106,7 @@ impl AuditorToken {
 
 /// The state of the custodian that a token is presented to.
 #[derive(Clone, Copy, Debug)]
-pub struct AuditorShown<'a> {
+pub struct AuditorContext<'a> {
     pub deployment: &'a DeploymentId,
     pub custodian: &'a CustodianId,
     /// The auditor that the token names, if admitted here.
@@ -120,7 +120,7 @@ pub struct AuditorShown<'a> {
 /// The first refusal that applies, in the order of [`AuditorRefusal::ALL`].
 pub fn decide_auditor(
     token: &AuditorToken,
-    shown: &AuditorShown<'_>,
+    shown: &AuditorContext<'_>,
 ) -> Result<(), AuditorRefusal> {
     use AuditorRefusal as R;
     let claims = &token.claims;
@@ -168,7 +168,7 @@ mod tests {
         admitted: Option<&Auditor>,
         now_s: u64,
     ) -> Result<(), AuditorRefusal> {
-        let shown = AuditorShown {
+        let shown = AuditorContext {
             deployment: &DEPLOYMENT,
             custodian: &ch(),
             admitted,

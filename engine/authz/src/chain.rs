@@ -36,7 +36,7 @@ pub enum Source {
 
 /// The newest statement of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct Tip {
     /// The genesis is number 0.
     pub number: u64,
     pub hash: StatementHash,
@@ -47,7 +47,7 @@ pub struct Head {
 /// Why a statement is not the next one of its chain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-pub enum Misplaced {
+pub enum SequenceError {
     #[error(
         "the chain forked: statement {number} is {ours} here, not {theirs}; show both statements to the officers"
     )]
@@ -62,15 +62,15 @@ pub enum Misplaced {
 ///
 /// `standing` is the hash of the stored statement with the same number, if there is one.
 pub fn check_position(
-    head: &Head,
+    head: &Tip,
     number: u64,
     previous: StatementHash,
     hash: StatementHash,
     standing: Option<StatementHash>,
-) -> Result<(), Misplaced> {
-    let fork = |number, ours, theirs| Err(Misplaced::Fork { number, ours, theirs });
+) -> Result<(), SequenceError> {
+    let fork = |number, ours, theirs| Err(SequenceError::Fork { number, ours, theirs });
     if number > head.number + 1 {
-        return Err(Misplaced::Behind { have: head.number, got: number });
+        return Err(SequenceError::Behind { have: head.number, got: number });
     }
     if number == head.number + 1 {
         return if previous == head.hash { Ok(()) } else { fork(head.number, head.hash, previous) };
@@ -79,7 +79,7 @@ pub fn check_position(
     match ours {
         Some(ours) if ours != hash => fork(number, ours, hash),
         // A missing row is not evidence of a fork.
-        _ => Err(Misplaced::AlreadyApplied { number }),
+        _ => Err(SequenceError::AlreadyApplied { number }),
     }
 }
 
@@ -124,14 +124,14 @@ mod tests {
 
     #[test]
     fn next_fork_gap_and_repetition_are_told_apart() {
-        let head = Head { number: 4, hash: h(4), at_ms: 0 };
+        let head = Tip { number: 4, hash: h(4), at_ms: 0 };
         assert_eq!(check_position(&head, 5, h(4), h(5), None), Ok(()));
-        let behind = Err(Misplaced::Behind { have: 4, got: 6 });
+        let behind = Err(SequenceError::Behind { have: 4, got: 6 });
         assert_eq!(check_position(&head, 6, h(5), h(6), None), behind);
-        let again = |number| Err(Misplaced::AlreadyApplied { number });
+        let again = |number| Err(SequenceError::AlreadyApplied { number });
         assert_eq!(check_position(&head, 4, h(3), h(4), None), again(4));
         assert_eq!(check_position(&head, 2, h(1), h(2), Some(h(2))), again(2));
-        let fork = |number, ours, theirs| Err(Misplaced::Fork { number, ours, theirs });
+        let fork = |number, ours, theirs| Err(SequenceError::Fork { number, ours, theirs });
         assert_eq!(check_position(&head, 4, h(3), h(9), None), fork(4, h(4), h(9)));
         assert_eq!(check_position(&head, 5, h(9), h(5), None), fork(4, h(4), h(9)));
         assert_eq!(check_position(&head, 2, h(1), h(9), Some(h(2))), fork(2, h(2), h(9)));

@@ -35,7 +35,7 @@ pub struct HomePeer {
 
 /// The sender that a request claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
+pub struct ClaimedPeer {
     pub deployment: DeploymentId,
     pub home: HomeId,
     /// `None` for requests that name no node.
@@ -46,13 +46,13 @@ pub struct Claimed {
 ///
 /// It suffices to store and abandon shares, but not to release them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Authorised {
+pub struct AuthorisedPeer {
     home: HomeId,
     node: NodeId,
     ca: [u8; 32],
 }
 
-impl Authorised {
+impl AuthorisedPeer {
     pub fn home(&self) -> &HomeId {
         &self.home
     }
@@ -83,8 +83,8 @@ pub fn authorise_peer(
     serves: &DeploymentId,
     known_homes: &BTreeMap<HomeId, [u8; 32]>,
     peer: &HomePeer,
-    claimed: &Claimed,
-) -> Result<Authorised, AuthError> {
+    claimed: &ClaimedPeer,
+) -> Result<AuthorisedPeer, AuthError> {
     for (what, got) in [("peer certificate", peer.deployment), ("request", claimed.deployment)] {
         if got != *serves {
             return Err(AuthError::Deployment { what, got, expected: *serves });
@@ -101,7 +101,7 @@ pub fn authorise_peer(
     let Some(ca) = known_homes.get(&peer.home) else {
         return Err(AuthError::UnknownHome(peer.home.clone()));
     };
-    Ok(Authorised { home: peer.home.clone(), node: peer.node, ca: *ca })
+    Ok(AuthorisedPeer { home: peer.home.clone(), node: peer.node, ca: *ca })
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
         let d = DeploymentId([1; 16]);
         let known = BTreeMap::from([(home("ae"), [7; 32])]);
         let peer = HomePeer { deployment: d, home: home("ae"), node: 2 };
-        let claim = |dep, h: &str, node| Claimed { deployment: dep, home: home(h), node };
+        let claim = |dep, h: &str, node| ClaimedPeer { deployment: dep, home: home(h), node };
         let ok = authorise_peer(&d, &known, &peer, &claim(d, "ae", Some(2))).unwrap();
         assert_eq!((ok.home().as_str(), ok.node()), ("ae", 2));
         assert_eq!(ok.ca(), &[7; 32]);

@@ -123,7 +123,7 @@ impl ServiceToken {
 
 /// The state of the home that a token is presented to.
 #[derive(Clone, Copy, Debug)]
-pub struct ServiceShown<'a> {
+pub struct ServiceContext<'a> {
     pub deployment: &'a DeploymentId,
     pub home: &'a HomeId,
     /// The enrolled key that the token names, and when an operator revoked it.
@@ -140,7 +140,7 @@ pub struct ServiceShown<'a> {
 /// The first refusal that applies, in the order of [`ServiceRefusal::ALL`].
 pub fn decide_service(
     token: &ServiceToken,
-    shown: &ServiceShown<'_>,
+    shown: &ServiceContext<'_>,
 ) -> Result<(), ServiceRefusal> {
     use ServiceRefusal as R;
     let claims = token.claims();
@@ -160,7 +160,7 @@ pub fn decide_service(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grant::{Action, ChatRange, Claims, Grant};
+    use crate::grant::{ChatRange, Claims, Grant, GrantAction};
     use quorate_core::types::{DeviceId, GrantId, Secret};
 
     const NOW_S: u64 = 1_700_000_100;
@@ -220,7 +220,7 @@ mod tests {
             let token = ServiceToken::parse(token.compact()).unwrap();
             decide_service(
                 &token,
-                &ServiceShown {
+                &ServiceContext {
                     deployment: &DEPLOYMENT,
                     home: &ae(),
                     key: Some((row, ended)),
@@ -278,7 +278,7 @@ mod tests {
             account: AccountId([1; 32]),
             deployment: DEPLOYMENT,
             home: ae(),
-            actions: vec![Action::Write],
+            actions: vec![GrantAction::Write],
             chats: vec![ChatRange { chat: ChatId([3; 32]), from: 0, to: None }],
             ceiling: 1,
             not_before_s: NOW_S,

@@ -12,7 +12,7 @@ pub const PLANTED_FAULTS: &[&str] = &[
     // A follower skips an entry when it applies the log.
     "apply-skips",
     // Two key splits in one epoch: one custodian gets a share of another key.
-    "dealings-mixed",
+    "key-splits-mixed",
     // The log reports an entry as flushed before fdatasync has returned.
     "flush-not-awaited",
     // A custodian ignores freezes when it releases shares.

@@ -11,13 +11,15 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
 
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, Afresh, ChatRange, Claims, Grant, GrantHash, KnownGrants};
+use quorate_authz::grant::{
+    ChatRange, Claims, Grant, GrantAction, GrantHash, KnownGrants, NoGrantCache,
+};
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
 use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
-use quorate_authz::officers::{Act, testkit};
-use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
+use quorate_authz::officers::{Action, testkit};
+use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
@@ -158,7 +160,7 @@ impl World {
         let approvals = vec![
             testkit::approve_policy(&policy()),
             testkit::approve_home("ae", "Home LLC", CA),
-            Act::ApproveAuthority { record },
+            Action::ApproveAuthority { record },
         ];
         let set_up = testkit::keyring(DEPLOYMENT, &testkit::ch()).set_up(approvals, T0).into_iter();
         let set_up = set_up
@@ -187,7 +189,7 @@ impl World {
         let mut kv = MemKv::default();
         for command in set_up.chain(commands) {
             let proposal = Proposal::new(T0, vec![command], &mut rng).encode();
-            for effect in apply(&machine(Arc::new(Afresh)), &mut kv, &proposal) {
+            for effect in apply(&machine(Arc::new(NoGrantCache)), &mut kv, &proposal) {
                 assert!(!matches!(effect, Effect::Refused { .. }), "{effect:?}");
             }
         }
@@ -195,7 +197,7 @@ impl World {
             account: founder,
             deployment: DEPLOYMENT,
             home: ae(),
-            actions: vec![Action::Read],
+            actions: vec![GrantAction::Read],
             chats: vec![ChatRange { chat, from: 0, to: None }],
             ceiling: u32::MAX,
             not_before_s: T0 / 1000,
@@ -251,7 +253,8 @@ type Round<'a> = Box<dyn FnMut(&Arc<dyn KnownGrants>) -> f64 + 'a>;
 
 /// Both memories in turn; prints a line.
 fn race(what: &str, rounds: usize, mut round: Round<'_>) {
-    let memories: [Arc<dyn KnownGrants>; 2] = [Arc::new(Afresh), Arc::new(Remembered::default())];
+    let memories: [Arc<dyn KnownGrants>; 2] =
+        [Arc::new(NoGrantCache), Arc::new(Remembered::default())];
     let mut seen = [vec![], vec![]];
     for _ in 0..rounds {
         for (memory, seen) in memories.iter().zip(&mut seen) {
@@ -290,7 +293,7 @@ fn main() {
     for keys in [1, 32] {
         let count = 1024 / keys;
         let commands: Vec<_> =
-            (0..count).map(|n| prepared(&Afresh, &world.request(n, &lease, keys))).collect();
+            (0..count).map(|n| prepared(&NoGrantCache, &world.request(n, &lease, keys))).collect();
         let rng = &mut ChaCha20Rng::seed_from_u64(2);
         let proposals: Vec<_> = commands
             .chunks(GATHERED)
@@ -313,8 +316,8 @@ fn main() {
     }
 }
 
-fn authorised() -> Authorised {
+fn authorised() -> AuthorisedPeer {
     let peer = HomePeer { deployment: DEPLOYMENT, home: ae(), node: 4 };
-    let claimed = Claimed { deployment: DEPLOYMENT, home: ae(), node: Some(4) };
+    let claimed = ClaimedPeer { deployment: DEPLOYMENT, home: ae(), node: Some(4) };
     authorise_peer(&DEPLOYMENT, &BTreeMap::from([(ae(), CA)]), &peer, &claimed).unwrap()
 }

@@ -266,7 +266,7 @@ pub enum Reply {
     /// The intent is committed, now or by an earlier identical command.
     Intent(KeyRef),
     /// One state for each item of `EpochAcks`, in order.
-    Acks(Vec<DealingState>),
+    Acks(Vec<KeySplitState>),
     /// One result for each record, in order.
     Written(Vec<WriteResult>),
     /// The state has changed. Read it again and retry.
@@ -303,7 +303,7 @@ impl Reply {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DealingState {
+pub enum KeySplitState {
     /// Committed, but not yet open.
     Intent,
     Open {

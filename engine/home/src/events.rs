@@ -177,7 +177,7 @@ mod tests {
     use super::*;
     use crate::rows::ChatRow;
     use proptest::prelude::*;
-    use quorate_authz::chain::Head;
+    use quorate_authz::chain::Tip;
     use quorate_authz::membership::ChatHead;
     use quorate_core::types::StatementHash;
     use quorate_core::types::kv::MemKv;
@@ -212,7 +212,7 @@ mod tests {
                 }
             }
             self.applied += 1;
-            let head = Head {
+            let head = Tip {
                 number: self.statements,
                 hash: StatementHash([self.statements as u8; 32]),
                 at_ms: 0,
@@ -220,7 +220,7 @@ mod tests {
             self.head(head);
         }
 
-        fn head(&mut self, head: Head) {
+        fn head(&mut self, head: Tip) {
             let row = ChatRow {
                 head: ChatHead { head, ..chat_head() },
                 created_ms: 0,
@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap().len(), 1);
         // A lagging node looks like one that undid the statement, so no event is sent.
         let mut elsewhere = Watcher::at(here.cursor());
-        let head = Head { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
+        let head = Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
         node.head(head);
         assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap()[0].0, ChatEvent::Members(0));
         assert!(elsewhere.next_events(&node.kv, &CHAT, 9).unwrap().is_empty());
@@ -323,7 +323,7 @@ mod tests {
     fn chat_head() -> ChatHead {
         ChatHead {
             chat: CHAT,
-            head: Head { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
+            head: Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
             public: false,
             creator: true,
             members: 1,

@@ -14,7 +14,7 @@
 //! The style of a protocol state machine without I/O follows Oxide's trust-quorum.
 
 use crate::command::{
-    Command, Conflict, DealingState, EpochAck, EpochIntent, Reply, SealedLeaf, SplitLeaf,
+    Command, Conflict, EpochAck, EpochIntent, KeySplitState, Reply, SealedLeaf, SplitLeaf,
 };
 use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX};
 use crate::read::PendingIntent;
@@ -140,7 +140,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
     if !bool::from(again.ct_eq(&key)) {
         return Err(KeySplitError::SelfCheck);
     }
-    if planted("dealings-mixed") {
+    if planted("key-splits-mixed") {
         let mut other = sharing::split(policy.structure(), &DataKey::generate(rng), rng)?;
         shares.pop();
         shares.extend(other.pop());
@@ -404,19 +404,19 @@ impl Opening {
     pub fn on_reply(&mut self, now: Mono, reply: &Reply) {
         let state = match (self.phase, reply) {
             (Phase::Deciding, Reply::Acks(states)) => states.first().copied(),
-            (Phase::Abandoning, Reply::Done) => Some(DealingState::Abandoned),
+            (Phase::Abandoning, Reply::Done) => Some(KeySplitState::Abandoned),
             (Phase::Collecting | Phase::Over, _) => return,
             // A conflict on `Abandon` means that the epoch was opened after all.
             _ => None,
         };
         match state {
-            Some(DealingState::Open { under_replicated }) => {
+            Some(KeySplitState::Open { under_replicated }) => {
                 self.finish(End::Opened { under_replicated })
             }
-            Some(DealingState::Abandoned) if self.phase == Phase::Abandoning => {
+            Some(KeySplitState::Abandoned) if self.phase == Phase::Abandoning => {
                 self.finish(self.abandoned());
             }
-            Some(DealingState::Intent) => {
+            Some(KeySplitState::Intent) => {
                 self.phase = Phase::Collecting;
                 self.step(now);
             }

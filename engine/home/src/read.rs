@@ -6,7 +6,7 @@
 use crate::limits::{SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
-    self, ChatRow, DealingRow, DeletionRow, EpochRow, IdempotencyRow, KvResult, LeafState, Meta,
+    self, ChatRow, DeletionRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
     OutboxRow, PolicyRow, RecordRow, ServiceRow, missing, table, tail,
 };
 use quorate_authz::envelope::Envelope;
@@ -172,7 +172,7 @@ pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<
     rows::get(kv, &rows::epoch_key(chat, epoch))
 }
 
-pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<DealingRow>> {
+pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<KeySplitRow>> {
     rows::get(kv, &rows::key(table::KEY_SPLIT, &[&key_id.0]))
 }
 

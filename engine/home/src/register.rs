@@ -15,7 +15,7 @@ use crate::rows::{self, KvResult, table, tail};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, StatementHash};
 use quorate_protocol::api::register::SignedDisclosure;
-use quorate_protocol::peer::{DisclosureHead, DisclosureSeen};
+use quorate_protocol::peer::{DisclosureSeen, DisclosureTip};
 use std::collections::BTreeMap;
 
 pub const DISCLOSURES_READ_MAX: usize = 256;
@@ -38,7 +38,7 @@ pub fn disclosures(kv: &dyn KvRead, after: u64) -> KvResult<Vec<SignedDisclosure
 }
 
 /// Returns the hashes that custodians receive for entry `number`.
-pub fn disclosure_head(kv: &dyn KvRead, number: u64) -> KvResult<Option<DisclosureHead>> {
+pub fn disclosure_head(kv: &dyn KvRead, number: u64) -> KvResult<Option<DisclosureTip>> {
     let hash = |n: u64| -> KvResult<Option<[u8; 32]>> {
         let row = rows::get::<SignedDisclosure>(kv, &rows::disclosure_key(n))?;
         Ok(row.map(|r| r.hash().0))
@@ -49,7 +49,7 @@ pub fn disclosure_head(kv: &dyn KvRead, number: u64) -> KvResult<Option<Disclosu
         Some(before) => hash(before)?,
     };
     let hashes = previous.zip(hash(number)?);
-    Ok(hashes.map(|(previous, hash)| DisclosureHead { number, previous, hash }))
+    Ok(hashes.map(|(previous, hash)| DisclosureTip { number, previous, hash }))
 }
 
 /// Returns the newest entry that each custodian has logged.

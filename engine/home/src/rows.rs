@@ -50,7 +50,7 @@ pub mod table {
     pub const RECEIPT: u8 = 0x0b;
     /// chat, epoch (4) of an under-replicated epoch → nothing.
     pub const UNDER_REPLICATED: u8 = 0x0c;
-    /// key id → [`DealingRow`](super::DealingRow), kept for ever.
+    /// key id → [`KeySplitRow`](super::DealingRow), kept for ever.
     pub const KEY_SPLIT: u8 = 0x0d;
     /// custodian, 0, key id → chat: abandonments it has not confirmed.
     pub const ABANDONED: u8 = 0x0e;
@@ -266,7 +266,7 @@ impl From<StoreOutcome> for LeafState {
 
 /// The chat and epoch that a key id was used for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DealingRow {
+pub struct KeySplitRow {
     pub chat: ChatId,
     pub epoch: EpochNo,
     /// If set, the row is a tombstone.

@@ -11,7 +11,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::{GrantRefusal, MandateRefusal};
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, CustodianId, HomeId, KeyId, LogHead, NodeId, OfficerId,
+    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, NodeId, OfficerId,
     OrderId, PolicyId, RequestId, WallMs,
 };
 use rand_core::CryptoRng;
@@ -311,7 +311,7 @@ pub struct Entry {
     pub rewrapped: Option<u32>,
     /// The checkpoint that was lost, accepted or audited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub head: Option<LogHead>,
+    pub head: Option<CheckpointRef>,
     /// The node's software version.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub build: Option<String>,
@@ -408,18 +408,18 @@ impl Entry {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum OpeningKind {
+pub enum DisclosedKind {
     Account,
     Device,
     Chat,
 }
 
-impl OpeningKind {
+impl DisclosedKind {
     fn label(self) -> &'static str {
         match self {
-            OpeningKind::Account => labels::LOG_ACCOUNT,
-            OpeningKind::Device => labels::LOG_DEVICE,
-            OpeningKind::Chat => labels::LOG_CHAT,
+            DisclosedKind::Account => labels::LOG_ACCOUNT,
+            DisclosedKind::Device => labels::LOG_DEVICE,
+            DisclosedKind::Chat => labels::LOG_CHAT,
         }
     }
 }
@@ -435,13 +435,13 @@ fn mac(key: &[u8; 32], label: &str, value: &[u8]) -> Hash {
 
 /// A disclosed field: the salt and value behind one commitment in an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Opening {
-    pub kind: OpeningKind,
+pub struct DisclosedField {
+    pub kind: DisclosedKind,
     pub salt: HexBytes<32>,
     pub value: HexBytes<32>,
 }
 
-impl Opening {
+impl DisclosedField {
     /// Computes the commitment: HMAC-SHA-256 with the salt as key.
     pub fn commitment(&self) -> Hash {
         mac(&self.salt.0, self.kind.label(), &self.value.0)
@@ -453,12 +453,12 @@ impl Opening {
 /// Salts are derived from one seed, which costs 32 bytes per command instead of per chat. Without
 /// the seed they look independent. It is stored only in the raft log, until that is purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Blinds {
+pub struct EntryRandomness {
     pub blinding: [u8; 16],
     pub salt_seed: [u8; 32],
 }
 
-impl Blinds {
+impl EntryRandomness {
     pub fn draw<R: CryptoRng + ?Sized>(rng: &mut R) -> Self {
         let mut out = Self { blinding: [0; 16], salt_seed: [0; 32] };
         rng.fill_bytes(&mut out.blinding);
@@ -466,13 +466,13 @@ impl Blinds {
         out
     }
 
-    pub fn chat(&self, n: u16, chat: &ChatId) -> Opening {
-        self.opening(n, OpeningKind::Chat, chat.0)
+    pub fn chat(&self, n: u16, chat: &ChatId) -> DisclosedField {
+        self.opening(n, DisclosedKind::Chat, chat.0)
     }
 
     /// Returns the entry's `n`-th disclosed field. Each `n` has its own salt.
-    pub fn opening(&self, n: u16, kind: OpeningKind, value: [u8; 32]) -> Opening {
-        Opening {
+    pub fn opening(&self, n: u16, kind: DisclosedKind, value: [u8; 32]) -> DisclosedField {
+        DisclosedField {
             kind,
             salt: HexBytes(mac(&self.salt_seed, labels::LOG_SALT, &n.to_be_bytes())),
             value: HexBytes(value),

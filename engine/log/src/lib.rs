@@ -22,8 +22,8 @@ mod proof;
 pub mod publish;
 
 pub use entry::{
-    Blinds, Entry, EntryKind, EntryTooLarge, FORMAT, HexBytes, KeyLine, KeyOutcome, Opening,
-    OpeningKind, OperatorMark, Subject,
+    DisclosedField, DisclosedKind, Entry, EntryKind, EntryRandomness, EntryTooLarge, FORMAT,
+    HexBytes, KeyLine, KeyOutcome, OperatorMark, Subject,
 };
 pub use log::{
     EntryRef, Log, NodeRows, TABLE_ENTRY, TABLE_HEAD, TABLE_NODE, TABLE_OPENING, TIME_MS_MAX,

@@ -10,7 +10,7 @@
 //! A leaf hash is recomputed from its entry. An append therefore writes the entry, its disclosed
 //! fields, the tip, and one inner node on average.
 
-use super::entry::{Entry, Opening};
+use super::entry::{DisclosedField, Entry};
 use super::merkle::{CompactRange, Hash, leaf_hash};
 use super::proof::{NodeSource, ProofError};
 use quorate_core::types::codec;
@@ -90,7 +90,7 @@ impl Log {
         &mut self,
         kv: &mut K,
         entry: &Entry,
-        openings: &[Opening],
+        openings: &[DisclosedField],
     ) -> Result<EntryRef, KvError> {
         debug_assert_eq!(entry.index, self.size());
         let json = entry.to_json().map_err(|e| KvError(e.to_string()))?;
@@ -133,7 +133,7 @@ pub fn entry_bytes<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Option<Vec<
 }
 
 /// Returns the disclosed fields of entry `index` that have not been erased.
-pub fn openings<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Vec<Opening>, KvError> {
+pub fn openings<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Vec<DisclosedField>, KvError> {
     match kv.get(&indexed(TABLE_OPENING, index))? {
         None => Ok(Vec::new()),
         Some(bytes) => {

@@ -4,7 +4,7 @@
 //! Declare one with `operation!` in `api/client`, and implement it in `node/home/src/operations`.
 //! CONTRIBUTING.md has an example.
 
-use quorate_authz::grant::Action;
+use quorate_authz::grant::GrantAction;
 use quorate_core::types::{AccountId, BlobId, ChatId, Revision};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -71,17 +71,17 @@ pub trait Operation: Clone + Debug + Serialize + DeserializeOwned + Send + Sync 
 /// The grant that an operation needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Access {
-    pub action: Action,
+    pub action: GrantAction,
     /// The chats that the grant must name; none for lists and statements.
     pub chats: Vec<ChatId>,
 }
 
 impl Access {
     pub fn read(chats: Vec<ChatId>) -> Self {
-        Self { action: Action::Read, chats }
+        Self { action: GrantAction::Read, chats }
     }
     pub fn write(chats: Vec<ChatId>) -> Self {
-        Self { action: Action::Write, chats }
+        Self { action: GrantAction::Write, chats }
     }
 }
 
@@ -343,7 +343,7 @@ macro_rules! operation {
             fn access(&self) -> Option<$crate::operation::Access> {
                 value_or!($({
                     let chats: fn(&Self) -> Vec<quorate_core::types::ChatId> = $chats;
-                    let action = quorate_authz::grant::Action::$action;
+                    let action = quorate_authz::grant::GrantAction::$action;
                     Some($crate::operation::Access { action, chats: chats(self) })
                 })?; None)
             }

@@ -69,7 +69,7 @@ pub enum CustodianReply {
     Abandon(Vec<AbandonOutcome>),
     Feed(Feed),
     /// Answers `ChatStatement` and `AccountStatement`.
-    Statement(Result<SignedHead, StatementRefused>),
+    Statement(Result<SignedTip, StatementRefused>),
     Lookup(LookupReply),
     /// This node is not the leader. Ask `leader`, if it is known.
     NotLeader {
@@ -91,9 +91,9 @@ pub enum CustodianReply {
         reason: String,
     },
     /// `None` if the account is unknown.
-    AccountChain(Option<ChainTold>),
+    AccountChain(Option<ChainReply>),
     /// `None` if this custodian releases nothing under the order.
-    OrderAccounts(Option<OrderTold>),
+    OrderAccounts(Option<OrderAccountsReply>),
     Programs(Vec<(NodeId, StartedRow)>),
     /// `None` if no checkpoint is cosigned yet.
     Proven(Option<LogProof>),
@@ -244,7 +244,7 @@ pub struct OrderAccountsRequest {
 
 /// The answer to an [`OrderAccountsRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OrderTold {
+pub struct OrderAccountsReply {
     /// The accounts' chats at the time when the order was submitted.
     pub chats: BTreeSet<ChatId>,
     /// Includes revoked devices.
@@ -362,7 +362,7 @@ pub struct StatementRequest {
 ///
 /// With tips from a blocking set, a client knows that every quorum includes the statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SignedHead {
+pub struct SignedTip {
     pub custodian: CustodianId,
     pub chain: ChainId,
     /// Number of the last statement. The genesis is 0.
@@ -371,7 +371,7 @@ pub struct SignedHead {
     /// The log entry at which this was the tip.
     pub entry: u64,
     pub time_ms: WallMs,
-    /// Ed25519 by the custodian's log key over [`SignedHead::signed_bytes`], 64 bytes.
+    /// Ed25519 by the custodian's log key over [`SignedTip::signed_bytes`], 64 bytes.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }
@@ -388,8 +388,8 @@ pub struct ChainRequest {
 
 /// The answer to a [`ChainRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChainTold {
-    pub head: SignedHead,
+pub struct ChainReply {
+    pub head: SignedTip,
     /// The statements starting at `from`, as many as fit into one message.
     pub statements: Vec<Envelope>,
 }
@@ -425,7 +425,7 @@ pub struct LookupReply {
 
 /// The hashes of an entry in a home's register of metadata disclosures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DisclosureHead {
+pub struct DisclosureTip {
     /// Starts at 1.
     pub number: u64,
     /// Hash of the previous entry, or zeros for the first.
@@ -438,7 +438,7 @@ pub struct DisclosureRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
     /// The next entry that the custodian needs, if the home knows which one that is.
-    pub head: Option<DisclosureHead>,
+    pub head: Option<DisclosureTip>,
 }
 
 /// The newest entry of a home's register that a custodian recorded.
@@ -498,7 +498,7 @@ impl SealingKeyStatement {
     }
 }
 
-impl SignedHead {
+impl SignedTip {
     pub fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
         let Self { custodian, chain, number, hash, entry, time_ms, signature: _ } = self;
         signed(labels::SIGN_HEAD, &(deployment, custodian, chain, number, hash, entry, time_ms))

@@ -1,6 +1,6 @@
 //! Signs and verifies a custodian's sealing keys, receipts and chain tips.
 
-use crate::peer::{ChainId, Receipt, SealingKeyStatement, SignedHead};
+use crate::peer::{ChainId, Receipt, SealingKeyStatement, SignedTip};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::types::{CustodianId, DeploymentId, RequestId, WallMs};
@@ -96,7 +96,7 @@ impl Receipt {
     }
 }
 
-impl SignedHead {
+impl SignedTip {
     /// Signs the tip of a chain as of the log entry `entry`.
     pub fn sign(
         deployment: &DeploymentId,
@@ -195,14 +195,14 @@ mod tests {
         let (d, ch) = (DeploymentId([1; 16]), CustodianId::new("ch").unwrap());
         let chain = ChainId::Chat(quorate_core::types::ChatId([5; 32]));
         let entry = EntryRef { index: 4, leaf: [9; 32], time_ms: 5 };
-        let head = SignedHead::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
+        let head = SignedTip::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
         let vk = key.public();
         assert_eq!(head.verify(&d, &ch, &chain, &vk), Ok(()));
         // The same bytes as an account's id are another chain.
         let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
         assert_eq!(head.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
         let bad = Err(StatementError::Signature(ch.clone()));
-        let changed: [fn(&mut SignedHead); 5] = [
+        let changed: [fn(&mut SignedTip); 5] = [
             |h| h.number = 3,
             |h| h.hash = [7; 32],
             |h| h.entry = 5,

@@ -19,7 +19,7 @@ use quorate_authz::orders::{Order, order_id};
 use quorate_core::crypto::labels;
 use quorate_core::policy::{Policy, declared_blocs};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, OrderId, PolicyId, Structure};
-use quorate_protocol::api::audit::OrderPapers;
+use quorate_protocol::api::audit::SubmittedOrders;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,6 @@ pub struct Audit {
     pub findings: Vec<Finding>,
     /// Number of findings omitted from `findings`.
     pub more: u64,
-    #[serde(rename = "untold")]
     pub inconclusive: Vec<Inconclusive>,
 }
 
@@ -226,7 +225,7 @@ fn read_orders(
     custodian: &CustodianId,
     notes: &mut Notes,
 ) -> BTreeMap<OrderId, Order> {
-    let file = input::read_json::<OrderPapers>(files, &log_file(custodian, "orders"));
+    let file = input::read_json::<SubmittedOrders>(files, &log_file(custodian, "orders"));
     let mut out = BTreeMap::new();
     for record in &notes.ok(custodian.as_str(), file).flatten().unwrap_or_default().orders {
         let id = order_id(record);

@@ -3,7 +3,7 @@
 use crate::input::ReceiptLine;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_log::publish::{
-    Note, NoteError, TlogPolicy, TlogProof, TlogProofError, TrustedHead, log_name,
+    Note, NoteError, TlogPolicy, TlogProof, TlogProofError, TrustedCheckpoint, log_name,
 };
 use quorate_log::{NodeSource, ProofError, inclusion_proof};
 use quorate_protocol::peer::Receipt;
@@ -32,7 +32,7 @@ pub enum ReceiptProofError {
 pub struct ProvenReceipt {
     pub deployment: DeploymentId,
     pub custodian: CustodianId,
-    pub head: TrustedHead,
+    pub head: TrustedCheckpoint,
 }
 
 impl ReceiptProof {

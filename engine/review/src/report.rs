@@ -65,7 +65,6 @@ pub struct Report {
     pub policies: Vec<PolicyView>,
     pub margins: Vec<ToleranceCount>,
     pub findings: Vec<Finding>,
-    #[serde(rename = "untold")]
     pub inconclusive: Vec<Inconclusive>,
 }
 

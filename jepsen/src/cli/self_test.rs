@@ -33,7 +33,7 @@ const PLANTED: &[Planted] = &[
     planted("page-reversed", "append", "none", (20, 40)),
     planted("page-cuts-last", "append", "none", (20, 40)),
     planted("revision-ignored", "register", "none", (30, 100)),
-    planted("dealings-mixed", "append", "none", (20, 20)),
+    planted("key-splits-mixed", "append", "none", (20, 20)),
     planted("outbox-kept", "append", "none", (20, 20)),
     planted("share-before-entry", "append", "none", (25, 40)),
     planted("lease-outlives-freeze", "append", "dark", (40, 40)),

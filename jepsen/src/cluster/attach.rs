@@ -27,7 +27,7 @@ impl Cluster {
         }
         let switch = Switch::start(Vec::new(), Vec::new(), 0, None)?;
         let cluster = Self::new(dir, layout, nodes, switch, Options::default())?;
-        Ok(Self { keystores: run.join("wallets"), ..cluster })
+        Ok(Self { keystores: run.join("keystores"), ..cluster })
     }
 
     /// Reads the home's policy file.

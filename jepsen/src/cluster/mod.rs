@@ -191,7 +191,7 @@ impl Cluster {
         switch: Switch,
         options: Options,
     ) -> anyhow::Result<Self> {
-        let (quorate, keystores) = (Quorate::of(&dir)?, dir.join("wallets"));
+        let (quorate, keystores) = (Quorate::of(&dir)?, dir.join("keystores"));
         let (taken, notes) = (Vec::new(), Notes::since(Instant::now()));
         Ok(Self { dir, layout, nodes, switch, keystores, quorate, notes, taken, options })
     }

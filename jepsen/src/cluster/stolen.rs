@@ -83,13 +83,13 @@ impl Cluster {
 /// Groups stolen files by site, in the format of `attack.json`.
 pub fn sites<'a>(all: impl IntoIterator<Item = &'a StolenFiles>) -> Vec<Value> {
     #[derive(Default)]
-    struct Site<'a> {
+    struct StolenSite<'a> {
         custodian: bool,
         files: Vec<&'a String>,
         cores: Vec<&'a String>,
         vaults: Vec<Value>,
     }
-    let mut sites: BTreeMap<&str, Site<'_>> = BTreeMap::new();
+    let mut sites: BTreeMap<&str, StolenSite<'_>> = BTreeMap::new();
     for taken in all {
         let site = sites.entry(&taken.site).or_default();
         site.custodian = taken.custodian;
@@ -100,7 +100,7 @@ pub fn sites<'a>(all: impl IntoIterator<Item = &'a StolenFiles>) -> Vec<Value> {
             vault.map(|(vault, key)| json!({"node": taken.node, "vault": vault, "key_file": key})),
         );
     }
-    let one = |(name, site): (&str, Site<'_>)| {
+    let one = |(name, site): (&str, StolenSite<'_>)| {
         let of = Some(name).filter(|_| site.custodian);
         json!({"name": name, "custodian": of, "files": site.files, "cores": site.cores, "vaults": site.vaults})
     };

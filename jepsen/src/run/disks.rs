@@ -233,8 +233,8 @@ fn splits(dumps: &[Dump]) -> BTreeMap<String, Value> {
         _ => 1,
     };
     let mut out: BTreeMap<String, Value> = BTreeMap::new();
-    for split in dumps.iter().flat_map(|d| d.with("dealing")) {
-        let best = out.entry(text(&split["dealing"])).or_insert_with(|| split.clone());
+    for split in dumps.iter().flat_map(|d| d.with("key_split")) {
+        let best = out.entry(text(&split["key_split"])).or_insert_with(|| split.clone());
         if known(best) < known(split) {
             *best = split.clone();
         }
@@ -372,14 +372,14 @@ mod tests {
             "ae",
             1,
             &[
-                json!({"dealing": "k1", "chat": "c", "epoch": 0, "state": "opened", "structure": gate}),
-                json!({"dealing": "k2", "chat": "c", "epoch": 1, "state": "abandoned"}),
+                json!({"key_split": "k1", "chat": "c", "epoch": 0, "state": "opened", "structure": gate}),
+                json!({"key_split": "k2", "chat": "c", "epoch": 1, "state": "abandoned"}),
                 receipt("ch"),
                 receipt("is"),
             ],
         );
         // One that lags says less.
-        let late = dump("ae", 2, &[json!({"dealing": "k1", "state": "opening"})]);
+        let late = dump("ae", 2, &[json!({"key_split": "k1", "state": "opening"})]);
         vec![late, home, custodian("ch"), custodian("is")]
     }
 

@@ -59,7 +59,7 @@ impl Keys {
     fn entry(&self, key: i64) -> Arc<ChatEntry> {
         let new = || {
             let signer = self.accounts[key as usize % self.accounts.len()].clone();
-            let (id, genesis) = signer.found_chat(false);
+            let (id, genesis) = signer.sign_chat_genesis(false);
             let genesis = Statement::from(&genesis);
             let mut profile = Content::new();
             profile.insert("title".into(), format!("key {key}").into());

@@ -7,14 +7,14 @@ use crate::requests::{cache::Cache, departure::Gate, pool::Pool};
 use crate::task_state::{
     Ceremonies, ClockState, Cosigning, Exchange, Publisher, Restart, RewrapProgress, ScrubProgress,
 };
-use crate::trust::Neighbours;
+use crate::trust::TrustDirectory;
 use crate::unlock::provider::OwnProvider;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{HomeId, WallMs};
 use quorate_custody::{HANDOVER_MS_MIN, Place};
 use quorate_net::clock::WallClock;
-use quorate_net::grants::GrantMemory;
+use quorate_net::grants::GrantCache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -86,7 +86,7 @@ pub(crate) struct Inner {
     pub consensus: Arc<dyn Consensus>,
     pub peers: Arc<dyn Peers>,
     pub homes: KnownHomes,
-    pub neighbours: Arc<dyn Neighbours>,
+    pub trust_directory: Arc<dyn TrustDirectory>,
     pub exchange: Exchange,
     pub cosigning: Cosigning,
     pub clock: WallClock,
@@ -107,7 +107,7 @@ pub(crate) struct Inner {
     pub batcher: Batcher,
     pub cache: Cache,
     /// Grants whose signatures this node has verified.
-    pub grants: GrantMemory,
+    pub grants: GrantCache,
     pub pool: Pool,
     pub metrics: Metrics,
     pub publisher: Publisher,

@@ -22,7 +22,7 @@ mod task_state;
 mod trust;
 mod unlock;
 
-pub use admin::officers::{OrderHere, Seen};
+pub use admin::officers::{AtPosition, ScopedOrder};
 pub use admin::operator::{CustodianStatus, OperatorProblem, Recorded};
 pub use consensus::{Consensus, Lead, Peers, SubmitError};
 pub use custodian::{Custodian, CustodianOptions, SigningKeys};
@@ -31,8 +31,8 @@ pub use key_versions::vault::{Vault, VaultProblem};
 pub use log::cosigning::WitnessLag;
 pub use log::waiting::{COSIGNED_WAIT_MAX, Waiting};
 pub use open::{GROUP, OpenProblem, Parts, log_key, machine};
-pub use statements::exchange::{ExchangeAsk, ExchangeTold};
-pub use trust::{Neighbour, Neighbours, TrustedHome};
+pub use statements::exchange::{ExchangeReply, ExchangeRequest};
+pub use trust::{PeerCustodian, TrustDirectory, TrustedHome};
 
 #[cfg(test)]
 mod tests;

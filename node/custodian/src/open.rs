@@ -13,7 +13,7 @@ use crate::metrics::{self, Metrics};
 use crate::requests::{departure::Gate, pool::Pool, service::HomeService};
 use crate::statements::exchange::{EXCHANGE_EVERY, ExchangeService};
 use crate::task_state::Restart;
-use crate::trust::{Neighbour, Neighbours, TrustedHome};
+use crate::trust::{PeerCustodian, TrustDirectory, TrustedHome};
 use crate::unlock::provider::{KeyFile, OwnProvider};
 use crate::unlock::token::Token;
 use crate::{key_versions, log, statements};
@@ -27,7 +27,7 @@ use quorate_custody::{Custody, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::{WallClock, system_clock};
 use quorate_net::config::{ClusterRole, Config, KeyProvider};
-use quorate_net::grants::GrantMemory;
+use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
@@ -71,7 +71,7 @@ pub enum OpenProblem {
 /// Builds the state machine of the custodian that `own` describes.
 pub fn machine(own: &Descriptor) -> Result<Custody, OpenProblem> {
     let machine = Custody::new(custodian(own)?, own.identity_hash()).serving(own.deployment);
-    Ok(machine.with_known_grants(Arc::new(GrantMemory::default())))
+    Ok(machine.with_known_grants(Arc::new(GrantCache::default())))
 }
 
 fn custodian(own: &Descriptor) -> Result<CustodianId, OpenProblem> {
@@ -94,7 +94,7 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     pub peers: Arc<dyn Peers>,
     pub homes: KnownHomes,
-    pub neighbours: Arc<dyn Neighbours>,
+    pub trust_directory: Arc<dyn TrustDirectory>,
     pub clock: WallClock,
     pub vault: Vault,
     /// Unlocks the node without an operator.
@@ -127,7 +127,7 @@ impl Custodian {
             consensus: parts.consensus,
             peers: parts.peers,
             homes: parts.homes,
-            neighbours: parts.neighbours,
+            trust_directory: parts.trust_directory,
             exchange: Default::default(),
             cosigning: Default::default(),
             clock: parts.clock,
@@ -144,7 +144,7 @@ impl Custodian {
             gate: Gate::new(),
             batcher,
             cache: Default::default(),
-            grants: GrantMemory::default(),
+            grants: GrantCache::default(),
             pool: Pool::new(),
             metrics,
             publisher: Default::default(),
@@ -212,7 +212,7 @@ impl Custodian {
             keep_entries: hours(24 * retention.entries_days),
             ..CustodianOptions::default()
         };
-        let neighbours = TrustedNeighbours(client.clone());
+        let trust_directory = LocalTrustDirectory(client.clone());
         let homes = move || trust.homes().into_iter().map(|(id, (ca, _))| (id, ca)).collect();
         let webhook = config.webhook.as_ref().map(Webhook::of).transpose()?;
         let parts = Parts {
@@ -221,7 +221,7 @@ impl Custodian {
             consensus: Arc::new(GroupConsensus { group, cluster: cluster.downgrade() }),
             peers: Arc::new(ClusterPeers(client)),
             homes: Arc::new(homes),
-            neighbours: Arc::new(neighbours),
+            trust_directory: Arc::new(trust_directory),
             clock: system_clock(),
             vault,
             provider,
@@ -254,9 +254,9 @@ impl Custodian {
 }
 
 /// The entities in this node's trust directory, reached over the peer plane.
-struct TrustedNeighbours(PeerClient);
+struct LocalTrustDirectory(PeerClient);
 
-impl Neighbours for TrustedNeighbours {
+impl TrustDirectory for LocalTrustDirectory {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let all = self.0.trust().homes().into_iter();
         all.map(|(id, (ca, d))| (id, TrustedHome { entity: d.legal_entity.clone(), ca })).collect()
@@ -264,12 +264,12 @@ impl Neighbours for TrustedNeighbours {
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         self.0.trust().authorities()
     }
-    fn custodians(&self) -> Vec<Neighbour> {
+    fn custodians(&self) -> Vec<PeerCustodian> {
         let own = &self.0.trust().own().id;
         let all = self.0.trust().custodians().into_iter();
         // A custodian's descriptor without these keys is refused when it is read.
         let one = |(id, d): (CustodianId, Arc<Descriptor>)| {
-            Some(Neighbour {
+            Some(PeerCustodian {
                 entity: d.legal_entity.clone(),
                 identity: d.identity_hash(),
                 log: log_vkey(&d.deployment, &id, d.log_key?.0),

@@ -17,7 +17,7 @@ pub struct TrustedHome {
 
 /// A peer custodian from the trust directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Neighbour {
+pub struct PeerCustodian {
     pub id: CustodianId,
     /// The legal entity that runs it.
     pub entity: String,
@@ -31,11 +31,11 @@ pub struct Neighbour {
 }
 
 /// The entities in this node's trust directory, and access to the custodians among them.
-pub trait Neighbours: Send + Sync + 'static {
+pub trait TrustDirectory: Send + Sync + 'static {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome>;
     /// Returns the identity authorities, each with its signed key rotations.
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)>;
-    fn custodians(&self) -> Vec<Neighbour>;
+    fn custodians(&self) -> Vec<PeerCustodian>;
     fn call<'a>(
         &'a self,
         custodian: &'a CustodianId,

@@ -14,7 +14,7 @@ use crate::shard::shard_of;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, GrantRefusal};
+use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_authz::identity::{AccountPayload, account_id};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
@@ -50,7 +50,7 @@ fn without_position<T>(value: T) -> At<T> {
 impl Home {
     /// Admits a caller for a request that is not about a chat.
     async fn admitted(&self, caller: &Caller) -> Result<AuthorizedCaller, HomeError> {
-        Ok(admit(&self.parts, caller, Action::Read, None).await?)
+        Ok(admit(&self.parts, caller, GrantAction::Read, None).await?)
     }
 
     /// The peer service that carries chunks of large objects.

@@ -8,7 +8,7 @@ use crate::access::{self, Access};
 use crate::error::{OperationError, Result, invalid, not_found, unavailable};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use quorate_authz::grant::{Action, GrantRefusal};
+use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
 use quorate_home::events::{ChatEvent, Cursor, EditRow, Watcher, latest};
 use quorate_http::home_api::{Caller, HomeError, Notification};
@@ -135,7 +135,7 @@ impl Events {
 
     /// Extends a stream with a new grant of the same device. On failure it keeps its old grant.
     pub async fn renew(&self, caller: Caller, id: StreamId) -> Result<StreamRenewed, HomeError> {
-        let who = access::admit(self, &caller, Action::Read, None).await?;
+        let who = access::admit(self, &caller, GrantAction::Read, None).await?;
         let subscription = self.table.lock().by_id.get(&id).cloned();
         // Do not reveal that another device's stream exists.
         let own = |subscription: &Arc<Subscription>| {
@@ -348,7 +348,7 @@ impl Stream {
         }
         if cx.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
             self.checked = cx.clock.mono();
-            let device = access::admit(cx, &caller, Action::Read, None).await;
+            let device = access::admit(cx, &caller, GrantAction::Read, None).await;
             if let Err(OperationError::Home(HomeError::Denied { why, detail })) = device {
                 return Some(end_denied(why, detail));
             }
@@ -377,7 +377,7 @@ impl Stream {
             if news.is_empty() && frozen == state.frozen {
                 continue;
             }
-            match access::admit(&self.cx, &caller, Action::Read, Some(*chat)).await {
+            match access::admit(&self.cx, &caller, GrantAction::Read, Some(*chat)).await {
                 Ok(_) => self.enqueue(*chat, news, frozen),
                 Err(OperationError::Home(HomeError::Denied { why, detail })) => {
                     return Err(end_denied(why, detail));
@@ -440,7 +440,7 @@ pub async fn open(
     caller: Caller,
     after: Option<String>,
 ) -> Result<BoxStream<'static, Notification>, HomeError> {
-    let who = access::admit(cx, &caller, Action::Read, None).await?;
+    let who = access::admit(cx, &caller, GrantAction::Read, None).await?;
     let mut chats: Vec<ChatId> = who.grant.claims().chats.iter().map(|c| c.chat).collect();
     chats.sort_unstable();
     if chats.is_empty() {
@@ -449,7 +449,7 @@ pub async fn open(
     let (account, device) = (who.account(), *who.grant.device());
     cx.directory.warm(cx, account, device, &chats).await;
     for chat in &chats {
-        access::admit(cx, &caller, Action::Read, Some(*chat)).await?;
+        access::admit(cx, &caller, GrantAction::Read, Some(*chat)).await?;
     }
     let known = after.as_deref().map(parse_event_id).transpose()?.unwrap_or_default();
     let mut cursors = BTreeMap::new();

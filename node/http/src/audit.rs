@@ -17,10 +17,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_custody::{
-    AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionAsked,
+    AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleOpenings, OrderPapers};
+use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
 use std::sync::Arc;
 
 /// Concurrent requests. The limit is low, so that readers cannot slow down releases.
@@ -66,12 +66,12 @@ pub trait AuditApi: Send + Sync + 'static {
     fn possession(
         &self,
         token: String,
-        asked: PossessionAsked,
+        asked: PossessionRequest,
     ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>>;
     /// Records a checkpoint of this log that an auditor has cosigned.
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>>;
     /// Returns all submitted disclosure orders with their signatures.
-    fn orders(&self) -> AuditResult<OrderPapers>;
+    fn orders(&self) -> AuditResult<SubmittedOrders>;
 }
 
 type Api = State<Arc<dyn AuditApi>>;
@@ -197,7 +197,7 @@ async fn orders(api: Api, _: Auditor) -> HttpResult<Response> {
 async fn possession(
     api: Api,
     Auditor(token): Auditor,
-    JsonBody(request): JsonBody<PossessionAsked, POSSESSION_BODY_BYTES_MAX>,
+    JsonBody(request): JsonBody<PossessionRequest, POSSESSION_BODY_BYTES_MAX>,
 ) -> HttpResult<Json<PossessionAnswer>> {
     let advice = "ask for up to 256 different keys at once";
     request.check().map_err(|why| problem::BODY_INVALID.because(why).next_step(advice))?;

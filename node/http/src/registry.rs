@@ -16,13 +16,13 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome, RequestId};
 use quorate_net::pki::CertRole;
 use quorate_protocol::api;
-use quorate_protocol::api::registry::{Account, AccountHead, REGISTRY_BODY_BYTES_MAX, Statement};
+use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX, Statement};
 use std::sync::Arc;
 use utoipa::OpenApi;
 
 /// The identity authority that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FromAuthority {
+pub struct CallingAuthority {
     pub authority: AuthorityId,
     pub request: RequestId,
 }
@@ -47,14 +47,14 @@ pub trait RegistryApi: Send + Sync + 'static {
     /// Submits a statement about `account`, or a genesis if it is `None`. Idempotent.
     fn statement(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: Option<AccountId>,
         statement: Envelope,
-    ) -> BoxFuture<'_, RegistryResult<AccountHead>>;
+    ) -> BoxFuture<'_, RegistryResult<AccountTip>>;
     /// Returns an account that relies on the calling authority.
     fn account(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: AccountId,
     ) -> BoxFuture<'_, RegistryResult<Account>>;
 }
@@ -76,7 +76,7 @@ pub fn router(api: Arc<dyn RegistryApi>, own: DeploymentId) -> Router {
     wrap("registry", Limits::default(), routes)
 }
 
-impl FromRequestParts<Registry> for FromAuthority {
+impl FromRequestParts<Registry> for CallingAuthority {
     type Rejection = Failure;
     async fn from_request_parts(parts: &mut Parts, registry: &Registry) -> HttpResult<Self> {
         let detail = "this is not the certificate of an identity authority of this deployment";
@@ -105,25 +105,25 @@ impl From<RegistryError> for Failure {
 
 /// Create an account from a genesis statement, signed by one of its authorities and the device.
 #[utoipa::path(post, path = "/v1/accounts", operation_id = "found", request_body = Statement, tag = "accounts",
-    responses((status = 200, body = AccountHead, description = "The tip, signed by the custodian"), RegistryProblems))]
+    responses((status = 200, body = AccountTip, description = "The tip, signed by the custodian"), RegistryProblems))]
 async fn create(
     registry: State<Registry>,
-    by: FromAuthority,
+    by: CallingAuthority,
     JsonBody(statement): StatementBody,
-) -> HttpResult<Json<AccountHead>> {
+) -> HttpResult<Json<AccountTip>> {
     Ok(Json(registry.api.statement(by, None, Envelope::from(&statement)).await?))
 }
 
 /// Append a statement to an account chain. Repeating a statement returns the same reply.
 #[utoipa::path(post, path = "/v1/accounts/{account}/statements", request_body = Statement, tag = "accounts",
     params(("account" = String, Path, description = "Account id, 64 hex characters")),
-    responses((status = 200, body = AccountHead, description = "The tip, signed by the custodian"), RegistryProblems))]
+    responses((status = 200, body = AccountTip, description = "The tip, signed by the custodian"), RegistryProblems))]
 async fn advance(
     registry: State<Registry>,
-    by: FromAuthority,
+    by: CallingAuthority,
     Segments(account): Segments<AccountId>,
     JsonBody(statement): StatementBody,
-) -> HttpResult<Json<AccountHead>> {
+) -> HttpResult<Json<AccountTip>> {
     Ok(Json(registry.api.statement(by, Some(account), Envelope::from(&statement)).await?))
 }
 
@@ -133,7 +133,7 @@ async fn advance(
     responses((status = 200, body = Account, description = "The account as this custodian stores it"), RegistryProblems))]
 async fn show(
     registry: State<Registry>,
-    by: FromAuthority,
+    by: CallingAuthority,
     Segments(account): Segments<AccountId>,
 ) -> HttpResult<Json<Account>> {
     Ok(Json(registry.api.account(by, account).await?))

@@ -55,16 +55,16 @@ impl Halves {
 }
 
 #[derive(Default)]
-pub struct GrantMemory(Mutex<Halves>);
+pub struct GrantCache(Mutex<Halves>);
 
-impl fmt::Debug for GrantMemory {
+impl fmt::Debug for GrantCache {
     /// Omits the grants, because they are bearer tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("GrantMemory")
     }
 }
 
-impl KnownGrants for GrantMemory {
+impl KnownGrants for GrantCache {
     fn recall(&self, hash: &GrantHash) -> Option<Arc<Grant>> {
         self.0.lock().get(hash).map(|row| row.grant)
     }
@@ -86,7 +86,7 @@ impl KnownGrants for GrantMemory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_authz::grant::{Action, ChatRange, Claims, GrantRefusal};
+    use quorate_authz::grant::{ChatRange, Claims, GrantAction, GrantRefusal};
     use quorate_core::crypto::sign::SigningKey;
     use quorate_core::types::{AccountId, ChatId, DeploymentId, DeviceId, GrantId, HomeId, Secret};
 
@@ -102,7 +102,7 @@ mod tests {
             account: AccountId([1; 32]),
             deployment: DeploymentId([2; 16]),
             home: HomeId::new("ae").unwrap(),
-            actions: vec![Action::Read],
+            actions: vec![GrantAction::Read],
             chats: (0..chats).map(range).collect(),
             ceiling: 1,
             not_before_s: 1_700_000_000,
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_remembered_signature_holds_for_its_key_alone() {
-        let (memory, g) = (GrantMemory::default(), grant(1, 1));
+        let (memory, g) = (GrantCache::default(), grant(1, 1));
         assert!(memory.recall(g.hash()).is_none());
         let wrong = Err(GrantRefusal::Signature);
         assert_eq!(memory.verify(&g, &key(2).public()), wrong);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn it_stays_small_and_keeps_what_is_used() {
-        let (memory, used) = (GrantMemory::default(), grant(0, 1));
+        let (memory, used) = (GrantCache::default(), grant(0, 1));
         memory.keep(&used, None);
         let big = cost(&grant(1, 40));
         let many = u32::try_from(3 * HALF_BYTES_MAX / big).unwrap();

@@ -14,4 +14,4 @@ pub mod peer;
 pub mod pki;
 pub mod topology;
 
-pub use locked::leave_no_core;
+pub use locked::disable_core_dumps;

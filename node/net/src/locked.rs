@@ -16,7 +16,7 @@ const SLOT_BYTES: usize = 32;
 /// Disables core dumps, which could contain plaintext. Returns whether it succeeded.
 ///
 /// Also clears `PR_SET_DUMPABLE`, because a piped `core_pattern` ignores the limit; see core(5).
-pub fn leave_no_core() -> bool {
+pub fn disable_core_dumps() -> bool {
     let none = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the limit is read from a value that outlives the call.
     let limited = unsafe { libc::setrlimit(libc::RLIMIT_CORE, &raw const none) } == 0;

@@ -79,7 +79,7 @@ pub enum Standing {
     /// It has just started and waits for a peer to check its log.
     Asking,
     Member,
-    Rewound(Rollback),
+    RolledBack(Rollback),
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +87,7 @@ struct PeerProgress {
     ends: BTreeMap<(NodeId, GroupId), LogEnd>,
     /// Mirrors openraft's replication progress during this node's latest leadership.
     matched: BTreeMap<(NodeId, GroupId), (LeaderId, Option<LogId>)>,
-    rewound: BTreeMap<NodeId, Rollback>,
+    rolled_back: BTreeMap<NodeId, Rollback>,
 }
 
 /// Tracks what each node has acknowledged, and this node's own standing.
@@ -128,13 +128,13 @@ impl Acknowledged {
 
     /// Excludes this node from raft until the process ends.
     pub fn exclude(&self, why: Rollback) {
-        *self.standing.lock() = Standing::Rewound(why);
+        *self.standing.lock() = Standing::RolledBack(why);
         self.mark(self.own, why);
     }
 
     /// Returns the rolled-back nodes, possibly including this one.
-    pub fn rewound(&self) -> BTreeMap<NodeId, Rollback> {
-        self.known.lock().rewound.clone()
+    pub fn rolled_back(&self) -> BTreeMap<NodeId, Rollback> {
+        self.known.lock().rolled_back.clone()
     }
 
     pub fn ends(&self, node: NodeId) -> LogEnds {
@@ -161,7 +161,7 @@ impl Acknowledged {
         match lost {
             Some(why) => self.mark(node, why),
             None => {
-                self.known.lock().rewound.remove(&node);
+                self.known.lock().rolled_back.remove(&node);
             }
         }
         lost
@@ -169,7 +169,7 @@ impl Acknowledged {
 
     /// Marks `node` as rolled back, and logs it once. The chaos harness matches this text.
     pub fn mark(&self, node: NodeId, why: Rollback) {
-        if self.known.lock().rewound.insert(node, why).is_some() {
+        if self.known.lock().rolled_back.insert(node, why).is_some() {
             return;
         }
         let advice = advice(&self.cluster, node);
@@ -270,14 +270,14 @@ mod tests {
         assert_eq!(a.check_rollback(2, &shown(end(4, 101))), None);
         let lost = a.check_rollback(2, &shown(end(3, 99))).unwrap();
         assert!(lost.to_string().contains("entry 100"), "{lost}");
-        assert_eq!(a.rewound().len(), 1);
+        assert_eq!(a.rolled_back().len(), 1);
         // The log alone is not enough: it may have forgotten whom it voted for.
         let forgot = LogEnd { log: at(3, 100), leader: Some(LeaderId { term: 2, node_id: 1 }) };
         let lost = a.check_rollback(2, &shown(forgot)).unwrap();
         assert!(lost.to_string().contains("term 3"), "{lost}");
         // The operators restored the right disk.
         assert_eq!(a.check_rollback(2, &shown(end(3, 100))), None);
-        assert!(a.rewound().is_empty());
+        assert!(a.rolled_back().is_empty());
         // Nobody knows anything of node 3, nor of a group that it does not run.
         assert_eq!(a.check_rollback(3, &shown(LogEnd::default())), None);
         assert_eq!(a.check_rollback(2, &LogEnds::new()), None);
@@ -312,7 +312,7 @@ mod tests {
         let why = Rollback { group: 0, had: end(1, 2), has: end(1, 1) };
         a.exclude(why);
         a.admit();
-        assert_eq!(a.standing(), Standing::Rewound(why));
-        assert_eq!(a.rewound(), BTreeMap::from([(1, why)]));
+        assert_eq!(a.standing(), Standing::RolledBack(why));
+        assert_eq!(a.rolled_back(), BTreeMap::from([(1, why)]));
     }
 }

@@ -81,7 +81,7 @@ impl ClusterOptions {
 
 /// Data outside the raft log, such as large objects, that a new node needs before it may vote.
 #[async_trait]
-pub trait Belongings: Send + Sync + 'static {
+pub trait ExternalData: Send + Sync + 'static {
     /// Whether `node` has all such data of `group` up to the log index `index`.
     async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String>;
 }
@@ -98,7 +98,7 @@ pub struct ClusterStatus {
     /// Why a peer refuses this node: it was removed, or its data directory changed.
     pub refused: Option<String>,
     /// The known rolled-back nodes, possibly including this one.
-    pub rewound: BTreeMap<NodeId, Rollback>,
+    pub rolled_back: BTreeMap<NodeId, Rollback>,
 }
 
 /// The groups of one node. Cheap to clone; call [`Cluster::shutdown`] to end it.
@@ -118,7 +118,7 @@ impl WeakCluster {
 pub(super) struct ClusterState {
     pub(super) options: ClusterOptions,
     pub(super) router: Router,
-    pub(super) external_data: OnceLock<Arc<dyn Belongings>>,
+    pub(super) external_data: OnceLock<Arc<dyn ExternalData>>,
     pub(super) groups: Groups,
     recovered: Option<Recovered>,
     stop: CancellationToken,
@@ -220,7 +220,7 @@ impl Cluster {
     }
 
     /// Only the first call has an effect.
-    pub fn set_belongings(&self, external_data: Arc<dyn Belongings>) {
+    pub fn set_external_data(&self, external_data: Arc<dyn ExternalData>) {
         let _ = self.0.external_data.set(external_data);
     }
 
@@ -246,7 +246,7 @@ impl Cluster {
             recovered: self.0.recovered.clone(),
             removed,
             refused: self.0.router.refused(),
-            rewound: self.groups().first().map_or_else(BTreeMap::new, Group::rewound),
+            rolled_back: self.groups().first().map_or_else(BTreeMap::new, Group::rolled_back),
         }
     }
 
@@ -304,13 +304,13 @@ impl Cluster {
                 tokio::time::sleep(MAINTAIN_EVERY).await;
                 let Some(inner) = weak.upgrade() else { return };
                 let cluster = Cluster(inner);
-                if matches!(cluster.standing(), Standing::Rewound(_)) {
+                if matches!(cluster.standing(), Standing::RolledBack(_)) {
                     rejoin::exclude(&cluster.0.groups, &cluster.0.router);
                 }
                 for group in cluster.groups() {
                     rejoin::broadcast_acknowledged(&group, &cluster.0.router);
                     let status = group.status();
-                    publish_metrics(&cluster.0.options.name, &status, group.rewound().len());
+                    publish_metrics(&cluster.0.options.name, &status, group.rolled_back().len());
                     cluster.update_addresses(&status);
                     cluster.note_removals(&group, &mut members);
                     cluster.spread(&group, &status, &mut leader_since).await;
@@ -458,7 +458,7 @@ async fn form(group: &Group, nodes: &BTreeMap<NodeId, String>, router: &Router, 
     }
 }
 
-fn publish_metrics(cluster: &str, s: &GroupStatus, rewound: usize) {
+fn publish_metrics(cluster: &str, s: &GroupStatus, rolled_back: usize) {
     let labels = || [("cluster", cluster.to_owned()), ("group", s.group.to_string())];
     let set = |name: &'static str, v: u64| metrics::gauge!(name, &labels()).set(v as f64);
     set("quorate_raft_term", s.term);
@@ -467,7 +467,7 @@ fn publish_metrics(cluster: &str, s: &GroupStatus, rewound: usize) {
     set("quorate_raft_last_log", s.last_log);
     set("quorate_raft_snapshot", s.snapshot);
     set("quorate_raft_stopped", s.stopped.is_some().into());
-    set("quorate_raft_rewound_nodes", rewound as u64);
+    set("quorate_raft_rolled_back_nodes", rolled_back as u64);
     let worst = s.lag.values().map(|l| l.unwrap_or(s.last_log)).max();
     set("quorate_raft_lag_entries_max", worst.unwrap_or(0));
 }

@@ -311,8 +311,8 @@ impl Group {
     }
 
     /// Returns the members that are known to be rolled back.
-    pub fn rewound(&self) -> BTreeMap<NodeId, Rollback> {
-        let mut all = self.0.known.rewound();
+    pub fn rolled_back(&self) -> BTreeMap<NodeId, Rollback> {
+        let mut all = self.0.known.rolled_back();
         let status = self.status();
         all.retain(|node, _| status.has_member(*node));
         all

@@ -72,7 +72,7 @@ fn main() -> ExitCode {
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .init();
-    if !quorate_net::leave_no_core() {
+    if !quorate_net::disable_core_dumps() {
         tracing::warn!("cannot disable core files; they may contain messages");
     }
     let result = tokio::runtime::Runtime::new().map_err(failed).and_then(|runtime| {
@@ -101,7 +101,7 @@ async fn run(cli: Cli) -> Result<(), Exit> {
     let load = |path: &Path| Config::load(path).map_err(misconfigured);
     match (cli.command, cli.config) {
         (Some(Command::Dump { dir, records, names, json }), _) => {
-            let show = dump::Shown { records, names, json };
+            let show = dump::DumpOptions { records, names, json };
             dump::write(&dir, show, &mut std::io::stdout().lock()).map_err(failed)
         }
         (Some(Command::Recover { config, i_accept_losing_acknowledged_writes: accepted }), _) => {

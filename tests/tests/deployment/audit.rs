@@ -51,7 +51,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let (keep, bundle) = (scratch.join("kept"), scratch.join("audit.bundle"));
     let run = ["--json", "audit", "run", "--key", text(&key), "--keep", text(&keep)];
     let first = value(world.quorate(&run), 0);
-    assert_eq!((&first["clean"], &first["untold"]), (&true.into(), &Value::Array(vec![])));
+    assert_eq!((&first["clean"], &first["inconclusive"]), (&true.into(), &Value::Array(vec![])));
     assert_eq!(first["logs"].as_object().unwrap().len(), 3);
     let released = |v: &Value| {
         let logs = v["logs"].as_object().unwrap().values();

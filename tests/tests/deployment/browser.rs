@@ -165,13 +165,13 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
     let phone = world.scratch().join("phone");
     world.quorate_ok(&["device", "add", "--to", phone.to_str().unwrap()]);
     let dir = world.dir().to_str().unwrap().to_owned();
-    let wallet = Keystore::load(&phone).unwrap();
+    let keystore = Keystore::load(&phone).unwrap();
     let reach = quorate_client::deployment::Deployment::find(Some(world.dir())).unwrap();
-    let on_phone = reach.signer(&wallet).unwrap().grant(&wants).unwrap();
+    let on_phone = reach.signer(&keystore).unwrap().grant(&wants).unwrap();
     let (of_phone, _) = session(&world, nodes[0], &on_phone);
     let with = [("cookie", of_phone.as_str())];
     assert_eq!(ask(&world, nodes[1], ("GET", &page), &with).status, 200);
-    let device = wallet.device().unwrap().to_string();
+    let device = keystore.device().unwrap().to_string();
     world.quorate_ok(&["device", "revoke", &device]);
     for node in &nodes {
         let refused = ask(&world, *node, ("GET", &page), &with);

@@ -125,8 +125,8 @@ fn pages_show_what_is_there_in_a_real_browser() {
     let chat = world.chat("shown");
     world.send(&chat, &["a record".into()]);
     let key = auditor(&world);
-    let paper = scratch.join("demand.pdf");
-    std::fs::write(&paper, "a court's paper").unwrap();
+    let signed_statement = scratch.join("demand.pdf");
+    std::fs::write(&signed_statement, "a court's paper").unwrap();
     world.quorate_ok(&[
         "home",
         "disclosure",
@@ -142,7 +142,7 @@ fn pages_show_what_is_there_in_a_real_browser() {
         "--date",
         "2026-02-03",
         "--document",
-        text(&paper),
+        text(&signed_statement),
     ]);
     // Create pending decisions containing markup that the page must escape.
     let anna = world.dir().join("officers/anna.key");
@@ -161,7 +161,7 @@ fn pages_show_what_is_there_in_a_real_browser() {
         "--legal-basis",
         "Art. 1, file 7",
         "--document",
-        text(&paper),
+        text(&signed_statement),
         "--chat",
         &chat,
         "--from",

@@ -30,25 +30,25 @@ fn of<'a>(value: &'a Value, field: &str) -> &'a str {
 /// A user's machine, which has only its own keystore.
 struct Machine<'a> {
     world: &'a World,
-    wallet: PathBuf,
+    keystore: PathBuf,
 }
 
 impl Machine<'_> {
     /// Runs the CLI without access to the deployment directory.
     fn alone(&self, args: &[&str]) -> Ran {
-        let all = [&["--json", "--wallet", text(&self.wallet)], args].concat();
+        let all = [&["--json", "--wallet", text(&self.keystore)], args].concat();
         run("quorate", &all)
     }
 
     fn with_home(&self, args: &[&str]) -> Ran {
         let dir = text(self.world.dir());
-        let all = [&["--json", "--deployment", dir, "--wallet"][..], &[text(&self.wallet)], args];
+        let all = [&["--json", "--deployment", dir, "--wallet"][..], &[text(&self.keystore)], args];
         run("quorate", &all.concat())
     }
 }
 
 /// Runs `quorate` as `name` with `secrets` on file descriptors 3 and 4.
-fn with_secrets(world: &World, wallet: &[&str], args: &[&str], secrets: &[&str]) -> Ran {
+fn with_secrets(world: &World, keystore: &[&str], args: &[&str], secrets: &[&str]) -> Ran {
     let mut script = "exec \"$0\" \"$@\"".to_owned();
     for (n, secret) in secrets.iter().enumerate() {
         let path = world.scratch().join(format!("secret-{n}"));
@@ -59,7 +59,7 @@ fn with_secrets(world: &World, wallet: &[&str], args: &[&str], secrets: &[&str])
         .args(["-c", &script])
         .arg(binary("quorate").unwrap())
         .args(["--json", "--deployment", text(world.dir())])
-        .args(wallet)
+        .args(keystore)
         .args(args)
         .output()
         .unwrap();
@@ -77,46 +77,47 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
     let chat = of(&chat, "id");
     let scratch = world.scratch().to_owned();
-    let (card, paper) = (scratch.join("card.json"), scratch.join("request.json"));
+    let (card, signed_statement) = (scratch.join("card.json"), scratch.join("request.json"));
     let anna = |args: &[&str]| world.quorate_as("anna", &[&["--json"], args].concat());
     let written = |out: &Path| json(&anna(&["device", "card", "--out", text(out)]));
     assert_eq!(written(&card)["number"], 0);
 
-    let phone = Machine { world: &world, wallet: scratch.join("phone") };
+    let phone = Machine { world: &world, keystore: scratch.join("phone") };
     let ask = |m: &Machine<'_>| {
         let args = ["device", "request", "--card", text(&card), "--name", "anna"];
-        json(&m.alone(&[&args[..], &["--out", text(&paper)]].concat()))
+        json(&m.alone(&[&args[..], &["--out", text(&signed_statement)]].concat()))
     };
     let asked = ask(&phone);
     let device = of(&asked, "device").to_owned();
     let again = phone.alone(&["device", "request", "--card", text(&card), "--name", "anna"]);
     assert_eq!(again.code, CONFLICT, "a wallet is never overwritten: {again:?}");
     // The private key stays on the new machine, and the device is not yet approved.
-    let key = std::fs::read_to_string(phone.wallet.join("device.json")).unwrap();
+    let key = std::fs::read_to_string(phone.keystore.join("device.json")).unwrap();
     let key: Value = serde_json::from_str(&key).unwrap();
     let seed = key["device"]["seed"].as_str().unwrap();
-    assert!(!std::fs::read_to_string(&paper).unwrap().contains(seed));
+    assert!(!std::fs::read_to_string(&signed_statement).unwrap().contains(seed));
     let early = phone.with_home(&["message", "history", chat]);
     assert_ne!(early.code, Some(0), "{early:?}");
 
-    let let_in =
-        |device: &str| anna(&["device", "add", "--request", text(&paper), "--device", device]);
+    let let_in = |device: &str| {
+        anna(&["device", "add", "--request", text(&signed_statement), "--device", device])
+    };
     let other = "ab".repeat(32);
     assert_eq!(error(&let_in(&other))["code"], "device", "another id was compared");
     let done = json(&let_in(&device));
     assert_eq!(done["done"], true);
-    let back = json(&phone.with_home(&["login", "--complete", text(&paper)]));
+    let back = json(&phone.with_home(&["login", "--complete", text(&signed_statement)]));
     assert_eq!(back["enrolled"], true);
     let sent = phone.with_home(&["message", "send", chat, "from the phone"]);
     assert_eq!(sent.code, Some(0), "{sent:?}");
 
     // A request based on an outdated account card is refused.
-    let tablet = Machine { world: &world, wallet: scratch.join("tablet") };
+    let tablet = Machine { world: &world, keystore: scratch.join("tablet") };
     let asked = ask(&tablet);
     let old = error(&let_in(of(&asked, "device")));
     assert!(old["next_step"].to_string().contains("fresh card"), "{old}");
     assert_eq!(written(&card)["number"], 1);
-    let laptop = Machine { world: &world, wallet: scratch.join("laptop") };
+    let laptop = Machine { world: &world, keystore: scratch.join("laptop") };
     let asked = ask(&laptop);
     assert_eq!(json(&let_in(of(&asked, "device")))["done"], true);
     let list = json(&anna(&["device", "list"]));
@@ -151,25 +152,25 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     json(&set(&fds, &[SECRET, "another secret than later"]));
 
     let scratch = world.scratch().to_owned();
-    let (card, paper) = (scratch.join("card.json"), scratch.join("recovery.json"));
+    let (card, signed_statement) = (scratch.join("card.json"), scratch.join("recovery.json"));
     let places: Vec<PathBuf> = world.d.layout.authorities.iter().map(|a| a.dir.clone()).collect();
     let [ee, jp] = [0, 1].map(|n| text(&places[n]));
     let identity = |args: &[&str]| world.quorate(&[&["--json", "identity"], args].concat());
     let shown = identity(&["card", "--authority", ee, "--account", &account, "--out", text(&card)]);
     assert_eq!(json(&shown)["number"], 2);
     let begin = |name: &str, secret: &str| {
-        let wallet = scratch.join(name);
+        let keystore = scratch.join(name);
         let args =
             ["recover", "begin", "--name", "anna", "--card", text(&card), "--secret-fd", "3"];
-        let args = [&args[..], &["--out", text(&paper)]].concat();
-        let told = with_secrets(&world, &["--wallet", text(&wallet)], &args, &[secret]);
+        let args = [&args[..], &["--out", text(&signed_statement)]].concat();
+        let told = with_secrets(&world, &["--wallet", text(&keystore)], &args, &[secret]);
         of(&json(&told), "device").to_owned()
     };
     let enrol = |authority: &str, device: &str| {
-        identity(&["enrol", text(&paper), "--authority", authority, "--device", device])
+        identity(&["enrol", text(&signed_statement), "--authority", authority, "--device", device])
     };
     let attest = |authority: &str, device: &str| {
-        identity(&["attest", text(&paper), "--authority", authority, "--device", device])
+        identity(&["attest", text(&signed_statement), "--authority", authority, "--device", device])
     };
     // Without the right secret both authorities are not enough.
     let device = begin("guessed", "a guess at the secret");
@@ -189,8 +190,8 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     assert_eq!(another["code"], "device", "{another}");
     assert_eq!(json(&enrol(jp, &device))["change"], "recover_begin");
 
-    let new = Machine { world: &world, wallet: scratch.join("new") };
-    let back = json(&new.with_home(&["login", "--complete", text(&paper)]));
+    let new = Machine { world: &world, keystore: scratch.join("new") };
+    let back = json(&new.with_home(&["login", "--complete", text(&signed_statement)]));
     assert_eq!(back["enrolled"], false, "it counts after the wait: {back}");
     let early = new.with_home(&["recover", "finish"]);
     assert_ne!(early.code, Some(0), "{early:?}");

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::time::{Duration, Instant};
 
 /// From the freeze's confirmation to the first refused read, process starts included.
-const DARK_MAX: Duration = Duration::from_secs(2);
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
 /// Timeout for the drill: start, stop and three cases, one waiting out the feed grace.
 const DRILL_MAX: Duration = Duration::from_secs(180);
 /// Exit code for too few custodians.
@@ -26,7 +26,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
         world.quorate_ok(&args);
     };
     freeze(CUSTODIANS[0]);
-    std::thread::sleep(DARK_MAX);
+    std::thread::sleep(UNAVAILABLE_MAX);
     assert!(world.quorate_ok(&get).contains("before"));
 
     // Two frozen custodians block reads.
@@ -39,7 +39,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     });
     let (refused, took) = (refused.unwrap(), began.elapsed());
     assert_eq!(refused.code, NO_QUORUM, "{refused:?}");
-    assert!(took < DARK_MAX, "still read {took:?} after the freeze");
+    assert!(took < UNAVAILABLE_MAX, "still read {took:?} after the freeze");
     for custodian in &CUSTODIANS[..2] {
         let said = format!("{custodian} refused");
         assert!(refused.err.contains(&said), "{refused:?}");
@@ -75,10 +75,10 @@ fn a_drill_measures_time_to_dark_told_cut_off_and_through_a_restart() {
     for case in &cases {
         assert_eq!(case["held"], true, "{case}");
         assert_eq!(case["frozen"].as_array().unwrap().len(), 2, "{case}");
-        assert!(case["dark_ms"].as_u64() <= case["limit_ms"].as_u64());
+        assert!(case["unavailable_ms"].as_u64() <= case["limit_ms"].as_u64());
     }
     // Control: a home that is not notified keeps serving until the grace period ends.
-    assert!(cases[1]["dark_ms"].as_u64() > cases[0]["limit_ms"].as_u64());
+    assert!(cases[1]["unavailable_ms"].as_u64() > cases[0]["limit_ms"].as_u64());
     assert!(cases[1]["reads_after"].as_u64() > Some(50), "{ran:?}");
 }
 

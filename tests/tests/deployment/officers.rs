@@ -74,27 +74,27 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     o.key("clerk");
 
     // All of the first officers sign one statement.
-    let paper = world.scratch().join("first.json");
-    let paper = paper.to_str().unwrap();
+    let signed_statement = world.scratch().join("first.json");
+    let signed_statement = signed_statement.to_str().unwrap();
     let named: Vec<String> = names.iter().zip(&public).map(|(n, k)| format!("{n}={k}")).collect();
-    let mut first = vec!["officer", "bootstrap", CH, "--quorum", "2", "--out", paper];
+    let mut first = vec!["officer", "bootstrap", CH, "--quorum", "2", "--out", signed_statement];
     for one in &named {
         first.extend(["--officer", one]);
     }
     world.quorate_ok(&first);
     let sign = |name: &str| {
-        let yes = ["officer", "sign", paper, "--key", o.file(name), "--yes"];
+        let yes = ["officer", "sign", signed_statement, "--key", o.file(name), "--yes"];
         world.quorate(&yes)
     };
-    let unread = world.quorate(&["officer", "sign", paper, "--key", o.file("anna")]);
+    let unread = world.quorate(&["officer", "sign", signed_statement, "--key", o.file("anna")]);
     refused(unread, "nothing was signed");
     done(sign("anna"));
     done(sign("bo"));
-    refused(world.quorate(&["officer", "submit", CH, paper]), "did not sign");
+    refused(world.quorate(&["officer", "submit", CH, signed_statement]), "did not sign");
     done(sign("cy"));
     refused(sign("cy"), "signed this already");
-    done(world.quorate(&["officer", "submit", CH, paper]));
-    refused(world.quorate(&["officer", "submit", CH, paper]), "has officers already");
+    done(world.quorate(&["officer", "submit", CH, signed_statement]));
+    refused(world.quorate(&["officer", "submit", CH, signed_statement]), "has officers already");
     let shown = world.quorate_ok(&["officer", "list", CH]);
     assert!(shown.contains("2 of 3 officers must agree") && shown.contains("anna"), "{shown}");
 

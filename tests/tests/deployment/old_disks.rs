@@ -66,7 +66,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     assert!(status.out.contains("node 3 of this home is excluded"), "{status:?}");
     // Metrics are updated within a second.
     let counted = eventually(WAIT, || {
-        let out = world.metric(&node(HOME, 1), "quorate_raft_rewound_nodes");
+        let out = world.metric(&node(HOME, 1), "quorate_raft_rolled_back_nodes");
         anyhow::ensure!(out > 0.0, "no node is counted as out");
         Ok(())
     });

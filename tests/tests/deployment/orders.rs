@@ -128,7 +128,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     fill(&world, &chat);
 
     let key = scratch.join("court.key");
-    let (paper, dir) = (scratch.join("order.json"), scratch.join("result"));
+    let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -141,14 +141,14 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--chat", &chat, "--from", &from, "--to", &to]);
-        open.extend(["--recipient", &recipient, "--out", text(&paper)]);
+        open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let told = o.json(&open);
         let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
         (told["order"].as_str().unwrap().to_owned(), officers)
     };
 
     // With one of two required custodians, execution fails and names the missing ones.
-    let execute = ["order", "execute", text(&paper), "--out", text(&dir)];
+    let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
     approve(&mut world, &officers, "ch", &id);
     // The home may still be reconnecting to the restarted custodian.
     let alone = eventually(BACK_MAX, || {
@@ -304,7 +304,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
 
     let scratch = world.scratch().to_owned();
     let key = scratch.join("court.key");
-    let (paper, dir) = (scratch.join("order.json"), scratch.join("result"));
+    let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
     let ruling = ruling_of(&scratch);
     let (id, officers) = {
@@ -315,7 +315,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--account", &account, "--from", &from, "--to", &to]);
-        open.extend(["--recipient", &recipient, "--out", text(&paper)]);
+        open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let told = o.json(&open);
         let id = told["order"].as_str().unwrap().to_owned();
         // Before signing, officers see the affected chats, epochs and account.
@@ -336,7 +336,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         (id, officers)
     };
 
-    let execute = ["order", "execute", text(&paper), "--out", text(&dir)];
+    let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
     approve(&mut world, &officers, "ch", &id);
     let alone_told = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);

@@ -34,8 +34,8 @@ fn log_in(world: &World, name: &str) -> String {
     done["account"].as_str().unwrap().to_owned()
 }
 
-fn wallet_dir(world: &World, name: &str) -> PathBuf {
-    world.dir().join("wallets").join(name)
+fn keystore_dir(world: &World, name: &str) -> PathBuf {
+    world.dir().join("keystores").join(name)
 }
 
 fn history(world: &World, name: &str, chat: &str) -> Ran {
@@ -55,7 +55,7 @@ fn a_login_makes_a_wallet_that_custodians_vouch_for() {
     let done = json(&world.quorate(&["--json", "login", "--name", "anna"]));
     let known = done["custodians"].as_array().unwrap();
     assert!(known.len() >= 2, "any two open a key, so two vouch: {done}");
-    let file = wallet_dir(&world, "anna").join("device.json");
+    let file = keystore_dir(&world, "anna").join("device.json");
     let mode = |p: &Path| std::fs::metadata(p).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&file), 0o600);
     assert_eq!(mode(file.parent().unwrap()), 0o700);

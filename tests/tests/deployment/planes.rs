@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use quorate_authz::grant::{Action, Claims, Grant};
+use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_authz::identity::device_id;
 use quorate_cli::audit::AuditorKey;
 use quorate_client::accounts::service::ServiceFile;
@@ -250,7 +250,7 @@ fn claims(person: &Signer, ago_s: u64) -> Claims {
         account: person.account(),
         deployment: *person.deployment(),
         home: HomeId::new(HOME).unwrap(),
-        actions: vec![Action::Write],
+        actions: vec![GrantAction::Write],
         chats: Vec::new(),
         ceiling: 1,
         not_before_s,
@@ -265,7 +265,7 @@ fn service_token(world: &World, person: &Signer) -> String {
     let args = ["home", "service-credential", "issue", "--name", "planes", "--everybody"];
     let issued = [&args[..], &["--out", out.to_str().unwrap()]].concat();
     world.quorate_ok(&issued);
-    let service = ServiceFile::load(&out).unwrap().at_work(person.account());
+    let service = ServiceFile::load(&out).unwrap().for_account(person.account());
     service.token(&[ChatId([0; 32])]).unwrap()
 }
 

@@ -18,8 +18,8 @@ fn log_of(world: &World, custodian: &str) -> Value {
 }
 
 fn enter(world: &World, accounts: &str) -> Value {
-    let paper = world.scratch().join("demand.pdf");
-    std::fs::write(&paper, "a court's paper").unwrap();
+    let signed_statement = world.scratch().join("demand.pdf");
+    std::fs::write(&signed_statement, "a court's paper").unwrap();
     let what = [
         "--json",
         "home",
@@ -36,7 +36,7 @@ fn enter(world: &World, accounts: &str) -> Value {
         "--date",
         "2026-01-05",
     ];
-    let rest = ["--document", text(&paper), "--accounts", accounts];
+    let rest = ["--document", text(&signed_statement), "--accounts", accounts];
     value(world.quorate(&[&what[..], &rest].concat()), 0)
 }
 
@@ -98,8 +98,8 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     assert_eq!(second["logs"]["ch"]["from"], 0);
     let late = value(run(&scratch.join("late")), 2);
     assert_eq!(late["logs"]["ch"]["from"], BUNDLE);
-    let untold = late["untold"].as_array().unwrap();
-    assert!(untold.iter().all(|u| u["whom"] == "ch"), "{untold:?}");
+    let inconclusive = late["inconclusive"].as_array().unwrap();
+    assert!(inconclusive.iter().all(|u| u["whom"] == "ch"), "{inconclusive:?}");
     assert_eq!(
         late["findings"].as_array().map(Vec::len),
         second["findings"].as_array().map(Vec::len)

@@ -336,19 +336,19 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     let stolen = have(&images, &today);
     let kept = have(&today, &today);
     assert!(stolen.iter().all(BTreeMap::is_empty), "images without their roots");
-    let open = |dealing: &KeySplit, from: &[(usize, &BTreeMap<KeyId, Share>)]| {
+    let open = |key_split: &KeySplit, from: &[(usize, &BTreeMap<KeyId, Share>)]| {
         let share = |(n, of): &(usize, &BTreeMap<KeyId, Share>)| {
-            let share = of.get(&dealing.key.key_id)?;
+            let share = of.get(&key_split.key.key_id)?;
             Some((images[*n].place.custodian.clone(), share.duplicate()))
         };
         let shares: Vec<_> = from.iter().filter_map(share).collect();
-        let now = home_now.open(dealing, &shares);
-        assert_eq!(now, home_then.open(dealing, &shares), "the home's image adds nothing");
+        let now = home_now.open(key_split, &shares);
+        assert_eq!(now, home_then.open(key_split, &shares), "the home's image adds nothing");
         now
     };
-    let all = |dealing: &KeySplit| {
+    let all = |key_split: &KeySplit| {
         let of = home_now.records.iter();
-        of.filter(|(_, _, r)| r.key_id == dealing.key.key_id).count()
+        of.filter(|(_, _, r)| r.key_id == key_split.key.key_id).count()
     };
     assert!(all(of_gone) >= 2 && all(of_stays) >= 1);
     for i in 0..3 {

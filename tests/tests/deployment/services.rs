@@ -19,7 +19,7 @@ fn json(ran: &Ran) -> Value {
 }
 
 /// Runs the CLI without a keystore.
-fn without_wallet(world: &World, args: &[&str]) -> Ran {
+fn without_keystore(world: &World, args: &[&str]) -> Ran {
     let (dir, none) = (world.dir().to_str().unwrap(), world.scratch().join("none"));
     let all = [&["--json", "--deployment", dir, "--wallet", none.to_str().unwrap()], args].concat();
     run("quorate", &all)
@@ -58,7 +58,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
 
     // A service cannot create a chat; that needs a member's device.
     let import = ["import", "telegram", file, "--service", out, "--quiet"];
-    let early = without_wallet(&world, &import);
+    let early = without_keystore(&world, &import);
     assert_eq!(early.code, CONFLICT, "{early:?}");
     assert!(early.err.contains("import_not_prepared"), "{early:?}");
     let prepared =
@@ -67,7 +67,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     let archive = prepared["archive"].as_str().unwrap().to_owned();
 
     let before = released(&world);
-    let done = json(&without_wallet(&world, &import));
+    let done = json(&without_keystore(&world, &import));
     assert_eq!(done["complete"], true, "{done}");
     assert_eq!(done["archive"], archive.as_str());
     assert_eq!(released(&world), before, "no share was released for it");
@@ -93,7 +93,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
         };
         assert_eq!((p.status, p.code.as_str()), (403, "service_credential"));
     }
-    assert!(service().at_work(person).token(&[chat]).is_ok());
+    assert!(service().for_account(person).token(&[chat]).is_ok());
 
     // A revoked credential cannot write.
     let list = json(&world.quorate(&["--json", "home", "service-credential", "list"]));
@@ -105,7 +105,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     };
     assert_eq!((p.status, p.code.as_str()), (403, "service_ended"));
     let again = ["import", "telegram", file, "--service", out, "--copy", "1"];
-    assert_eq!(without_wallet(&world, &again).code, CONFLICT);
+    assert_eq!(without_keystore(&world, &again).code, CONFLICT);
     let mine = world.quorate(&["home", "service-credential", "revoke", &"0".repeat(64)]);
     assert_eq!(mine.code, CONFLICT, "{mine:?}");
 }

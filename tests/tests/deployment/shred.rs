@@ -94,7 +94,7 @@ fn named_by_dump(world: &mut World, key: &str) {
     }
     assert!(releases > 0, "no log names a release");
     let home = dump(&node(HOME, 1), &["--names", "--json"]);
-    let dealt = home.lines().find(|l| l.contains("\"dealing\"") && l.contains(id));
+    let dealt = home.lines().find(|l| l.contains("\"key_split\"") && l.contains(id));
     assert!(dealt.is_some_and(|l| l.contains("\"opened\"")), "{home}");
     assert!(home.contains("\"receipt\"") && !home.contains("secret"), "{home}");
 }

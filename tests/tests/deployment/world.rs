@@ -168,9 +168,9 @@ impl World {
         let log_in = || {
             let log_in = || self.rt.block_on(self.d.log_in(TESTER)).expect("the tester logs in");
             // Use a separate thread, because the caller may already be on the runtime.
-            let wallet = std::thread::scope(|s| s.spawn(log_in).join()).unwrap();
+            let keystore = std::thread::scope(|s| s.spawn(log_in).join()).unwrap();
             let reach = Reach::find(Some(self.dir())).unwrap();
-            reach.signer(&wallet).unwrap()
+            reach.signer(&keystore).unwrap()
         };
         self.person.get_or_init(log_in).clone()
     }

@@ -194,7 +194,7 @@ pub(crate) fn custodian_reply() -> Target {
             position: 9,
             freezes: vec![(FreezeScope::All, 3), (FreezeScope::Chat(ChatId([1; 32])), 8)],
         }),
-        CustodianReply::Statement(Ok(SignedHead {
+        CustodianReply::Statement(Ok(SignedTip {
             custodian: name("is"),
             chain: ChainId::Chat(ChatId([1; 32])),
             number: 7,

@@ -3,15 +3,15 @@
 use super::codec::name;
 use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
-use quorate_authz::deletion::{Deletion, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
 use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
 use quorate_authz::officers::{
-    self, Act, ApprovedCustodian, Bootstrap, Decision, DocumentHash, Floor, KeyHash, Officer,
+    self, Action, ApprovedCustodian, Bootstrap, Decision, DocumentHash, Floor, KeyHash, Officer,
     OfficerKey, ShredKey, Statement, ThawScope, Verdict, Waits, testkit,
 };
 use quorate_authz::orders::{Order, OrderScope, order_id};
@@ -79,7 +79,7 @@ fn member(operator: &Operator) -> Member {
         account: account_id(&account),
         chat: chat_id(&chat),
         told: vec![
-            by_quorum(operator, Act::ApproveAuthority { record }),
+            by_quorum(operator, Action::ApproveAuthority { record }),
             Command::AccountStatement(chained(&account)),
             Command::ChatStatement(chained(&chat)),
         ],
@@ -93,7 +93,7 @@ impl Member {
             account: self.account,
             deployment: DEPLOYMENT,
             home: HomeId::new("ae").expect("a valid name"),
-            actions: vec![Action::Read],
+            actions: vec![GrantAction::Read],
             chats: vec![ChatRange { chat: self.chat, from: 0, to: Some(EPOCH) }],
             ceiling: 3,
             not_before_s: START_MS / 1000,
@@ -133,7 +133,7 @@ fn mandate(member: &Member) -> MandateRelease {
         chat: member.chat,
         account: member.account,
         device: device_id(&PublicKey(member.device.public())),
-        whose: Whose::Anyone,
+        whose: DeletionScope::Anyone,
         messages: vec![1, 2],
         epochs: vec![EPOCH],
         at_ms: START_MS,
@@ -204,11 +204,11 @@ fn script() -> Vec<Vec<u8>> {
             reason: reason(),
             scope: FreezeScope::Chat(key(0).chat),
         })],
-        vec![by_quorum(&operator, Act::Thaw { scope: ThawScope::Chat(key(0).chat) })],
+        vec![by_quorum(&operator, Action::Thaw { scope: ThawScope::Chat(key(0).chat) })],
         vec![Command::Abandon(Abandon { home, ca: CA, keys: vec![key(3), key(9)] })],
         vec![by_quorum(
             &operator,
-            Act::Shred { keys: vec![ShredKey { chat: key(1).chat, key: key(1).key_id }] },
+            Action::Shred { keys: vec![ShredKey { chat: key(1).chat, key: key(1).key_id }] },
         )],
         vec![Command::ExpireShares(ExpireShares { up_to_ms: START_MS + 2000 })],
         vec![Command::DropVersion(DropVersion { kind, version })],
@@ -227,7 +227,7 @@ fn script() -> Vec<Vec<u8>> {
     commands.into_iter().enumerate().map(propose).collect()
 }
 
-fn by_quorum(operator: &Operator, act: Act) -> Command {
+fn by_quorum(operator: &Operator, act: Action) -> Command {
     let keys = [21, 22].map(|n| (String::new(), testkit::key(n))).into();
     let keyring = officers::Keyring { deployment: DEPLOYMENT, custodian: name("ch"), keys };
     Command::Officers(Officers {
@@ -248,7 +248,7 @@ fn approved(custodian: &str, identity: u8) -> (CustodianId, ApprovedCustodian) {
 fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
     let signer = |n| SigningKey::from_seed(&Secret::take(&mut [n; 32]));
     let public = |n| OfficerKey(signer(n).public());
-    let hand_in = |statement: &Statement, by: &[u8]| {
+    let submit_signed = |statement: &Statement, by: &[u8]| {
         let keys: Vec<_> = by.iter().map(|n| signer(*n)).collect();
         let keys: Vec<_> = keys.iter().collect();
         Officers {
@@ -283,11 +283,11 @@ fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
             expires_ms: START_MS + 1_000_000,
         })
     };
-    let thaw = Act::Thaw { scope: ThawScope::All };
-    let custodians = Act::ApproveCustodians {
+    let thaw = Action::Thaw { scope: ThawScope::All };
+    let custodians = Action::ApproveCustodians {
         custodians: [approved("ch", IDENTITY[0]), approved("is", 3)].into(),
     };
-    let home = Act::ApproveHome {
+    let home = Action::ApproveHome {
         home: HomeId::new("zz").expect("a valid name"),
         entity: "Other LLC".into(),
         ca: KeyHash([0xcb; 32]),
@@ -307,7 +307,7 @@ fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
         expires_ms: START_MS + 1_000_000,
         recipient: "ab".repeat(32),
     });
-    let order = hand_in(&order, &[23]);
+    let order = submit_signed(&order, &[23]);
     let id = order_id(&order.statement);
     let yes = Statement::Decision(Decision {
         custodian: name("ch"),
@@ -326,15 +326,15 @@ fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
         keys: vec![key],
     };
     vec![
-        vec![Command::Officers(hand_in(&first, &[21, 22, 23]))],
-        vec![Command::Officers(hand_in(&proposal(1, thaw), &[21, 22]))],
-        vec![Command::Officers(hand_in(&proposal(2, custodians), &[21, 22]))],
-        vec![Command::Officers(hand_in(&proposal(3, home), &[21, 22]))],
+        vec![Command::Officers(submit_signed(&first, &[21, 22, 23]))],
+        vec![Command::Officers(submit_signed(&proposal(1, thaw), &[21, 22]))],
+        vec![Command::Officers(submit_signed(&proposal(2, custodians), &[21, 22]))],
+        vec![Command::Officers(submit_signed(&proposal(3, home), &[21, 22]))],
         vec![Command::Officers(order)],
-        vec![Command::Officers(hand_in(&yes, &[22]))],
+        vec![Command::Officers(submit_signed(&yes, &[22]))],
         vec![Command::OrderRelease(release)],
         vec![Command::RecoverOfficers(RecoverOfficers {
-            submitted: hand_in(&recovery, &[24, 25]),
+            submitted: submit_signed(&recovery, &[24, 25]),
             endorsed_by: [(name("is"), [3; 32])].into(),
         })],
     ]

@@ -4,7 +4,7 @@ use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::*;
 
@@ -19,7 +19,7 @@ pub(crate) fn grant() -> Target {
         account: AccountId([1; 32]),
         deployment: DeploymentId([2; 16]),
         home: HomeId::new("ae").expect("a valid name"),
-        actions: vec![Action::Read, Action::Write],
+        actions: vec![GrantAction::Read, GrantAction::Write],
         chats: chats.to_vec(),
         ceiling: 100,
         not_before_s: 1_800_000_000,

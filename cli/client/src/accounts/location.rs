@@ -19,7 +19,7 @@ pub struct KeystoreChoice {
 
 /// The directory with all keystores of a local deployment.
 pub fn keystores(deployment: &Deployment) -> Option<PathBuf> {
-    deployment.dir.join("layout.toml").exists().then(|| deployment.dir.join("wallets"))
+    deployment.dir.join("layout.toml").exists().then(|| deployment.dir.join("keystores"))
 }
 
 /// Refuses a user name that is not a safe directory name.
@@ -97,7 +97,7 @@ fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
 fn default_dir() -> Result<PathBuf, Failure> {
     let what = "no keystore given, and neither XDG_CONFIG_HOME nor HOME is set";
     let none = || Failure::usage(what, "name one with --keystore DIR or QUORATE_KEYSTORE");
-    Ok(xdg_dir("XDG_CONFIG_HOME", ".config").ok_or_else(none)?.join("quorate/wallet"))
+    Ok(xdg_dir("XDG_CONFIG_HOME", ".config").ok_or_else(none)?.join("quorate/keystore"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId, DeploymentId};
 use quorate_net::layout::Layout;
 use quorate_net::pki::{CertSource, TrustStore, tls};
-use quorate_protocol::api::registry::{Account, AccountHead};
+use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::api::{StatementAck, StatementAcks};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -78,7 +78,7 @@ impl RegistryClient {
         for (custodian, answer) in self.custodians.keys().zip(join_all(each).await) {
             let custodian = custodian.to_string();
             match answer {
-                Ok(AccountHead { number, hash, entry, time_ms, signature, .. }) => {
+                Ok(AccountTip { number, hash, entry, time_ms, signature, .. }) => {
                     let ack = StatementAck { custodian, number, hash, entry, time_ms, signature };
                     out.acks.push(ack);
                 }
@@ -116,7 +116,7 @@ impl RegistryClient {
     }
 }
 
-async fn submit_to(to: &Client, path: &str, body: &Envelope) -> Result<AccountHead, ClientError> {
+async fn submit_to(to: &Client, path: &str, body: &Envelope) -> Result<AccountTip, ClientError> {
     let until = Instant::now() + UNKNOWN_WAIT;
     loop {
         match to.post(path, body).await {

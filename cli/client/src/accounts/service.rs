@@ -94,7 +94,7 @@ impl ServiceFile {
     }
 
     /// Uses the credential for `account`.
-    pub fn at_work(self, account: AccountId) -> Service {
+    pub fn for_account(self, account: AccountId) -> Service {
         Service { file: self, account }
     }
 }
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!((read.id(), &read.content.accounts), (made.id(), &made.content.accounts));
         assert_eq!(read.account(None).unwrap(), one);
         assert!(read.account(Some(two)).is_err());
-        let token = read.at_work(one).token(&[ChatId([4; 32])]).unwrap();
+        let token = read.for_account(one).token(&[ChatId([4; 32])]).unwrap();
         let token = ServiceToken::parse(&token).unwrap();
         assert_eq!(token.claims().account, one);
         assert!(token.claims().not_before_s < now_ms() / 1000);

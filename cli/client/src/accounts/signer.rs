@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
 use lru::LruCache;
 use parking_lot::Mutex;
-use quorate_authz::deletion::{Deletion, MandateRefusal, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal};
 use quorate_authz::identity::device_id;
@@ -186,7 +186,7 @@ impl Signer {
         {
             return Ok((chat_id(&statement), statement));
         }
-        let (chat, statement) = self.found_chat(public);
+        let (chat, statement) = self.sign_chat_genesis(public);
         if let (Some(dir), Some(path)) = (self.geneses_dir.get(), path) {
             files::make_dir(dir)?;
             self.cleanup.call_once(|| remove_expired(dir));
@@ -209,7 +209,7 @@ impl Signer {
     }
 
     /// Signs the genesis of a new chat: the chat's id, and the genesis.
-    pub fn found_chat(&self, public: bool) -> (ChatId, Envelope) {
+    pub fn sign_chat_genesis(&self, public: bool) -> (ChatId, Envelope) {
         let genesis = ChatPayload::Genesis(ChatGenesis {
             deployment: self.deployment,
             creator: self.account,
@@ -240,7 +240,7 @@ impl Signer {
     pub fn deletion(
         &self,
         chat: ChatId,
-        whose: Whose,
+        whose: DeletionScope,
         messages: &BTreeSet<MessageId>,
         epochs: &BTreeSet<EpochNo>,
     ) -> Result<Envelope, MandateRefusal> {
@@ -280,7 +280,7 @@ fn remove_expired(dir: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_authz::grant::Action;
+    use quorate_authz::grant::GrantAction;
     use quorate_core::types::Secret;
 
     fn signer() -> Arc<Signer> {
@@ -303,9 +303,9 @@ mod tests {
         assert_eq!((claims.chats.len(), claims.chats[0].to), (1, None));
         let now_s = now_ms() / 1000;
         assert!(claims.not_before_s < now_s && claims.expires_s > now_s + 12 * 60);
-        assert!(grant.allows(Action::Read) && !grant.allows(Action::Write));
+        assert!(grant.allows(GrantAction::Read) && !grant.allows(GrantAction::Write));
         let write = p.grant(&Access::write(vec![ChatId([3; 32])])).unwrap();
-        assert!(Grant::parse(&write).unwrap().allows(Action::Write));
+        assert!(Grant::parse(&write).unwrap().allows(GrantAction::Write));
         p.forget(&first);
         assert_ne!(p.grant(&read).unwrap(), first);
         assert_eq!(p.grant(&Access::write(vec![ChatId([3; 32])])).unwrap(), write);
@@ -369,7 +369,7 @@ mod tests {
     fn statements_hold_and_follow_their_head() {
         let p = signer();
         use quorate_core::types::StatementHash;
-        let (chat, genesis) = p.found_chat(true);
+        let (chat, genesis) = p.sign_chat_genesis(true);
         let signers = genesis.signers(SIGN_MEMBERSHIP, p.deployment()).unwrap();
         assert_eq!(signers.len(), 1);
         assert_eq!(chat, chat_id(&genesis));

@@ -14,7 +14,7 @@ use quorate_net::config::{ClusterRole, Config};
 use quorate_net::layout::Layout;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::{StatementAck, StatementAcks};
-use quorate_protocol::peer::{SignedHead, UNCONFIRMED};
+use quorate_protocol::peer::{SignedTip, UNCONFIRMED};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl TrustedCustodians {
         let StatementAck { number, entry, time_ms, .. } = *ack;
         let hash = hex::FromHex::from_hex(&ack.hash).ok()?;
         let signature = hex::decode(&ack.signature).ok()?;
-        let tip = SignedHead { custodian, chain, number, hash, entry, time_ms, signature };
+        let tip = SignedTip { custodian, chain, number, hash, entry, time_ms, signature };
         tip.verify(&self.deployment, &tip.custodian, &chain, key).is_ok().then_some(tip.custodian)
     }
 
@@ -251,7 +251,7 @@ mod tests {
     fn ack(n: usize, chain: ChainId, head: (u64, [u8; 32])) -> StatementAck {
         let entry = EntryRef { index: 7, leaf: [0; 32], time_ms: 9 };
         let d = DeploymentId([1; 16]);
-        let head = SignedHead::sign(&d, id(NAMES[n]), chain, head, &entry, &key(n as u8));
+        let head = SignedTip::sign(&d, id(NAMES[n]), chain, head, &entry, &key(n as u8));
         StatementAck {
             custodian: NAMES[n].to_owned(),
             number: head.number,

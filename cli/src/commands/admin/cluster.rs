@@ -6,7 +6,7 @@ use crate::commands::operator::operate;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::operator::{
-    AddNode, ClusterView, OperatorDone, RemoveNode, TransferLeader,
+    AddNode, ClusterView, OperatorReply, RemoveNode, TransferLeader,
 };
 use std::path::{Path, PathBuf};
 
@@ -95,7 +95,7 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             let view: ClusterView = operator.get("/v1/cluster").await?;
             // If only the first half was done before, it continues with the second.
             if view.members.iter().any(|m| m.node == node) {
-                let removed: OperatorDone = operator.post(REMOVE, &RemoveNode { node }).await?;
+                let removed: OperatorReply = operator.post(REMOVE, &RemoveNode { node }).await?;
                 remark(removed.detail);
             }
             operate(&cluster, ADD, &AddNode { node: with, address }, context).await
@@ -145,7 +145,7 @@ fn text(view: &ClusterView) -> String {
     for m in &view.members {
         let (node, kind) = (m.node, if m.voter { "voter" } else { "learner" });
         out += &format!("\n  node {node} at {}: {kind}", m.address);
-        if let Some(why) = &m.rewound {
+        if let Some(why) = &m.rolled_back {
             out += &format!(
                 "\n    OUT: {why}; put back the disk that it had last, or replace it: start a new node and run \
                  `quorate cluster replace-node {cluster} --node {node} --with ID --address HOST:PORT`"

@@ -8,7 +8,7 @@ use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::policy::{
-    Chance, CustodianFacts, Facts, LoadError, PolicyFile, Report, analyse, load,
+    CustodianFacts, Facts, LoadError, PolicyFile, Probability, Report, analyse, load,
 };
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
@@ -42,7 +42,7 @@ pub enum PolicyCommand {
         policy: Option<String>,
         /// Probability that a custodian answers, such as 0.99, to estimate availability
         #[arg(long, value_name = "P", value_parser = chance)]
-        availability: Option<Chance>,
+        availability: Option<Probability>,
     },
     /// Check policies, and say how to correct them
     Lint {
@@ -54,8 +54,8 @@ pub enum PolicyCommand {
     },
 }
 
-fn chance(text: &str) -> Result<Chance, String> {
-    let chance = text.parse().ok().and_then(Chance::new);
+fn chance(text: &str) -> Result<Probability, String> {
+    let chance = text.parse().ok().and_then(Probability::new);
     chance.ok_or_else(|| "give a number between 0 and 1, such as 0.99".to_owned())
 }
 
@@ -71,7 +71,7 @@ pub fn run(command: &PolicyCommand, context: &Context) -> CommandResult {
 fn explain(
     input: &Input,
     only: Option<&str>,
-    chance: Option<Chance>,
+    chance: Option<Probability>,
     context: &Context,
 ) -> CommandResult {
     let (file, facts) = read(input)?;
@@ -110,7 +110,7 @@ fn lint(input: &Input, strict: bool, context: &Context) -> CommandResult {
     Ok(Exit::Ok)
 }
 
-fn reports(file: &PolicyFile, facts: &Facts, chance: Option<Chance>) -> Vec<Report> {
+fn reports(file: &PolicyFile, facts: &Facts, chance: Option<Probability>) -> Vec<Report> {
     let each = file.policies.values();
     each.map(|named| analyse(named, &file.blocs, facts, chance)).collect()
 }

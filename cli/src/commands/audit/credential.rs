@@ -8,7 +8,7 @@ use crate::commands::officers::statements::{officers, submit};
 use crate::commands::operator::{Outcome, show};
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{Act, Statement};
+use quorate_authz::officers::{Action, Statement};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_protocol::api::officers::{AuditorView, OfficersView, ProposalView};
@@ -110,8 +110,8 @@ async fn list(mut custodians: Vec<String>, context: &Context) -> CommandResult {
                 return None;
             };
             let what = match proposal.act {
-                Act::AdmitAuditor { auditor } => format!("admit {}", auditor.name),
-                Act::DismissAuditor { auditor } => format!("dismiss {auditor}"),
+                Action::AdmitAuditor { auditor } => format!("admit {}", auditor.name),
+                Action::DismissAuditor { auditor } => format!("dismiss {auditor}"),
                 _ => return None,
             };
             Some(format!("{what}: {}", waiting(&view, p)))

@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     inconclusive
         .extend(unknown.map(|id| format!("policy {id} is not in the policy file known here")));
     let tries = &report.tries;
-    let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "untold": inconclusive});
+    let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "inconclusive": inconclusive});
     context.show(&value, || {
         let mut out = format!("chat {chat}");
         for (opened, verb) in [(true, "could read"), (false, "could not read")] {

@@ -172,7 +172,8 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
         value
     };
     let orders: Vec<_> = audit.orders.iter().map(at).collect();
-    let value = json!({"orders": orders, "findings": audit.findings, "untold": audit.inconclusive});
+    let value =
+        json!({"orders": orders, "findings": audit.findings, "inconclusive": audit.inconclusive});
     context.show(&value, || {
         let orders = audit.orders.iter().map(|o| order_text(o, &audit)).collect::<String>();
         let count = audit.orders.len();

@@ -7,8 +7,8 @@ use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_log::publish::{
-    Checkpoint, Found, LogRange, Note, Published, Tile, TlogPolicy, TrustedHead, check_entries,
-    check_growth, check_log, decode_bundle,
+    Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy, TrustedCheckpoint,
+    check_entries, check_growth, check_log, decode_bundle,
 };
 use quorate_log::{inclusion_proof, leaf_hash, verify_inclusion};
 use quorate_review::{Files, entry_tiles, load_hashes, signed_checkpoint};
@@ -119,7 +119,7 @@ impl Log {
     }
 
     /// The newest checkpoint, if it meets the policy.
-    async fn head(&self) -> Result<(Note, TrustedHead), Failure> {
+    async fn head(&self) -> Result<(Note, TrustedCheckpoint), Failure> {
         let note = self.client.checkpoint().await?;
         let head = self.policy.verify(&note, clock()).map_err(|e| self.refused(e))?;
         if head.log.name() != self.client.place.log.name() {
@@ -140,7 +140,7 @@ impl Log {
     }
 }
 
-fn head_value(TrustedHead { checkpoint, cosigned, .. }: &TrustedHead) -> Value {
+fn head_value(TrustedCheckpoint { checkpoint, cosigned, .. }: &TrustedCheckpoint) -> Value {
     let cosigned = cosigned.iter();
     let cosigned = cosigned.map(|(key, s)| json!({"witness": key.name().as_str(), "time_s": s}));
     json!({
@@ -207,7 +207,7 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
     value["not_kept_before"] = json!(from);
     value["since_size"] = json!(before.as_ref().map(|b| b.size));
     value["rewritten"] = json!(rewritten);
-    let finding = |f: &Found| json!({"from": f.entries.start, "to": f.entries.end, "what": f.fault.to_string()});
+    let finding = |f: &LocatedFault| json!({"from": f.entries.start, "to": f.entries.end, "what": f.fault.to_string()});
     value["findings"] = found.iter().map(finding).collect();
     context.show(&value, || text(log, &trusted, &found, &value))?;
     if clean {
@@ -221,7 +221,7 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
     Ok(Exit::Failed)
 }
 
-fn text(log: &Log, head: &TrustedHead, found: &[Found], value: &Value) -> String {
+fn text(log: &Log, head: &TrustedCheckpoint, found: &[LocatedFault], value: &Value) -> String {
     let (name, size, root) = (log.name(), head.checkpoint.size, hex::encode(head.checkpoint.root));
     let mut lines = vec![format!("{name}: {size} entries, root {root}, signed by its log key")];
     let cosigned = head.cosigned.iter();

@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
         kept.iter().filter(|k| k.needs_attention() && k.finding.code.is_of_possession()).count();
     audit.findings.retain(|f| f.code.is_of_possession());
     let value = json!({
-        "possession": audit.possession, "findings": audit.findings, "waiting": open, "untold": audit.inconclusive,
+        "possession": audit.possession, "findings": audit.findings, "waiting": open, "inconclusive": audit.inconclusive,
     });
     context.show(&value, || text(&audit))?;
     Ok(conclusion(open > 0, &audit))

@@ -7,7 +7,7 @@ use crate::commands::Context;
 use crate::commands::transfer::object;
 use crate::output::time;
 use crate::telegram::files;
-use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, Whose};
+use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::idempotency_key;
 use quorate_client::objects::Source;
@@ -208,7 +208,7 @@ async fn sign_deletion(
         let seen = page.messages.last().map_or(last, |m| m.id);
         next = ids.range(seen.saturating_add(1)..).next().copied();
     }
-    let whose = if anyone { Whose::Anyone } else { Whose::Own };
+    let whose = if anyone { DeletionScope::Anyone } else { DeletionScope::Own };
     let statement = signer.deletion(chat, whose, &ids, &epochs).map_err(|e| {
         let found = epochs.len();
         Failure::usage(

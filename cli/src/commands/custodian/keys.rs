@@ -12,7 +12,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
 use quorate_protocol::api::keys::{
-    CollectRequest, ConfirmRequest, KeysDone, KeysView, LockRequest, NamedRequest, OpenRequest,
+    CollectRequest, ConfirmRequest, KeysReply, KeysView, LockRequest, NamedRequest, OpenRequest,
     Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText,
 };
 use serde::Serialize;
@@ -141,8 +141,8 @@ struct Node {
 }
 
 impl Node {
-    async fn ask<B: Serialize>(&self, path: &str, body: &B) -> (Outcome, Option<KeysDone>) {
-        let (result, done) = match self.client.post::<B, KeysDone>(path, body).await {
+    async fn ask<B: Serialize>(&self, path: &str, body: &B) -> (Outcome, Option<KeysReply>) {
+        let (result, done) = match self.client.post::<B, KeysReply>(path, body).await {
             Ok(done) => (Ok(done.detail.clone()), Some(done)),
             Err(e) => (Err(e.into()), None),
         };
@@ -280,7 +280,7 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
         KeysCommand::Rotate { at: At { custodian, reason }, kind } => {
             let operator = context.deployment()?.operator(&custodian)?;
             let request = RotateRequest { kind, reason };
-            let done: KeysDone = operator.post("/v1/keys/rotate", &request).await?;
+            let done: KeysReply = operator.post("/v1/keys/rotate", &request).await?;
             context.done(&done, || done.detail.clone())
         }
         KeysCommand::SyncSlot(Slot { at, slot }) => {

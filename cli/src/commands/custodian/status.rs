@@ -5,7 +5,7 @@ use crate::commands::operator::ask_each;
 use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_protocol::api::operator::{
-    GroupStatus, LogStatus, OperatorStatus, VersionsStatus, WitnessStatus,
+    GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus, WitnessStatus,
 };
 
 /// Prints each node's status, and names the nodes that do not answer.
@@ -73,7 +73,7 @@ fn versions(v: &VersionsStatus) -> String {
     out
 }
 
-fn log(log: &LogStatus) -> String {
+fn log(log: &OwnLogStatus) -> String {
     let audited = match &log.audited {
         None => "no auditor has signed it".to_owned(),
         Some(a) => format!("{} signed the first {} at {}", a.by, a.size, time(a.time_ms)),

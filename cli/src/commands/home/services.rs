@@ -7,7 +7,7 @@ use quorate_client::accounts::service::ServiceFile;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{AccountId, DeploymentId, HomeId, ServiceId};
-use quorate_protocol::api::operator::OperatorDone;
+use quorate_protocol::api::operator::OperatorReply;
 use quorate_protocol::api::services::{EnrolService, ServiceView, ServicesView};
 use serde_json::json;
 use std::path::PathBuf;
@@ -86,7 +86,7 @@ async fn issue(args: Issue, context: &Context) -> CommandResult {
         accounts: accounts.map(|all| all.iter().map(ToString::to_string).collect()),
         expires_ms,
     };
-    let done: OperatorDone = deployment.operator(&file.home)?.post(PATH, &request).await?;
+    let done: OperatorReply = deployment.operator(&file.home)?.post(PATH, &request).await?;
     let value = json!({"service": made.id(), "file": args.out, "expires_ms": expires_ms});
     context.done(&value, || {
         let (detail, out) = (&done.detail, args.out.display());

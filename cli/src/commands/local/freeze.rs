@@ -6,7 +6,7 @@ use crate::local::create;
 use crate::local::drill::FreezeCase::{CutOff, Restarted, Told};
 use crate::local::drill::{FreezeDrill, FreezeResult, failed};
 use futures::future::try_join_all;
-use quorate_authz::officers::{Act, ThawScope};
+use quorate_authz::officers::{Action, ThawScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
@@ -90,7 +90,7 @@ async fn measure(
     for case in cases.repeat(args.rounds as usize) {
         let thaws = keyrings.iter().map(async |keyring| {
             let operator = drill.deployment.operator(keyring.custodian.as_str())?;
-            decide_locally(&operator, keyring, Act::Thaw { scope }, &drill.freeze.reason).await
+            decide_locally(&operator, keyring, Action::Thaw { scope }, &drill.freeze.reason).await
         });
         let thaw = (!args.leave_frozen).then_some(async { try_join_all(thaws).await.map(drop) });
         let result = drill.measure(case, embedded.as_deref_mut(), thaw).await?;
@@ -99,7 +99,7 @@ async fn measure(
         if !result.held {
             let what = format!("the freeze did not stop reads in time: {text}");
             let next = "check with `quorate policy` that these custodians block every policy, and check the home's clocks and network";
-            outcome = outcome.and(Err(Failure::new(Exit::Failed, "not_dark", what, next)));
+            outcome = outcome.and(Err(Failure::new(Exit::Failed, "still_readable", what, next)));
         }
     }
     outcome

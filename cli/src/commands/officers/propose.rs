@@ -11,12 +11,12 @@ use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Act, Bootstrap, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
+    Action, Bootstrap, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::types::{
-    AuthorityId, ChatId, CustodianId, HomeId, LogHead, LogRoot, OfficerId, PublicKey,
+    AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, LogRoot, OfficerId, PublicKey,
 };
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, approvals};
@@ -42,7 +42,12 @@ pub struct Proposer {
 
 impl Proposer {
     /// Signs a proposal.
-    pub(crate) fn sign(&self, at: &At, act: Act, context: &Context) -> Result<Envelope, Failure> {
+    pub(crate) fn sign(
+        &self,
+        at: &At,
+        act: Action,
+        context: &Context,
+    ) -> Result<Envelope, Failure> {
         let mut keys = match &self.key {
             Some(path) => vec![read_key(path)?],
             None => {
@@ -251,30 +256,30 @@ fn officer_id(view: &OfficersView, text: &str) -> Result<OfficerId, Failure> {
 
 impl ProposalArgs {
     /// What the custodian's officers will be asked to do.
-    pub(crate) fn act(self, view: &OfficersView) -> Result<Act, Failure> {
+    pub(crate) fn act(self, view: &OfficersView) -> Result<Action, Failure> {
         Ok(match self {
-            Self::AddOfficer { officer } => Act::AddOfficer { officer },
+            Self::AddOfficer { officer } => Action::AddOfficer { officer },
             Self::RemoveOfficer { officer } => {
-                Act::RemoveOfficer { officer: officer_id(view, &officer)? }
+                Action::RemoveOfficer { officer: officer_id(view, &officer)? }
             }
             Self::ReplaceKey { officer, public } => {
-                Act::ReplaceKey { officer: officer_id(view, &officer)?, public }
+                Action::ReplaceKey { officer: officer_id(view, &officer)?, public }
             }
-            Self::SetQuorum { quorum } => Act::SetQuorum { quorum },
+            Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWaits(args) => {
                 let next = "give --cool-off-hours, --recovery-days, or both";
                 let waits =
                     args.waits().ok_or_else(|| Failure::usage("no time was given", next))?;
-                Act::SetWaits { waits }
+                Action::SetWaits { waits }
             }
             Self::RaiseFloor { threshold, entities, blocs } => {
-                Act::RaiseFloor { floor: Floor { threshold, entities, blocs } }
+                Action::RaiseFloor { floor: Floor { threshold, entities, blocs } }
             }
             Self::ApprovePolicy { input, policy } => approve_policy(&input, &policy)?,
             Self::Thaw { chat } => {
-                Act::Thaw { scope: chat.map_or(ThawScope::All, ThawScope::Chat) }
+                Action::Thaw { scope: chat.map_or(ThawScope::All, ThawScope::Chat) }
             }
-            Self::Shred { shares, yes: true } => Act::Shred { keys: shares },
+            Self::Shred { shares, yes: true } => Action::Shred { keys: shares },
             Self::Shred { shares, .. } => {
                 let what =
                     format!("this destroys {} shares at {} for good", shares.len(), view.custodian);
@@ -283,34 +288,34 @@ impl ProposalArgs {
             Self::EndorseOfficers { statement } => {
                 let envelope = load(&statement)?;
                 remark(&describe(&envelope, None)?);
-                Act::EndorseOfficers {
+                Action::EndorseOfficers {
                     appointment: Box::new(Bootstrap::read(&envelope).map_err(wrong)?),
                 }
             }
             Self::AdmitAuditor(AuditorArgs { auditor: (name, public), for_days }) => {
                 let expires_ms = now_ms().saturating_add(for_days * DAY_MS);
-                Act::AdmitAuditor { auditor: Auditor { name, public, expires_ms } }
+                Action::AdmitAuditor { auditor: Auditor { name, public, expires_ms } }
             }
             Self::DismissAuditor { auditor } => {
                 let found = view.auditors.iter().find(|a| a.id == auditor || a.name == auditor);
                 let id = found.and_then(|a| a.id.parse().ok()).ok_or_else(|| {
                     wrong(format!("{} has admitted no auditor \"{auditor}\"", view.custodian))
                 })?;
-                Act::DismissAuditor { auditor: id }
+                Action::DismissAuditor { auditor: id }
             }
             Self::AcceptCheckpoint { log, size, root } => {
-                Act::AcceptHead { head: LogHead { log, size, root } }
+                Action::AcceptCheckpoint { head: CheckpointRef { log, size, root } }
             }
             Self::ApproveHome { descriptor: path } => {
                 approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?
             }
-            Self::WithdrawHome { home } => Act::WithdrawHome { home },
+            Self::WithdrawHome { home } => Action::WithdrawHome { home },
             Self::ApproveAuthority { descriptor: path } => {
                 let record = descriptor(&path, ClusterRole::Authority)?.authority();
                 let none = || wrong("the descriptor names no authority");
-                Act::ApproveAuthority { record: record.ok_or_else(none)? }
+                Action::ApproveAuthority { record: record.ok_or_else(none)? }
             }
-            Self::WithdrawAuthority { authority } => Act::WithdrawAuthority { authority },
+            Self::WithdrawAuthority { authority } => Action::WithdrawAuthority { authority },
             Self::ApproveCustodians { descriptors } => {
                 let all = descriptors.iter().map(|path| descriptor(path, ClusterRole::Custodian));
                 approvals::approve_custodians(&all.collect::<Result<Vec<_>, _>>()?)
@@ -319,7 +324,7 @@ impl ProposalArgs {
     }
 }
 
-fn approve_policy(input: &policy::Input, name: &str) -> Result<Act, Failure> {
+fn approve_policy(input: &policy::Input, name: &str) -> Result<Action, Failure> {
     let (file, facts) = policy::read(input)?;
     let named = file.policies.get(name);
     let named = named.ok_or_else(|| wrong(format!("the file has no policy \"{name}\"")))?;

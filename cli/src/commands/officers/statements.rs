@@ -8,7 +8,7 @@ use crate::commands::operator::{newest, with_entry};
 use crate::key_file;
 use crate::output::remark;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{Act, Keyring, OfficerKey, Statement};
+use quorate_authz::officers::{Action, Keyring, OfficerKey, Statement};
 use quorate_client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Failure};
@@ -18,8 +18,8 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};
 use quorate_net::clock::system_clock;
 use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
-use quorate_protocol::api::officers::{HandIn, OfficersView};
-use quorate_protocol::api::operator::OperatorDone;
+use quorate_protocol::api::officers::{OfficersView, SubmitStatement};
+use quorate_protocol::api::operator::OperatorReply;
 use std::path::Path;
 
 pub(crate) fn wrong(e: impl std::fmt::Display) -> Failure {
@@ -57,9 +57,9 @@ pub fn local_keyring(deployment: &Deployment, custodian: &str) -> Result<Keyring
 pub async fn decide_locally(
     operator: &Client,
     keyring: &Keyring,
-    act: Act,
+    act: Action,
     reason: &str,
-) -> Result<OperatorDone, Failure> {
+) -> Result<OperatorReply, Failure> {
     post(operator, &keyring.decide(act, reason, proposal_number(), system_clock()())).await
 }
 
@@ -68,8 +68,10 @@ pub(crate) fn proposal_number() -> u64 {
     rand::random::<u64>() >> 11
 }
 
-async fn post(operator: &Client, envelope: &Envelope) -> Result<OperatorDone, Failure> {
-    Ok(operator.post("/v1/officers/statements", &HandIn { statement: envelope.into() }).await?)
+async fn post(operator: &Client, envelope: &Envelope) -> Result<OperatorReply, Failure> {
+    Ok(operator
+        .post("/v1/officers/statements", &SubmitStatement { statement: envelope.into() })
+        .await?)
 }
 
 pub(crate) fn officer_of(key: &SigningKey) -> OfficerId {
@@ -135,7 +137,7 @@ pub(crate) async fn submit(
     custodian: &str,
     envelope: &Envelope,
     context: &Context,
-) -> Result<OperatorDone, Failure> {
+) -> Result<OperatorReply, Failure> {
     post(&context.deployment()?.operator(custodian)?, envelope).await
 }
 

@@ -4,7 +4,7 @@ use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Act, Bootstrap, Floor, Statement, Subject, ThawScope, Verdict, Waits,
+    Action, Bootstrap, Floor, Statement, Subject, ThawScope, Verdict, Waits,
 };
 use quorate_authz::orders::Order;
 use quorate_client::exit::Failure;
@@ -126,19 +126,19 @@ fn waits(waits: &Waits) -> String {
     orders.into_iter().chain(recoveries).collect::<Vec<_>>().join("; ")
 }
 
-fn action(act: &Act, name: &dyn Fn(&OfficerId) -> String) -> Result<String, Failure> {
+fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, Failure> {
     Ok(match act {
-        Act::AddOfficer { officer } => {
+        Action::AddOfficer { officer } => {
             format!("add officer {} (key {})", officer.name, officer.public)
         }
-        Act::RemoveOfficer { officer } => format!("remove officer {}", name(officer)),
-        Act::ReplaceKey { officer, public } => {
+        Action::RemoveOfficer { officer } => format!("remove officer {}", name(officer)),
+        Action::ReplaceKey { officer, public } => {
             format!("replace the key of officer {} with {public}", name(officer))
         }
-        Act::SetQuorum { quorum } => format!("require {quorum} officers to agree"),
-        Act::RaiseFloor { floor: to } => floor(to),
-        Act::SetWaits { waits: to } => waits(to),
-        Act::ApprovePolicy { canonical, members } => {
+        Action::SetQuorum { quorum } => format!("require {quorum} officers to agree"),
+        Action::RaiseFloor { floor: to } => floor(to),
+        Action::SetWaits { waits: to } => waits(to),
+        Action::ApprovePolicy { canonical, members } => {
             let bytes = hex::decode(canonical).map_err(wrong)?;
             let policy = Policy::from_canonical(&bytes).map_err(wrong)?;
             let tree = structure(policy.structure());
@@ -150,40 +150,42 @@ fn action(act: &Act, name: &dyn Fn(&OfficerId) -> String) -> Result<String, Fail
             }
             out
         }
-        Act::Thaw { scope: ThawScope::All } => "end the freeze of everything".into(),
-        Act::Thaw { scope: ThawScope::Chat(chat) } => format!("end the freeze of chat {chat}"),
-        Act::Shred { keys } => {
+        Action::Thaw { scope: ThawScope::All } => "end the freeze of everything".into(),
+        Action::Thaw { scope: ThawScope::Chat(chat) } => format!("end the freeze of chat {chat}"),
+        Action::Shred { keys } => {
             let keys = keys.iter().map(|k| format!("\n    chat {} key {}", k.chat, k.key));
             format!("destroy these shares for good:{}", keys.collect::<String>())
         }
-        Act::AdmitAuditor { auditor } => {
+        Action::AdmitAuditor { auditor } => {
             let (who, until, key) = (&auditor.name, time(auditor.expires_ms), auditor.public);
             format!(
                 "let auditor {who} read the log's entries and disclosed fields until {until} (key {key})"
             )
         }
-        Act::DismissAuditor { auditor } => format!("stop auditor {auditor} from reading the log"),
-        Act::AcceptHead { head } => format!(
+        Action::DismissAuditor { auditor } => {
+            format!("stop auditor {auditor} from reading the log")
+        }
+        Action::AcceptCheckpoint { head } => format!(
             "accept the log of {} at {} entries with root {}, although other custodians cosigned more: a part of it was lost",
             head.log, head.size, head.root
         ),
-        Act::ApproveHome { home, entity, ca } => {
+        Action::ApproveHome { home, entity, ca } => {
             format!(
                 "store and release shares for home {home} of {entity}, with certificates of CA {ca}"
             )
         }
-        Act::EndorseOfficers { appointment } => {
+        Action::EndorseOfficers { appointment } => {
             format!("endorse this statement\n  {}", bootstrap(appointment))
         }
-        Act::WithdrawHome { home } => format!("stop serving home {home}"),
-        Act::ApproveAuthority { record } => format!(
+        Action::WithdrawHome { home } => format!("stop serving home {home}"),
+        Action::ApproveAuthority { record } => format!(
             "accept accounts that identity authority {} of {} vouches for (identity key {})",
             record.id, record.entity, record.identity_key
         ),
-        Act::WithdrawAuthority { authority } => {
+        Action::WithdrawAuthority { authority } => {
             format!("stop accepting signatures of identity authority {authority}")
         }
-        Act::ApproveCustodians { custodians } => {
+        Action::ApproveCustodians { custodians } => {
             let all = custodians.iter();
             let all =
                 all.map(|(id, c)| format!("\n    {id} of {}, identity {}", c.entity, c.identity));

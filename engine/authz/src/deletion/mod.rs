@@ -35,7 +35,7 @@ pub const MANDATE_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 /// Whose messages a statement names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Whose {
+pub enum DeletionScope {
     /// The account's own, from any of its devices: any member may sign.
     Own,
     /// Anybody's: an admin or the creator of the chat must sign.
@@ -52,7 +52,7 @@ pub struct Deletion {
     pub chat: ChatId,
     pub account: AccountId,
     pub device: DeviceId,
-    pub whose: Whose,
+    pub whose: DeletionScope,
     /// 1 to [`DELETION_MESSAGES_MAX`], ascending; never 0, the chat's profile.
     pub messages: Vec<MessageId>,
     /// The key epochs they are sealed under: 1 to [`DELETION_EPOCHS_MAX`], ascending.
@@ -93,7 +93,7 @@ pub struct Mandate {
 
 /// The facts about a request under a mandate that are the same for all its keys.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct MandateContext<'a> {
     pub deployment: &'a DeploymentId,
     /// The home named in the caller's certificate.
     pub home: &'a HomeId,
@@ -128,7 +128,7 @@ impl Mandate {
     ///
     /// # Errors
     /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
-    pub fn decide(&self, shown: &Shown<'_>) -> Result<(), MandateRefusal> {
+    pub fn decide(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
         require(d.deployment == *shown.deployment, MandateRefusal::OtherDeployment)?;
         require(d.home == *shown.home, MandateRefusal::OtherHome)?;
@@ -163,7 +163,10 @@ impl Mandate {
             MemberStanding::Forked => Err(MandateRefusal::ChatForked),
             MemberStanding::NotMember => Err(MandateRefusal::NotMember),
             MemberStanding::Member { role, from_epoch } => {
-                require(d.whose == Whose::Own || role >= Role::Admin, MandateRefusal::RoleMissing)?;
+                require(
+                    d.whose == DeletionScope::Own || role >= Role::Admin,
+                    MandateRefusal::RoleMissing,
+                )?;
                 require(epoch >= from_epoch, MandateRefusal::EpochBeforeMembership)
             }
         }

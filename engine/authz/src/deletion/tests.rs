@@ -22,7 +22,7 @@ fn good() -> Deletion {
         chat: CHAT,
         account: AccountId([0xac; 32]),
         device: DeviceId([0xd1; 32]),
-        whose: Whose::Own,
+        whose: DeletionScope::Own,
         messages: vec![1, 4, 700],
         epochs: vec![2, 3, 9],
         at_ms: T,
@@ -42,7 +42,7 @@ fn decide(
 ) -> Option<&'static str> {
     let envelope = Envelope::sign(SIGN_DELETION, &d.deployment, d, by);
     let home = home();
-    let shown = Shown { deployment: &D, home: &home, device, now_ms };
+    let shown = MandateContext { deployment: &D, home: &home, device, now_ms };
     let decided = Mandate::read(&envelope).and_then(|m| m.decide(&shown));
     decided.err().map(MandateRefusal::code)
 }
@@ -74,7 +74,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
     let d = Deletion {
         messages: (first..u64::MAX).collect(),
         epochs: (0..DELETION_EPOCHS_MAX as u32).map(|n| u32::MAX - 15 + n).collect(),
-        whose: Whose::Anyone,
+        whose: DeletionScope::Anyone,
         ..good()
     };
     let signed = d.sign(&key(1)).unwrap();
@@ -124,7 +124,7 @@ fn a_mandate_is_its_devices_its_homes_and_a_days() {
     }
     // Statements widened after signing, or signed under another label or deployment.
     let home = home();
-    let shown = Shown { deployment: &D, home: &home, device: live(), now_ms: T };
+    let shown = MandateContext { deployment: &D, home: &home, device: live(), now_ms: T };
     let refused = |e: &Envelope| Mandate::read(e).unwrap().decide(&shown);
     let mut stretched = good().sign(&key(1)).unwrap();
     stretched.payload = stretched.payload.replace("[2,3,9]", "[2,3,4,9]");
@@ -145,8 +145,8 @@ fn a_key_is_given_for_a_named_epoch_to_a_member_with_the_role() {
         let decided = mandate.decide_key(member, chat, epoch);
         decided.err().map(MandateRefusal::code)
     };
+    use DeletionScope::{Anyone, Own};
     use Role::{Admin, Creator, Member};
-    use Whose::{Anyone, Own};
     let plain = member(Member, 0);
     for epoch in [2, 3, 9] {
         assert_eq!(decide(Own, plain, &CHAT, epoch), None);

@@ -39,9 +39,9 @@ pub trait KnownGrants: fmt::Debug + Send + Sync {
 
 /// Caches nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Afresh;
+pub struct NoGrantCache;
 
-impl KnownGrants for Afresh {
+impl KnownGrants for NoGrantCache {
     fn recall(&self, _: &GrantHash) -> Option<Arc<Grant>> {
         None
     }

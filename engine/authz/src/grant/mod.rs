@@ -13,7 +13,7 @@
 mod cache;
 
 pub use crate::jws::ALG as GRANT_ALG;
-pub use cache::{Afresh, KnownGrants};
+pub use cache::{KnownGrants, NoGrantCache};
 pub use quorate_core::refusal::GrantRefusal;
 
 use super::jws::{self, Object, Token};
@@ -36,7 +36,7 @@ pub const GRANT_TYP: &str = "quorate-grant+jwt";
 /// What a home may do with the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub enum GrantAction {
     Read,
     /// Implies `Read`, because a data key allows both.
     Write,
@@ -66,7 +66,7 @@ pub struct Claims {
     pub home: HomeId,
     /// Not empty, without duplicates.
     #[serde(rename = "act")]
-    pub actions: Vec<Action>,
+    pub actions: Vec<GrantAction>,
     /// At most [`GRANT_CHATS_MAX`] distinct chats. May be empty.
     #[serde(deserialize_with = "ranges")]
     pub chats: Vec<ChatRange>,
@@ -158,7 +158,7 @@ impl Grant {
         self.claims().expires_s.saturating_mul(1000)
     }
 
-    pub fn allows(&self, action: Action) -> bool {
+    pub fn allows(&self, action: GrantAction) -> bool {
         // `Write` implies `Read` and is the greater of the two.
         self.claims().actions.iter().any(|granted| *granted >= action)
     }
@@ -166,7 +166,7 @@ impl Grant {
 
 /// The facts about a request under a grant that are the same for all its keys.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct GrantContext<'a> {
     pub deployment: &'a DeploymentId,
     /// The home named in the caller's certificate.
     pub home: &'a HomeId,
@@ -174,7 +174,7 @@ pub struct Shown<'a> {
     pub device: DeviceStanding,
     /// Whether [`Grant::verify`] succeeded with the device's key.
     pub signature_holds: bool,
-    pub action: Action,
+    pub action: GrantAction,
     /// The time of the log entry.
     pub now_ms: WallMs,
 }
@@ -183,7 +183,7 @@ pub struct Shown<'a> {
 ///
 /// # Errors
 /// The first refusal that applies, in the order of [`GrantRefusal::ALL`].
-pub fn decide_grant(grant: &Grant, shown: &Shown<'_>) -> Result<(), GrantRefusal> {
+pub fn decide_grant(grant: &Grant, shown: &GrantContext<'_>) -> Result<(), GrantRefusal> {
     let claims = grant.claims();
     require(claims.deployment == *shown.deployment, GrantRefusal::OtherDeployment)?;
     require(claims.home == *shown.home, GrantRefusal::OtherHome)?;
@@ -223,7 +223,7 @@ pub fn decide_key(
 /// Runs [`decide_grant`], then [`decide_key`].
 pub fn decide(
     grant: &Grant,
-    shown: &Shown<'_>,
+    shown: &GrantContext<'_>,
     member: MemberStanding,
     chat: &ChatId,
     epoch: EpochNo,

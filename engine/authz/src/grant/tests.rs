@@ -23,7 +23,7 @@ fn claims() -> Claims {
         account: AccountId([0xac; 32]),
         deployment: DeploymentId([0xde; 16]),
         home: HomeId::new("ae").unwrap(),
-        actions: vec![Action::Read],
+        actions: vec![GrantAction::Read],
         chats: vec![
             ChatRange { chat: ChatId([1; 32]), from: 3, to: Some(4) },
             ChatRange { chat: ChatId([2; 32]), from: 7, to: None },
@@ -253,13 +253,13 @@ fn what_would_be_refused_is_not_signed() {
     assert_eq!(of(GRANT_CHATS_MAX), Err(GrantRefusal::TooLong));
 }
 
-fn shown<'a>(deployment: &'a DeploymentId, home: &'a HomeId) -> Shown<'a> {
-    Shown {
+fn shown<'a>(deployment: &'a DeploymentId, home: &'a HomeId) -> GrantContext<'a> {
+    GrantContext {
         deployment,
         home,
         device: DeviceStanding::Live { public: key(1).public() },
         signature_holds: true,
-        action: Action::Read,
+        action: GrantAction::Read,
         now_ms: T * 1000,
     }
 }
@@ -273,21 +273,21 @@ fn every_reason_of_a_decision_is_its_own() {
     use GrantRefusal as R;
     let (g, c) = (grant(), claims());
     let good = shown(&c.deployment, &c.home);
-    let whole = |s: Shown<'_>| decide(&g, &s, member(0), &ChatId([1; 32]), 3);
+    let whole = |s: GrantContext<'_>| decide(&g, &s, member(0), &ChatId([1; 32]), 3);
     assert_eq!(whole(good), Ok(()));
-    assert_eq!(whole(Shown { now_ms: (T + 900) * 1000 - 1, ..good }), Ok(()));
+    assert_eq!(whole(GrantContext { now_ms: (T + 900) * 1000 - 1, ..good }), Ok(()));
     let (d, h) = (DeploymentId([9; 16]), HomeId::new("zz").unwrap());
     for (s, why) in [
-        (Shown { deployment: &d, ..good }, R::OtherDeployment),
-        (Shown { home: &h, ..good }, R::OtherHome),
-        (Shown { device: DeviceStanding::Unknown, ..good }, R::DeviceUnknown),
-        (Shown { device: DeviceStanding::Expired, ..good }, R::DeviceExpired),
-        (Shown { device: DeviceStanding::Revoked, ..good }, R::DeviceRevoked),
-        (Shown { signature_holds: false, ..good }, R::Signature),
-        (Shown { now_ms: T * 1000 - 1, ..good }, R::NotYetValid),
-        (Shown { now_ms: (T + 900) * 1000, ..good }, R::Expired),
-        (Shown { now_ms: (T + 10 * 365 * 86_400) * 1000, ..good }, R::Expired),
-        (Shown { action: Action::Write, ..good }, R::ActionNotGranted),
+        (GrantContext { deployment: &d, ..good }, R::OtherDeployment),
+        (GrantContext { home: &h, ..good }, R::OtherHome),
+        (GrantContext { device: DeviceStanding::Unknown, ..good }, R::DeviceUnknown),
+        (GrantContext { device: DeviceStanding::Expired, ..good }, R::DeviceExpired),
+        (GrantContext { device: DeviceStanding::Revoked, ..good }, R::DeviceRevoked),
+        (GrantContext { signature_holds: false, ..good }, R::Signature),
+        (GrantContext { now_ms: T * 1000 - 1, ..good }, R::NotYetValid),
+        (GrantContext { now_ms: (T + 900) * 1000, ..good }, R::Expired),
+        (GrantContext { now_ms: (T + 10 * 365 * 86_400) * 1000, ..good }, R::Expired),
+        (GrantContext { action: GrantAction::Write, ..good }, R::ActionNotGranted),
     ] {
         assert_eq!(whole(s), Err(why));
     }
@@ -313,12 +313,12 @@ fn every_reason_of_a_decision_is_its_own() {
 #[test]
 fn write_implies_read_and_not_the_other_way() {
     for (actions, read, write) in [
-        (vec![Action::Read], true, false),
-        (vec![Action::Write], true, true),
-        (vec![Action::Write, Action::Read], true, true),
+        (vec![GrantAction::Read], true, false),
+        (vec![GrantAction::Write], true, true),
+        (vec![GrantAction::Write, GrantAction::Read], true, true),
     ] {
         let g = Grant::sign(device(1), &key(1), Claims { actions, ..claims() }).unwrap();
-        assert_eq!((g.allows(Action::Read), g.allows(Action::Write)), (read, write));
+        assert_eq!((g.allows(GrantAction::Read), g.allows(GrantAction::Write)), (read, write));
     }
 }
 
@@ -353,7 +353,7 @@ proptest! {
         };
         let c = Claims {
             chats: (0..chats).map(range).collect(), not_before_s: nbf, expires_s: nbf + life, ceiling,
-            actions: vec![if write { Action::Write } else { Action::Read }], ..claims()
+            actions: vec![if write { GrantAction::Write } else { GrantAction::Read }], ..claims()
         };
         match Grant::sign(device(1), &key(1), c.clone()) {
             Ok(g) => {

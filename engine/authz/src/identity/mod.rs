@@ -26,7 +26,7 @@ pub use statement::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
 };
 
-use super::chain::{BadDate, Head, Misplaced, Source, check_date, check_position};
+use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
 use super::standing::DeviceStanding;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
@@ -98,7 +98,7 @@ pub struct Recovery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountState {
     pub account: AccountId,
-    pub head: Head,
+    pub head: Tip,
     pub authorities: BTreeSet<AuthorityId>,
     /// Unrevoked devices, including expired ones.
     pub devices: BTreeMap<DeviceId, DeviceRecord>,
@@ -115,7 +115,7 @@ pub enum IdentityRefusal {
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
     #[error(transparent)]
-    Misplaced(#[from] Misplaced),
+    SequenceError(#[from] SequenceError),
     #[strum(serialize = "untimely")]
     #[error(transparent)]
     BadDate(#[from] BadDate),
@@ -167,7 +167,7 @@ impl IdentityRefusal {
     /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Misplaced(reason) => reason.into(),
+            Self::SequenceError(reason) => reason.into(),
             other => other.into(),
         }
     }
@@ -228,7 +228,7 @@ pub fn genesis(
         DeviceRecord { public: g.device, expires_ms: g.expires_ms, added_ms: g.created_ms };
     let state = AccountState {
         account,
-        head: Head { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
+        head: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
         authorities: g.authorities,
         devices: BTreeMap::from([(device_id(&g.device), record)]),
         revoked: BTreeMap::new(),
@@ -259,7 +259,7 @@ pub fn advance(
     let mut next = state.clone();
     let step = AccountStep { state, signers: &signers, at_ms: s.at_ms, ctx };
     step.change(&mut next, &s.change)?;
-    next.head = Head { number: s.number, hash, at_ms: s.at_ms };
+    next.head = Tip { number: s.number, hash, at_ms: s.at_ms };
     Ok(next)
 }
 

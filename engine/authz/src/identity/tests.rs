@@ -241,12 +241,12 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
     gap.number = 3;
     let gap = sign(&AccountPayload::Statement(gap), &[100]);
     let before = w.state.clone();
-    let behind = IdentityRefusal::Misplaced(Misplaced::Behind { have: 0, got: 3 });
+    let behind = IdentityRefusal::SequenceError(SequenceError::Behind { have: 0, got: 3 });
     assert_eq!(w.offer(&gap), Err(behind));
     let two = w.envelope(AccountChange::Veto, &[1]);
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
     for (other, by) in [(&one, "an authority"), (&two, "a device")] {
-        let fork = IdentityRefusal::Misplaced(Misplaced::Fork {
+        let fork = IdentityRefusal::SequenceError(SequenceError::Fork {
             number: 1,
             ours: w.state.head.hash,
             theirs: StatementHash(other.hash()),

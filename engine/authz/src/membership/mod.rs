@@ -23,7 +23,7 @@ pub use statement::{
 };
 
 use self::MembershipRefusal as Refusal;
-use super::chain::{BadDate, Head, Misplaced, Source, check_date, check_position};
+use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
 use super::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -50,7 +50,7 @@ pub struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatHead {
     pub chat: ChatId,
-    pub head: Head,
+    pub head: Tip,
     /// Whether anyone may join.
     pub public: bool,
     /// Whether its creator is still a member.
@@ -105,7 +105,7 @@ pub enum MembershipRefusal {
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
     #[error(transparent)]
-    Misplaced(#[from] Misplaced),
+    SequenceError(#[from] SequenceError),
     #[strum(serialize = "untimely")]
     #[error(transparent)]
     BadDate(#[from] BadDate),
@@ -151,14 +151,14 @@ impl MembershipRefusal {
     /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Misplaced(reason) => reason.into(),
+            Self::SequenceError(reason) => reason.into(),
             other => other.into(),
         }
     }
 }
 
 /// A decision about a statement. The outer error is a failure of the store.
-pub type Decided = Result<Result<MembershipDelta, MembershipRefusal>, KvError>;
+pub type MembershipDecision = Result<Result<MembershipDelta, MembershipRefusal>, KvError>;
 
 /// Lets `?` propagate both refusals and failures of the store.
 enum Abort {
@@ -180,7 +180,7 @@ impl From<KvError> for Abort {
 
 type Checked<T = ()> = Result<T, Abort>;
 
-fn into_decision(result: Checked<MembershipDelta>) -> Decided {
+fn into_decision(result: Checked<MembershipDelta>) -> MembershipDecision {
     match result {
         Ok(delta) => Ok(Ok(delta)),
         Err(Abort::Refused(refusal)) => Ok(Err(refusal)),
@@ -189,12 +189,16 @@ fn into_decision(result: Checked<MembershipDelta>) -> Decided {
 }
 
 /// Creates a chat from its genesis statement. The creator is the first member.
-pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
+pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> MembershipDecision {
     into_decision(check_genesis(envelope, ctx))
 }
 
 /// Returns the changes made by the next statement of a chat's chain.
-pub fn advance(chat: &ChatHead, envelope: &Envelope, ctx: &MembershipContext<'_>) -> Decided {
+pub fn advance(
+    chat: &ChatHead,
+    envelope: &Envelope,
+    ctx: &MembershipContext<'_>,
+) -> MembershipDecision {
     into_decision(check_statement(chat, envelope, ctx))
 }
 
@@ -226,7 +230,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
     check_signer(g.creator, g.device, g.created_ms, &signers, ctx)?;
     let head = ChatHead {
         chat: chat_id(envelope),
-        head: Head { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
+        head: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
         public: g.public,
         creator: true,
         members: 1,
@@ -250,7 +254,8 @@ fn check_statement(
     let hash = StatementHash(envelope.hash());
     let position =
         check_position(&chat.head, s.number, s.previous, hash, ctx.reads.standing(s.number)?);
-    if let Err(e @ (Misplaced::AlreadyApplied { .. } | Misplaced::Behind { .. })) = position {
+    if let Err(e @ (SequenceError::AlreadyApplied { .. } | SequenceError::Behind { .. })) = position
+    {
         return Err(e.into());
     }
     // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
@@ -260,7 +265,7 @@ fn check_statement(
     require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
     position?;
     check_date(s.at_ms, chat.head.at_ms, ctx.now_ms, ctx.source, false)?;
-    let head = ChatHead { head: Head { number: s.number, hash, at_ms: s.at_ms }, ..*chat };
+    let head = ChatHead { head: Tip { number: s.number, hash, at_ms: s.at_ms }, ..*chat };
     let delta = MembershipDelta { head, member: None, invite: None };
     ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta }.apply()
 }

@@ -72,7 +72,7 @@ impl MembershipReads for Rows {
     }
 }
 
-struct World {
+struct ChatWorld {
     rows: Rows,
     head: ChatHead,
     now: u64,
@@ -85,7 +85,7 @@ fn sign(payload: &ChatPayload, by: &[u32]) -> Envelope {
     Envelope::sign(SIGN_MEMBERSHIP, &D, payload, &keys.iter().collect::<Vec<_>>())
 }
 
-impl World {
+impl ChatWorld {
     /// Creates a chat founded by account 1.
     fn new(public: bool) -> Self {
         let g = ChatGenesis {
@@ -182,7 +182,7 @@ fn join(by: Option<u32>, from_epoch: u32) -> ChatChange {
 #[test]
 fn roles_decide_who_changes_whom() {
     use Role::{Admin, Creator};
-    let mut w = World::new(false);
+    let mut w = ChatWorld::new(false);
     assert_eq!(w.act(1, add(2, Admin)), "ok");
     assert_eq!(w.act(2, add(3, Role::Member)), "ok");
     assert_eq!(w.act(3, add(4, Role::Member)), "role");
@@ -212,7 +212,7 @@ fn roles_decide_who_changes_whom() {
 #[test]
 fn a_creator_leaves_and_the_admins_keep_their_rights() {
     use Role::Admin;
-    let mut w = World::new(false);
+    let mut w = ChatWorld::new(false);
     assert_eq!(w.act(1, add(2, Role::Member)), "ok");
     assert_eq!(w.act(1, ChatChange::Leave), "last_admin");
     assert_eq!(w.act(1, role(2, Admin)), "ok");
@@ -231,7 +231,7 @@ fn a_creator_leaves_and_the_admins_keep_their_rights() {
 
 #[test]
 fn invites_count_until_they_are_revoked_used_up_or_over() {
-    let mut w = World::new(false);
+    let mut w = ChatWorld::new(false);
     assert_eq!(w.act(2, join(None, 9)), "not_public");
     assert_eq!(w.act_signed(2, join(Some(90), 9), &[2, 90]), "invite");
     for (uses, until) in [(0, T0 + DAY), (1, T0), (1, T0 + INVITE_LIFE_MS_MAX + 1)] {
@@ -268,7 +268,7 @@ fn invites_count_until_they_are_revoked_used_up_or_over() {
 
 #[test]
 fn only_a_device_that_may_act_signs() {
-    let mut w = World::new(false);
+    let mut w = ChatWorld::new(false);
     assert_eq!(w.act_signed(1, add(2, Role::Admin), &[3]), "unsigned");
     let mut s = w.statement(1, add(2, Role::Admin));
     s.device = device_id(&public(3));
@@ -295,20 +295,20 @@ fn only_a_device_that_may_act_signs() {
 
 #[test]
 fn fork_gap_and_repetition_are_refusals_of_their_own() {
-    let mut w = World::new(false);
+    let mut w = ChatWorld::new(false);
     let one = sign(&ChatPayload::Statement(w.statement(1, add(2, Role::Member))), &[1]);
     let other = sign(&ChatPayload::Statement(w.statement(1, add(3, Role::Member))), &[1]);
     let mut gap = w.statement(1, add(2, Role::Member));
     gap.number = 7;
     let gap = sign(&ChatPayload::Statement(gap), &[1]);
-    let behind = MembershipRefusal::Misplaced(Misplaced::Behind { have: 0, got: 7 });
+    let behind = MembershipRefusal::SequenceError(SequenceError::Behind { have: 0, got: 7 });
     assert_eq!(w.offer(&gap), Err(behind));
     assert_eq!(w.offer(&w.genesis).unwrap_err().code(), "wrong_kind");
     let delta = w.offer(&one).unwrap();
     w.take(delta);
     assert_eq!(w.offer(&one).unwrap_err().code(), "already_applied");
-    let fork = |w: &World| {
-        MembershipRefusal::Misplaced(Misplaced::Fork {
+    let fork = |w: &ChatWorld| {
+        MembershipRefusal::SequenceError(SequenceError::Fork {
             number: 1,
             ours: StatementHash(one.hash()),
             theirs: StatementHash(w.rows.hashes.get(&99).map_or(other.hash(), |h| h.0)),
@@ -335,7 +335,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
 
 #[test]
 fn a_genesis_is_the_creators_and_of_this_deployment() {
-    let w = World::new(false);
+    let w = ChatWorld::new(false);
     assert_eq!(chat_id(&w.genesis), w.head.chat);
     let ChatPayload::Genesis(g) = w.genesis.read("t").unwrap() else {
         unreachable!("founded above")
@@ -358,8 +358,8 @@ fn a_genesis_is_the_creators_and_of_this_deployment() {
 
 #[test]
 fn a_join_among_ten_thousand_is_as_small_as_among_two() {
-    let mut w = World::new(true);
-    let size = |w: &World, n: u32| {
+    let mut w = ChatWorld::new(true);
+    let size = |w: &ChatWorld, n: u32| {
         let e = sign(&ChatPayload::Statement(w.statement(n, join(None, 1))), &[n]);
         let delta = w.offer(&e).unwrap();
         (codec::encode(1, &(delta.head, delta.member)).len(), e.payload.len())
@@ -468,7 +468,7 @@ fn random_statements_agree_with_the_model() {
     let (mut done, mut refused) = (0, 0);
     for seed in 0..24 {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
-        let mut w = World::new(false);
+        let mut w = ChatWorld::new(false);
         let mut model = Model { roles: BTreeMap::from([(1, Role::Creator)]), ..Model::default() };
         for step in 0..120 {
             let who = rng.random_range(1..7);
@@ -517,7 +517,7 @@ fn random_statements_agree_with_the_model() {
             w.now += 1000;
             if model.roles.is_empty() {
                 // This chat can no longer change, so start a new one.
-                w = World::new(false);
+                w = ChatWorld::new(false);
                 model = Model { roles: BTreeMap::from([(1, Role::Creator)]), ..Model::default() };
             }
         }

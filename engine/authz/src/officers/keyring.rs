@@ -1,6 +1,6 @@
 //! Signs for all officers of a custodian at once, in local deployments and tests.
 
-use super::{Act, Bootstrap, Officer, OfficerKey, PROPOSAL_LIFE_MS_MAX, Proposal, Statement};
+use super::{Action, Bootstrap, Officer, OfficerKey, PROPOSAL_LIFE_MS_MAX, Proposal, Statement};
 use crate::envelope::Envelope;
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::sign::SigningKey;
@@ -20,7 +20,7 @@ pub struct Keyring {
 
 impl Keyring {
     /// Signs the statements for a first start: the officers' appointment, then `approvals`.
-    pub fn set_up(&self, approvals: Vec<Act>, now_ms: WallMs) -> Vec<Envelope> {
+    pub fn set_up(&self, approvals: Vec<Action>, now_ms: WallMs) -> Vec<Envelope> {
         let officer = |(name, key): &(String, SigningKey)| Officer {
             name: name.clone(),
             public: OfficerKey(key.public()),
@@ -38,7 +38,7 @@ impl Keyring {
     }
 
     /// Signs a proposal with a quorum of keys. Repeating an action needs a new `number`.
-    pub fn decide(&self, act: Act, reason: &str, number: u64, now_ms: WallMs) -> Envelope {
+    pub fn decide(&self, act: Action, reason: &str, number: u64, now_ms: WallMs) -> Envelope {
         let (custodian, by) = (self.custodian.clone(), OfficerKey(self.keys[0].1.public()).id());
         let (reason, expires_ms) = (reason.to_owned(), now_ms.saturating_add(LIFE_MS));
         let proposal = Proposal { custodian, number, act, reason, by, expires_ms };

@@ -18,7 +18,7 @@ pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
 pub(super) use proposal::within_life;
 pub use proposal::{
-    Act, ApprovedCustodian, Decision, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal,
+    Action, ApprovedCustodian, Decision, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal,
     ProposalOutcome, ProposalState, ShredKey, Subject, ThawScope, Verdict, decide, propose,
 };
 pub use roster::{
@@ -201,7 +201,7 @@ pub enum OfficerRefusal {
     TooMany(usize),
     /// The proposed action is not possible.
     #[error("{0}")]
-    Act(String),
+    Action(String),
     #[error(transparent)]
     Floor(#[from] FloorRefusal),
     #[error("officer {0} submitted the order and may not decide on it; two others must")]

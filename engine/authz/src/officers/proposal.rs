@@ -8,7 +8,8 @@ use crate::auditor::Auditor;
 use crate::envelope::Envelope;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, CustodianId, HomeId, KeyId, LogHead, OfficerId, OrderId, WallMs,
+    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, OfficerId, OrderId,
+    WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ pub struct Proposal {
     pub custodian: CustodianId,
     /// A fresh number, so that the same action can be proposed again under another id.
     pub number: u64,
-    pub act: Act,
+    pub act: Action,
     /// Recorded in the log; 1 to 1,024 printable bytes.
     pub reason: String,
     /// The proposer, whose signature counts as an approval.
@@ -36,7 +37,7 @@ pub struct Proposal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 #[strum(serialize_all = "snake_case")]
-pub enum Act {
+pub enum Action {
     /// The new key must also sign the proposal.
     AddOfficer {
         officer: Officer,
@@ -102,8 +103,8 @@ pub enum Act {
     /// Accepts a log after a rollback: reopens this custodian, or cosigns another's new history.
     #[serde(rename = "accept_head")]
     #[strum(serialize = "accept_head")]
-    AcceptHead {
-        head: LogHead,
+    AcceptCheckpoint {
+        head: CheckpointRef,
     },
     /// Agrees that another custodian replaces officers who have lost their quorum.
     EndorseOfficers {
@@ -135,7 +136,7 @@ pub struct ShredKey {
 
 const SHRED_KEYS_MAX: usize = 64;
 
-impl Act {
+impl Action {
     /// Returns the name used in log entries.
     pub fn name(&self) -> &'static str {
         self.into()
@@ -144,8 +145,8 @@ impl Act {
     /// Returns the key that this action adds to the roster.
     fn joins(&self) -> Option<OfficerKey> {
         match self {
-            Act::AddOfficer { officer } => Some(officer.public),
-            Act::ReplaceKey { public, .. } => Some(*public),
+            Action::AddOfficer { officer } => Some(officer.public),
+            Action::ReplaceKey { public, .. } => Some(*public),
             _ => None,
         }
     }
@@ -153,7 +154,7 @@ impl Act {
     /// Returns the officer whose own approval does not count.
     fn concerned(&self) -> Option<&OfficerId> {
         match self {
-            Act::RemoveOfficer { officer } | Act::ReplaceKey { officer, .. } => Some(officer),
+            Action::RemoveOfficer { officer } | Action::ReplaceKey { officer, .. } => Some(officer),
             _ => None,
         }
     }
@@ -210,7 +211,7 @@ fn reason(text: &str) -> Result<(), OfficerRefusal> {
         return Ok(());
     }
     let why = format!("the reason must be 1 to {REASON_BYTES_MAX} printable bytes");
-    Err(OfficerRefusal::Act(why))
+    Err(OfficerRefusal::Action(why))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,11 +301,11 @@ pub fn propose(
     }
     // Refuse an impossible action now, before more officers sign it.
     roster.after(&p.act)?;
-    if let Act::Shred { keys } = &p.act
+    if let Action::Shred { keys } = &p.act
         && !(1..=SHRED_KEYS_MAX).contains(&keys.len())
     {
         let why = format!("{} keys to shred; 1 to {SHRED_KEYS_MAX} are allowed", keys.len());
-        return Err(OfficerRefusal::Act(why));
+        return Err(OfficerRefusal::Action(why));
     }
     Ok(ProposalState {
         envelope: envelope.clone(),

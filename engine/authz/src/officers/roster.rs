@@ -1,7 +1,7 @@
 //! The roster: who a custodian's officers are and how many must agree.
 
 use super::{
-    Act, Context, Floor, OfficerKey, OfficerRefusal, PROPOSAL_LIFE_MS_MAX, Statement, line,
+    Action, Context, Floor, OfficerKey, OfficerRefusal, PROPOSAL_LIFE_MS_MAX, Statement, line,
     within_life,
 };
 use crate::envelope::Envelope;
@@ -90,13 +90,13 @@ impl Waits {
         ];
         for (what, wait, min) in each {
             if wait.is_some_and(|ms| !(min..=WAIT_MS_MAX).contains(&ms)) {
-                return Err(OfficerRefusal::Act(format!(
+                return Err(OfficerRefusal::Action(format!(
                     "{what} must be {min} to {WAIT_MS_MAX} ms"
                 )));
             }
         }
         if *self == Self::default() {
-            return Err(OfficerRefusal::Act("it sets no wait".into()));
+            return Err(OfficerRefusal::Action("it sets no wait".into()));
         }
         Ok(())
     }
@@ -224,23 +224,23 @@ impl Roster {
     }
 
     /// Returns the roster after `act`, or `None` if `act` does not change it. Checks no signatures.
-    pub fn after(&self, act: &Act) -> Result<Option<Self>, OfficerRefusal> {
+    pub fn after(&self, act: &Action) -> Result<Option<Self>, OfficerRefusal> {
         let mut next = Self { version: self.version + 1, ..self.clone() };
         match act {
-            Act::AddOfficer { officer } => next.admit(officer.clone())?,
-            Act::RemoveOfficer { officer } => {
+            Action::AddOfficer { officer } => next.admit(officer.clone())?,
+            Action::RemoveOfficer { officer } => {
                 next.retire(officer)?;
             }
-            Act::ReplaceKey { officer, public } => {
+            Action::ReplaceKey { officer, public } => {
                 let old = next.retire(officer)?;
                 next.admit(Officer { name: old.name, public: *public })?;
             }
-            Act::SetQuorum { quorum } => next.quorum = *quorum,
-            Act::RaiseFloor { floor } => {
+            Action::SetQuorum { quorum } => next.quorum = *quorum,
+            Action::RaiseFloor { floor } => {
                 floor.check()?;
                 next.floor = Some(self.floor.map_or(*floor, |old| old.higher(floor)));
             }
-            Act::SetWaits { waits } => next = next.waiting(*waits)?,
+            Action::SetWaits { waits } => next = next.waiting(*waits)?,
             _ => return Ok(None),
         }
         next.valid().map(Some)
@@ -263,7 +263,7 @@ impl Roster {
         let gone = self.officers.remove(id);
         let gone = gone.ok_or(OfficerRefusal::NotAnOfficer(*id))?;
         if self.retired.len() == RETIRED_MAX {
-            return Err(OfficerRefusal::Act(format!(
+            return Err(OfficerRefusal::Action(format!(
                 "the limit of {RETIRED_MAX} former officers' keys is reached"
             )));
         }

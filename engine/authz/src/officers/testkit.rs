@@ -44,7 +44,7 @@ pub fn roster(n: u8, quorum: u8) -> Roster {
     Roster::bootstrap(&sign(&bootstrap(n, quorum), &all), &at(T0)).unwrap()
 }
 pub fn without(r: &Roster, n: u8) -> Roster {
-    r.after(&Act::RemoveOfficer { officer: id(n) }).unwrap().unwrap()
+    r.after(&Action::RemoveOfficer { officer: id(n) }).unwrap().unwrap()
 }
 pub fn decision(subject: Subject, verdict: Verdict, n: u8) -> Decision {
     Decision { custodian: ch(), subject, verdict, officer: id(n), reason: "because".into() }
@@ -55,21 +55,21 @@ pub fn keyring(deployment: DeploymentId, custodian: &CustodianId) -> Keyring {
     Keyring { deployment, custodian: custodian.clone(), keys }
 }
 /// Approves a policy whose custodians are independent of each other.
-pub fn approve_policy(policy: &quorate_core::policy::Policy) -> Act {
+pub fn approve_policy(policy: &quorate_core::policy::Policy) -> Action {
     let member = |id: CustodianId| {
         let entity = format!("Keys of {id}");
         (id, Dependence { entity, blocs: [].into() })
     };
     let members = policy.custodians().into_iter().map(member).collect();
-    Act::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
+    Action::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
 }
-pub fn approve_custodians(policy: &quorate_core::policy::Policy) -> Act {
+pub fn approve_custodians(policy: &quorate_core::policy::Policy) -> Action {
     let one = |(id, key): (&CustodianId, &[u8; 32])| {
         (id.clone(), ApprovedCustodian { entity: format!("Keys of {id}"), identity: KeyHash(*key) })
     };
-    Act::ApproveCustodians { custodians: policy.identities().iter().map(one).collect() }
+    Action::ApproveCustodians { custodians: policy.identities().iter().map(one).collect() }
 }
-pub fn approve_home(name: &str, entity: &str, ca: [u8; 32]) -> Act {
+pub fn approve_home(name: &str, entity: &str, ca: [u8; 32]) -> Action {
     let home = quorate_core::types::HomeId::new(name).unwrap();
-    Act::ApproveHome { home, entity: entity.into(), ca: KeyHash(ca) }
+    Action::ApproveHome { home, entity: entity.into(), ca: KeyHash(ca) }
 }

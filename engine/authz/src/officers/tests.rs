@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 
-fn thaw() -> Act {
-    Act::Thaw { scope: ThawScope::All }
+fn thaw() -> Action {
+    Action::Thaw { scope: ThawScope::All }
 }
 
-fn proposal(act: Act, by: u8) -> Proposal {
+fn proposal(act: Action, by: u8) -> Proposal {
     Proposal {
         custodian: ch(),
         number: 1,
@@ -22,7 +22,7 @@ fn proposal(act: Act, by: u8) -> Proposal {
     }
 }
 
-fn proposed(r: &Roster, act: Act, by: u8, also: &[u8]) -> Result<ProposalState, OfficerRefusal> {
+fn proposed(r: &Roster, act: Action, by: u8, also: &[u8]) -> Result<ProposalState, OfficerRefusal> {
     let mut keys = vec![by];
     keys.extend(also);
     propose(r, &sign(&Statement::Proposal(proposal(act, by)), &keys), &at(T0))
@@ -71,7 +71,7 @@ fn waits_are_set_within_hard_bounds_and_one_by_one() {
     assert_eq!(r.waits(), Waits::default());
     let set = |r: &Roster, cool_off_ms, recovery_ms| {
         let waits = Waits { cool_off_ms, recovery_ms };
-        let next = r.after(&Act::SetWaits { waits });
+        let next = r.after(&Action::SetWaits { waits });
         next.ok().flatten().map(|r| r.waits())
     };
     for (cool_off, recovery) in [
@@ -88,7 +88,7 @@ fn waits_are_set_within_hard_bounds_and_one_by_one() {
         Waits { cool_off_ms: Some(COOL_OFF_MS_MIN), recovery_ms: Some(RECOVERY_WAIT_MS_MIN) };
     assert_eq!(set(&r, least.cool_off_ms, least.recovery_ms), Some(least));
     let waits = Waits { cool_off_ms: Some(WAIT_MS_MAX), recovery_ms: None };
-    let r = r.after(&Act::SetWaits { waits }).unwrap().unwrap();
+    let r = r.after(&Action::SetWaits { waits }).unwrap().unwrap();
     let recovery_ms = Some(WAIT_MS_MAX);
     let both = Waits { recovery_ms, ..waits };
     assert_eq!(set(&r, None, recovery_ms), Some(both), "the other stays");
@@ -121,7 +121,7 @@ fn a_quorum_of_distinct_present_officers_and_no_less() {
     let three = approve(&r, &two, 3).unwrap();
     assert!(three.stands(&r).unwrap());
     // One of them leaves: her approval is gone with her.
-    let smaller = r.after(&Act::SetQuorum { quorum: 2 }).unwrap().unwrap();
+    let smaller = r.after(&Action::SetQuorum { quorum: 2 }).unwrap().unwrap();
     let left = without(&smaller, 2);
     assert!(three.stands(&left).unwrap());
     assert!(!two.stands(&left).unwrap());
@@ -134,11 +134,14 @@ fn a_quorum_of_distinct_present_officers_and_no_less() {
 fn approvals_are_of_the_very_bytes() {
     let r = roster(3, 2);
     let s = proposed(&r, thaw(), 1, &[]).unwrap();
-    let paper = says(&s, 2, Verdict::Approve);
+    let signed_statement = says(&s, 2, Verdict::Approve);
     let mut edited = proposal(thaw(), 1);
     edited.reason = "agreed.".into();
     let edited = propose(&r, &sign(&Statement::Proposal(edited), &[1]), &at(T0)).unwrap();
-    assert!(matches!(decide(&r, &edited, &paper, &at(T0)), Err(OfficerRefusal::Unknown(_))));
+    assert!(matches!(
+        decide(&r, &edited, &signed_statement, &at(T0)),
+        Err(OfficerRefusal::Unknown(_))
+    ));
     // Bytes bent in the envelope hold no signature.
     let mut bent = s.envelope.clone();
     bent.payload = bent.payload.replace("agreed", "thwarted");
@@ -179,14 +182,14 @@ fn nothing_is_decided_after_its_time_or_after_it_was_closed() {
         let closed = ProposalState { outcome, ..s.clone() };
         assert!(matches!(decide(&r, &closed, &yes, &at(T0)), Err(OfficerRefusal::Closed(_))));
     }
-    let paper = |p: Proposal| propose(&r, &sign(&Statement::Proposal(p), &[1]), &at(T0));
+    let signed_statement = |p: Proposal| propose(&r, &sign(&Statement::Proposal(p), &[1]), &at(T0));
     let mut p = proposal(thaw(), 1);
     p.expires_ms = T0;
-    assert!(matches!(paper(p.clone()), Err(OfficerRefusal::Expired { .. })));
+    assert!(matches!(signed_statement(p.clone()), Err(OfficerRefusal::Expired { .. })));
     p.expires_ms = T0 + PROPOSAL_LIFE_MS_MAX + 1;
-    assert!(matches!(paper(p), Err(OfficerRefusal::Life { .. })));
+    assert!(matches!(signed_statement(p), Err(OfficerRefusal::Life { .. })));
     let p = proposal(thaw(), 2);
-    assert!(matches!(paper(p), Err(OfficerRefusal::NotTheSigner { .. })));
+    assert!(matches!(signed_statement(p), Err(OfficerRefusal::NotTheSigner { .. })));
 }
 
 #[test]
@@ -207,7 +210,7 @@ fn rejections_end_it_and_an_approval_may_be_taken_back() {
 #[test]
 fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     let r = roster(3, 2);
-    let add = |n| Act::AddOfficer { officer: officer(n) };
+    let add = |n| Action::AddOfficer { officer: officer(n) };
     assert_eq!(proposed(&r, add(4), 1, &[2]), Err(OfficerRefusal::Possession(id(4))));
     // The key that joins counts for nothing yet.
     let s = proposed(&r, add(4), 1, &[4]).unwrap();
@@ -218,7 +221,7 @@ fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     let three = without(&four, 4);
     assert_eq!(three.after(&add(4)), Err(OfficerRefusal::KeyUsed(id(4))));
     // A stolen key neither defends itself nor names its successor.
-    let replace = Act::ReplaceKey { officer: id(3), public: OfficerKey(key(5).public()) };
+    let replace = Action::ReplaceKey { officer: id(3), public: OfficerKey(key(5).public()) };
     let s = proposed(&r, replace.clone(), 3, &[1, 5]).unwrap();
     assert!(!s.stands(&r).unwrap());
     let s = proposed(&r, replace.clone(), 1, &[2, 5]).unwrap();
@@ -229,14 +232,14 @@ fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     // Never below two, never with a quorum that one lost key locks.
     let two = without(&r, 1);
     assert_eq!(
-        two.after(&Act::RemoveOfficer { officer: id(2) }),
+        two.after(&Action::RemoveOfficer { officer: id(2) }),
         Err(OfficerRefusal::OfficerCount(1))
     );
     for quorum in [0, 1, 3] {
-        assert!(r.after(&Act::SetQuorum { quorum }).is_err(), "{quorum}");
+        assert!(r.after(&Action::SetQuorum { quorum }).is_err(), "{quorum}");
     }
     let strict = roster(4, 3);
-    assert!(strict.after(&Act::RemoveOfficer { officer: id(1) }).is_err());
+    assert!(strict.after(&Action::RemoveOfficer { officer: id(1) }).is_err());
 }
 
 fn ids(names: &[&str]) -> BTreeSet<CustodianId> {
@@ -281,7 +284,7 @@ fn no_policy_passes_under_the_floor() {
         assert_eq!(floor.check(), Err(FloorRefusal::Value(bad)));
     }
     // Raised, and never lowered again.
-    let raise = |threshold| Act::RaiseFloor { floor: Floor { threshold, ..floor } };
+    let raise = |threshold| Action::RaiseFloor { floor: Floor { threshold, ..floor } };
     let up = roster(3, 2).after(&raise(3)).unwrap().unwrap();
     let again = up.after(&raise(2)).unwrap().unwrap();
     assert_eq!(again.floor().unwrap().threshold, 3);
@@ -311,11 +314,11 @@ enum Op {
 struct Naive {
     present: BTreeSet<u8>,
     gone: BTreeSet<u8>,
-    papers: Vec<Paper>,
+    papers: Vec<SignedStatement>,
     now: u64,
 }
 
-struct Paper {
+struct SignedStatement {
     by: u8,
     removes: Option<u8>,
     ends: u64,
@@ -325,24 +328,24 @@ struct Paper {
 }
 
 impl Naive {
-    fn counts(&self, p: &Paper, who: &BTreeSet<u8>) -> usize {
+    fn counts(&self, p: &SignedStatement, who: &BTreeSet<u8>) -> usize {
         who.iter().filter(|n| self.present.contains(n) && p.removes != Some(**n)).count()
     }
 
     /// Whether the officer's word was taken, and whether it completed the quorum.
-    fn say(&mut self, paper: usize, n: u8, yes: bool) -> (bool, bool) {
-        let p = &self.papers[paper];
+    fn say(&mut self, signed_statement: usize, n: u8, yes: bool) -> (bool, bool) {
+        let p = &self.papers[signed_statement];
         let may = self.present.contains(&n) && self.present.contains(&p.by);
         if !may || p.done || self.now >= p.ends || p.no.contains(&n) || yes && p.yes.contains(&n) {
             return (false, false);
         }
-        let p = &mut self.papers[paper];
+        let p = &mut self.papers[signed_statement];
         p.yes.remove(&n);
         if yes { &mut p.yes } else { &mut p.no }.insert(n);
-        let p = &self.papers[paper];
+        let p = &self.papers[signed_statement];
         let stands = self.counts(p, &p.yes) >= 2;
         let dead = self.counts(p, &self.present) - self.counts(p, &p.no) < 2;
-        self.papers[paper].done = stands || !yes && dead;
+        self.papers[signed_statement].done = stands || !yes && dead;
         (true, stands)
     }
 }
@@ -371,7 +374,7 @@ proptest! {
                 Op::Propose(by, removes, life) => {
                     let removes = removes.filter(|_| m.present.len() > 3);
                     let ends = m.now + u64::from(life) * 1000;
-                    let act = removes.map_or(thaw(), |n| Act::RemoveOfficer { officer: id(n) });
+                    let act = removes.map_or(thaw(), |n| Action::RemoveOfficer { officer: id(n) });
                     let p = Proposal { number: number as u64, expires_ms: ends, ..proposal(act, by) };
                     let got = propose(&r, &sign(&Statement::Proposal(p), &[by]), &at(m.now));
                     let fine = m.present.contains(&by) && removes.is_none_or(|n| m.present.contains(&n));
@@ -379,30 +382,30 @@ proptest! {
                     if let Ok(s) = got {
                         let yes = BTreeSet::from([by]);
                         states.push(s);
-                        m.papers.push(Paper { by, removes, ends, yes, no: BTreeSet::new(), done: false });
+                        m.papers.push(SignedStatement { by, removes, ends, yes, no: BTreeSet::new(), done: false });
                     }
                 }
-                Op::Say(paper, n, how) => {
+                Op::Say(signed_statement, n, how) => {
                     if states.is_empty() { continue; }
-                    let at_paper = usize::from(paper) % states.len();
+                    let statement_path = usize::from(signed_statement) % states.len();
                     let verdict = if how == 0 { Verdict::Reject } else { Verdict::Approve };
-                    let d = decision(Subject::Proposal(states[at_paper].id()), verdict, n);
+                    let d = decision(Subject::Proposal(states[statement_path].id()), verdict, n);
                     let d = Decision::verified(&sign(&Statement::Decision(d), &[n]), &at(m.now)).unwrap();
-                    let got = decide(&r, &states[at_paper], &d, &at(m.now));
-                    let (taken, stands) = m.say(at_paper, n, how != 0);
+                    let got = decide(&r, &states[statement_path], &d, &at(m.now));
+                    let (taken, stands) = m.say(statement_path, n, how != 0);
                     prop_assert_eq!(got.is_ok(), taken, "{:?}", got);
                     let Ok(next) = got else { continue };
                     prop_assert_eq!(next.stands(&r).unwrap(), stands);
-                    states[at_paper] = next;
+                    states[statement_path] = next;
                     if stands {
-                        let act = states[at_paper].proposal().unwrap().act;
+                        let act = states[statement_path].proposal().unwrap().act;
                         let done = r.after(&act);
-                        if let Some(n) = m.papers[at_paper].removes {
+                        if let Some(n) = m.papers[statement_path].removes {
                             let fine = m.present.contains(&n) && m.present.len() > 2;
                             prop_assert_eq!(done.is_ok(), fine);
                             if fine { m.present.remove(&n); m.gone.insert(n); }
                         }
-                        states[at_paper].outcome = if done.is_ok() { ProposalOutcome::Carried } else { ProposalOutcome::Failed };
+                        states[statement_path].outcome = if done.is_ok() { ProposalOutcome::Carried } else { ProposalOutcome::Failed };
                         if let Ok(Some(next)) = done { r = next; }
                     }
                 }

@@ -28,11 +28,13 @@ fn expected() -> String {
         (CustodianId::new(name).unwrap(), custodian)
     };
     let acts = [
-        Act::ApproveHome { home: home(), entity: "Home".into(), ca: KeyHash([0x22; 32]) },
-        Act::WithdrawHome { home: home() },
-        Act::ApproveAuthority { record },
-        Act::WithdrawAuthority { authority: authority() },
-        Act::ApproveCustodians { custodians: BTreeMap::from([one("ch", 0x55), one("is", 0x66)]) },
+        Action::ApproveHome { home: home(), entity: "Home".into(), ca: KeyHash([0x22; 32]) },
+        Action::WithdrawHome { home: home() },
+        Action::ApproveAuthority { record },
+        Action::WithdrawAuthority { authority: authority() },
+        Action::ApproveCustodians {
+            custodians: BTreeMap::from([one("ch", 0x55), one("is", 0x66)]),
+        },
     ];
     let mut out = String::new();
     for (number, act) in (1..).zip(acts) {

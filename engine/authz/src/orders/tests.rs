@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::officers::testkit::*;
-use crate::officers::{Act, Waits};
+use crate::officers::{Action, Waits};
 
 const HOUR: u64 = 60 * 60 * 1000;
 const DAY: u64 = 24 * HOUR;
@@ -64,7 +64,7 @@ fn two_officers_a_cool_off_and_then_until_it_expires() {
 fn officers_make_the_cool_off_longer_and_never_shorter_than_the_code() {
     let waits = |cool_off_ms| Waits { cool_off_ms: Some(cool_off_ms), recovery_ms: None };
     let after = |r: &Roster, ms| {
-        let act = Act::SetWaits { waits: waits(ms) };
+        let act = Action::SetWaits { waits: waits(ms) };
         r.after(&act).unwrap().unwrap()
     };
     let r = after(&roster(3, 2), DAY);

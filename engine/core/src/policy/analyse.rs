@@ -63,9 +63,9 @@ pub struct Group {
 /// A probability between 0 and 1.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(transparent)]
-pub struct Chance(f64);
+pub struct Probability(f64);
 
-impl Chance {
+impl Probability {
     /// Returns `None` outside 0 to 1.
     pub fn new(p: f64) -> Option<Self> {
         (0.0..=1.0).contains(&p).then_some(Self(p))
@@ -78,18 +78,18 @@ impl Chance {
 /// The availability of keys, assuming that custodians fail independently.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Availability {
-    pub per_custodian: Chance,
+    pub per_custodian: Probability,
     /// The probability that an authorised set answers.
-    pub opens: Chance,
+    pub opens: Probability,
     /// The same with the write margin to spare; `None` if the policy is too large to compute it.
-    pub opens_with_margin: Option<Chance>,
+    pub opens_with_margin: Option<Probability>,
 }
 
 pub fn analyse(
     named: &NamedPolicy,
     declared_blocs: &BTreeMap<String, BTreeSet<CustodianId>>,
     facts: &Facts,
-    per_custodian: Option<Chance>,
+    per_custodian: Option<Probability>,
 ) -> Report {
     let policy = &named.policy;
     let everyone = policy.custodians();
@@ -179,7 +179,7 @@ fn warnings(groups: &[Group], tolerates_any: usize, named: &NamedPolicy) -> Vec<
     out
 }
 
-fn availability(named: &NamedPolicy, everyone: &Set, p: Chance) -> Availability {
+fn availability(named: &NamedPolicy, everyone: &Set, p: Probability) -> Availability {
     let policy = &named.policy;
     let margin = usize::from(named.margins.write_margin);
     let walkable = everyone.len() <= SUBSET_WALK_CUSTODIANS_MAX;
@@ -194,12 +194,12 @@ fn availability(named: &NamedPolicy, everyone: &Set, p: Chance) -> Availability 
                 sum += p.0.powi(to_i32(up.len())) * (1.0 - p.0).powi(to_i32(down));
             }
         }
-        Chance(sum.clamp(0.0, 1.0))
+        Probability(sum.clamp(0.0, 1.0))
     });
     let opens = sets::probability(policy.structure(), &|_| p.0);
     Availability {
         per_custodian: p,
-        opens: Chance(opens.clamp(0.0, 1.0)),
+        opens: Probability(opens.clamp(0.0, 1.0)),
         opens_with_margin: with_margin,
     }
 }

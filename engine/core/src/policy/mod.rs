@@ -22,7 +22,7 @@ mod raw;
 mod render;
 mod sets;
 
-pub use analyse::{Availability, Chance, Group, GroupKind, Report, analyse};
+pub use analyse::{Availability, Group, GroupKind, Probability, Report, analyse};
 pub use canonical::{
     POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX, POLICY_GATES_DEPTH_MAX, POLICY_SETS_MAX, PolicyError,
 };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The size and RFC 6962 root of a custodian's log, without signatures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct LogHead {
+pub struct CheckpointRef {
     pub log: CustodianId,
     pub size: u64,
     pub root: LogRoot,

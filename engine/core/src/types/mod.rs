@@ -8,7 +8,7 @@ pub mod kv;
 pub mod secret;
 pub mod structure;
 
-pub use head::LogHead;
+pub use head::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
     EpochNo, GrantId, HomeId, IdError, KeyId, LogRoot, MessageId, NodeId, Nonce, OfficerId,

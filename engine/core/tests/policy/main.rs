@@ -9,7 +9,9 @@
 
 mod hostile;
 
-use quorate_core::policy::{Chance, CustodianFacts, Facts, NamedPolicy, PolicyFile, analyse, load};
+use quorate_core::policy::{
+    CustodianFacts, Facts, NamedPolicy, PolicyFile, Probability, analyse, load,
+};
 use quorate_core::types::CustodianId;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -101,7 +103,7 @@ impl Session {
                 Err(error) => writeln!(out, "{error}").unwrap(),
             },
             "explain" => {
-                let chance = options.first().map(|p| Chance::new(p.parse().unwrap()).unwrap());
+                let chance = options.first().map(|p| Probability::new(p.parse().unwrap()).unwrap());
                 match load(input, &self.facts) {
                     Ok(file) => {
                         for named in file.policies.values() {

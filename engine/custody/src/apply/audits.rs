@@ -2,14 +2,14 @@
 
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterHead};
+use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterTip};
 use crate::state::audits::{self, AuditedRow, PRUNE_ENTRIES_MAX, PrunedRow};
 use crate::state::budget::{POSSESSION_BUDGET, REGISTER_BUDGET};
 use crate::state::rows::{self, AUDITED, PRUNED};
 use crate::state::{view, witness};
 use quorate_authz::auditor::Auditor;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{LogHead, LogRoot};
+use quorate_core::types::{CheckpointRef, LogRoot};
 use quorate_log::publish::{Checkpoint, Note, WIDTH, auditor_vkey, log_name};
 use quorate_log::{HexBytes, prune};
 use quorate_protocol::peer::DisclosureSeen;
@@ -61,11 +61,11 @@ impl Run<'_> {
         let Some(by) = signed.first().map(|s| &admitted[s.key]) else {
             return Ok(draft.refuse("no auditor admitted by the officers signed it"));
         };
-        let head = LogHead { log: own, size: head.size, root: LogRoot(head.root) };
+        let head = CheckpointRef { log: own, size: head.size, root: LogRoot(head.root) };
         draft.entry.auditor = Some(by.id());
         draft.entry.reason = Some(by.name.clone());
         draft.entry.head = Some(head.clone());
-        if head.size == 0 || !witness::has_head(self.kv, head.size, &head.root.0)? {
+        if head.size == 0 || !witness::has_checkpoint(self.kv, head.size, &head.root.0)? {
             return Ok(draft.refuse("this log has no such checkpoint"));
         }
         if audits::audited(self.kv)?.is_some_and(|a| a.head.size >= head.size) {
@@ -109,7 +109,7 @@ impl Run<'_> {
     fn extend_register(
         &mut self,
         draft: &mut Draft<'_>,
-        c: &RegisterHead,
+        c: &RegisterTip,
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
         draft.entry.number = Some(c.head.number);

@@ -19,7 +19,7 @@ use quorate_authz::officers::{
 use quorate_authz::orders::{self, OrderScope};
 use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
-use quorate_log::{HexBytes, OpeningKind};
+use quorate_log::{DisclosedKind, HexBytes};
 use std::collections::BTreeSet;
 
 /// Ends a statement early. A refusal is logged; a store error stops the node.
@@ -34,7 +34,7 @@ pub(super) enum ActionError {
 pub(super) type ActionResult<T = Effect> = Result<T, ActionError>;
 
 pub(super) fn impossible(reason: impl std::fmt::Display) -> ActionError {
-    OfficerRefusal::Act(reason.to_string()).into()
+    OfficerRefusal::Action(reason.to_string()).into()
 }
 
 /// Records a refusal in the entry, and passes store errors on.
@@ -208,7 +208,7 @@ impl<'a> Run<'a> {
             draft.chat(chat);
         }
         for account in &order.scope.accounts {
-            draft.open(OpeningKind::Account, account.0);
+            draft.open(DisclosedKind::Account, account.0);
         }
         let chats = self
             .chats_of(&order.scope)?

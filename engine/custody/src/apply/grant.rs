@@ -4,13 +4,13 @@ use super::release::{Denial, Permission, ReleaseCall, index_by_time, prune};
 use super::{Draft, Run};
 use crate::command::Release;
 use crate::command::reply::Effect;
-use crate::state::budget::Purse;
+use crate::state::budget::ReleaseBudget;
 use crate::state::rows::{self, GRANT, GRANT_AGE, GrantRow, ShareRow};
-use quorate_authz::grant::{self, Action, Grant, GrantHash, GrantRefusal, Shown};
+use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, GrantRefusal};
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId};
-use quorate_log::{HexBytes, OpeningKind};
+use quorate_log::{DisclosedKind, HexBytes};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ impl Run<'_> {
     ) -> Result<Effect, KvError> {
         let Release { request, ref home, ca, node, lease_key, ref keys, .. } = *c;
         let (reason, action) = match c.reason {
-            Reason::Read => ("read", Action::Read),
-            Reason::Write => ("write", Action::Write),
-            Reason::Drill => ("drill", Action::Read),
+            Reason::Read => ("read", GrantAction::Read),
+            Reason::Write => ("write", GrantAction::Write),
+            Reason::Drill => ("drill", GrantAction::Read),
         };
         let hash = GrantHash::of(&c.grant);
         draft.entry.reason = Some(reason.to_owned());
@@ -39,15 +39,15 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: &Release,
         hash: &GrantHash,
-        action: Action,
+        action: GrantAction,
     ) -> Result<ValidGrant, Denial> {
         let grant = self.custody.known.read(&c.grant, hash)?;
         let (account, device) = (grant.claims().account, *grant.device());
-        draft.open(OpeningKind::Account, account.0);
-        draft.open(OpeningKind::Device, device.0);
+        draft.open(DisclosedKind::Account, account.0);
+        draft.open(DisclosedKind::Device, device.0);
         let now_ms = draft.time_ms();
         let standings = &self.custody.standings;
-        let shown = Shown {
+        let shown = GrantContext {
             deployment: self.custody.deployment.as_ref().ok_or(GrantRefusal::OtherDeployment)?,
             home: &c.home,
             device: standings.device(self.kv, &account, &device, now_ms)?,
@@ -69,7 +69,7 @@ impl Run<'_> {
                 members.insert(range.chat, standings.member(self.kv, &range.chat, &account)?);
             }
         }
-        let budget = Purse::open(self.kv, now_ms, &account, &c.home, c.node)?;
+        let budget = ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?;
         let spent = row.map_or(0, |r| r.spent);
         Ok(ValidGrant { grant, members, spent, is_new: row.is_none(), budget })
     }
@@ -81,7 +81,7 @@ struct ValidGrant {
     members: BTreeMap<ChatId, MemberStanding>,
     spent: u32,
     is_new: bool,
-    budget: Purse,
+    budget: ReleaseBudget,
 }
 
 impl Permission for ValidGrant {

@@ -6,13 +6,13 @@ use super::release::{Denial, Permission, ReleaseCall, index_by_time, prune};
 use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
-use crate::state::budget::Purse;
+use crate::state::budget::ReleaseBudget;
 use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow, ShareRow};
-use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateRefusal, Shown};
+use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId};
-use quorate_log::{HexBytes, OpeningKind};
+use quorate_log::{DisclosedKind, HexBytes};
 
 impl Run<'_> {
     pub(super) fn mandate_release(
@@ -35,15 +35,15 @@ impl Run<'_> {
     ) -> Result<ValidMandate, Denial> {
         let mandate = Mandate::read(&c.statement)?;
         let d = mandate.deletion();
-        draft.open(OpeningKind::Account, d.account.0);
-        draft.open(OpeningKind::Device, d.device.0);
+        draft.open(DisclosedKind::Account, d.account.0);
+        draft.open(DisclosedKind::Device, d.device.0);
         let deployment = self.custody.deployment.as_ref().ok_or(MandateRefusal::OtherDeployment)?;
         let now_ms = draft.time_ms();
         let standings = &self.custody.standings;
         let device = standings.device(self.kv, &d.account, &d.device, now_ms)?;
-        mandate.decide(&Shown { deployment, home: &c.home, device, now_ms })?;
+        mandate.decide(&MandateContext { deployment, home: &c.home, device, now_ms })?;
         let member = standings.member(self.kv, &d.chat, &d.account)?;
-        let budget = Purse::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
+        let budget = ReleaseBudget::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
         let row: Option<MandateRow> = rows::get(self.kv, &rows::mandate_key(&mandate.id()))?;
         if row.is_none() {
             prune(self.kv, MANDATE, MANDATE_AGE, now_ms)?;
@@ -58,7 +58,7 @@ struct ValidMandate {
     member: MemberStanding,
     lease_key: [u8; 32],
     row: MandateRow,
-    budget: Purse,
+    budget: ReleaseBudget,
 }
 
 impl Permission for ValidMandate {

@@ -22,13 +22,15 @@ use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
-use quorate_authz::grant::{Afresh, KnownGrants};
+use quorate_authz::grant::{KnownGrants, NoGrantCache};
 use quorate_authz::officers::Floor;
 use quorate_authz::orders::COOL_OFF_MS_MIN;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
-use quorate_log::{Blinds, Entry, HexBytes, KeyLine, KeyOutcome, Log, Opening, OpeningKind};
+use quorate_log::{
+    DisclosedField, DisclosedKind, Entry, EntryRandomness, HexBytes, KeyLine, KeyOutcome, Log,
+};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +59,7 @@ impl Custody {
             floor: Floor::default(),
             cool_off_ms: COOL_OFF_MS_MIN,
             standings: Arc::new(Rows),
-            known: Arc::new(Afresh),
+            known: Arc::new(NoGrantCache),
         }
     }
 
@@ -124,9 +126,9 @@ struct Run<'a> {
 /// The log entry under construction for the current command.
 struct Draft<'a> {
     entry: Entry,
-    blinds: &'a Blinds,
+    blinds: &'a EntryRandomness,
     chats: BTreeMap<ChatId, u16>,
-    openings: Vec<Opening>,
+    openings: Vec<DisclosedField>,
 }
 
 impl Draft<'_> {
@@ -136,21 +138,21 @@ impl Draft<'_> {
             return *n;
         }
         let n = u16::try_from(self.entry.chats.len()).expect("commands name at most 256 chats");
-        self.open(OpeningKind::Chat, chat.0);
+        self.open(DisclosedKind::Chat, chat.0);
         self.chats.insert(*chat, n);
         n
     }
 
     /// Commits to `value` under a salt of its own.
-    fn open(&mut self, kind: OpeningKind, value: [u8; 32]) {
+    fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) {
         let n =
             u16::try_from(self.openings.len()).expect("commands name some hundreds of subjects");
         let opening = self.blinds.opening(n, kind, value);
         let commitment = HexBytes(opening.commitment());
         match kind {
-            OpeningKind::Account => self.entry.accounts.push(commitment),
-            OpeningKind::Device => self.entry.devices.push(commitment),
-            OpeningKind::Chat => self.entry.chats.push(commitment),
+            DisclosedKind::Account => self.entry.accounts.push(commitment),
+            DisclosedKind::Device => self.entry.devices.push(commitment),
+            DisclosedKind::Chat => self.entry.chats.push(commitment),
         }
         self.openings.push(opening);
     }
@@ -231,7 +233,7 @@ impl Run<'_> {
             Command::OrderRelease(c) => self.order_release(draft, c),
             Command::Rewrap(c) => self.rewrap(draft, c),
             Command::MandateRelease(c) => self.mandate_release(draft, c),
-            Command::LoseHead(c) => self.lose_head(draft, c),
+            Command::LoseCheckpoint(c) => self.lose_head(draft, c),
             Command::NodeStarted(c) => self.node_started(draft, c),
             Command::CheckPossession(c) => self.check_possession(draft, *c),
             Command::Audits(c) => self.audits(draft, c),

@@ -8,7 +8,7 @@ use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
-use quorate_authz::officers::{Act, Roster, ShredKey, ThawScope};
+use quorate_authz::officers::{Action, Roster, ShredKey, ThawScope};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_log::Subject;
@@ -43,7 +43,7 @@ impl Run<'_> {
         let key = rows::freeze_key(&c.scope);
         // An earlier thaw that still waits for cosignatures must not end this freeze.
         let again = self.cancel_waiting(
-            |_, act| matches!(act, Act::Thaw { scope } if freeze_scope(scope) == c.scope),
+            |_, act| matches!(act, Action::Thaw { scope } if freeze_scope(scope) == c.scope),
         )?;
         if self.kv.get(&key)?.is_some() && !again {
             return Ok(Effect::Unchanged);
@@ -85,7 +85,7 @@ impl Run<'_> {
         &self,
         draft: &mut Draft<'_>,
         roster: &Roster,
-        act: &Act,
+        act: &Action,
     ) -> ActionResult<()> {
         roster.after(act)?;
         let own = self.custody.floor;
@@ -97,22 +97,24 @@ impl Run<'_> {
             false => Err(impossible(format!("no {what} is approved here"))),
         };
         match act {
-            Act::ApprovePolicy { canonical, members } => {
+            Action::ApprovePolicy { canonical, members } => {
                 let policy = self.policy(draft, canonical)?;
                 floor
                     .admits(&policy.custodians(), members, &|set| policy.satisfied_by(set))
                     .map_err(impossible)
             }
-            Act::AdmitAuditor { auditor } => auditor.check(draft.time_ms()).map_err(impossible),
-            Act::ApproveHome { home, entity, .. } => self.check_home(home, entity),
-            Act::ApproveAuthority { record } => self.check_authority(record),
-            Act::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
-            Act::EndorseOfficers { appointment } => self.check_endorsement(appointment),
-            Act::DismissAuditor { auditor } => {
+            Action::AdmitAuditor { auditor } => auditor.check(draft.time_ms()).map_err(impossible),
+            Action::ApproveHome { home, entity, .. } => self.check_home(home, entity),
+            Action::ApproveAuthority { record } => self.check_authority(record),
+            Action::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
+            Action::EndorseOfficers { appointment } => self.check_endorsement(appointment),
+            Action::DismissAuditor { auditor } => {
                 approved(&rows::auditor_key(auditor), format!("auditor {auditor}"))
             }
-            Act::WithdrawHome { home } => approved(&rows::home_key(home), format!("home {home}")),
-            Act::WithdrawAuthority { authority } => {
+            Action::WithdrawHome { home } => {
+                approved(&rows::home_key(home), format!("home {home}"))
+            }
+            Action::WithdrawAuthority { authority } => {
                 approved(&rows::authority_key(authority), format!("authority {authority}"))
             }
             _ => Ok(()),
@@ -124,11 +126,11 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
         roster: &Roster,
-        act: &Act,
+        act: &Action,
     ) -> ActionResult {
         let entry = draft.entry.index;
         match act {
-            Act::ApprovePolicy { canonical, .. } => {
+            Action::ApprovePolicy { canonical, .. } => {
                 let policy = self.policy(draft, canonical)?;
                 let key = rows::policy_key(&policy.id());
                 if self.kv.get(&key)?.is_some() {
@@ -136,12 +138,12 @@ impl Run<'_> {
                 }
                 rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
             }
-            Act::Thaw { scope } => self.kv.delete(&rows::freeze_key(&freeze_scope(scope)))?,
-            Act::Shred { keys } => {
+            Action::Thaw { scope } => self.kv.delete(&rows::freeze_key(&freeze_scope(scope)))?,
+            Action::Shred { keys } => {
                 let key = |k: &ShredKey| KeyRef { chat: k.chat, key_id: k.key };
                 return Ok(self.shred_keys(draft, &keys.iter().map(key).collect::<Vec<_>>())?);
             }
-            Act::AdmitAuditor { auditor } => {
+            Action::AdmitAuditor { auditor } => {
                 let known = view::auditors(self.kv)?;
                 if known.len() >= AUDITORS_MAX && known.iter().all(|a| a.id() != auditor.id()) {
                     return Err(impossible(format!(
@@ -150,28 +152,28 @@ impl Run<'_> {
                 }
                 rows::put(self.kv, &rows::auditor_key(&auditor.id()), auditor)?;
             }
-            Act::DismissAuditor { auditor } => self.kv.delete(&rows::auditor_key(auditor))?,
-            Act::AcceptHead { head } => return Ok(self.accept_checkpoint(draft, head)?),
-            Act::ApproveHome { home, entity, ca } => {
+            Action::DismissAuditor { auditor } => self.kv.delete(&rows::auditor_key(auditor))?,
+            Action::AcceptCheckpoint { head } => return Ok(self.accept_checkpoint(draft, head)?),
+            Action::ApproveHome { home, entity, ca } => {
                 rows::put(self.kv, &rows::home_key(home), entity)?;
                 rows::put(self.kv, &rows::home_row_key(home), &rows::HomeRow { ca: ca.0, entry })?;
             }
-            Act::WithdrawHome { home } => {
+            Action::WithdrawHome { home } => {
                 self.kv.delete(&rows::home_key(home))?;
                 self.kv.delete(&rows::home_row_key(home))?;
             }
-            Act::ApproveAuthority { record } => {
+            Action::ApproveAuthority { record } => {
                 rows::put(self.kv, &rows::authority_key(&record.id), record)?
             }
-            Act::WithdrawAuthority { authority } => {
+            Action::WithdrawAuthority { authority } => {
                 self.kv.delete(&rows::authority_key(authority))?
             }
-            Act::ApproveCustodians { custodians } => {
+            Action::ApproveCustodians { custodians } => {
                 let mut others = custodians.clone();
                 others.remove(&self.custody.custodian);
                 rows::put(self.kv, &[rows::CUSTODIANS], &rows::CustodiansRow { others, entry })?;
             }
-            Act::EndorseOfficers { appointment } => {
+            Action::EndorseOfficers { appointment } => {
                 rows::put(
                     self.kv,
                     &rows::endorsed_key(&appointment.custodian),

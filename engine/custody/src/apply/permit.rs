@@ -11,23 +11,25 @@ use crate::state::waiting::{
     waits_for,
 };
 use crate::state::{rows, view};
-use quorate_authz::officers::{Act, ProposalId, ProposalOutcome, Roster};
+use quorate_authz::officers::{Action, ProposalId, ProposalOutcome, Roster};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
-use quorate_log::{Blinds, Entry, EntryKind, HexBytes};
+use quorate_log::{Entry, EntryKind, EntryRandomness, HexBytes};
 use std::collections::BTreeMap;
 
 /// Names the action's subject in the deciding entry: carrying it out later writes no entry.
-fn record_subject(draft: &mut Draft<'_>, act: &Act) {
+fn record_subject(draft: &mut Draft<'_>, act: &Action) {
     let entry = &mut draft.entry;
     match act {
-        Act::Thaw { scope } => record_scope(draft, &freeze_scope(scope)),
-        Act::ApproveHome { home, .. } | Act::WithdrawHome { home } => {
+        Action::Thaw { scope } => record_scope(draft, &freeze_scope(scope)),
+        Action::ApproveHome { home, .. } | Action::WithdrawHome { home } => {
             entry.home = Some(home.clone())
         }
-        Act::ApproveAuthority { record } => entry.identity_authority = Some(record.id.clone()),
-        Act::WithdrawAuthority { authority } => entry.identity_authority = Some(authority.clone()),
-        Act::EndorseOfficers { appointment } => {
+        Action::ApproveAuthority { record } => entry.identity_authority = Some(record.id.clone()),
+        Action::WithdrawAuthority { authority } => {
+            entry.identity_authority = Some(authority.clone())
+        }
+        Action::EndorseOfficers { appointment } => {
             entry.statement = Some(HexBytes(appointment.hash()))
         }
         _ => {}
@@ -40,7 +42,7 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
         roster: &Roster,
-        act: &Act,
+        act: &Action,
         proposal: ProposalId,
     ) -> ActionResult {
         self.check_action(draft, roster, act)?;
@@ -50,8 +52,10 @@ impl Run<'_> {
             return self.perform(draft, roster, act);
         }
         let in_effect = match act {
-            Act::Thaw { scope } => self.kv.get(&rows::freeze_key(&freeze_scope(scope)))?.is_none(),
-            Act::ApproveAuthority { record } => {
+            Action::Thaw { scope } => {
+                self.kv.get(&rows::freeze_key(&freeze_scope(scope)))?.is_none()
+            }
+            Action::ApproveAuthority { record } => {
                 self.kv.get(&rows::authority_key(&record.id))?.is_some()
             }
             _ => false,
@@ -67,7 +71,7 @@ impl Run<'_> {
         let overdue = |(_, row): &(u64, WaitingRow)| {
             row.act == text && row.time_ms.saturating_add(REPLACE_WITNESSES_MS) <= time_ms
         };
-        if matches!(act, Act::ApproveCustodians { .. }) && all.iter().any(overdue) {
+        if matches!(act, Action::ApproveCustodians { .. }) && all.iter().any(overdue) {
             // The custodians that should have cosigned it are gone.
             let effect = self.perform(draft, roster, act)?;
             self.perform_cosigned(draft.blinds, time_ms)?;
@@ -86,7 +90,7 @@ impl Run<'_> {
     /// Cancels the matching waiting permissions, and returns whether there were any.
     pub(super) fn cancel_waiting(
         &mut self,
-        matches: impl Fn(ProposalId, &Act) -> bool,
+        matches: impl Fn(ProposalId, &Action) -> bool,
     ) -> Result<bool, KvError> {
         let mut any = false;
         for (entry, row) in waiting(self.kv)? {
@@ -98,7 +102,7 @@ impl Run<'_> {
         Ok(any)
     }
 
-    pub(super) fn revokes_waiting(&self, act: &Act) -> Result<bool, KvError> {
+    pub(super) fn revokes_waiting(&self, act: &Action) -> Result<bool, KvError> {
         waiting(self.kv)?
             .iter()
             .try_fold(false, |any, (_, row)| Ok(any || revokes(act, &row.act()?)))
@@ -107,7 +111,7 @@ impl Run<'_> {
     /// Carries out the waiting permissions that have enough cosignatures, oldest first.
     pub(super) fn perform_cosigned(
         &mut self,
-        blinds: &Blinds,
+        blinds: &EntryRandomness,
         time_ms: WallMs,
     ) -> Result<(), KvError> {
         for (entry, row) in waiting(self.kv)? {
@@ -146,7 +150,7 @@ impl Run<'_> {
     /// Starts a log entry.
     pub(super) fn draft<'b>(
         &self,
-        blinds: &'b Blinds,
+        blinds: &'b EntryRandomness,
         index: u64,
         time_ms: WallMs,
         kind: EntryKind,

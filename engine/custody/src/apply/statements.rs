@@ -9,7 +9,7 @@ use crate::command::reply::Effect;
 use crate::state::memberships;
 use crate::state::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
 use crate::state::view;
-use quorate_authz::chain::{ChainId, Misplaced, Source};
+use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     self, AccountPayload, AuthorityKeys, IdentityContext, IdentityRefusal, account_id,
@@ -21,7 +21,7 @@ use quorate_authz::membership::{
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
-use quorate_log::OpeningKind;
+use quorate_log::DisclosedKind;
 use std::collections::BTreeSet;
 
 const NO_DEPLOYMENT: &str = "cannot verify statements: the state machine has no deployment id";
@@ -120,9 +120,9 @@ impl Run<'_> {
         };
         let chain = ChainId::Account(account);
         draft.link(number, change);
-        draft.open(OpeningKind::Account, account.0);
+        draft.open(DisclosedKind::Account, account.0);
         if let Some(device) = device {
-            draft.open(OpeningKind::Device, device.0);
+            draft.open(DisclosedKind::Device, device.0);
         }
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
@@ -153,7 +153,7 @@ impl Run<'_> {
         };
         let state = match next {
             Ok(state) => state,
-            Err(ref e @ IdentityRefusal::Misplaced(ref how)) => {
+            Err(ref e @ IdentityRefusal::SequenceError(ref how)) => {
                 return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
             }
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
@@ -190,10 +190,10 @@ impl Run<'_> {
         let chain = ChainId::Chat(chat);
         draft.link(number, change);
         draft.chat(&chat);
-        draft.open(OpeningKind::Account, account.0);
-        draft.open(OpeningKind::Device, device.0);
+        draft.open(DisclosedKind::Account, account.0);
+        draft.open(DisclosedKind::Device, device.0);
         if let Some(subject) = subject {
-            draft.open(OpeningKind::Account, subject.0);
+            draft.open(DisclosedKind::Account, subject.0);
         }
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
@@ -217,7 +217,7 @@ impl Run<'_> {
         };
         let delta = match next {
             Ok(delta) => delta,
-            Err(ref e @ MembershipRefusal::Misplaced(ref how)) => {
+            Err(ref e @ MembershipRefusal::SequenceError(ref how)) => {
                 return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
             }
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
@@ -280,13 +280,13 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         chain: &ChainId,
         c: &Chained,
-        how: &Misplaced,
+        how: &SequenceError,
         reason: String,
     ) -> Result<Effect, KvError> {
         match *how {
-            Misplaced::AlreadyApplied { .. } => Ok(Effect::Unchanged),
-            Misplaced::Behind { have, got } => Ok(behind(draft, Some(have), got)),
-            Misplaced::Fork { number, ours, .. } if c.source != Source::Client => {
+            SequenceError::AlreadyApplied { .. } => Ok(Effect::Unchanged),
+            SequenceError::Behind { have, got } => Ok(behind(draft, Some(have), got)),
+            SequenceError::Fork { number, ours, .. } if c.source != Source::Client => {
                 let row = ForkRow {
                     number,
                     ours,
@@ -298,7 +298,7 @@ impl Run<'_> {
                 draft.refuse(format!("{reason}; marked"));
                 Ok(Effect::Forked { marked: true })
             }
-            Misplaced::Fork { .. } => {
+            SequenceError::Fork { .. } => {
                 draft.refuse(reason);
                 Ok(Effect::Forked { marked: false })
             }

@@ -129,9 +129,9 @@ impl Run<'_> {
         let stranger = |(id, key): &(&CustodianId, &[u8; 32])| {
             others.get(*id).is_none_or(|c| c.identity.0 != **key)
         };
-        let by = match c.told_by.iter().find(stranger) {
+        let by = match c.senders.iter().find(stranger) {
             Some((id, _)) => id.to_string(),
-            None if c.told_by.is_empty() => "nobody".into(),
+            None if c.senders.is_empty() => "nobody".into(),
             None => return Ok(None),
         };
         Ok(Some(draft.refuse(format!(

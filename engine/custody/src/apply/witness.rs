@@ -2,14 +2,14 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
-use crate::command::{Command, Cosigned, LoseHead, Stamped, Witness};
+use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
 use crate::state::rows::{self, COSIGNED, LOST};
 use crate::state::witness::{
     COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, WitnessedRow, cosigned, lost, witnessed,
 };
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{LogHead, LogRoot, WallMs};
-use quorate_log::publish::{Checkpoint, Note, SeenHead, WitnessRefusal, decide_checkpoint};
+use quorate_core::types::{CheckpointRef, LogRoot, WallMs};
+use quorate_log::publish::{Checkpoint, Note, SeenCheckpoint, WitnessRefusal, decide_checkpoint};
 use quorate_log::{EntryRef, Hash, NodeRows, root_at};
 
 fn checkpoint(note: &str) -> Result<Checkpoint, String> {
@@ -46,7 +46,7 @@ impl Run<'_> {
         &mut self,
         c: &Witness,
         time_ms: WallMs,
-    ) -> Result<Result<SeenHead, WitnessRefusal>, KvError> {
+    ) -> Result<Result<SeenCheckpoint, WitnessRefusal>, KvError> {
         let new = match checkpoint(&c.note) {
             Ok(new) => new,
             Err(why) => return Ok(Err(WitnessRefusal::Form(why))),
@@ -56,7 +56,7 @@ impl Run<'_> {
             return Ok(Err(why));
         }
         let row = WitnessedRow {
-            head: SeenHead { size: new.size, root: new.root, time_s: time_ms / 1000 },
+            head: SeenCheckpoint { size: new.size, root: new.root, time_s: time_ms / 1000 },
             note: c.note.clone(),
         };
         rows::put(self.kv, &rows::witnessed_key(&c.log), &row)?;
@@ -111,9 +111,9 @@ impl Run<'_> {
     pub(super) fn lose_head(
         &mut self,
         draft: &mut Draft<'_>,
-        c: &LoseHead,
+        c: &LoseCheckpoint,
     ) -> Result<Effect, KvError> {
-        draft.entry.head = Some(LogHead {
+        draft.entry.head = Some(CheckpointRef {
             log: self.custody.custodian.clone(),
             size: c.size,
             root: LogRoot(c.root),
@@ -139,7 +139,7 @@ impl Run<'_> {
     pub(super) fn accept_checkpoint(
         &mut self,
         draft: &mut Draft<'_>,
-        head: &LogHead,
+        head: &CheckpointRef,
     ) -> Result<Effect, KvError> {
         draft.entry.head = Some(head.clone());
         if head.log != self.custody.custodian {
@@ -151,8 +151,11 @@ impl Run<'_> {
             if (row.head.size, row.head.root) == (head.size, head.root.0) {
                 return Ok(Effect::Unchanged);
             }
-            let seen =
-                SeenHead { size: head.size, root: head.root.0, time_s: draft.time_ms() / 1000 };
+            let seen = SeenCheckpoint {
+                size: head.size,
+                root: head.root.0,
+                time_s: draft.time_ms() / 1000,
+            };
             let row = WitnessedRow { head: seen, note: String::new() };
             rows::put(self.kv, &rows::witnessed_key(&head.log), &row)?;
             return Ok(Effect::Done);

@@ -2,7 +2,7 @@
 
 use quorate_core::types::{AuditorId, CustodianId, HomeId};
 use quorate_log::Hash;
-use quorate_protocol::peer::DisclosureHead;
+use quorate_protocol::peer::DisclosureTip;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub enum Audits {
     Signed(AuditSigned),
     Prune(Prune),
-    Register(RegisterHead),
+    Register(RegisterTip),
 }
 
 /// Records that an auditor signed for a prefix of this log.
@@ -31,11 +31,11 @@ pub struct Prune {
 
 /// Records the new tip of a home's register of metadata disclosures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RegisterHead {
+pub struct RegisterTip {
     pub home: HomeId,
     /// Hash of the CA that issued the home's certificate.
     pub ca: [u8; 32],
-    pub head: DisclosureHead,
+    pub head: DisclosureTip,
 }
 
 /// Records a peer's checkpoint before it is cosigned. The leader verified its signature.
@@ -62,7 +62,7 @@ pub struct Cosigned {
 ///
 /// The leader verified that this custodian's log key signed the checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LoseHead {
+pub struct LoseCheckpoint {
     pub witness: CustodianId,
     pub size: u64,
     pub root: Hash,

@@ -18,7 +18,7 @@ use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{ChatId, CustodianId, NodeId, WallMs};
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
-use quorate_log::{Blinds, EntryKind, HexBytes, OperatorMark};
+use quorate_log::{EntryKind, EntryRandomness, HexBytes, OperatorMark};
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ pub struct Proposal {
 /// A command with the salts of its log entry. The leader generates them: `apply` has no RNG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamped {
-    pub blinds: Blinds,
+    pub blinds: EntryRandomness,
     pub command: Command,
 }
 
@@ -58,7 +58,7 @@ impl Proposal {
         commands: Vec<Command>,
         rng: &mut R,
     ) -> Self {
-        let stamp = |command| Stamped { blinds: Blinds::draw(rng), command };
+        let stamp = |command| Stamped { blinds: EntryRandomness::draw(rng), command };
         Self { clock_ms, commands: commands.into_iter().map(stamp).collect() }
     }
 
@@ -105,7 +105,7 @@ pub enum Command {
     MandateRelease(MandateRelease),
     Witness(Witness),
     Cosigned(Cosigned),
-    LoseHead(LoseHead),
+    LoseCheckpoint(LoseCheckpoint),
     NodeStarted(NodeStarted),
     CheckPossession(CheckPossession),
     Audits(Audits),
@@ -119,14 +119,14 @@ pub struct Chained {
     /// The leader verifies [`Source::Vouched`] before proposing; `apply` checks the rest.
     pub source: Source,
     /// The peer custodians that sent it, with their identity key hashes. Empty for clients.
-    pub told_by: BTreeMap<CustodianId, [u8; 32]>,
+    pub senders: BTreeMap<CustodianId, [u8; 32]>,
     pub envelope: Envelope,
 }
 
 impl Chained {
     /// Wraps a statement that a client, an authority or a home submitted.
     pub fn by_client(envelope: Envelope) -> Self {
-        Self { source: Source::Client, told_by: BTreeMap::new(), envelope }
+        Self { source: Source::Client, senders: BTreeMap::new(), envelope }
     }
 }
 
@@ -243,7 +243,7 @@ impl Command {
             Command::OrderRelease(_) => EntryKind::OrderRelease,
             Command::MandateRelease(_) => EntryKind::MandateRelease,
             Command::Witness(_) | Command::Cosigned(_) => return None,
-            Command::LoseHead(_) => EntryKind::HeadLost,
+            Command::LoseCheckpoint(_) => EntryKind::HeadLost,
             Command::NodeStarted(_) => EntryKind::NodeStarted,
             Command::CheckPossession(_) => EntryKind::Possession,
             Command::Audits(Audits::Signed(_)) => EntryKind::AuditSigned,
@@ -274,7 +274,7 @@ impl Command {
             }
             Command::RotateAuthority(e) => enveloped(e),
             Command::AccountStatement(c) | Command::ChatStatement(c) => {
-                fewer("custodians", c.told_by.len(), CUSTODIANS_MAX)?;
+                fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;
                 enveloped(&c.envelope)
             }
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
@@ -306,7 +306,7 @@ impl Command {
                 at_most("witnesses", c.by.len(), WITNESSES_MAX)?;
                 at_most("bytes of checkpoint", c.note.len(), COSIGNED_BYTES_MAX)
             }
-            Command::LoseHead(_) => Ok(()),
+            Command::LoseCheckpoint(_) => Ok(()),
             Command::NodeStarted(c) => {
                 at_most("bytes of version", c.program.version.len(), PROGRAM_VERSION_BYTES_MAX)
             }

@@ -6,7 +6,7 @@ use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::kv::Position;
 use quorate_core::types::{ChatId, KeyId, NodeId, PolicyId, RequestId, StatementHash};
 use quorate_log::EntryRef;
-use quorate_log::publish::{SeenHead, WitnessRefusal};
+use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
 use quorate_protocol::peer::{AbandonOutcome, Refusal, StoreOutcome};
 use serde::{Deserialize, Serialize};
 
@@ -85,7 +85,7 @@ pub enum Effect {
     /// The number of shares that moved to the new wrapping key version.
     Rewrapped(u32),
     /// The checkpoint is recorded and may be cosigned.
-    Witnessed(SeenHead),
+    Witnessed(SeenCheckpoint),
     NotWitnessed(WitnessRefusal),
     /// The decision takes effect once `needed` peer custodians have cosigned its entry.
     Waits {

@@ -9,7 +9,7 @@ use crate::command::{
     Wrapped,
 };
 use crate::state::rows::ShareRow;
-use quorate_authz::Authorised;
+use quorate_authz::AuthorisedPeer;
 use quorate_authz::grant::{GRANT_BYTES_MAX, GrantHash, KnownGrants};
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::crypto::labels;
@@ -96,7 +96,7 @@ fn length(what: &'static str, got: usize, expected: usize) -> Result<(), Request
 /// Validates a store request before any cryptography is spent on it.
 pub fn check_store(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     request: &StoreRequest,
 ) -> Result<(), RequestError> {
     if *authorised.home() != request.home || place.deployment != request.deployment {
@@ -177,7 +177,7 @@ impl PreparedStore {
 
 /// Unseals each share, checks its commitment and wraps it. Bad shares are not proposed.
 ///
-/// `ca` is the home's [`Authorised::ca`].
+/// `ca` is the home's [`AuthorisedPeer::ca`].
 pub fn prepare_store<R: CryptoRng + ?Sized>(
     place: &Place,
     ca: [u8; 32],
@@ -213,7 +213,7 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
 /// its refusal.
 pub fn prepare_release<E: From<RequestError>>(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     request: &ReleaseRequest,
     known: &dyn KnownGrants,
     checked: impl FnOnce(&[u8; 32]) -> bool,
@@ -251,7 +251,7 @@ pub fn prepare_release<E: From<RequestError>>(
 /// Checks the sender and the keys of any release. The caller checks the lease key.
 fn check_release(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     asked: (&HomeId, NodeId, DeploymentId),
     keys: &[KeyRef],
 ) -> Result<(), RequestError> {
@@ -265,7 +265,7 @@ fn check_release(
 /// Validates the request and builds its command. `apply` checks the order.
 pub fn prepare_order_release(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     request: &OrderReleaseRequest,
 ) -> Result<Command, RequestError> {
     let asked = (&request.home, request.node, request.deployment);
@@ -285,7 +285,7 @@ pub fn prepare_order_release(
 /// Validates the request and builds its command. `apply` checks the deletion statement.
 pub fn prepare_mandate_release(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     request: &MandateReleaseRequest,
 ) -> Result<Command, RequestError> {
     let asked = (&request.home, request.node, request.deployment);
@@ -304,7 +304,7 @@ pub fn prepare_mandate_release(
 
 pub fn prepare_abandon(
     place: &Place,
-    authorised: &Authorised,
+    authorised: &AuthorisedPeer,
     request: &AbandonRequest,
 ) -> Result<Command, RequestError> {
     if *authorised.home() != request.home || place.deployment != request.deployment {
@@ -397,7 +397,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
 }
 
 /// Rewraps shares under version `to`. Also returns the number of damaged shares.
-pub fn wrap_anew<R: CryptoRng + ?Sized>(
+pub fn rewrap_shares<R: CryptoRng + ?Sized>(
     place: &Place,
     keys: &dyn WrappingKeys,
     to: u32,

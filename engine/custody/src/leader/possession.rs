@@ -27,14 +27,14 @@ const SIGNED_VERSION: u8 = 1;
 /// The body of `POST /possession`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PossessionAsked {
+pub struct PossessionRequest {
     /// Must be random and unknown to the custodian beforehand.
     pub nonce: HexBytes<32>,
     /// 1 to [`KEYS_PER_REQUEST_MAX`], each once.
     pub keys: Vec<KeyId>,
 }
 
-impl PossessionAsked {
+impl PossessionRequest {
     /// Returns the hash that the log entry records.
     pub fn hash(&self) -> [u8; 32] {
         asked_hash(&self.nonce, self.keys.iter())
@@ -98,7 +98,7 @@ impl PossessionAnswer {
     pub fn sign(
         deployment: &DeploymentId,
         custodian: CustodianId,
-        (auditor, asked): (AuditorId, &PossessionAsked),
+        (auditor, asked): (AuditorId, &PossessionRequest),
         entry: &EntryRef,
         shares: Vec<ShareFound>,
         log_key: &SigningKey,
@@ -123,7 +123,7 @@ impl PossessionAnswer {
     }
 
     /// Returns whether the nonce and keys match the request.
-    pub fn answers(&self, asked: &PossessionAsked) -> bool {
+    pub fn answers(&self, asked: &PossessionRequest) -> bool {
         self.nonce == asked.nonce && self.shares.iter().map(|s| &s.key).eq(&asked.keys)
     }
 

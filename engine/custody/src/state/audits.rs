@@ -6,7 +6,7 @@
 use crate::command::Prune;
 use crate::state::rows::{self, AUDITED, PRUNED, get};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AuditorId, HomeId, LogHead, WallMs};
+use quorate_core::types::{AuditorId, CheckpointRef, HomeId, WallMs};
 use quorate_log::publish::WIDTH;
 use quorate_log::{Entry, entry_bytes};
 use quorate_protocol::peer::DisclosureSeen;
@@ -18,7 +18,7 @@ pub const PRUNE_ENTRIES_MAX: u64 = 4 * WIDTH as u64;
 /// The latest signed audit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedRow {
-    pub head: LogHead,
+    pub head: CheckpointRef,
     pub auditor: AuditorId,
     /// The name under which the officers admitted the auditor.
     pub name: String,

@@ -93,13 +93,13 @@ pub struct Exhausted {
 }
 
 /// The three buckets that limit a release. A key takes a token from all of them or from none.
-pub struct Purse {
+pub struct ReleaseBudget {
     time_ms: WallMs,
     buckets: [(Budget, Vec<u8>, u64); 3],
     taken: bool,
 }
 
-impl Purse {
+impl ReleaseBudget {
     pub fn open(
         kv: &dyn KvRead,
         time_ms: WallMs,
@@ -155,9 +155,9 @@ mod tests {
     use super::*;
     use quorate_core::types::kv::MemKv;
 
-    fn open(kv: &MemKv, time_ms: WallMs, account: u8, node: NodeId) -> Purse {
+    fn open(kv: &MemKv, time_ms: WallMs, account: u8, node: NodeId) -> ReleaseBudget {
         let home = HomeId::new("ae").unwrap();
-        Purse::open(kv, time_ms, &AccountId([account; 32]), &home, node).unwrap()
+        ReleaseBudget::open(kv, time_ms, &AccountId([account; 32]), &home, node).unwrap()
     }
 
     #[test]

@@ -20,7 +20,7 @@ const FORKS_READ_MAX: usize = 4096;
 
 /// The tip of a chain at this custodian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChainHead {
+pub struct ChainTip {
     pub chain: ChainId,
     pub number: u64,
     pub hash: StatementHash,
@@ -74,7 +74,7 @@ pub fn custodians(kv: &dyn KvRead) -> Result<Option<CustodiansRow>, KvError> {
     get(kv, &[CUSTODIANS])
 }
 
-pub fn chain_head(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainHead>, KvError> {
+pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, KvError> {
     let head = match chain {
         ChainId::Account(id) => account(kv, id)?.map(|s| s.head),
         ChainId::Chat(id) => self::chat(kv, id)?.map(|c| c.head),
@@ -82,7 +82,7 @@ pub fn chain_head(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainHead>,
     let Some(head) = head else { return Ok(None) };
     let link: Option<LinkRow> = get(kv, &rows::link_key(chain, head.number))?;
     let link = link.ok_or_else(|| KvError("a chain's newest statement is missing".into()))?;
-    Ok(Some(ChainHead {
+    Ok(Some(ChainTip {
         chain: *chain,
         number: head.number,
         hash: head.hash,
@@ -93,12 +93,12 @@ pub fn chain_head(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainHead>,
 }
 
 /// Returns the tips of the chains that changed at or after log entry `since`, oldest first.
-pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<ChainHead>, KvError> {
+pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<ChainTip>, KvError> {
     let from = rows::changed_key(since);
     let mut out = Vec::new();
     for (_, value) in kv.scan(&from, &[CHANGED + 1], limit, false)? {
         let chain: ChainId = rows::decode(&value)?;
-        let head = chain_head(kv, &chain)?;
+        let head = chain_tip(kv, &chain)?;
         out.push(head.ok_or_else(|| KvError("a changed chain has no tip".into()))?);
     }
     Ok(out)

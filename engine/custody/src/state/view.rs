@@ -14,7 +14,7 @@ use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order, OrderState, ScopedEpoch, in
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, ChatId, EpochNo, KeyId, NodeId, OrderId, PolicyId, WallMs};
 use quorate_log::Log;
-use quorate_protocol::peer::{Feed, FreezeScope, OrderTold, SealingKeyStatement};
+use quorate_protocol::peer::{Feed, FreezeScope, OrderAccountsReply, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -291,7 +291,7 @@ pub fn order_told(
     id: &OrderId,
     cool_off_ms: u64,
     now_ms: WallMs,
-) -> Result<Option<OrderTold>, KvError> {
+) -> Result<Option<OrderAccountsReply>, KvError> {
     let (Some(state), Some(roster)) = (order(kv, id)?, roster(kv)?) else {
         return Ok(None);
     };
@@ -307,7 +307,7 @@ pub fn order_told(
         }
     }
     let chats = order_chats(kv, id)?;
-    Ok(Some(OrderTold { chats, devices }))
+    Ok(Some(OrderAccountsReply { chats, devices }))
 }
 
 /// Lists the chats and epochs that an order covers, for officers to review before signing.

@@ -21,7 +21,7 @@ use crate::state::rows::{self, CHAT_EPOCH, WAITING, get};
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
 use quorate_authz::identity::RECOVERY_WAIT_MS;
-use quorate_authz::officers::{Act, ProposalId, Roster};
+use quorate_authz::officers::{Action, ProposalId, Roster};
 use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
@@ -35,7 +35,7 @@ pub const REPLACE_WITNESSES_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// An approved permission that waits for cosignatures, stored under its entry's index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingRow {
-    /// The [`Act`], as JSON.
+    /// The [`Action`], as JSON.
     pub act: String,
     pub proposal: ProposalId,
     /// Entry time of the decision.
@@ -43,7 +43,7 @@ pub struct WaitingRow {
 }
 
 impl WaitingRow {
-    pub fn act(&self) -> Result<Act, KvError> {
+    pub fn act(&self) -> Result<Action, KvError> {
         serde_json::from_str(&self.act).map_err(|e| KvError(format!("a waiting permission: {e}")))
     }
 }
@@ -162,18 +162,18 @@ pub fn order_status(
 }
 
 /// Returns whether `act` allows more than before, and must wait for cosignatures.
-pub(crate) fn is_permission(act: &Act, roster: &Roster) -> bool {
+pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
     match act {
-        Act::Thaw { .. }
-        | Act::ApprovePolicy { .. }
-        | Act::ApproveHome { .. }
-        | Act::ApproveAuthority { .. }
-        | Act::ApproveCustodians { .. }
-        | Act::AdmitAuditor { .. }
-        | Act::AddOfficer { .. }
-        | Act::ReplaceKey { .. } => true,
-        Act::SetQuorum { quorum } => usize::from(*quorum) < roster.quorum(),
-        Act::SetWaits { waits } => {
+        Action::Thaw { .. }
+        | Action::ApprovePolicy { .. }
+        | Action::ApproveHome { .. }
+        | Action::ApproveAuthority { .. }
+        | Action::ApproveCustodians { .. }
+        | Action::AdmitAuditor { .. }
+        | Action::AddOfficer { .. }
+        | Action::ReplaceKey { .. } => true,
+        Action::SetQuorum { quorum } => usize::from(*quorum) < roster.quorum(),
+        Action::SetWaits { waits } => {
             let now = roster.waits();
             let shorter = |new: Option<u64>, old: Option<u64>, unset: u64| {
                 new.is_some_and(|new| new < old.unwrap_or(unset))
@@ -182,25 +182,27 @@ pub(crate) fn is_permission(act: &Act, roster: &Roster) -> bool {
                 || shorter(waits.recovery_ms, now.recovery_ms, RECOVERY_WAIT_MS)
         }
         // Removing an officer can only lower the number of approvals.
-        Act::RemoveOfficer { .. }
-        | Act::RaiseFloor { .. }
-        | Act::Shred { .. }
-        | Act::DismissAuditor { .. }
-        | Act::WithdrawHome { .. }
-        | Act::WithdrawAuthority { .. }
-        | Act::EndorseOfficers { .. }
-        | Act::AcceptHead { .. } => false,
+        Action::RemoveOfficer { .. }
+        | Action::RaiseFloor { .. }
+        | Action::Shred { .. }
+        | Action::DismissAuditor { .. }
+        | Action::WithdrawHome { .. }
+        | Action::WithdrawAuthority { .. }
+        | Action::EndorseOfficers { .. }
+        | Action::AcceptCheckpoint { .. } => false,
     }
 }
 
 /// Returns whether `restriction` takes away what `permission` would allow.
-pub(crate) fn revokes(restriction: &Act, permission: &Act) -> bool {
+pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
     match (restriction, permission) {
-        (Act::WithdrawHome { home: id }, Act::ApproveHome { home, .. }) => id == home,
-        (Act::WithdrawAuthority { authority: id }, Act::ApproveAuthority { record }) => {
+        (Action::WithdrawHome { home: id }, Action::ApproveHome { home, .. }) => id == home,
+        (Action::WithdrawAuthority { authority: id }, Action::ApproveAuthority { record }) => {
             *id == record.id
         }
-        (Act::DismissAuditor { auditor: id }, Act::AdmitAuditor { auditor }) => *id == auditor.id(),
+        (Action::DismissAuditor { auditor: id }, Action::AdmitAuditor { auditor }) => {
+            *id == auditor.id()
+        }
         _ => false,
     }
 }

@@ -4,7 +4,7 @@ use crate::state::audits::kept_from;
 use crate::state::rows::{self, COSIGNED, LOST, get};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::SeenHead;
+use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Entry, Hash, Log, NodeRows, entry_bytes, root_at};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ pub const COSIGNED_AGAIN_MS: u64 = 10_000;
 /// The newest recorded checkpoint of a peer custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessedRow {
-    pub head: SeenHead,
+    pub head: SeenCheckpoint,
     /// The signed checkpoint, as evidence for the peer. Empty if officers accepted it.
     pub note: String,
 }
@@ -63,7 +63,7 @@ pub fn lost(kv: &dyn KvRead) -> Result<Option<LostRow>, KvError> {
 }
 
 /// Returns whether the first `size` entries of this log have this root.
-pub fn has_head(kv: &dyn KvRead, size: u64, root: &Hash) -> Result<bool, KvError> {
+pub fn has_checkpoint(kv: &dyn KvRead, size: u64, root: &Hash) -> Result<bool, KvError> {
     if size > Log::load(kv)?.size() {
         return Ok(false);
     }

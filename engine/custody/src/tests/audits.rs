@@ -1,9 +1,9 @@
 //! Signed audits, log pruning and the homes' disclosure registers.
 
-use super::officers::{DAY, carried, hand_in, paper, refused};
+use super::officers::{DAY, carried, refused, signed_statement, submit_signed};
 use super::*;
 use quorate_authz::auditor::{Auditor, auditor_id};
-use quorate_authz::officers::Act;
+use quorate_authz::officers::Action;
 use quorate_log::publish::{Checkpoint, auditor_name, log_name, tile_hashes, tiles_of};
 use quorate_log::{EntryKind, NodeRows, root_at};
 
@@ -36,8 +36,8 @@ fn grown() -> Bench {
         public: PublicKey(auditor(9).public()),
         expires_ms: T0 + 300 * DAY,
     };
-    let act = Act::AdmitAuditor { auditor: admitted };
-    assert!(carried(&b.effect(hand_in(paper(1, act, &[1, 2])))));
+    let act = Action::AdmitAuditor { auditor: admitted };
+    assert!(carried(&b.effect(submit_signed(signed_statement(1, act, &[1, 2])))));
     for _ in 0..4 {
         b.effects(vec![expire(T0); 200]);
     }
@@ -115,9 +115,9 @@ fn entries_go_when_they_are_old_and_audited_and_their_hashes_stay() {
 fn a_register_only_goes_on_from_what_was_recorded() {
     let mut b = Bench::ready();
     let grew = |ca, number, previous: u8, hash: u8| {
-        let head = DisclosureHead { number, previous: [previous; 32], hash: [hash; 32] };
+        let head = DisclosureTip { number, previous: [previous; 32], hash: [hash; 32] };
         let home = home("ae");
-        Command::Audits(Audits::Register(RegisterHead { home, ca, head }))
+        Command::Audits(Audits::Register(RegisterTip { home, ca, head }))
     };
     assert!(refused(&b.effect(grew([0; 32], 1, 0, 1))).contains("home_not_approved"));
     assert!(refused(&b.effect(grew(CA, 2, 0, 2))).contains("follow"));

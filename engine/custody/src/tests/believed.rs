@@ -1,7 +1,7 @@
 //! Homes, authorities and peer custodians count only after the officers approve them.
 
 use super::chains::{World, authority, founded, of_account};
-use super::officers::{carried, hand_in, order_release, paper, refused};
+use super::officers::{carried, order_release, refused, signed_statement, submit_signed};
 use super::*;
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
@@ -24,13 +24,13 @@ fn asked(h: &str, ca: [u8; 32], request: u8, k: u8) -> Command {
     Command::Release(Release { ca, ..c })
 }
 
-fn approve_home(h: &str, ca: [u8; 32]) -> Act {
-    Act::ApproveHome { home: home(h), entity: "Other LLC".into(), ca: KeyHash(ca) }
+fn approve_home(h: &str, ca: [u8; 32]) -> Action {
+    Action::ApproveHome { home: home(h), entity: "Other LLC".into(), ca: KeyHash(ca) }
 }
 
 /// What two officers decide is done.
-fn decided(b: &mut Bench, number: u64, act: Act) {
-    let done = b.effect(hand_in(paper(number, act, &[1, 2])));
+fn decided(b: &mut Bench, number: u64, act: Action) {
+    let done = b.effect(submit_signed(signed_statement(number, act, &[1, 2])));
     assert!(carried(&done), "{done:?}");
 }
 
@@ -79,17 +79,21 @@ fn a_home_of_an_operators_own_gets_nothing_until_a_quorum_approved_it() {
     turned_away(&b);
 
     // One of two is none.
-    let open = paper(1, approve_home("yy", OTHER_CA), &[1]);
-    assert!(!carried(&b.effect(hand_in(open))));
+    let open = signed_statement(1, approve_home("yy", OTHER_CA), &[1]);
+    assert!(!carried(&b.effect(submit_signed(open))));
     assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), not_stored);
     decided(&mut b, 2, approve_home("yy", OTHER_CA));
     assert_eq!(b.last_entry().home, Some(home("yy")));
     assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), Effect::Stored(vec![StoreOutcome::Stored]));
     assert_eq!(results(&b.effect(asked("yy", OTHER_CA, 4, 2))), [Ok(2)]);
 
-    decided(&mut b, 3, Act::WithdrawHome { home: home("yy") });
+    decided(&mut b, 3, Action::WithdrawHome { home: home("yy") });
     assert_eq!(results(&b.effect(asked("yy", OTHER_CA, 5, 2))), not_released);
-    let twice = b.effect(hand_in(paper(4, Act::WithdrawHome { home: home("yy") }, &[1, 2])));
+    let twice = b.effect(submit_signed(signed_statement(
+        4,
+        Action::WithdrawHome { home: home("yy") },
+        &[1, 2],
+    )));
     assert!(self::refused(&twice).contains("no home yy is approved"));
 }
 
@@ -119,17 +123,20 @@ fn an_authority_of_an_operators_own_attests_nobody_until_a_quorum_approved_it() 
     let account = || of_account(founded(1), Source::Client);
     refused(&b.effect(account()));
     for (number, record) in (1..).zip(people.clone()) {
-        decided(&mut b, number, Act::ApproveAuthority { record });
+        decided(&mut b, number, Action::ApproveAuthority { record });
     }
     let taken = b.effect(account());
     assert!(matches!(taken, Effect::Chained { number: 0, .. }), "{taken:?}");
     // Other keys under an approved name are another authority.
     let thief = AuthorityRecord { id: people[0].id.clone(), ..authority("thief", "Bank", 104) };
-    let swapped = Act::ApproveAuthority { record: thief.clone() };
-    assert!(refused(&b.effect(hand_in(paper(3, swapped, &[1, 2])))).contains("withdrawn first"));
+    let swapped = Action::ApproveAuthority { record: thief.clone() };
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(3, swapped, &[1, 2]))))
+            .contains("withdrawn first")
+    );
     refused(&b.effect(unapproved(Party::Authority(thief.id), "Bank")));
     let authority = people[0].id.clone();
-    decided(&mut b, 4, Act::WithdrawAuthority { authority });
+    decided(&mut b, 4, Action::WithdrawAuthority { authority });
     refused(&b.effect(of_account(founded(2), Source::Client)));
 }
 
@@ -141,11 +148,11 @@ fn set(members: &[(&str, &str, u8)]) -> BTreeMap<CustodianId, ApprovedCustodian>
     members.iter().map(one).collect()
 }
 
-fn told_by(who: &[(&str, u8)], envelope: &Envelope) -> Command {
+fn senders(who: &[(&str, u8)], envelope: &Envelope) -> Command {
     let told = who.iter().map(|(id, key)| (custodian(id), [*key; 32]));
     Command::AccountStatement(Chained {
         source: Source::Vouched,
-        told_by: told.collect(),
+        senders: told.collect(),
         envelope: envelope.clone(),
     })
 }
@@ -153,9 +160,9 @@ fn told_by(who: &[(&str, u8)], envelope: &Envelope) -> Command {
 #[test]
 fn custodians_that_no_quorum_approved_are_not_heard() {
     let mut b = World::new().b;
-    refused(&b.effect(told_by(&[("is", 3)], &founded(3))));
+    refused(&b.effect(senders(&[("is", 3)], &founded(3))));
     let first = set(&[("ch", "Keys of ch", 2), ("is", "Keys of is", 3)]);
-    decided(&mut b, 0, Act::ApproveCustodians { custodians: first });
+    decided(&mut b, 0, Action::ApproveCustodians { custodians: first });
     let alone = refused(&b.effect(unapproved(Party::Custodian(custodian("xx")), "Olga Ltd")));
     assert!(
         alone.starts_with("custodian_not_approved: ") && alone.contains("xx of Olga Ltd"),
@@ -165,10 +172,10 @@ fn custodians_that_no_quorum_approved_are_not_heard() {
     // A stranger, an approved name with another key, one stranger among friends, nobody.
     let strangers: [&[(&str, u8)]; 4] = [&[("xx", 9)], &[("is", 9)], &[("is", 3), ("xx", 9)], &[]];
     for who in strangers {
-        let heard = refused(&b.effect(told_by(who, &e)));
+        let heard = refused(&b.effect(senders(who, &e)));
         assert!(heard.starts_with("custodian_not_approved: "), "{heard}");
     }
-    assert!(matches!(b.effect(told_by(&[("is", 3)], &e)), Effect::Chained { .. }));
+    assert!(matches!(b.effect(senders(&[("is", 3)], &e)), Effect::Chained { .. }));
 
     // A set without this custodian, with another key for it, or under the floor is none.
     for (number, (custodians, why)) in (1..).zip([
@@ -176,15 +183,15 @@ fn custodians_that_no_quorum_approved_are_not_heard() {
         (set(&[("ch", "C", 8), ("xx", "X", 9)]), "another identity"),
         (set(&[("ch", "X", 2), ("xx", "X", 9)]), "entities"),
     ]) {
-        let act = Act::ApproveCustodians { custodians };
-        let no = refused(&b.effect(hand_in(paper(number, act, &[1, 2]))));
+        let act = Action::ApproveCustodians { custodians };
+        let no = refused(&b.effect(submit_signed(signed_statement(number, act, &[1, 2]))));
         assert!(no.contains(why), "{no}");
     }
     let next = set(&[("ch", "Keys of ch", 2), ("xx", "Olga Ltd", 9)]);
-    decided(&mut b, 9, Act::ApproveCustodians { custodians: next });
+    decided(&mut b, 9, Action::ApproveCustodians { custodians: next });
     let others = custodians(&b.kv).unwrap().unwrap().others;
     assert_eq!(others, set(&[("xx", "Olga Ltd", 9)]));
     let e = founded(5);
-    refused(&b.effect(told_by(&[("is", 3)], &e)));
-    assert!(matches!(b.effect(told_by(&[("xx", 9)], &e)), Effect::Chained { .. }));
+    refused(&b.effect(senders(&[("is", 3)], &e)));
+    assert!(matches!(b.effect(senders(&[("xx", 9)], &e)), Effect::Chained { .. }));
 }

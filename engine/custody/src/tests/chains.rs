@@ -8,7 +8,7 @@ use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatem
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_log::{EntryKind, OpeningKind};
+use quorate_log::{DisclosedKind, EntryKind};
 
 const DAY: u64 = 24 * HOUR;
 
@@ -39,7 +39,7 @@ pub(super) fn authority(name: &str, entity: &str, n: u8) -> AuthorityRecord {
     }
 }
 pub(super) fn register(record: AuthorityRecord) -> Command {
-    by_quorum(Act::ApproveAuthority { record })
+    by_quorum(Action::ApproveAuthority { record })
 }
 /// An account whose first device has key `n`, attested by the bank (key 100).
 pub(super) fn founded(n: u8) -> Envelope {
@@ -56,7 +56,7 @@ pub(super) fn founded(n: u8) -> Envelope {
 }
 fn told(source: Source, envelope: Envelope) -> Chained {
     let relayed = (source != Source::Client).then(|| (custodian("is"), [3; 32]));
-    Chained { source, told_by: relayed.into_iter().collect(), envelope }
+    Chained { source, senders: relayed.into_iter().collect(), envelope }
 }
 pub(super) fn of_account(envelope: Envelope, source: Source) -> Command {
     Command::AccountStatement(told(source, envelope))
@@ -172,14 +172,14 @@ fn statements_become_rows_and_entries_that_name_nobody() {
         let found = openings.iter().filter(|o| o.kind == kind);
         found.map(|o| (o.value.0, o.commitment())).collect()
     };
-    let accounts = of(OpeningKind::Account);
+    let accounts = of(DisclosedKind::Account);
     assert_eq!(accounts.iter().map(|a| a.0).collect::<Vec<_>>(), w.accounts.map(|a| a.0));
     assert_eq!(
         accounts.iter().map(|a| a.1).collect::<Vec<_>>(),
         entry.accounts.iter().map(|c| c.0).collect::<Vec<_>>()
     );
-    assert_eq!(of(OpeningKind::Device), [(device.0, entry.devices[0].0)]);
-    assert_eq!(of(OpeningKind::Chat), [(chat.0, entry.chats[0].0)]);
+    assert_eq!(of(DisclosedKind::Device), [(device.0, entry.devices[0].0)]);
+    assert_eq!(of(DisclosedKind::Chat), [(chat.0, entry.chats[0].0)]);
     let salts: BTreeSet<_> = openings.iter().map(|o| o.salt.0).collect();
     assert_eq!(salts.len(), openings.len());
 
@@ -241,7 +241,7 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let next = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
     assert_eq!(w.b.effect(of_chat(next, Source::Client)), marked);
     assert!(w.b.last_entry().refused.unwrap().starts_with("forked"));
-    let head = chain_head(&w.b.kv, &ChainId::Chat(chat)).unwrap().unwrap();
+    let head = chain_tip(&w.b.kv, &ChainId::Chat(chat)).unwrap().unwrap();
     assert!(head.forked && head.number == 1);
     // Other chains go on.
     let renew = AccountChange::Renew { device: device_id(&public(1)), expires_ms: T0 + 20 * DAY };
@@ -265,7 +265,7 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
     assert_eq!(changed_since(&ahead.b.kv, all[1].entry + 1, 9).unwrap(), all[2..]);
     assert_eq!(changed_since(&ahead.b.kv, all[2].entry + 1, 9).unwrap(), []);
     let chain = ChainId::Chat(chat);
-    assert_eq!(chain_head(&behind.b.kv, &chain).unwrap(), None);
+    assert_eq!(chain_tip(&behind.b.kv, &chain).unwrap(), None);
     let sent = statements(&ahead.b.kv, &chain, 0).unwrap();
     assert_eq!(sent.len(), 2);
     assert_eq!(statements(&ahead.b.kv, &chain, 1).unwrap(), sent[1..]);
@@ -282,7 +282,7 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }
     let heads = [&ahead, &behind].map(|w| {
-        let h = chain_head(&w.b.kv, &chain).unwrap().unwrap();
+        let h = chain_tip(&w.b.kv, &chain).unwrap().unwrap();
         (h.number, h.hash)
     });
     assert_eq!(heads[0], heads[1]);
@@ -357,12 +357,12 @@ fn recovery_waits_by_this_custodians_log() {
 fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
     use quorate_authz::identity::RECOVERY_WAIT_MS_MIN;
     use quorate_authz::officers::testkit as kit;
-    use quorate_authz::officers::{Act, Proposal, Statement, Waits};
+    use quorate_authz::officers::{Action, Proposal, Statement, Waits};
     let mut w = World::new();
-    let hand_in = |statement| Command::Officers(Officers { operator: operator(), statement });
+    let submit_signed = |statement| Command::Officers(Officers { operator: operator(), statement });
     let set = |w: &mut World, number, recovery_ms| {
         let act =
-            Act::SetWaits { waits: Waits { cool_off_ms: None, recovery_ms: Some(recovery_ms) } };
+            Action::SetWaits { waits: Waits { cool_off_ms: None, recovery_ms: Some(recovery_ms) } };
         let proposal = Statement::Proposal(Proposal {
             custodian: custodian("ch"),
             number,
@@ -371,7 +371,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
             by: kit::id(1),
             expires_ms: w.b.clock + DAY,
         });
-        let effect = w.b.effect(hand_in(kit::sign(&proposal, &[1, 2])));
+        let effect = w.b.effect(submit_signed(kit::sign(&proposal, &[1, 2])));
         assert!(effect == Effect::Done, "{effect:?}");
     };
     set(&mut w, 1, 14 * DAY);

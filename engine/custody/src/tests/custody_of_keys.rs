@@ -197,7 +197,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
     rows[2].1.commitment[0] ^= 1;
     let mut rng = ChaCha20Rng::seed_from_u64(7);
     let both = all(&[(1, 1), (2, 2)]);
-    let (items, damaged) = wrap_anew(&place, &both, 2, &rows, &mut rng);
+    let (items, damaged) = rewrap_shares(&place, &both, 2, &rows, &mut rng);
     assert_eq!(damaged, 2);
     let moved: Vec<_> = items.iter().map(|i| (i.key_id, i.from)).collect();
     assert_eq!(moved, [(key(1), 1), (key(4), 1)]);
@@ -211,7 +211,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
     }
     // Without either key nothing is touched.
     for keys in [all(&[(1, 1)]), all(&[(2, 2)])] {
-        let (items, damaged) = wrap_anew(&place, &keys, 2, &rows, &mut rng);
+        let (items, damaged) = rewrap_shares(&place, &keys, 2, &rows, &mut rng);
         assert!(items.is_empty() && damaged == 4);
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use quorate_authz::service::SERVICE_TYP;
 use quorate_core::types::kv::Kv;
-use quorate_log::{KeyOutcome, OpeningKind};
+use quorate_log::{DisclosedKind, KeyOutcome};
 use std::sync::Mutex;
 
 /// A release under exactly this text.
@@ -165,7 +165,7 @@ fn each_grant_that_does_not_hold_has_its_own_reason_and_entry() {
 fn a_reading_grant_does_not_serve_a_write() {
     let mut b = stored();
     let mut c = good();
-    c.actions = vec![Action::Read];
+    c.actions = vec![GrantAction::Read];
     let ask = |request, reason| Release {
         reason,
         ..under(&sign(c.clone()), request, true, vec![key_ref(1, 1)])
@@ -260,10 +260,10 @@ fn the_log_names_people_by_commitments_that_openings_open() {
     assert_eq!(
         kinds,
         [
-            (OpeningKind::Account, person().0),
-            (OpeningKind::Device, phone().0),
-            (OpeningKind::Chat, chat(1).0),
-            (OpeningKind::Chat, chat(2).0)
+            (DisclosedKind::Account, person().0),
+            (DisclosedKind::Device, phone().0),
+            (DisclosedKind::Chat, chat(1).0),
+            (DisclosedKind::Chat, chat(2).0)
         ]
     );
     let commitments: Vec<_> = openings.iter().map(|o| o.commitment()).collect();

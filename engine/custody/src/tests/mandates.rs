@@ -1,10 +1,10 @@
 //! Every reason to refuse a deletion's mandate, and the limits of a valid one.
 
 use super::*;
-use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, MandateRefusal, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels::SIGN_DELETION;
-use quorate_log::{EntryKind, OpeningKind};
+use quorate_log::{DisclosedKind, EntryKind};
 
 fn good() -> Deletion {
     Deletion {
@@ -13,7 +13,7 @@ fn good() -> Deletion {
         chat: chat(1),
         account: person(),
         device: phone(),
-        whose: Whose::Own,
+        whose: DeletionScope::Own,
         messages: vec![7],
         epochs: vec![EPOCH],
         at_ms: T0,
@@ -89,7 +89,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
         ("an unknown chat", none, told(b"unknown"), M::ChatUnknown),
         ("a forked chat", none, told(b"forked"), M::ChatForked),
         ("removed", none, told(b"removed"), M::NotMember),
-        ("others' messages", |d| d.whose = Whose::Anyone, None, M::RoleMissing),
+        ("others' messages", |d| d.whose = DeletionScope::Anyone, None, M::RoleMissing),
         ("a newcomer", none, told(b"later"), M::EpochBeforeMembership),
     ];
     for (what, change, said, why) in rows {
@@ -126,7 +126,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
     assert_eq!(ask(&mut b, under(&sign(&good()), 1, 1, vec![key_ref(1, 1)])), [Ok(1)]);
     let mut b = stored();
     b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
-    let whose = Whose::Anyone;
+    let whose = DeletionScope::Anyone;
     let d = Deletion { whose, ..good() };
     assert_eq!(ask(&mut b, under(&sign(&d), 1, 1, vec![key_ref(1, 1)])), [Ok(1)]);
 }
@@ -292,7 +292,7 @@ fn the_log_names_people_by_commitments_and_the_mandate_by_its_hash() {
     }
     let openings = quorate_log::openings(&b.kv, entry.index).unwrap();
     let kinds: Vec<_> = openings.iter().map(|o| (o.kind, o.value.0)).collect();
-    let account = (OpeningKind::Account, person().0);
-    let device = (OpeningKind::Device, phone().0);
-    assert_eq!(kinds, [account, device, (OpeningKind::Chat, chat(1).0)]);
+    let account = (DisclosedKind::Account, person().0);
+    let device = (DisclosedKind::Device, phone().0);
+    assert_eq!(kinds, [account, device, (DisclosedKind::Chat, chat(1).0)]);
 }

@@ -21,9 +21,10 @@ mod witness;
 use super::*;
 use crate::state::rows;
 use quorate_authz::grant::{
-    Action, Afresh, ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantHash, GrantRefusal, KnownGrants,
+    ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantAction, GrantHash, GrantRefusal, KnownGrants,
+    NoGrantCache,
 };
-use quorate_authz::officers::{Act, ShredKey, Statement, ThawScope, testkit as kit};
+use quorate_authz::officers::{Action, ShredKey, Statement, ThawScope, testkit as kit};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
@@ -120,7 +121,7 @@ fn claims(h: &HomeId, keys: &[KeyRef], time_ms: u64) -> Claims {
         account: person(),
         deployment: DEPLOYMENT,
         home: h.clone(),
-        actions: vec![Action::Write],
+        actions: vec![GrantAction::Write],
         chats: chats.into_iter().take(GRANT_CHATS_MAX).map(range).collect(),
         ceiling: 1000,
         not_before_s,
@@ -139,7 +140,7 @@ fn granted(mut command: Command, time_ms: u64, number: u64) -> Command {
         c.grant = grant.compact().to_owned();
     }
     if let Command::Officers(c) = &mut command
-        && let Ok((act, reason)) = serde_json::from_str::<(Act, String)>(&c.statement.payload)
+        && let Ok((act, reason)) = serde_json::from_str::<(Action, String)>(&c.statement.payload)
     {
         c.statement =
             kit::keyring(DEPLOYMENT, &custodian("ch")).decide(act, &reason, number, time_ms);
@@ -148,12 +149,12 @@ fn granted(mut command: Command, time_ms: u64, number: u64) -> Command {
 }
 
 /// A placeholder for an action that two officers approve. [`granted`] signs it, once the time is known.
-fn by_quorum(act: Act) -> Command {
+fn by_quorum(act: Action) -> Command {
     by_quorum_because(act, "court said so")
 }
-fn by_quorum_because(act: Act, reason: &str) -> Command {
+fn by_quorum_because(act: Action, reason: &str) -> Command {
     let payload = serde_json::to_string(&(act, reason)).unwrap();
-    officers::hand_in(quorate_authz::envelope::Envelope { payload, signatures: Vec::new() })
+    officers::submit_signed(quorate_authz::envelope::Envelope { payload, signatures: Vec::new() })
 }
 
 fn home(name: &str) -> HomeId {
@@ -207,7 +208,7 @@ impl Bench {
     /// With officers 1 to 3, two of whom must agree.
     fn appointed() -> Self {
         let mut b = Self::empty();
-        let done = b.effect(officers::hand_in(kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3])));
+        let done = b.effect(officers::submit_signed(kit::sign(&kit::bootstrap(3, 2), &[1, 2, 3])));
         assert!(matches!(done, Effect::Decided { .. }), "{done:?}");
         assert_eq!(b.last_entry().kind, quorate_log::EntryKind::OfficerBootstrap);
         b
@@ -300,8 +301,10 @@ fn voters<const N: usize>(nodes: [NodeId; N]) -> Command {
     Command::Voters(Voters { voters: BTreeSet::from(nodes) })
 }
 fn approve(canonical: Vec<u8>) -> Command {
-    let Act::ApprovePolicy { members, .. } = kit::approve_policy(&policy()) else { unreachable!() };
-    by_quorum(Act::ApprovePolicy { canonical: hex::encode(canonical), members })
+    let Action::ApprovePolicy { members, .. } = kit::approve_policy(&policy()) else {
+        unreachable!()
+    };
+    by_quorum(Action::ApprovePolicy { canonical: hex::encode(canonical), members })
 }
 fn attest(kind: KeyKind, version: u32, fingerprint: [u8; 32], node: NodeId) -> Command {
     Command::AttestKey(AttestKey { kind, version, fingerprint, node })
@@ -358,7 +361,7 @@ fn abandon(keys: Vec<KeyRef>) -> Command {
     Command::Abandon(Abandon { home: home("ae"), ca: CA, keys })
 }
 fn shred(keys: Vec<KeyRef>) -> Command {
-    by_quorum(Act::Shred {
+    by_quorum(Action::Shred {
         keys: keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect(),
     })
 }
@@ -370,7 +373,7 @@ fn thaw(scope: FreezeScope) -> Command {
         FreezeScope::All => ThawScope::All,
         FreezeScope::Chat(chat) => ThawScope::Chat(chat),
     };
-    by_quorum(Act::Thaw { scope })
+    by_quorum(Action::Thaw { scope })
 }
 fn expire(up_to_ms: u64) -> Command {
     Command::ExpireShares(ExpireShares { up_to_ms })

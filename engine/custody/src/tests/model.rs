@@ -64,7 +64,7 @@ struct Share {
 }
 
 /// A request: its lease key, when it came first, its keys.
-type Asked = (u8, u64, Vec<(u8, u8)>);
+type Request = (u8, u64, Vec<(u8, u8)>);
 
 /// What a custodian holds, as simply as it can be said.
 struct Model {
@@ -72,7 +72,7 @@ struct Model {
     shares: BTreeMap<u8, Share>,
     stones: BTreeSet<u8>,
     frozen: BTreeSet<Option<u8>>,
-    requests: BTreeMap<u8, Asked>,
+    requests: BTreeMap<u8, Request>,
     /// The wrapping version in use.
     version: u32,
     /// Who attested which version.

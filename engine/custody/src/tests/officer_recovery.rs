@@ -1,6 +1,6 @@
 //! Replacing officers who have lost their quorum: operators cannot, the other custodians can.
 
-use super::officers::{DAY, carried, hand_in, paper, refused};
+use super::officers::{DAY, carried, refused, signed_statement, submit_signed};
 use super::waiting::{cosign, watched};
 use super::*;
 use quorate_authz::officers::{Bootstrap, RosterRecovery, Waits};
@@ -32,7 +32,7 @@ fn recover(appointment: Bootstrap, signers: &[u8], endorsers: &[(&str, u8)]) -> 
 fn officers_are_replaced_only_with_a_majority_of_the_other_custodians() {
     let mut b = watched(Bench::ready());
     let before = roster(&b.kv).unwrap();
-    let plain = hand_in(kit::sign(&Statement::Bootstrap(appointment(1)), &NEW));
+    let plain = submit_signed(kit::sign(&Statement::Bootstrap(appointment(1)), &NEW));
     assert!(refused(&b.effect(plain)).contains("has officers already"));
     // Nobody; half of them; and half plus a stranger, itself, or an approved name with another key.
     let too_few: [&[(&str, u8)]; 5] =
@@ -52,12 +52,16 @@ fn officers_are_replaced_only_with_a_majority_of_the_other_custodians() {
     assert_eq!(entry.statement.unwrap().0, appointment(1).hash());
     assert_eq!(waiting(&b.kv).unwrap(), [], "the old officers' thaw is cancelled");
     assert!(refused(&b.effect(recover(appointment(1), &NEW, &BOTH))).contains("version 2"));
-    let act = || Act::SetQuorum { quorum: 2 };
-    assert!(refused(&b.effect(hand_in(paper(1, act(), &[1, 2])))).contains("no officer"));
-    assert!(carried(&b.effect(hand_in(paper(1, act(), &[1, 4])))));
-    let back = Act::AddOfficer { officer: kit::officer(2) };
+    let act = || Action::SetQuorum { quorum: 2 };
     assert!(
-        refused(&b.effect(hand_in(paper(2, back, &[1, 2, 4])))).contains("cannot be used again")
+        refused(&b.effect(submit_signed(signed_statement(1, act(), &[1, 2]))))
+            .contains("no officer")
+    );
+    assert!(carried(&b.effect(submit_signed(signed_statement(1, act(), &[1, 4])))));
+    let back = Action::AddOfficer { officer: kit::officer(2) };
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(2, back, &[1, 2, 4]))))
+            .contains("cannot be used again")
     );
 }
 
@@ -74,7 +78,7 @@ fn an_endorsed_recovery_is_bound_to_its_custodian_roster_and_deadline() {
         assert!(refused(&b.effect(recover(statement, signers, &BOTH))).contains(why), "{why}");
     }
     // Officers who still have their quorum void it with any change of the roster.
-    b.effect(by_quorum(Act::SetQuorum { quorum: 2 }));
+    b.effect(by_quorum(Action::SetQuorum { quorum: 2 }));
     assert!(refused(&b.effect(recover(appointment(1), &NEW, &BOTH))).contains("version 2"));
     b.clock += DAY;
     assert!(refused(&b.effect(recover(appointment(2), &NEW, &BOTH))).contains("expired"));
@@ -86,11 +90,11 @@ fn an_endorsed_recovery_is_bound_to_its_custodian_roster_and_deadline() {
 fn an_endorsement_needs_a_quorum_and_an_approved_custodian() {
     let mut b = watched(Bench::ready());
     let of = |name| Box::new(Bootstrap { custodian: custodian(name), ..appointment(1) });
-    let endorse = |name| Act::EndorseOfficers { appointment: of(name) };
+    let endorse = |name| Action::EndorseOfficers { appointment: of(name) };
     for name in ["ch", "xx"] {
         assert!(refused(&b.effect(by_quorum(endorse(name)))).contains("other custodians"));
     }
-    b.effect(hand_in(paper(1, endorse("is"), &[1])));
+    b.effect(submit_signed(signed_statement(1, endorse("is"), &[1])));
     assert_eq!(endorsed(&b.kv, &custodian("is")).unwrap(), None);
     assert_eq!(b.effect(by_quorum(endorse("is"))), Effect::Done);
     assert_eq!(endorsed(&b.kv, &custodian("is")).unwrap(), Some(of("is").hash()));

@@ -11,11 +11,11 @@ use quorate_log::{EntryKind, KeyOutcome};
 
 pub(super) const DAY: u64 = 24 * HOUR;
 
-pub(super) fn hand_in(statement: Envelope) -> Command {
+pub(super) fn submit_signed(statement: Envelope) -> Command {
     Command::Officers(Officers { operator: operator(), statement })
 }
 
-fn proposal(number: u64, act: Act) -> Proposal {
+fn proposal(number: u64, act: Action) -> Proposal {
     Proposal {
         custodian: custodian("ch"),
         number,
@@ -26,13 +26,13 @@ fn proposal(number: u64, act: Act) -> Proposal {
     }
 }
 
-pub(super) fn paper(number: u64, act: Act, by: &[u8]) -> Envelope {
+pub(super) fn signed_statement(number: u64, act: Action, by: &[u8]) -> Envelope {
     kit::sign(&Statement::Proposal(proposal(number, act)), by)
 }
 
 pub(super) fn say(subject: Subject, verdict: Verdict, n: u8) -> Command {
     let d = kit::decision(subject, verdict, n);
-    hand_in(kit::sign(&Statement::Decision(d), &[n]))
+    submit_signed(kit::sign(&Statement::Decision(d), &[n]))
 }
 
 pub(super) fn refused(effect: &Effect) -> String {
@@ -51,7 +51,8 @@ fn before_there_are_officers_operators_can_only_freeze() {
     let mut b = Bench::empty();
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
     assert!(refused(&b.effect(thaw(FreezeScope::All))).contains("no officers yet"));
-    let early = b.effect(hand_in(paper(1, Act::SetQuorum { quorum: 2 }, &[1, 2])));
+    let early =
+        b.effect(submit_signed(signed_statement(1, Action::SetQuorum { quorum: 2 }, &[1, 2])));
     assert!(refused(&early).contains("officer bootstrap"));
 }
 
@@ -59,22 +60,27 @@ fn before_there_are_officers_operators_can_only_freeze() {
 fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 5)]));
-    let again = b.effect(hand_in(kit::sign(&kit::bootstrap(2, 2), &[1, 2])));
+    let again = b.effect(submit_signed(kit::sign(&kit::bootstrap(2, 2), &[1, 2])));
     assert!(refused(&again).contains("has officers already"));
     // One operator still stops everything, and alone starts nothing again.
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
     let keys = vec![ShredKey { chat: chat(1), key: key(1) }];
-    for act in
-        [Act::Thaw { scope: ThawScope::All }, Act::Shred { keys }, kit::approve_policy(&policy())]
-    {
-        assert!(refused(&b.effect(hand_in(paper(9, act, &[7, 8])))).contains("no officer"));
+    for act in [
+        Action::Thaw { scope: ThawScope::All },
+        Action::Shred { keys },
+        kit::approve_policy(&policy()),
+    ] {
+        assert!(
+            refused(&b.effect(submit_signed(signed_statement(9, act, &[7, 8]))))
+                .contains("no officer")
+        );
         assert!(!b.last_entry().done);
     }
     assert_eq!(results(&b.effect(release(1, vec![key_ref(1, 1)]))), [Err(Refusal::Frozen)]);
-    let act = Act::Thaw { scope: ThawScope::All };
-    let first = paper(1, act.clone(), &[1]);
+    let act = Action::Thaw { scope: ThawScope::All };
+    let first = signed_statement(1, act.clone(), &[1]);
     let subject = Subject::Proposal(ProposalId(first.hash()));
-    assert!(!carried(&b.effect(hand_in(first.clone()))));
+    assert!(!carried(&b.effect(submit_signed(first.clone()))));
     assert_eq!(proposals_open(&b.kv, T0).unwrap().len(), 1);
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 1))).contains("counts once"));
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 7))).contains("no officer"));
@@ -86,11 +92,15 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
     assert_eq!(results(&b.effect(release(2, vec![key_ref(1, 1)]))), [Ok(5)]);
     // The same paper again, after the next freeze.
     b.effect(freeze(FreezeScope::All));
-    assert!(refused(&b.effect(hand_in(first))).contains("submitted before"));
+    assert!(refused(&b.effect(submit_signed(first))).contains("submitted before"));
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 3))).contains("carried out"));
     assert_eq!(freezes(&b.kv).unwrap().len(), 1);
     let keys = vec![ShredKey { chat: chat(1), key: key(1) }];
-    assert!(carried(&b.effect(hand_in(paper(2, Act::Shred { keys }, &[1, 3])))));
+    assert!(carried(&b.effect(submit_signed(signed_statement(
+        2,
+        Action::Shred { keys },
+        &[1, 3]
+    )))));
     assert_eq!(b.last_entry().keys[0].outcome, KeyOutcome::Destroyed);
     assert!(matches!(share(&b.kv, &key(1)).unwrap(), Held::Tombstone(_)));
 }
@@ -99,23 +109,25 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
 fn an_expired_an_edited_and_a_foreign_paper_move_nothing() {
     let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
-    let act = Act::Thaw { scope: ThawScope::All };
-    let mut edited = paper(1, act.clone(), &[1, 2]);
+    let act = Action::Thaw { scope: ThawScope::All };
+    let mut edited = signed_statement(1, act.clone(), &[1, 2]);
     edited.payload = edited.payload.replace("\"all\"", "\"ALL\"");
-    assert!(matches!(b.effect(hand_in(edited)), Effect::Refused { .. }));
-    let mut unsigned = paper(1, act.clone(), &[1, 2]);
+    assert!(matches!(b.effect(submit_signed(edited)), Effect::Refused { .. }));
+    let mut unsigned = signed_statement(1, act.clone(), &[1, 2]);
     unsigned.signatures.clear();
-    assert!(refused(&b.effect(hand_in(unsigned))).contains("signatures"));
+    assert!(refused(&b.effect(submit_signed(unsigned))).contains("signatures"));
     let mut foreign = proposal(1, act.clone());
     foreign.custodian = custodian("is");
     let foreign = kit::sign(&Statement::Proposal(foreign), &[1, 2]);
-    assert!(refused(&b.effect(hand_in(foreign))).contains("for custodian is"));
-    let open = paper(1, act.clone(), &[1]);
+    assert!(refused(&b.effect(submit_signed(foreign))).contains("for custodian is"));
+    let open = signed_statement(1, act.clone(), &[1]);
     let subject = Subject::Proposal(ProposalId(open.hash()));
-    b.effect(hand_in(open));
+    b.effect(submit_signed(open));
     b.clock = T0 + 20 * DAY;
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 2))).contains("expired"));
-    assert!(refused(&b.effect(hand_in(paper(2, act, &[1, 2])))).contains("expired"));
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(2, act, &[1, 2])))).contains("expired")
+    );
     assert_eq!(freezes(&b.kv).unwrap().len(), 1);
 }
 
@@ -123,13 +135,13 @@ fn an_expired_an_edited_and_a_foreign_paper_move_nothing() {
 fn a_removed_officers_approval_is_gone_with_her() {
     let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
-    let act = Act::Thaw { scope: ThawScope::All };
+    let act = Action::Thaw { scope: ThawScope::All };
     let open =
         kit::sign(&Statement::Proposal(Proposal { by: kit::id(3), ..proposal(1, act) }), &[3]);
     let subject = Subject::Proposal(ProposalId(open.hash()));
-    b.effect(hand_in(open));
-    let remove = Act::RemoveOfficer { officer: kit::id(3) };
-    assert!(carried(&b.effect(hand_in(paper(2, remove, &[1, 2])))));
+    b.effect(submit_signed(open));
+    let remove = Action::RemoveOfficer { officer: kit::id(3) };
+    assert!(carried(&b.effect(submit_signed(signed_statement(2, remove, &[1, 2])))));
     assert!(!roster(&b.kv).unwrap().unwrap().has(&kit::id(3)));
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 2))).contains("has left"));
     assert_eq!(freezes(&b.kv).unwrap().len(), 1);
@@ -142,17 +154,26 @@ fn no_quorum_approves_a_policy_under_the_floor() {
         let d = Dependence { entity: entity.into(), blocs: BTreeSet::from([bloc.to_owned()]) };
         (custodian(n), d)
     };
-    let approve = |members: [(CustodianId, Dependence); 3]| Act::ApprovePolicy {
+    let approve = |members: [(CustodianId, Dependence); 3]| Action::ApprovePolicy {
         canonical: hex::encode(policy().canonical()),
         members: BTreeMap::from(members),
     };
     let owned = approve([lone("br", "A", "x"), lone("ch", "B", "y"), lone("is", "B", "z")]);
-    assert!(refused(&b.effect(hand_in(paper(1, owned, &[1, 2])))).contains("entities"));
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(1, owned, &[1, 2])))).contains("entities")
+    );
     let fine = approve([lone("br", "A", "x"), lone("ch", "B", "y"), lone("is", "C", "z")]);
-    assert!(carried(&b.effect(hand_in(paper(2, fine.clone(), &[1, 2])))));
+    assert!(carried(&b.effect(submit_signed(signed_statement(2, fine.clone(), &[1, 2])))));
     let floor = Floor { threshold: 3, ..Floor::default() };
-    assert!(carried(&b.effect(hand_in(paper(3, Act::RaiseFloor { floor }, &[1, 2])))));
-    assert!(refused(&b.effect(hand_in(paper(4, fine, &[1, 2])))).contains("floor is 3"));
+    assert!(carried(&b.effect(submit_signed(signed_statement(
+        3,
+        Action::RaiseFloor { floor },
+        &[1, 2]
+    )))));
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(4, fine, &[1, 2]))))
+            .contains("floor is 3")
+    );
 }
 
 pub(super) fn order(from_ms: u64, to_ms: u64, chats: &[u8]) -> Envelope {
@@ -200,11 +221,13 @@ fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
         b.clock = time;
         b.effect(store(1, vec![epoch(c, k)]));
     }
-    let paper = order(t1, t1 + HOUR, &[1]);
-    let id = order_id(&paper);
-    assert!(matches!(b.effect(hand_in(paper.clone())), Effect::Decided { .. }));
+    let signed_statement = order(t1, t1 + HOUR, &[1]);
+    let id = order_id(&signed_statement);
+    assert!(matches!(b.effect(submit_signed(signed_statement.clone())), Effect::Decided { .. }));
     assert_eq!(b.last_entry().kind, EntryKind::Order);
-    assert!(refused(&b.effect(hand_in(paper.clone()))).contains("submitted before"));
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement.clone()))).contains("submitted before")
+    );
     let asked: Vec<_> =
         [(1, 1), (1, 2), (2, 9), (1, 3), (1, 4)].map(|(c, k)| key_ref(c, k)).to_vec();
     let nothing = [Err(Refusal::Order); 5];
@@ -256,9 +279,9 @@ fn order_of(b: &Bench, id: &OrderId) -> Order {
 fn an_open_epoch_waits_for_its_successor_and_an_abandoned_one_is_none() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![epoch(1, 1)]));
-    let paper = order(T0, T0 + HOUR, &[1]);
-    let id = order_id(&paper);
-    b.effect(hand_in(paper));
+    let signed_statement = order(T0, T0 + HOUR, &[1]);
+    let id = order_id(&signed_statement);
+    b.effect(submit_signed(signed_statement));
     for n in [1, 2] {
         b.effect(say(Subject::Order(id), Verdict::Approve, n));
     }
@@ -276,9 +299,9 @@ fn an_open_epoch_waits_for_its_successor_and_an_abandoned_one_is_none() {
 fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![epoch(1, 2)]));
-    let paper = order(T0, T0 + DAY, &[1]);
-    let id = order_id(&paper);
-    b.effect(hand_in(paper));
+    let signed_statement = order(T0, T0 + DAY, &[1]);
+    let id = order_id(&signed_statement);
+    b.effect(submit_signed(signed_statement));
     for n in [1, 2] {
         b.effect(say(Subject::Order(id), Verdict::Approve, n));
     }
@@ -289,9 +312,11 @@ fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
     let refused = Err(Refusal::NotAuthorised);
     let early = order(T0 - DAY, T0, &[1]);
     assert_eq!(results(&b.effect(order_release(1, id, asked))), [refused, refused]);
-    let shown = |b: &Bench, paper: &Envelope| {
-        let Statement::Order(order) = Statement::read(paper).unwrap() else { unreachable!() };
-        let shown = order_scope(&b.kv, &order_id(paper), &order);
+    let shown = |b: &Bench, signed_statement: &Envelope| {
+        let Statement::Order(order) = Statement::read(signed_statement).unwrap() else {
+            unreachable!()
+        };
+        let shown = order_scope(&b.kv, &order_id(signed_statement), &order);
         let shown = shown.unwrap().remove(0).epochs;
         shown.iter().map(|e| (e.epoch, e.closed)).collect::<Vec<_>>()
     };
@@ -300,7 +325,7 @@ fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
 }
 
 #[derive(Clone, Debug)]
-enum Op {
+enum OfficerOp {
     Store(u8),
     Approve(u8),
     Reject(u8),
@@ -310,15 +335,15 @@ enum Op {
     Clock(u64),
 }
 
-fn op() -> impl Strategy<Value = Op> {
+fn op() -> impl Strategy<Value = OfficerOp> {
     prop_oneof![
-        3 => (0u8..2).prop_map(Op::Store),
-        4 => (0u8..6).prop_map(Op::Approve),
-        1 => (0u8..6).prop_map(Op::Reject),
-        1 => (0u8..6).prop_map(Op::Withdraw),
-        1 => any::<bool>().prop_map(Op::Freeze),
-        6 => (0u8..10).prop_map(Op::Release),
-        4 => (0u64..60).prop_map(|n| Op::Clock(n * HOUR)),
+        3 => (0u8..2).prop_map(OfficerOp::Store),
+        4 => (0u8..6).prop_map(OfficerOp::Approve),
+        1 => (0u8..6).prop_map(OfficerOp::Reject),
+        1 => (0u8..6).prop_map(OfficerOp::Withdraw),
+        1 => any::<bool>().prop_map(OfficerOp::Freeze),
+        6 => (0u8..10).prop_map(OfficerOp::Release),
+        4 => (0u64..60).prop_map(|n| OfficerOp::Clock(n * HOUR)),
     ]
 }
 
@@ -331,9 +356,9 @@ proptest! {
     fn who_gets_what_under_an_order(ops in prop::collection::vec(op(), 1..60)) {
         let mut b = Bench::ready();
         let (from, to) = (T0 + DAY, T0 + 3 * DAY);
-        let paper = order(from, to, &[1]);
-        let id = order_id(&paper);
-        b.effect(hand_in(paper));
+        let signed_statement = order(from, to, &[1]);
+        let id = order_id(&signed_statement);
+        b.effect(submit_signed(signed_statement));
         let (mut yes, mut no) = (BTreeMap::<u8, u64>::new(), BTreeSet::<u8>::new());
         let (mut withdrawn, mut frozen) = (false, false);
         let mut stored: Vec<(u8, u8, u64)> = vec![];
@@ -343,18 +368,18 @@ proptest! {
                 withdrawn || now >= T0 + 30 * DAY || !no.is_empty() && yes.len() < 2
             };
             match op {
-                Op::Clock(by) => b.clock += by,
-                Op::Store(c) => {
+                OfficerOp::Clock(by) => b.clock += by,
+                OfficerOp::Store(c) => {
                     let k = stored.len() as u8;
                     b.effect(store(1, vec![epoch(c, k)]));
                     stored.push((c, k, now));
                 }
-                Op::Freeze(on) => {
+                OfficerOp::Freeze(on) => {
                     frozen |= on;
                     if on { b.effect(freeze(FreezeScope::All)); }
                 }
-                Op::Approve(o) | Op::Reject(o) => {
-                    let verdict = if matches!(op, Op::Approve(_)) { Verdict::Approve } else { Verdict::Reject };
+                OfficerOp::Approve(o) | OfficerOp::Reject(o) => {
+                    let verdict = if matches!(op, OfficerOp::Approve(_)) { Verdict::Approve } else { Verdict::Reject };
                     let again = verdict == Verdict::Approve && yes.contains_key(&o);
                     let open = !over(&yes, &no) && !no.contains(&o);
                     let fine = (1..=2).contains(&o) && open && !again;
@@ -363,13 +388,13 @@ proptest! {
                     if fine && verdict == Verdict::Approve { yes.insert(o, now); }
                     if fine && verdict == Verdict::Reject { yes.remove(&o); no.insert(o); }
                 }
-                Op::Withdraw(o) => {
+                OfficerOp::Withdraw(o) => {
                     let fine = o == 3 && !over(&yes, &no);
                     let got = b.effect(say(Subject::Order(id), Verdict::Withdraw, o));
                     prop_assert_eq!(matches!(got, Effect::Decided { .. }), fine, "{:?}", got);
                     withdrawn |= fine;
                 }
-                Op::Release(k) => {
+                OfficerOp::Release(k) => {
                     let held = stored.iter().find(|(_, s, _)| *s == k);
                     let c = held.map_or(1, |(c, _, _)| *c);
                     let got = results(&b.effect(order_release(n as u8, id, vec![key_ref(c, k)])));

@@ -1,7 +1,7 @@
 //! An order's accounts resolve to a limited set of chats, fixed at submission.
 
 use super::chains::{World, of_chat};
-use super::officers::{DAY, hand_in, order_release, refused, say};
+use super::officers::{DAY, order_release, refused, say, submit_signed};
 use super::*;
 use crate::state::memberships::{self, chats_of};
 use quorate_authz::chain::Source;
@@ -10,7 +10,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
 use quorate_authz::orders::*;
-use quorate_log::OpeningKind;
+use quorate_log::DisclosedKind;
 
 fn scope(accounts: &[AccountId], from_ms: u64, to_ms: u64) -> OrderScope {
     OrderScope {
@@ -21,7 +21,7 @@ fn scope(accounts: &[AccountId], from_ms: u64, to_ms: u64) -> OrderScope {
     }
 }
 
-fn paper(scope: OrderScope) -> Envelope {
+fn signed_statement(scope: OrderScope) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
@@ -36,10 +36,10 @@ fn paper(scope: OrderScope) -> Envelope {
 }
 
 /// Submits, approves and waits; the order's id.
-fn in_force(b: &mut Bench, paper: &Envelope) -> OrderId {
-    let taken = b.effect(hand_in(paper.clone()));
+fn in_force(b: &mut Bench, signed_statement: &Envelope) -> OrderId {
+    let taken = b.effect(submit_signed(signed_statement.clone()));
     assert!(matches!(taken, Effect::Decided { .. }), "{taken:?}");
-    let id = order_id(paper);
+    let id = order_id(signed_statement);
     for n in [1, 2] {
         b.effect(say(Subject::Order(id), Verdict::Approve, n));
     }
@@ -124,9 +124,11 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
         let found = chats_of(&b.kv, &scope(&[his], from, to)).unwrap();
         assert_eq!(found, Ok(BTreeSet::new()), "{from} {to}");
     }
-    let paper = paper(scope(&[his], from, to));
-    let id = in_force(b, &paper);
-    let Statement::Order(order) = Statement::read(&paper).unwrap() else { unreachable!() };
+    let signed_statement = signed_statement(scope(&[his], from, to));
+    let id = in_force(b, &signed_statement);
+    let Statement::Order(order) = Statement::read(&signed_statement).unwrap() else {
+        unreachable!()
+    };
     let shown = order_scope(&b.kv, &id, &order).unwrap();
     let shown: Vec<_> = shown.iter().map(|c| (c.chat, c.named, c.epochs.len())).collect();
     assert_eq!(shown, [(shared, false, 2)], "all that would open is shown");
@@ -157,7 +159,7 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
             entry.order == Some(id)
         });
     let found: Vec<_> = entry.unwrap().1.iter().map(|o| (o.kind, o.value.0)).collect();
-    let want = [(OpeningKind::Account, his.0), (OpeningKind::Chat, shared.0)];
+    let want = [(DisclosedKind::Account, his.0), (DisclosedKind::Chat, shared.0)];
     assert_eq!(found, want);
     assert_ne!(hers, his);
 }
@@ -178,19 +180,23 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
         }
     };
     join(&mut w, 0..ORDER_CHATS_MAX, T0);
-    let most = paper(scope(&[who], T0, T0 + 2));
-    assert!(matches!(w.b.effect(hand_in(most.clone())), Effect::Decided { .. }));
+    let most = signed_statement(scope(&[who], T0, T0 + 2));
+    assert!(matches!(w.b.effect(submit_signed(most.clone())), Effect::Decided { .. }));
     assert_eq!(order_chats(&w.b.kv, &order_id(&most)).unwrap().len(), ORDER_CHATS_MAX);
     join(&mut w, ORDER_CHATS_MAX..ORDER_CHATS_MAX + 1, T0);
-    let over = paper(scope(&[who], T0, T0 + 3));
-    let why = refused(&w.b.effect(hand_in(over.clone())));
+    let over = signed_statement(scope(&[who], T0, T0 + 3));
+    let why = refused(&w.b.effect(submit_signed(over.clone())));
     assert!(why.contains("more than 256 chats") && why.contains("split it by dates"), "{why}");
     assert!(order_chats(&w.b.kv, &order_id(&over)).unwrap().is_empty());
     // Of other dates it is none of them; but what has to be looked at has a limit too.
-    let elsewhere = paper(scope(&[who], T0 + DAY, T0 + 2 * DAY));
-    assert!(matches!(w.b.effect(hand_in(elsewhere)), Effect::Decided { .. }));
+    let elsewhere = signed_statement(scope(&[who], T0 + DAY, T0 + 2 * DAY));
+    assert!(matches!(w.b.effect(submit_signed(elsewhere)), Effect::Decided { .. }));
     join(&mut w, 0..MEMBERSHIPS_READ_MAX + 1, T0);
-    let why = refused(&w.b.effect(hand_in(paper(scope(&[who], T0 + DAY, T0 + 3 * DAY)))));
+    let why = refused(&w.b.effect(submit_signed(signed_statement(scope(
+        &[who],
+        T0 + DAY,
+        T0 + 3 * DAY,
+    )))));
     assert!(why.contains("more than 16384 chats"), "{why}");
 }
 

@@ -1,14 +1,14 @@
 //! A share's path through a custodian: unsealed, wrapped, released and sealed again.
 
 use super::*;
-use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
+use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
 use quorate_core::sharing::commitment;
 
-struct Keys(WrappingKey);
-impl WrappingKeys for Keys {
+struct PathKeys(WrappingKey);
+impl WrappingKeys for PathKeys {
     fn wrapping_key(&self, version: u32) -> Option<&WrappingKey> {
         (version == 1).then_some(&self.0)
     }
@@ -22,9 +22,9 @@ fn log_key_of_another() -> [u8; 32] {
     SigningKey::from_seed(&Secret::from_slice(&[9; 32]).unwrap()).public()
 }
 
-fn authorised(place: &Place, node: NodeId) -> Authorised {
+fn authorised(place: &Place, node: NodeId) -> AuthorisedPeer {
     let peer = HomePeer { deployment: place.deployment, home: home("ae"), node };
-    let claimed = Claimed { deployment: place.deployment, home: home("ae"), node: Some(node) };
+    let claimed = ClaimedPeer { deployment: place.deployment, home: home("ae"), node: Some(node) };
     authorise_peer(&place.deployment, &BTreeMap::from([(home("ae"), CA)]), &peer, &claimed).unwrap()
 }
 
@@ -34,7 +34,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     let mut b = Bench::ready();
     let mut rng = ChaCha20Rng::seed_from_u64(7);
     let place = Place { deployment: DEPLOYMENT, custodian: custodian("ch") };
-    let keys = Keys(WrappingKey::generate(&mut rng));
+    let keys = PathKeys(WrappingKey::generate(&mut rng));
     let sealing = RecipientKey::generate(&mut rng);
     let info = deal_info(&place.deployment, &place.custodian, 3);
     let (sender, encapsulated) = Sender::new(&sealing.public(), &info, &mut rng).unwrap();
@@ -112,14 +112,14 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
         keys: keys_asked,
     };
     assert_eq!(
-        prepare_release(&place, &authorised(&place, 5), &ask, &Afresh, |_| false, live),
+        prepare_release(&place, &authorised(&place, 5), &ask, &NoGrantCache, |_| false, live),
         Err(RequestError::NotTheAuthorised)
     );
     let signed = |ask: &ReleaseRequest, key: [u8; 32]| {
         let by = |_: &AccountId, _: &DeviceId| {
             Ok::<_, RequestError>(DeviceStanding::Live { public: key })
         };
-        match prepare_release(&place, &who, ask, &Afresh, |_| false, by).unwrap() {
+        match prepare_release(&place, &who, ask, &NoGrantCache, |_| false, by).unwrap() {
             Command::Release(c) => c.signature_holds,
             other => panic!("not a release: {other:?}"),
         }
@@ -131,20 +131,20 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     assert!(!signed(&malformed, device_key().public()));
     malformed.grant = "a".repeat(9000);
     assert_eq!(
-        prepare_release(&place, &who, &malformed, &Afresh, |_| false, live),
+        prepare_release(&place, &who, &malformed, &NoGrantCache, |_| false, live),
         Err(RequestError::GrantLength(9000))
     );
     // A lease key that is none is refused, unless it was looked at before: by its own hash.
     let mut keyless = ask.clone();
     keyless.lease_key.0.truncate(9);
-    let refused = prepare_release(&place, &who, &keyless, &Afresh, |_| false, live);
+    let refused = prepare_release(&place, &who, &keyless, &NoGrantCache, |_| false, live);
     assert!(matches!(refused, Err(RequestError::LeaseKey(_))), "{refused:?}");
     let checked = |hash: &[u8; 32]| {
         assert_eq!(*hash, ask.lease_key.hash());
         true
     };
-    prepare_release(&place, &who, &ask, &Afresh, checked, live).unwrap();
-    let command = prepare_release(&place, &who, &ask, &Afresh, |_| false, live).unwrap();
+    prepare_release(&place, &who, &ask, &NoGrantCache, checked, live).unwrap();
+    let command = prepare_release(&place, &who, &ask, &NoGrantCache, |_| false, live).unwrap();
     // Damage one wrapped share at rest.
     let Held::Share(mut row) = share(&b.kv, &key(3)).unwrap() else { panic!("stored above") };
     row.wrapped.0[30] ^= 1;

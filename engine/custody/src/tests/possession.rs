@@ -8,11 +8,11 @@ use quorate_log::{EntryKind, HexBytes};
 
 const NONCE: HexBytes<32> = HexBytes([0x4e; 32]);
 
-fn asked(keys: &[u8]) -> PossessionAsked {
-    PossessionAsked { nonce: NONCE, keys: keys.iter().map(|k| key(*k)).collect() }
+fn asked(keys: &[u8]) -> PossessionRequest {
+    PossessionRequest { nonce: NONCE, keys: keys.iter().map(|k| key(*k)).collect() }
 }
 
-fn check(auditor: &Auditor, asked: &PossessionAsked) -> Command {
+fn check(auditor: &Auditor, asked: &PossessionRequest) -> Command {
     Command::CheckPossession(CheckPossession {
         auditor: auditor.id(),
         asked: asked.hash(),

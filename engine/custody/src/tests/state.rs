@@ -132,7 +132,7 @@ fn policies_are_approved_only_where_this_custodian_stands_in_them() {
         let mut b = Bench { machine: machine(name, [identity; 32]), ..Bench::empty() };
         let signed = kit::keyring(DEPLOYMENT, &custodian(name))
             .set_up(vec![kit::approve_policy(&policy())], T0);
-        let effects = b.effects(signed.into_iter().map(officers::hand_in).collect());
+        let effects = b.effects(signed.into_iter().map(officers::submit_signed).collect());
         assert!(officers::refused(&effects[1]).contains(why));
         assert_eq!(approved_policies(&b.kv).unwrap(), []);
     }
@@ -201,7 +201,7 @@ fn the_largest_entries_fit() {
         }),
         Command::Abandon(Abandon { home: long, ca: [0xff; 32], keys: wide(0).collect() }),
         by_quorum_because(
-            Act::Shred {
+            Action::Shred {
                 keys: wide(1).take(64).map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect(),
             },
             &"\"".repeat(REASON_BYTES_MAX),

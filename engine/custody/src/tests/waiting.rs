@@ -1,6 +1,8 @@
 //! Permissions that act once others have cosigned them, and restrictions that act at once.
 
-use super::officers::{DAY, carried, hand_in, order, order_release, paper, refused, say};
+use super::officers::{
+    DAY, carried, order, order_release, refused, say, signed_statement, submit_signed,
+};
 use super::witness::{beside, log_key};
 use super::*;
 use proptest::prelude::*;
@@ -26,7 +28,7 @@ fn others<const N: usize>(names: [&str; N]) -> BTreeMap<CustodianId, ApprovedCus
 fn register_custodians<const N: usize>(names: [&str; N]) -> Command {
     let mut custodians = others(names);
     custodians.extend(others(["ch"]));
-    by_quorum(Act::ApproveCustodians { custodians })
+    by_quorum(Action::ApproveCustodians { custodians })
 }
 
 /// Two other custodians, and a share that somebody may want.
@@ -144,21 +146,21 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
         expires_ms: T0 + 30 * DAY,
     };
     let home_of =
-        |ca| Act::ApproveHome { home: home("be"), entity: "Other LLC".into(), ca: KeyHash(ca) };
+        |ca| Action::ApproveHome { home: home("be"), entity: "Other LLC".into(), ca: KeyHash(ca) };
     let officer = kit::officer(4);
     let permits = [
         home_of([1; 32]),
-        Act::AdmitAuditor { auditor: auditor.clone() },
-        Act::ApproveCustodians { custodians: others(["br", "ch", "is", "sg"]) },
+        Action::AdmitAuditor { auditor: auditor.clone() },
+        Action::ApproveCustodians { custodians: others(["br", "ch", "is", "sg"]) },
     ];
     for (n, act) in permits.into_iter().enumerate() {
-        let effect = b.effect(hand_in(paper(n as u64, act, &[1, 2])));
+        let effect = b.effect(submit_signed(signed_statement(n as u64, act, &[1, 2])));
         waits(&effect);
         assert_eq!(b.last_entry().acts.last().unwrap(), "decided");
     }
-    let joins = paper(10, Act::AddOfficer { officer }, &[1, 2, 4]);
+    let joins = signed_statement(10, Action::AddOfficer { officer }, &[1, 2, 4]);
     let proposed = ProposalId(joins.hash());
-    assert!(!carried(&b.effect(hand_in(joins))));
+    assert!(!carried(&b.effect(submit_signed(joins))));
     let state = |b: &Bench, id| proposal(&b.kv, id).unwrap().unwrap().outcome;
     assert_eq!(state(&b, &proposed), ProposalOutcome::Decided);
     let late = b.effect(say(Subject::Proposal(proposed), Verdict::Approve, 3));
@@ -167,12 +169,16 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
     assert!(auditors(&b.kv).unwrap().is_empty());
 
     // Who takes away what only waits ends it.
-    let out = Act::DismissAuditor { auditor: auditor.id() };
-    assert!(carried(&b.effect(hand_in(paper(11, out.clone(), &[1, 2])))));
+    let out = Action::DismissAuditor { auditor: auditor.id() };
+    assert!(carried(&b.effect(submit_signed(signed_statement(11, out.clone(), &[1, 2])))));
     let floor = Floor { threshold: 3, ..Floor::default() };
-    assert!(carried(&b.effect(hand_in(paper(12, Act::RaiseFloor { floor }, &[1, 2])))));
-    let leaves = Act::RemoveOfficer { officer: kit::id(3) };
-    assert!(carried(&b.effect(hand_in(paper(13, leaves, &[1, 2])))));
+    assert!(carried(&b.effect(submit_signed(signed_statement(
+        12,
+        Action::RaiseFloor { floor },
+        &[1, 2]
+    )))));
+    let leaves = Action::RemoveOfficer { officer: kit::id(3) };
+    assert!(carried(&b.effect(submit_signed(signed_statement(13, leaves, &[1, 2])))));
 
     cosign(&mut b, &["br", "is"]);
     assert_eq!(state(&b, &proposed), ProposalOutcome::Carried);
@@ -180,7 +186,10 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
     assert!(roster.has(&kit::id(4)) && !roster.has(&kit::id(3)));
     assert_eq!(home_row(&b.kv, &home("be")).unwrap().unwrap().ca, [1; 32]);
     assert!(auditors(&b.kv).unwrap().is_empty());
-    assert!(refused(&b.effect(hand_in(paper(14, out, &[1, 2])))).contains("no auditor"));
+    assert!(
+        refused(&b.effect(submit_signed(signed_statement(14, out, &[1, 2]))))
+            .contains("no auditor")
+    );
     // From now on three of them are asked, of whom two must.
     let WaitsFor::Witnesses(w) = waits_for(&b.kv).unwrap() else { panic!("nobody") };
     assert_eq!((w.needed, w.seen.len()), (2, 3));
@@ -190,10 +199,10 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
 fn a_decision_that_waits_can_be_taken_back() {
     let mut b = watched(Bench::ready());
     b.effect(freeze(FreezeScope::All));
-    let act = Act::Thaw { scope: ThawScope::All };
-    let decided = paper(1, act, &[1, 2]);
+    let act = Action::Thaw { scope: ThawScope::All };
+    let decided = signed_statement(1, act, &[1, 2]);
     let id = ProposalId(decided.hash());
-    b.effect(hand_in(decided));
+    b.effect(submit_signed(decided));
     let subject = Subject::Proposal(id);
     assert!(!refused(&b.effect(say(subject, Verdict::Withdraw, 2))).is_empty());
     b.effect(say(subject, Verdict::Withdraw, 1));
@@ -208,9 +217,9 @@ fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
     let mut b = watched(Bench::ready());
     b.clock += DAY;
     b.effect(store(1, vec![StoreItem { epoch: EPOCH + 1, ..item(1, 2, 2) }]));
-    let paper = order(T0, T0 + HOUR, &[1]);
-    let id = order_id(&paper);
-    b.effect(hand_in(paper));
+    let signed_statement = order(T0, T0 + HOUR, &[1]);
+    let id = order_id(&signed_statement);
+    b.effect(submit_signed(signed_statement));
     let subject = Subject::Order(id);
     b.effect(say(subject, Verdict::Approve, 1));
     cosign(&mut b, &["br", "is"]);
@@ -227,14 +236,14 @@ fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
     cosign(&mut b, &["is"]);
     assert_eq!(asked(&mut b, 3), Ok(1));
     // One more approval is none that it needs.
-    let joins = Act::AddOfficer { officer: kit::officer(4) };
-    b.effect(hand_in(super::officers::paper(1, joins, &[1, 2, 4])));
+    let joins = Action::AddOfficer { officer: kit::officer(4) };
+    b.effect(submit_signed(super::officers::signed_statement(1, joins, &[1, 2, 4])));
     cosign(&mut b, &["br", "is"]);
     b.effect(say(subject, Verdict::Approve, 4));
     assert_eq!(asked(&mut b, 4), Ok(1));
     // Without one of the two who were cosigned, it counts, and is not cosigned.
-    let leaves = Act::RemoveOfficer { officer: kit::id(2) };
-    b.effect(hand_in(super::officers::paper(2, leaves, &[1, 3])));
+    let leaves = Action::RemoveOfficer { officer: kit::id(2) };
+    b.effect(submit_signed(super::officers::signed_statement(2, leaves, &[1, 3])));
     b.clock += COOL_OFF_MS_MIN;
     assert_eq!(asked(&mut b, 5), Err(Refusal::Order));
     cosign(&mut b, &["br", "is"]);

@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 use quorate_log::publish::{
-    Checkpoint, Note, SeenHead, WitnessRefusal, log_name, witness_name, witness_vkey,
+    Checkpoint, Note, SeenCheckpoint, WitnessRefusal, log_name, witness_name, witness_vkey,
 };
 use quorate_log::testkit::Naive;
 use quorate_log::{EntryKind, Hash, consistency_proof};
@@ -127,12 +127,12 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     let forks = [4, 0, 0];
     let (old, new) = (history(0, &forks, 9), history(1, &forks, 6));
     let first = beside(&mut b, witness("is", 0, vec![], &signed("is", &old)));
-    assert!(matches!(first, Effect::Witnessed(SeenHead { size: 9, .. })));
+    assert!(matches!(first, Effect::Witnessed(SeenCheckpoint { size: 9, .. })));
     let again = beside(&mut b, witness("is", 6, vec![], &signed("is", &new)));
     assert_eq!(again, Effect::NotWitnessed(WitnessRefusal::OldSize { seen: 9 }));
     let accept = |leaves: &[Hash], log: &str| {
-        by_quorum(Act::AcceptHead {
-            head: LogHead {
+        by_quorum(Action::AcceptCheckpoint {
+            head: CheckpointRef {
                 log: custodian(log),
                 size: leaves.len() as u64,
                 root: LogRoot(naive(leaves)),
@@ -149,12 +149,12 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     let grown = history(1, &forks, 8);
     let proof = consistency_proof(&Naive(&grown), 6, 8).unwrap();
     let next = beside(&mut b, witness("is", 6, proof, &signed("is", &grown)));
-    assert!(matches!(next, Effect::Witnessed(SeenHead { size: 8, .. })));
+    assert!(matches!(next, Effect::Witnessed(SeenCheckpoint { size: 8, .. })));
 }
 
-fn own_head(b: &Bench) -> LogHead {
+fn own_head(b: &Bench) -> CheckpointRef {
     let log = Log::load(&b.kv).unwrap();
-    LogHead { log: custodian("ch"), size: log.size(), root: LogRoot(log.root()) }
+    CheckpointRef { log: custodian("ch"), size: log.size(), root: LogRoot(log.root()) }
 }
 
 #[test]
@@ -162,7 +162,9 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 1)]));
     let had = own_head(&b);
-    let lose = |size, root| Command::LoseHead(LoseHead { witness: custodian("is"), size, root });
+    let lose = |size, root| {
+        Command::LoseCheckpoint(LoseCheckpoint { witness: custodian("is"), size, root })
+    };
     let keys = vec![KeyRef { chat: chat(1), key_id: key(1) }];
     // A head that it has closes nothing, whoever shows it.
     let shown = b.effect(lose(had.size, had.root.0));
@@ -182,8 +184,8 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(release(3, keys.clone()))), frozen);
 
-    let accept = |head| by_quorum(Act::AcceptHead { head });
-    let wrong = LogHead { root: LogRoot([8; 32]), ..own_head(&b) };
+    let accept = |head| by_quorum(Action::AcceptCheckpoint { head });
+    let wrong = CheckpointRef { root: LogRoot([8; 32]), ..own_head(&b) };
     assert!(matches!(b.effect(accept(wrong)), Effect::Refused { .. }));
     let head = own_head(&b);
     assert_eq!(b.effect(accept(head)), Effect::Done);

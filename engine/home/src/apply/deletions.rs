@@ -5,7 +5,7 @@ use crate::command::{RecordDeletion, Reply};
 use crate::limits::DELETIONS_MAX;
 use crate::read;
 use crate::rows::{self, DeletionRow, KvResult};
-use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal, Shown, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::EpochNo;
@@ -30,7 +30,7 @@ pub(super) fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply
     } else {
         DeviceStanding::Unknown
     };
-    let shown = Shown { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now };
+    let shown = MandateContext { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now };
     let member = read::member(cx.kv, &d.chat, &d.account)?;
     let standing = member.map_or(MemberStanding::NotMember, |m| MemberStanding::Member {
         role: m.role,
@@ -68,7 +68,7 @@ fn check_records(
         let Some(row) = read::record(cx.kv, &d.chat, *message)? else {
             return Ok(Some(Reply::NotFound));
         };
-        if d.whose == Whose::Own && !own.contains(&row.device) {
+        if d.whose == DeletionScope::Own && !own.contains(&row.device) {
             let why = format!(
                 "message {message} is not the account's own; an admin may delete it with `whose` anyone"
             );

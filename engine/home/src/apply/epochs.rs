@@ -5,11 +5,11 @@
 //! are never mixed under one id.
 
 use crate::apply::context::{Context, conflict};
-use crate::command::{ConflictReason, DealingState, EpochAck, EpochIntent, Reply, SplitLeaf};
+use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{
-    self, DealingRow, EpochRow, KvResult, LeafRow, LeafState, OpenEpoch, OutboxRow, missing, table,
+    self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, OpenEpoch, OutboxRow, missing, table,
 };
 use quorate_core::crypto::labels;
 use quorate_core::planted::planted;
@@ -74,7 +74,7 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         under_replicated: false,
     };
     rows::put(cx.kv, &rows::epoch_key(&intent.chat, intent.epoch), &row)?;
-    let key_split = DealingRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
+    let key_split = KeySplitRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
     rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
     cx.kv.put(&rows::key(table::INTENT, &[&intent.chat.0]), &[])?;
     chat.intent = Some((intent.epoch, intent.key_id));
@@ -116,10 +116,10 @@ pub(super) fn acks(cx: &mut Context<'_>, acks: Vec<EpochAck>) -> KvResult<Reply>
     acks.iter().map(|ack| apply_ack(cx, ack)).collect::<KvResult<_>>().map(Reply::Acks)
 }
 
-fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<DealingState> {
+fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     let Some((epoch, mut row)) = read::epoch_of(cx.kv, &ack.key)? else {
         let abandoned = is_known(cx, &ack.key)?;
-        return Ok(if abandoned { DealingState::Abandoned } else { DealingState::Unknown });
+        return Ok(if abandoned { KeySplitState::Abandoned } else { KeySplitState::Unknown });
     };
     let (chat_id, key_id) = (ack.key.chat, ack.key.key_id);
     let before = row.clone();
@@ -146,9 +146,9 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<DealingState> {
         rows::put(cx.kv, &rows::epoch_key(&chat_id, epoch), &row)?;
     }
     Ok(match (row.opened_ms, row.closed_ms) {
-        (None, _) => DealingState::Intent,
-        (Some(_), None) => DealingState::Open { under_replicated: row.under_replicated },
-        (Some(_), Some(_)) => DealingState::Closed,
+        (None, _) => KeySplitState::Intent,
+        (Some(_), None) => KeySplitState::Open { under_replicated: row.under_replicated },
+        (Some(_), Some(_)) => KeySplitState::Closed,
     })
 }
 
@@ -242,7 +242,7 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
     }
     cx.kv.delete(&rows::epoch_key(&key.chat, epoch))?;
     cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
-    let tombstone = DealingRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
+    let tombstone = KeySplitRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
     rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&key.key_id.0]), &tombstone)?;
     chat.intent = None;
     cx.put_chat(&key.chat, &chat)?;

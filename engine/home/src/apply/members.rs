@@ -6,7 +6,7 @@
 use crate::apply::context::Context;
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::rows::{self, ChatRow, KvResult, UndoRow};
-use quorate_authz::chain::{Misplaced, Source};
+use quorate_authz::chain::{SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -91,7 +91,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     let hash = StatementHash(c.statement.hash());
     let delta = match membership::advance(&row.head, &c.statement, &context)? {
         Ok(delta) => delta,
-        Err(MembershipRefusal::Misplaced(Misplaced::AlreadyApplied { .. })) => {
+        Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => {
             return Ok(Reply::Chained { number, hash, repeated: true });
         }
         Err(e) => return Ok(refused(&e)),
@@ -171,7 +171,7 @@ fn write(
 
 fn refused(e: &MembershipRefusal) -> Reply {
     let have = match e {
-        MembershipRefusal::Misplaced(Misplaced::Behind { have, .. }) => Some(*have),
+        MembershipRefusal::SequenceError(SequenceError::Behind { have, .. }) => Some(*have),
         _ => None,
     };
     Reply::refused(e.code(), e.to_string(), have)

@@ -115,19 +115,19 @@ fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(acks(&["ch", "is"], false).0, DealingState::Intent);
-    assert_eq!(acks(&["ch", "is"], true).0, DealingState::Intent);
+    assert_eq!(acks(&["ch", "is"], false).0, KeySplitState::Intent);
+    assert_eq!(acks(&["ch", "is"], true).0, KeySplitState::Intent);
     // de and nl count once: three, without margin.
-    assert_eq!(acks(&["de", "nl"], false).0, DealingState::Intent);
+    assert_eq!(acks(&["de", "nl"], false).0, KeySplitState::Intent);
     let (state, under_replicated) = acks(&[], true);
-    assert_eq!(state, DealingState::Open { under_replicated: true });
+    assert_eq!(state, KeySplitState::Open { under_replicated: true });
     assert_eq!(read::under_replicated_epochs(&under_replicated.kv, 9).unwrap(), vec![(chat, 0)]);
     assert!(
         read::chat(&under_replicated.kv, &chat).unwrap().unwrap().open.unwrap().under_replicated
     );
     // Delivery goes on, and the margin comes back.
     let (state, full) = acks(&["sg"], false);
-    assert_eq!(state, DealingState::Open { under_replicated: false });
+    assert_eq!(state, KeySplitState::Open { under_replicated: false });
     assert_eq!(read::under_replicated_epochs(&full.kv, 9).unwrap(), vec![]);
     assert!(!read::chat(&full.kv, &chat).unwrap().unwrap().open.unwrap().under_replicated);
     let meta = read::meta(&full.kv).unwrap();
@@ -146,9 +146,9 @@ fn a_required_margin_never_opens_thin() {
     shard.apply(20, Command::EpochIntent(intent));
     let three = [id("ch"), id("is"), id("sg")];
     let reply = shard.apply(30, Command::EpochAcks(vec![ack(key, &three, true)]));
-    assert_eq!(reply, Reply::Acks(vec![DealingState::Intent]));
+    assert_eq!(reply, Reply::Acks(vec![KeySplitState::Intent]));
     let reply = shard.apply(31, Command::EpochAcks(vec![ack(key, &[id("br")], false)]));
-    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { under_replicated: false }]));
+    assert_eq!(reply, Reply::Acks(vec![KeySplitState::Open { under_replicated: false }]));
 }
 
 #[test]
@@ -170,13 +170,13 @@ fn abandoning_is_for_intents_only_and_leaves_a_tombstone() {
     assert_eq!(conflict_of(again).0, ConflictReason::Intent);
     let all: Vec<_> = policy().custodians().into_iter().collect();
     let late = shard.apply(24, Command::EpochAcks(vec![ack(key, &all, true)]));
-    assert_eq!(late, Reply::Acks(vec![DealingState::Abandoned]));
+    assert_eq!(late, Reply::Acks(vec![KeySplitState::Abandoned]));
     let second = shard.open(25, chat, 2);
     assert_eq!(read::chat(&shard.kv, &chat).unwrap().unwrap().last, Some((0, KeyId([2; 16]))));
     let open = shard.apply(26, Command::Abandon(second));
     assert_eq!(conflict_of(open).0, ConflictReason::AlreadyOpen);
     let late = shard.apply(27, Command::EpochAcks(vec![ack(key, &all, true)]));
-    assert_eq!(late, Reply::Acks(vec![DealingState::Abandoned]));
+    assert_eq!(late, Reply::Acks(vec![KeySplitState::Abandoned]));
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_refused_share_is_a_lost_margin_until_it_is_acknowledged() {
     let mut refused = ack(key, &[id("is"), id("sg"), id("br")], true);
     refused.lost = vec![(id("ch"), StoreOutcome::BadShare)];
     let reply = shard.apply(30, Command::EpochAcks(vec![refused]));
-    assert_eq!(reply, Reply::Acks(vec![DealingState::Open { under_replicated: true }]));
+    assert_eq!(reply, Reply::Acks(vec![KeySplitState::Open { under_replicated: true }]));
     let row = read::epoch(&shard.kv, &chat, 0).unwrap().unwrap();
     let ch = row.leaves.iter().find(|l| l.custodian == id("ch")).unwrap();
     assert_eq!(ch.state, LeafState::Refused(StoreOutcome::BadShare));

@@ -212,7 +212,7 @@ fn a_deposed_leader_and_its_successor_never_mix_two_dealings() {
     // The old leader's acknowledgements arrive late.
     let all: Vec<_> = w.custodians.keys().cloned().collect();
     let late = w.shard.apply(6, Command::EpochAcks(vec![ack(intent, &all, true)]));
-    assert_eq!(late, Reply::Acks(vec![DealingState::Abandoned]));
+    assert_eq!(late, Reply::Acks(vec![KeySplitState::Abandoned]));
     w.check("deposed");
     let open: KeyRef = {
         let open = read::chat(&w.shard.kv, &w.chat).unwrap().unwrap().open.unwrap();

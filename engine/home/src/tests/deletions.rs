@@ -3,7 +3,7 @@
 use super::fixtures::*;
 use crate::command::{Command, EditMessage, RecordDeletion, Reply};
 use crate::{DELETIONS_MAX, read};
-use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement as Statement};
 use quorate_authz::standing::Role;
@@ -35,7 +35,7 @@ fn good(chat: ChatId, by: u8) -> Deletion {
         chat,
         account: account(by),
         device: device_id(&public(by)),
-        whose: Whose::Own,
+        whose: DeletionScope::Own,
         messages: vec![1, 3],
         epochs: vec![0, 1],
         at_ms: NOW,
@@ -120,8 +120,12 @@ fn who_may_not_delete_what_is_not_there_and_other_epochs_are_refused() {
     assert_eq!(code(reply), "form");
     // Somebody who is not in the chat; and a member, of others' messages, whom an admin may delete.
     assert_eq!(code(tell(&mut shard, &good(chat, 2), 2)), "not_member");
-    let anyone =
-        Deletion { whose: Whose::Anyone, messages: vec![1, 2], epochs: vec![0], ..good(chat, 2) };
+    let anyone = Deletion {
+        whose: DeletionScope::Anyone,
+        messages: vec![1, 2],
+        epochs: vec![0],
+        ..good(chat, 2)
+    };
     add(&mut shard, chat, 2, Role::Member);
     assert_eq!(code(tell(&mut shard, &anyone, 2)), "role_missing");
     let creators = Deletion { account: account(1), device: device_id(&public(1)), ..anyone };

@@ -184,22 +184,22 @@ impl Run {
             return Err(TestCaseError::fail("not acks"));
         };
         match key_split {
-            SplitModel::Abandoned => prop_assert_eq!(states[0], DealingState::Abandoned),
+            SplitModel::Abandoned => prop_assert_eq!(states[0], KeySplitState::Abandoned),
             SplitModel::Opened => {
-                let ok = matches!(states[0], DealingState::Open { .. } | DealingState::Closed);
+                let ok = matches!(states[0], KeySplitState::Open { .. } | KeySplitState::Closed);
                 prop_assert!(ok, "{:?}", states);
             }
             SplitModel::Intent(had) => {
                 let has = (had | mask) & 0x3f;
                 if margin_one(has) || (waited && authorised(has)) {
                     let under_replicated = !margin_one(has);
-                    prop_assert_eq!(states[0], DealingState::Open { under_replicated });
+                    prop_assert_eq!(states[0], KeySplitState::Open { under_replicated });
                     self.model.splits.insert(key, (chat, SplitModel::Opened));
                     let chat = self.model.chats.get_mut(&chat).unwrap();
                     chat.last = Some((chat.last.map_or(0, |(e, _)| e + 1), key));
                     (chat.open, chat.intent) = (Some(key), None);
                 } else {
-                    prop_assert_eq!(states[0], DealingState::Intent);
+                    prop_assert_eq!(states[0], KeySplitState::Intent);
                     self.model.splits.insert(key, (chat, SplitModel::Intent(has)));
                 }
             }

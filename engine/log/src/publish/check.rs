@@ -19,7 +19,7 @@ use std::ops::Range;
 const FOUND_MAX: usize = 1_000;
 
 /// Read access to a published log.
-pub trait Published {
+pub trait PublishedLog {
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String>;
 }
 
@@ -48,18 +48,18 @@ pub enum Fault {
 
 /// A fault and the entries that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct LocatedFault {
     pub entries: Range<u64>,
     pub fault: Fault,
 }
 
 #[derive(Default)]
-struct Findings(Vec<Found>);
+struct Findings(Vec<LocatedFault>);
 
 impl Findings {
     fn add(&mut self, entries: Range<u64>, fault: impl Into<Fault>) {
         if self.0.len() < FOUND_MAX {
-            self.0.push(Found { entries, fault: fault.into() });
+            self.0.push(LocatedFault { entries, fault: fault.into() });
         }
     }
 }
@@ -71,13 +71,13 @@ fn covered_entries(level: u8, first: u64, count: u64, size: u64) -> Range<u64> {
     at(first)..at(first + count)
 }
 
-fn read(log: &dyn Published, tile: &Tile) -> Result<Vec<Hash>, Fault> {
+fn read(log: &dyn PublishedLog, tile: &Tile) -> Result<Vec<Hash>, Fault> {
     let bytes = log.tile(tile).map_err(|why| Fault::Missing { tile: *tile, why })?;
     Ok(hashes(tile, &bytes)?)
 }
 
 /// Checks all hash tiles. No faults means that the leaf hashes match the checkpoint's root.
-pub fn check_log(head: &Checkpoint, log: &dyn Published) -> Vec<Found> {
+pub fn check_log(head: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault> {
     let size = head.size;
     let mut found = Findings::default();
     let mut edge = TileSource::new(size);
@@ -133,9 +133,9 @@ pub struct LogRange<'a> {
 /// Checks entries against their hashes and each other. Passes readable ones to `each`.
 pub fn check_entries(
     log: &LogRange<'_>,
-    published: &dyn Published,
+    published: &dyn PublishedLog,
     mut each: impl FnMut(u64, &Entry, &Hash),
-) -> Vec<Found> {
+) -> Vec<LocatedFault> {
     let mut found = Findings::default();
     let mut previous_ms = log.previous_ms;
     let leaves = tiles_of(log.size).take_while(|t| t.kind == TileKind::Hashes(0));

@@ -1,6 +1,6 @@
 //! Disclosed fields as served to auditors.
 
-use crate::entry::Opening;
+use crate::entry::DisclosedField;
 use serde::{Deserialize, Serialize};
 
 /// The response of `GET /openings/{bundle}`, which covers 256 entries.
@@ -16,5 +16,5 @@ pub struct BundleOpenings {
 #[serde(deny_unknown_fields)]
 pub struct EntryOpenings {
     pub entry: u64,
-    pub openings: Vec<Opening>,
+    pub openings: Vec<DisclosedField>,
 }

@@ -21,7 +21,8 @@ mod tile;
 mod witness;
 
 pub use check::{
-    Fault, Found, LogRange, Published, check_entries, check_growth, check_log, first_difference,
+    Fault, LocatedFault, LogRange, PublishedLog, check_entries, check_growth, check_log,
+    first_difference,
 };
 pub use checkpoint::{
     CHECKPOINT_BYTES_MAX, Checkpoint, auditor_name, auditor_vkey, log_name, log_vkey, witness_name,
@@ -34,15 +35,16 @@ pub use note::{
     SignatureKind, SignatureLine, Signed, VerifierKey, signature_lines,
 };
 pub use policy::{
-    POLICY_BYTES_MAX, POLICY_LINES_MAX, PolicyError, TlogPolicy, TrustError, TrustedHead,
+    POLICY_BYTES_MAX, POLICY_LINES_MAX, PolicyError, TlogPolicy, TrustError, TrustedCheckpoint,
 };
 pub use proof::{TLOG_PROOF_BYTES_MAX, TlogProof, TlogProofError};
 pub use tile::{
-    Tile, TileError, TileKind, TileSource, WIDTH, Wanted, decode_bundle, encode_bundle,
+    Tile, TileError, TileKind, TileRecorder, TileSource, WIDTH, decode_bundle, encode_bundle,
     tile_hashes, tiles_of,
 };
 pub use witness::{
-    PROOF_HASHES_MAX, SUBMISSION_BYTES_MAX, SeenHead, Submission, WitnessRefusal, decide_checkpoint,
+    PROOF_HASHES_MAX, SUBMISSION_BYTES_MAX, SeenCheckpoint, Submission, WitnessRefusal,
+    decide_checkpoint,
 };
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub struct TlogPolicy {
 
 /// A checkpoint that satisfies a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TrustedHead {
+pub struct TrustedCheckpoint {
     pub checkpoint: Checkpoint,
     pub log: VerifierKey,
     /// Who cosigned, and when, in Unix seconds.
@@ -246,7 +246,11 @@ impl TlogPolicy {
     /// Checks that a trusted log signed its own checkpoint and enough witnesses cosigned it.
     ///
     /// With `now = Some((now_s, ahead_s_max))`, cosignatures dated further ahead are refused.
-    pub fn verify(&self, note: &Note, now: Option<(u64, u64)>) -> Result<TrustedHead, TrustError> {
+    pub fn verify(
+        &self,
+        note: &Note,
+        now: Option<(u64, u64)>,
+    ) -> Result<TrustedCheckpoint, TrustError> {
         let checkpoint = Checkpoint::parse(note.text())?;
         let ours = |k: &&VerifierKey| k.name().as_str() == checkpoint.origin;
         let logs: Vec<VerifierKey> = self.logs.iter().filter(ours).cloned().collect();
@@ -270,6 +274,6 @@ impl TlogPolicy {
         if !self.suffices(&indices) {
             return Err(TrustError::Quorum { have: indices.len() });
         }
-        Ok(TrustedHead { checkpoint, log, cosigned })
+        Ok(TrustedCheckpoint { checkpoint, log, cosigned })
     }
 }

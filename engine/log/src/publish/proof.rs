@@ -2,7 +2,7 @@
 
 use super::checkpoint::{decimal, hash_line};
 use super::note::{NOTE_BYTES_MAX, Note, NoteError};
-use super::policy::{TlogPolicy, TrustError, TrustedHead};
+use super::policy::{TlogPolicy, TrustError, TrustedCheckpoint};
 use crate::merkle::Hash;
 use crate::proof::{ProofError, verify_inclusion};
 use base64::Engine as _;
@@ -68,7 +68,7 @@ impl TlogProof {
         leaf: &Hash,
         policy: &TlogPolicy,
         now: Option<(u64, u64)>,
-    ) -> Result<TrustedHead, TlogProofError> {
+    ) -> Result<TrustedCheckpoint, TlogProofError> {
         let head = policy.verify(&self.checkpoint, now)?;
         let (size, root) = (head.checkpoint.size, &head.checkpoint.root);
         verify_inclusion(leaf, self.index, size, &self.path, root)?;

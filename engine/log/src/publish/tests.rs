@@ -359,7 +359,7 @@ fn tiles_are_named_as_the_standard_names_them() {
 #[derive(Clone, Default)]
 struct Shelf(BTreeMap<Tile, Vec<u8>>);
 
-impl Published for Shelf {
+impl PublishedLog for Shelf {
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
         self.0.get(tile).cloned().ok_or_else(|| "not there".into())
     }
@@ -421,7 +421,7 @@ fn honest(n: u64) -> Vec<Vec<u8>> {
     (0..n).map(|i| entry(i, 1_000 + i / 3)).collect()
 }
 
-fn all_faults(head: &Checkpoint, shelf: &Shelf) -> Vec<Found> {
+fn all_faults(head: &Checkpoint, shelf: &Shelf) -> Vec<LocatedFault> {
     let mut found = check_log(head, shelf);
     let of = custodian();
     let range = LogRange { custodian: &of, size: head.size, from: 0, previous_ms: 0 };
@@ -456,7 +456,7 @@ fn large_trees_check_out_and_prove() {
     assert_eq!(seen, head.size - 65_000);
     let source = source_of(&head, &shelf);
     for index in [0, 255, 256, 65_535, 65_536, head.size - 1] {
-        let wanted = Wanted::new(head.size);
+        let wanted = TileRecorder::new(head.size);
         inclusion_proof(&wanted, index, head.size).unwrap();
         let tiles = wanted.into_tiles();
         assert!(tiles.len() <= 5, "{index}: {tiles:?}");

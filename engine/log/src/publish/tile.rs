@@ -240,12 +240,12 @@ impl NodeSource for TileSource {
 }
 
 /// A dummy source that records which tiles a proof needs. Discard the resulting proof.
-pub struct Wanted {
+pub struct TileRecorder {
     size: u64,
     tiles: RefCell<BTreeSet<Tile>>,
 }
 
-impl Wanted {
+impl TileRecorder {
     pub fn new(size: u64) -> Self {
         Self { size, tiles: RefCell::default() }
     }
@@ -254,7 +254,7 @@ impl Wanted {
     }
 }
 
-impl NodeSource for Wanted {
+impl NodeSource for TileRecorder {
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {
         let found = locate(level, index, self.size).ok_or_else(|| ProofError::Source {
             level,

@@ -5,7 +5,7 @@
 //!                                                              ▲ SeenHead: the newest one that was recorded
 //! ```
 //!
-//! Cosigning needs a [`SeenHead`], so a witness records a checkpoint before it signs. It cannot
+//! Cosigning needs a [`SeenCheckpoint`], so a witness records a checkpoint before it signs. It cannot
 //! contradict itself even if it forgets its signatures.
 
 use super::checkpoint::{Checkpoint, decimal, hash_line};
@@ -61,14 +61,14 @@ pub enum WitnessRefusal {
 
 /// The newest checkpoint of a log that a witness has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenHead {
+pub struct SeenCheckpoint {
     pub size: u64,
     pub root: Hash,
     /// When it was recorded, in Unix seconds.
     pub time_s: u64,
 }
 
-impl SeenHead {
+impl SeenCheckpoint {
     /// Cosigns `note`, or returns `None` if its size or root differs from the recorded one.
     pub fn cosign(&self, note: &Note, name: &KeyName, key: &SigningKey) -> Option<SignatureLine> {
         let stated = Checkpoint::parse(note.text()).ok()?;
@@ -79,7 +79,7 @@ impl SeenHead {
 
 /// Decides whether `new` may replace `seen`. The caller has verified the log's signature.
 pub fn decide_checkpoint(
-    seen: Option<&SeenHead>,
+    seen: Option<&SeenCheckpoint>,
     old: u64,
     proof: &[Hash],
     new: &Checkpoint,

@@ -70,7 +70,7 @@ fn each_refusal_has_its_reason_and_the_honest_log_goes_on() {
     let of = |n: usize| head(&log[..n]);
     let proof = |old, new: u64| consistency_proof(&Naive(&log), old, new).unwrap();
     let (size, root) = (of(7).size, of(7).root);
-    let seen = SeenHead { size, root, time_s: 5 };
+    let seen = SeenCheckpoint { size, root, time_s: 5 };
     let decide = |old, proof: &[Hash], new: &Checkpoint| {
         let said = decide_checkpoint(Some(&seen), old, proof, new);
         said.map_err(|e| e.to_string().split(' ').take(3).collect::<Vec<_>>().join(" "))
@@ -103,7 +103,7 @@ fn only_what_was_recorded_is_cosigned() {
     let name = KeyName::new("example.com/witness").unwrap();
     let log = leaves(4, 99);
     let new = head(&log);
-    let seen = SeenHead { size: 4, root: new.root, time_s: 1_700_000_000 };
+    let seen = SeenCheckpoint { size: 4, root: new.root, time_s: 1_700_000_000 };
     let mut note = new.to_note().unwrap();
     let line = seen.cosign(&note, &name, &key).unwrap();
     note.add(line).unwrap();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// `GET /orders` at a custodian: every disclosure order submitted there, as it was signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct OrderPapers {
+pub struct SubmittedOrders {
     /// In order of id.
     pub orders: Vec<Envelope>,
 }

@@ -164,7 +164,7 @@ pub struct NamedRequest {
 
 /// The reply to a [`KeysStep`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeysDone {
+pub struct KeysReply {
     pub detail: String,
     pub view: KeysView,
     /// The holder's new share. Only `collect` returns it.

@@ -179,6 +179,6 @@ pub struct EpochView {
 /// `POST /v1/officers/statements`: submits any statement that officers signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HandIn {
+pub struct SubmitStatement {
     pub statement: Statement,
 }

@@ -24,7 +24,7 @@ pub struct OperatorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versions: Option<VersionsStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<LogStatus>,
+    pub log: Option<OwnLogStatus>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub witnesses: Vec<WitnessStatus>,
     /// Describes which cosignatures this custodian waits for.
@@ -59,7 +59,7 @@ pub struct ProgramStatus {
 
 /// A custodian's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogStatus {
+pub struct OwnLogStatus {
     /// Number of entries.
     pub size: u64,
     /// RFC 6962 root hash, hex.
@@ -168,7 +168,7 @@ pub struct FreezeRequest {
 
 /// What an operator's change led to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OperatorDone {
+pub struct OperatorReply {
     pub detail: String,
     /// The entry of the custodian's log that records the change.
     pub entry: Option<u64>,
@@ -223,5 +223,5 @@ pub struct ClusterMember {
     pub voter: bool,
     /// For a rolled-back node: how the rollback was detected. The node must be replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rewound: Option<String>,
+    pub rolled_back: Option<String>,
 }

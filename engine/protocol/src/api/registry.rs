@@ -54,7 +54,7 @@ impl From<&Envelope> for Statement {
 
 /// The tip of an account chain, signed by a custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AccountHead {
+pub struct AccountTip {
     /// The account, hex.
     pub account: String,
     pub custodian: String,

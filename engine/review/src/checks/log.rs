@@ -8,10 +8,10 @@ use crate::replay::{Replay, tally::Tally};
 use quorate_authz::orders::Order;
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use quorate_log::publish::{
-    BundleOpenings, Checkpoint, Fault, Found, LogRange, Note, Published, TrustedHead, VerifierKey,
-    WIDTH, check_entries, check_growth, check_log, log_vkey,
+    BundleOpenings, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog,
+    TrustedCheckpoint, VerifierKey, WIDTH, check_entries, check_growth, check_log, log_vkey,
 };
-use quorate_log::{HexBytes, Opening};
+use quorate_log::{DisclosedField, HexBytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -88,7 +88,7 @@ fn verify_checkpoint(
     party: &Party,
     custodian: &CustodianId,
     notes: &mut Notes,
-) -> Option<TrustedHead> {
+) -> Option<TrustedCheckpoint> {
     let whom = custodian.as_str();
     let file = request.files.read(&log_file(custodian, "checkpoint"));
     let bytes = notes.ok(whom, file.and_then(|f| f.ok_or("its log was not provided".into())))?;
@@ -182,11 +182,11 @@ fn explain_missing(from: u64, replay: &Replay) -> String {
     }
 }
 
-fn is_complete(found: &[Found]) -> bool {
+fn is_complete(found: &[LocatedFault]) -> bool {
     !found.iter().any(|f| matches!(f.fault, Fault::Missing { .. }))
 }
 
-type ByEntry = BTreeMap<u64, Vec<Opening>>;
+type ByEntry = BTreeMap<u64, Vec<DisclosedField>>;
 
 fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
     let name = log_file(files.custodian, &format!("openings/{bundle}"));
@@ -196,8 +196,8 @@ fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
 }
 
 /// Records missing data as inconclusive, and inconsistent data as findings.
-fn record_faults(custodian: &CustodianId, broken: Vec<Found>, notes: &mut Notes) {
-    for Found { entries, fault } in broken {
+fn record_faults(custodian: &CustodianId, broken: Vec<LocatedFault>, notes: &mut Notes) {
+    for LocatedFault { entries, fault } in broken {
         let range = format!("entries {} to {}", entries.start, entries.end.max(1) - 1);
         let what = format!("{range}: {fault}");
         let code = match fault {

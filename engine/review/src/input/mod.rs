@@ -20,7 +20,7 @@ use quorate_core::types::{
     CustodianId, DeploymentId, HomeId, OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_log::HexBytes;
-use quorate_log::publish::{Published, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
+use quorate_log::publish::{PublishedLog, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
 use quorate_protocol::api::register::SignedDisclosure;
 use quorate_protocol::peer::Receipt;
 use serde::de::DeserializeOwned;
@@ -273,7 +273,7 @@ pub fn entry_tiles(size: u64) -> impl Iterator<Item = Tile> {
 }
 
 /// Loads a log's hashes. Missing or malformed tiles are skipped: a proof that needs one fails.
-pub fn load_hashes(log: &dyn Published, size: u64) -> TileSource {
+pub fn load_hashes(log: &dyn PublishedLog, size: u64) -> TileSource {
     let mut hashes = TileSource::new(size);
     for tile in tiles_of(size) {
         if let Ok(bytes) = log.tile(&tile) {
@@ -288,7 +288,7 @@ pub(crate) struct LogFiles<'a> {
     pub(crate) custodian: &'a CustodianId,
 }
 
-impl Published for LogFiles<'_> {
+impl PublishedLog for LogFiles<'_> {
     fn tile(&self, tile: &Tile) -> Result<Vec<u8>, String> {
         let name = log_file(self.custodian, &tile.to_string());
         self.files.read(&name)?.ok_or_else(|| "the file is missing".into())

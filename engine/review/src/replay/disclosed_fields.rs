@@ -1,7 +1,7 @@
 //! Verifies an entry's disclosed fields against its commitments.
 
 use quorate_core::types::{AccountId, ChatId, DeviceId};
-use quorate_log::{Entry, HexBytes, Opening, OpeningKind};
+use quorate_log::{DisclosedField, DisclosedKind, Entry, HexBytes};
 
 /// The values behind an entry's commitments, in their order; erased ones are `None`.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct DisclosedFields {
 
 impl DisclosedFields {
     /// Returns the verified fields, and whether every opening matched a commitment.
-    pub(super) fn verify(entry: &Entry, openings: &[Opening]) -> (Self, bool) {
+    pub(super) fn verify(entry: &Entry, openings: &[DisclosedField]) -> (Self, bool) {
         let mut out = Self {
             accounts: vec![None; entry.accounts.len()],
             devices: vec![None; entry.devices.len()],
@@ -24,9 +24,9 @@ impl DisclosedFields {
         for opening in openings {
             let commitment = HexBytes(opening.commitment());
             let (kind, commitments, values) = match opening.kind {
-                OpeningKind::Account => (0, &entry.accounts, &mut out.accounts),
-                OpeningKind::Device => (1, &entry.devices, &mut out.devices),
-                OpeningKind::Chat => (2, &entry.chats, &mut out.chats),
+                DisclosedKind::Account => (0, &entry.accounts, &mut out.accounts),
+                DisclosedKind::Device => (1, &entry.devices, &mut out.devices),
+                DisclosedKind::Chat => (2, &entry.chats, &mut out.chats),
             };
             // Openings are ordered like the commitments, so search after the last match.
             let rest = commitments.get(from[kind]..).unwrap_or_default();

@@ -16,11 +16,11 @@ use quorate_authz::grant::GRANT_LIFE_S_MAX;
 use quorate_authz::orders::Order;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeviceId, HomeId, KeyId, LogHead, OrderId, PolicyId, RequestId,
-    WallMs,
+    AccountId, ChatId, CheckpointRef, CustodianId, DeviceId, HomeId, KeyId, OrderId, PolicyId,
+    RequestId, WallMs,
 };
-use quorate_custody::Purse;
-use quorate_log::{Entry, EntryKind, Hash, KeyLine, KeyOutcome, Opening, Subject};
+use quorate_custody::ReleaseBudget;
+use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyLine, KeyOutcome, Subject};
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
 
@@ -90,7 +90,7 @@ pub struct Replay {
     /// Index of the first available entry.
     pub(crate) from: u64,
     /// The first entry kept by the last pruning, and the checkpoint that justified it.
-    pub(crate) pruned: Option<(u64, LogHead)>,
+    pub(crate) pruned: Option<(u64, CheckpointRef)>,
     pub(crate) freeze_events: Vec<FreezeEvent>,
     pub(crate) registers: Vec<RegisterRecord>,
     /// Log sizes that auditors signed for.
@@ -148,7 +148,7 @@ impl Replay {
     }
 
     /// Applies the next entry. `openings` is `None` if they were not provided to the auditor.
-    pub fn entry(&mut self, entry: &Entry, leaf: &Hash, openings: Option<&[Opening]>) {
+    pub fn entry(&mut self, entry: &Entry, leaf: &Hash, openings: Option<&[DisclosedField]>) {
         let (fields, valid) = DisclosedFields::verify(entry, openings.unwrap_or_default());
         if !valid {
             self.find(Code::OpeningFalse, entry, "a disclosed field does not match its commitment");
@@ -433,7 +433,7 @@ impl Replay {
         };
         let sane = "only the replay writes these in-memory rows";
         let mut budget =
-            Purse::open(&self.budgets, entry.time_ms, account, home, node).expect(sane);
+            ReleaseBudget::open(&self.budgets, entry.time_ms, account, home, node).expect(sane);
         let spent = (0..keys).find_map(|_| budget.take().err());
         budget.save(&mut self.budgets).expect(sane);
         if let Some(spent) = spent {

@@ -6,7 +6,7 @@ use quorate_authz::officers::DocumentHash;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::sharing::{commitment, possession};
 use quorate_core::types::*;
-use quorate_custody::{Found, PossessionAnswer, PossessionAsked, ShareFound};
+use quorate_custody::{Found, PossessionAnswer, PossessionRequest, ShareFound};
 use quorate_log::*;
 use quorate_protocol::api::drills::ShareAnswer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ fn gone(found: Found) -> impl Fn(&str, &KeyId) -> ShareFound {
 }
 
 fn answer(log: &mut Made, how: &dyn Fn(&str, &KeyId) -> ShareFound) -> PossessionAnswer {
-    let asked = PossessionAsked { nonce: NONCE, keys: ASKED.map(key).into() };
+    let asked = PossessionRequest { nonce: NONCE, keys: ASKED.map(key).into() };
     let auditor = AuditorId([7; 32]);
     let index = log.put(EntryKind::Possession, LATE, |l| {
         l.entry.authority = Some(HexBytes(auditor.0));

@@ -9,8 +9,8 @@ use quorate_protocol::api::register::{DisclosedMetadata, Disclosure, SignedDiscl
 
 const LATE: u64 = T0 + 12 * DAY;
 
-fn head(log: &Made, size: u64) -> LogHead {
-    LogHead { log: custodian(log.name), size, root: LogRoot([1; 32]) }
+fn head(log: &Made, size: u64) -> CheckpointRef {
+    CheckpointRef { log: custodian(log.name), size, root: LogRoot([1; 32]) }
 }
 
 /// The first log, with over 256 entries, an audit of 300 of them, and a release after the first bundle went.

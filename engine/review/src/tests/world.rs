@@ -11,7 +11,7 @@ use quorate_core::types::kv::MemKv;
 use quorate_core::types::*;
 use quorate_log::publish::*;
 use quorate_log::*;
-use quorate_protocol::api::audit::OrderPapers;
+use quorate_protocol::api::audit::SubmittedOrders;
 use quorate_protocol::peer::Receipt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,29 +55,29 @@ fn home() -> HomeId {
 #[derive(Clone)]
 pub(super) struct Line {
     pub(super) entry: Entry,
-    pub(super) openings: Vec<Opening>,
-    blinds: Blinds,
+    pub(super) openings: Vec<DisclosedField>,
+    blinds: EntryRandomness,
 }
 
 impl Line {
-    fn open(&mut self, kind: OpeningKind, value: [u8; 32]) -> usize {
+    fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) -> usize {
         let n = u16::try_from(self.openings.len()).unwrap();
         let opening = self.blinds.opening(n, kind, value);
         let list = match kind {
-            OpeningKind::Account => &mut self.entry.accounts,
-            OpeningKind::Device => &mut self.entry.devices,
-            OpeningKind::Chat => &mut self.entry.chats,
+            DisclosedKind::Account => &mut self.entry.accounts,
+            DisclosedKind::Device => &mut self.entry.devices,
+            DisclosedKind::Chat => &mut self.entry.chats,
         };
         list.push(HexBytes(opening.commitment()));
         self.openings.push(opening);
         list.len() - 1
     }
     pub(super) fn person(&mut self, account: AccountId, device: DeviceId) {
-        self.open(OpeningKind::Account, account.0);
-        self.open(OpeningKind::Device, device.0);
+        self.open(DisclosedKind::Account, account.0);
+        self.open(DisclosedKind::Device, device.0);
     }
     pub(super) fn chat(&mut self, chat: ChatId) -> u16 {
-        u16::try_from(self.open(OpeningKind::Chat, chat.0)).unwrap()
+        u16::try_from(self.open(DisclosedKind::Chat, chat.0)).unwrap()
     }
     pub(super) fn keys(&mut self, chat: ChatId, keys: &[u8], outcome: KeyOutcome) {
         let chat = self.chat(chat);
@@ -107,7 +107,7 @@ impl Made {
     pub(super) fn put(&mut self, kind: EntryKind, at_ms: u64, fill: impl FnOnce(&mut Line)) -> u64 {
         let index = self.lines.len() as u64;
         let drawn = u8::try_from(index % 251).unwrap();
-        let blinds = Blinds { blinding: [drawn; 16], salt_seed: [drawn; 32] };
+        let blinds = EntryRandomness { blinding: [drawn; 16], salt_seed: [drawn; 32] };
         let entry = Entry::new(custodian(self.name), index, at_ms, kind, blinds.blinding);
         let openings = Vec::new();
         let mut line = Line { entry, openings, blinds };
@@ -392,7 +392,7 @@ impl World {
             log.write(out);
             let orders = self.orders.clone();
             let id = custodian(log.name);
-            out.insert(log_file(&id, "orders"), json(&OrderPapers { orders }));
+            out.insert(log_file(&id, "orders"), json(&SubmittedOrders { orders }));
             if let Some(note) = self.former.get(log.name) {
                 out.insert(log_file(&id, "former"), note.to_string().into());
             }

@@ -104,7 +104,7 @@ pub struct AttackResult {
     /// Shares found, by custodian.
     pub shares: BTreeMap<String, usize>,
     /// Number of key splits discovered by scanning.
-    pub dealings: usize,
+    pub key_splits: usize,
     /// Authorised sets that yielded a key, by target. Discovered splits are numbered after targets.
     pub allowed: Vec<(usize, Vec<String>)>,
     /// Keys recovered from an unauthorised set, or found in memory.
@@ -120,7 +120,7 @@ impl AttackResult {
     /// Lists the targets and discovered splits whose control failed: no set yielded their key.
     pub fn without_control(&self, targets: usize) -> Vec<usize> {
         let opened: BTreeSet<usize> = self.allowed.iter().map(|(t, _)| *t).collect();
-        let all = targets + self.dealings.min(KEY_SPLITS_MAX);
+        let all = targets + self.key_splits.min(KEY_SPLITS_MAX);
         (0..all).filter(|t| !opened.contains(t)).collect()
     }
 }
@@ -211,7 +211,7 @@ pub fn attack(dir: &Path, attack: &Attack) -> Result<AttackResult, String> {
     }
     let known = |key: &SplitId| attack.targets.iter().any(|t| t.key_id == key.key_id);
     discovered.retain(|key, _| !known(key));
-    loot.dealings = discovered.len();
+    loot.key_splits = discovered.len();
     for (custodian, shares) in found.iter().chain(discovered.values()).flatten() {
         *loot.shares.entry(custodian.to_string()).or_default() += shares.len();
     }

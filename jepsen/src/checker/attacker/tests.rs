@@ -30,13 +30,13 @@ fn carry_out_with(dir: &Directory, stolen: &[&str]) -> AttackResult {
 
 #[test]
 fn shares_are_found_without_being_told_of_in_log_and_store() {
-    let dir = Directory::new("attacker-untold");
+    let dir = Directory::new("attacker-inconclusive");
     for (stolen, sets) in [(&["at", "ch"][..], 1), (&["ch", "de"], 1), (&["de"], 0), (&NAMES, 4)] {
         let mut json = deployment(&dir, stolen);
         json["structures"] = json!([json["targets"][0]["structure"]]);
         json["targets"] = json!([]);
         let loot = carry_out(&dir, json);
-        assert_eq!((loot.dealings, loot.allowed.len()), (1, sets), "{stolen:?}: {loot:?}");
+        assert_eq!((loot.key_splits, loot.allowed.len()), (1, sets), "{stolen:?}: {loot:?}");
         assert_eq!(loot.without_control(0).is_empty(), sets > 0);
         assert!(loot.breaches.is_empty());
     }

@@ -21,7 +21,7 @@ fn judge(test: &TestRecord) -> Judgement {
     let found: Vec<Evidence> =
         found.map(|what| format!("after the deletion: {what}").into()).collect();
     let silent = before.without_control(attacked.targets.len());
-    let targets = attacked.targets.len() + before.dealings;
+    let targets = attacked.targets.len() + before.key_splits;
     let details = json!({
         "targets": targets, "without_control": silent,
         "shares_before": before.shares, "shares_after": after.shares,

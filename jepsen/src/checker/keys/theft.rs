@@ -34,7 +34,7 @@ fn judge(test: &TestRecord) -> Judgement {
     let found = loot.canaries.iter().chain(&loot.breaches).chain(&loot.closed);
     let found: Vec<Evidence> = found.cloned().map(Evidence::from).collect();
     let silent = loot.without_control(targets);
-    let targets = targets + loot.dealings;
+    let targets = targets + loot.key_splits;
     let details = json!({
         "bytes": loot.bytes, "shares": loot.shares, "combinations": loot.combinations,
         "targets": targets, "open_in_busy_memory": loot.busy, "opened_by_allowed_sets": loot.allowed.len(), "without_control": silent,

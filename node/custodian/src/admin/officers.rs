@@ -2,11 +2,11 @@
 
 use crate::admin::operator::{OperatorProblem, Recorded};
 use crate::custodian::Custodian;
-use crate::statements::exchange::{ExchangeAsk, ExchangeTold};
+use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Act, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
+    Action, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
 };
 use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -15,12 +15,12 @@ use quorate_custody::{
     ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
 };
 use quorate_log::Log;
-use quorate_protocol::peer::OrderTold;
+use quorate_protocol::peer::OrderAccountsReply;
 use std::collections::BTreeMap;
 
 /// A value that was read, with the log size and time at which it was read.
 #[derive(Clone, Debug)]
-pub struct Seen<T> {
+pub struct AtPosition<T> {
     pub position: u64,
     /// The time of the newest log entry, or this node's clock if that is later.
     pub now_ms: WallMs,
@@ -29,7 +29,7 @@ pub struct Seen<T> {
 
 /// An order with the current roster and the epochs that it would open.
 #[derive(Clone, Debug)]
-pub struct OrderHere {
+pub struct ScopedOrder {
     pub state: OrderState,
     pub roster: Roster,
     pub scope: Vec<ChatEpochs>,
@@ -54,7 +54,7 @@ impl Custodian {
     ///
     /// Once this returns, no share that the statement forbids can leave any more. A permission is
     /// either in effect, or [`Recorded::waits`] names the missing cosignatures.
-    pub async fn hand_in(
+    pub async fn submit_officer_statement(
         &self,
         operator: Operator,
         statement: Envelope,
@@ -82,7 +82,7 @@ impl Custodian {
             None => Command::Officers(submitted),
         };
         command.within_limits().map_err(OperatorProblem::Invalid)?;
-        if matches!(proposal, Some((_, Act::Shred { .. }))) {
+        if matches!(proposal, Some((_, Action::Shred { .. }))) {
             quorate_net::failpoint!("custodian-shred-before-propose");
         }
         let recorded = self.record(command).await;
@@ -129,9 +129,9 @@ impl Custodian {
 
     /// Asks the other custodians, and returns those whose officers endorsed this appointment.
     async fn endorsers(&self, appointment: [u8; 32]) -> BTreeMap<CustodianId, [u8; 32]> {
-        let asked = self.believed().into_iter().map(|other| async move {
-            let answer = self.ask_leader(&other, &mut None, &ExchangeAsk::Endorsed).await?;
-            (answer == ExchangeTold::Endorsed(Some(appointment)))
+        let asked = self.approved_peers().into_iter().map(|other| async move {
+            let answer = self.ask_leader(&other, &mut None, &ExchangeRequest::Endorsed).await?;
+            (answer == ExchangeReply::Endorsed(Some(appointment)))
                 .then_some((other.id, other.identity))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
@@ -164,18 +164,18 @@ impl Custodian {
     fn seen<T>(
         &self,
         read: impl Fn(&dyn KvRead, WallMs) -> Result<T, KvError>,
-    ) -> Result<Seen<T>, String> {
+    ) -> Result<AtPosition<T>, String> {
         let clock_ms = self.now();
         let read = |kv: &dyn KvRead| {
             let log = Log::load(kv)?;
             let now_ms = log.time_for(clock_ms);
-            Ok(Seen { position: log.size(), now_ms, value: read(kv, now_ms)? })
+            Ok(AtPosition { position: log.size(), now_ms, value: read(kv, now_ms)? })
         };
         self.view(read).map_err(|e| e.to_string())
     }
 
     /// Returns the roster and the open proposals.
-    pub fn officers(&self) -> Result<Seen<(Option<Roster>, Vec<ProposalState>)>, String> {
+    pub fn officers(&self) -> Result<AtPosition<(Option<Roster>, Vec<ProposalState>)>, String> {
         self.seen(|kv, now_ms| {
             Ok((quorate_custody::roster(kv)?, quorate_custody::proposals_open(kv, now_ms)?))
         })
@@ -190,7 +190,7 @@ impl Custodian {
         Ok(seen.value)
     }
 
-    pub fn orders(&self) -> Result<Seen<(Option<Roster>, Vec<OrderState>)>, String> {
+    pub fn orders(&self) -> Result<AtPosition<(Option<Roster>, Vec<OrderState>)>, String> {
         self.seen(|kv, _| Ok((quorate_custody::roster(kv)?, quorate_custody::orders(kv)?)))
     }
 
@@ -207,13 +207,13 @@ impl Custodian {
     }
 
     /// Returns the chats of an order's accounts, if the order allows releases now.
-    pub(crate) fn order_told(&self, id: &OrderId) -> Result<Option<OrderTold>, String> {
+    pub(crate) fn order_told(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, String> {
         let seen = self
             .seen(|kv, now_ms| quorate_custody::order_told(kv, id, Self::cool_off_ms(), now_ms))?;
         Ok(seen.value)
     }
 
-    pub fn order(&self, id: &OrderId) -> Result<Option<Seen<OrderHere>>, String> {
+    pub fn order(&self, id: &OrderId) -> Result<Option<AtPosition<ScopedOrder>>, String> {
         let seen = self.seen(|kv, _| {
             // There is no order without a roster.
             let (Some(state), Some(roster)) =
@@ -223,8 +223,12 @@ impl Custodian {
             };
             let order = state.order().map_err(|e| KvError(e.to_string()))?;
             let scope = quorate_custody::order_scope(kv, id, &order)?;
-            Ok(Some(OrderHere { state, roster, scope }))
+            Ok(Some(ScopedOrder { state, roster, scope }))
         })?;
-        Ok(seen.value.map(|value| Seen { position: seen.position, now_ms: seen.now_ms, value }))
+        Ok(seen.value.map(|value| AtPosition {
+            position: seen.position,
+            now_ms: seen.now_ms,
+            value,
+        }))
     }
 }

@@ -4,13 +4,13 @@
 
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::custodian::Custodian;
-use crate::trust::Neighbour;
-use quorate_authz::Authorised;
+use crate::trust::PeerCustodian;
+use quorate_authz::AuthorisedPeer;
 use quorate_authz::identity::{AuthorityKeys, AuthorityRecord};
 use quorate_core::types::AuthorityId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{Command, Effect, Operator, Party, Unapproved};
-use quorate_http::registry::{FromAuthority, RegistryError};
+use quorate_http::registry::{CallingAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Custodian {
 
     /// Lists the parties that are in the trust directory or approved.
     fn parties(&self) -> Result<BTreeMap<Party, TrustedView>, String> {
-        let directory = &self.0.neighbours;
+        let directory = &self.0.trust_directory;
         let mut described: Parties =
             directory.authorities().into_iter().map(|(record, _)| authority(record)).collect();
         described.extend(
@@ -66,22 +66,22 @@ impl Custodian {
     }
 
     /// Returns the other custodians whose descriptors match the officers' approval.
-    pub(crate) fn believed(&self) -> Vec<Neighbour> {
+    pub(crate) fn approved_peers(&self) -> Vec<PeerCustodian> {
         let row = self.view(quorate_custody::custodians);
         let row = row.inspect_err(|e| tracing::warn!("cannot read the approved custodians: {e}"));
         let approved = row.ok().flatten().map(|row| row.others).unwrap_or_default();
-        let mut all = self.0.neighbours.custodians();
+        let mut all = self.0.trust_directory.custodians();
         all.retain(|n| approved.get(&n.id).is_some_and(|c| c.identity.0 == n.identity));
         all
     }
 
     /// Returns whether `cluster` is an approved custodian.
     pub(crate) fn may_ask(&self, cluster: &str) -> bool {
-        self.believed().iter().any(|n| n.id.as_str() == cluster)
+        self.approved_peers().iter().any(|n| n.id.as_str() == cluster)
     }
 
     /// Refuses a read by an unapproved home. The state machine checks all other requests.
-    pub(crate) fn approved(&self, who: &Authorised) -> RequestResult<()> {
+    pub(crate) fn approved(&self, who: &AuthorisedPeer) -> RequestResult<()> {
         let home = who.home();
         let row = self.view(|kv| quorate_custody::home_row(kv, home));
         match row.map_err(|e| busy(e.0))? {
@@ -93,7 +93,7 @@ impl Custodian {
     }
 
     /// Refuses an identity authority whose descriptor does not match the officers' approval.
-    pub(crate) fn approved_authority(&self, by: &FromAuthority) -> Result<(), RegistryError> {
+    pub(crate) fn approved_authority(&self, by: &CallingAuthority) -> Result<(), RegistryError> {
         let refused = |code: &str, reason| RegistryError::Refused { code: code.into(), reason };
         let id: &AuthorityId = &by.authority;
         match self
@@ -150,7 +150,7 @@ impl Custodian {
             )
             .await?;
         }
-        for (record, rotations) in self.0.neighbours.authorities() {
+        for (record, rotations) in self.0.trust_directory.authorities() {
             let known = authorities.get(&record.id);
             let Some(known) = known.filter(|k| k.identity_key == record.identity_key) else {
                 continue;

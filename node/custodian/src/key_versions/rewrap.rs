@@ -8,7 +8,7 @@ use crate::key_versions::vault::seeded;
 use crate::metrics::REWRAPPED;
 use crate::task_state::RewrapProgress;
 use parking_lot::MutexGuard;
-use quorate_custody::{Command, Effect, Overview, Rewrap, under_other_versions, wrap_anew};
+use quorate_custody::{Command, Effect, Overview, Rewrap, rewrap_shares, under_other_versions};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::time::{Duration, Instant};
 
@@ -70,7 +70,8 @@ impl Custodian {
             next = shares.last().map(|(id, _)| *id);
         }
         let (ring, place) = (self.ring(), self.0.place.clone());
-        let work = move || seeded().map(|mut rng| wrap_anew(&place, &*ring, to, &shares, &mut rng));
+        let work =
+            move || seeded().map(|mut rng| rewrap_shares(&place, &*ring, to, &shares, &mut rng));
         let (items, damaged) = tokio::task::spawn_blocking(work).await??;
         if !items.is_empty() {
             quorate_net::failpoint!("custodian-rewrap-before-propose");

@@ -5,8 +5,8 @@
 use crate::consensus::internal::{NodeReply, NodeRequest, ask};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::{Custodian, TaskResult, ms};
-use quorate_authz::Authorised;
-use quorate_custody::{AuditSigned, AuditedRow, Audits, Command, Effect, PrunedRow, RegisterHead};
+use quorate_authz::AuthorisedPeer;
+use quorate_custody::{AuditSigned, AuditedRow, Audits, Command, Effect, PrunedRow, RegisterTip};
 use quorate_http::audit::{AuditError, AuditResult};
 use quorate_log::publish::{Checkpoint, Note};
 use quorate_protocol::peer::{CustodianReply, DisclosureRequest};
@@ -87,7 +87,7 @@ impl Custodian {
     /// Records the new tip of a home's disclosure register, if it follows the known one.
     pub(crate) async fn disclosure(
         &self,
-        who: &Authorised,
+        who: &AuthorisedPeer,
         r: DisclosureRequest,
     ) -> RequestResult<CustodianReply> {
         let read = || self.view(|kv| quorate_custody::register_row(kv, &r.home));
@@ -98,7 +98,7 @@ impl Custodian {
         let Some(head) = next else {
             return Ok(CustodianReply::Disclosure(known));
         };
-        let tip = RegisterHead { home: r.home.clone(), ca: *who.ca(), head };
+        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
         let command = Command::Audits(Audits::Register(tip));
         match self.submit(command).await?.into_value().effect {
             Effect::Refused { reason } => Err(invalid(reason)),

@@ -13,15 +13,15 @@ use crate::consensus::{RequestResult, busy};
 use crate::custodian::{Custodian, TaskResult, ms};
 use crate::log::witness::Cosignature;
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
-use crate::statements::exchange::{ExchangeAsk, ExchangeTold};
+use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
 use crate::task_state::Cosigning;
 use crate::task_state::SignedCheckpoint;
-use crate::trust::Neighbour;
+use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, NodeId, WallMs};
-use quorate_custody::{Command, Cosigned, LoseHead};
+use quorate_custody::{Command, Cosigned, LoseCheckpoint};
 use quorate_log::publish::{
     Checkpoint, Note, SignatureLine, Submission, WitnessRefusal, log_vkey, signature_lines,
 };
@@ -130,7 +130,7 @@ impl Custodian {
             self.0.cosigning.others.lock().clear();
         }
         let head = self.publish()?;
-        let mut others = self.0.neighbours.custodians();
+        let mut others = self.0.trust_directory.custodians();
         others.retain(|n| fresh || self.is_due(&n.id, head.checkpoint.size));
         let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &head))).await;
         if fresh {
@@ -160,7 +160,7 @@ impl Custodian {
     /// Obtains one witness's verified cosignature and its timestamp.
     async fn cosigned_by(
         &self,
-        n: &Neighbour,
+        n: &PeerCustodian,
         head: &SignedCheckpoint,
     ) -> Option<(SignatureLine, u64)> {
         let mut other = self.0.cosigning.others.lock().get(&n.id).cloned().unwrap_or_default();
@@ -190,7 +190,7 @@ impl Custodian {
 
     async fn ask_cosignature(
         &self,
-        n: &Neighbour,
+        n: &PeerCustodian,
         leader: &mut Option<NodeId>,
         seen: Option<u64>,
         head: &SignedCheckpoint,
@@ -207,14 +207,14 @@ impl Custodian {
             }
             let proof = self.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
             let asked = Submission { old, proof, note: head.note.clone() };
-            let asked = ExchangeAsk::AddCheckpoint(asked.to_string());
+            let asked = ExchangeRequest::AddCheckpoint(asked.to_string());
             match self.ask_leader(n, leader, &asked).await {
-                Some(ExchangeTold::Cosigned(Err(WitnessRefusal::OldSize { seen })))
+                Some(ExchangeReply::Cosigned(Err(WitnessRefusal::OldSize { seen })))
                     if seen != old =>
                 {
                     old = seen;
                 }
-                Some(ExchangeTold::Cosigned(answer)) => return verified(n, &head.note, answer),
+                Some(ExchangeReply::Cosigned(answer)) => return verified(n, &head.note, answer),
                 _ => return Err("it does not answer".into()),
             }
         }
@@ -224,23 +224,23 @@ impl Custodian {
     /// Returns the size of this log as the witness last recorded it, or 0.
     ///
     /// If this log does not contain that checkpoint, the custodian stops releasing.
-    async fn compare(&self, n: &Neighbour, leader: &mut Option<NodeId>) -> TaskResult<u64> {
-        let reply = self.ask_leader(n, leader, &ExchangeAsk::Witnessed).await;
-        let Some(ExchangeTold::Witnessed(shown)) = reply else {
+    async fn compare(&self, n: &PeerCustodian, leader: &mut Option<NodeId>) -> TaskResult<u64> {
+        let reply = self.ask_leader(n, leader, &ExchangeRequest::Witnessed).await;
+        let Some(ExchangeReply::Witnessed(shown)) = reply else {
             return Err("it does not answer".into());
         };
         let Some(shown) = shown else { return Ok(0) };
         let Some(Checkpoint { size, root, .. }) = self.own_checkpoint(&shown) else {
             return Err("it shows a checkpoint that this log's key did not sign".into());
         };
-        if self.view(|kv| quorate_custody::has_head(kv, size, &root))? {
+        if self.view(|kv| quorate_custody::has_checkpoint(kv, size, &root))? {
             return Ok(size);
         }
         let lost = self.view(quorate_custody::lost)?;
         if !lost.is_some_and(|l| l.heads.contains(&(size, root))) {
             let witness = n.id.clone();
             tracing::error!(%witness, size, "this log lacks a cosigned checkpoint; releases stop");
-            self.execute(Command::LoseHead(LoseHead { witness, size, root })).await?;
+            self.execute(Command::LoseCheckpoint(LoseCheckpoint { witness, size, root })).await?;
         }
         let why = format!("it saw {size} entries of a history that this log does not have");
         Err(format!("{why}; its officers must accept the new one").into())
@@ -281,8 +281,8 @@ impl Custodian {
         }
         let note = note.to_string();
         // A signer counts only with the identity key that the officers approved.
-        let believed = self.believed();
-        by.retain(|id, _| believed.iter().any(|n| n.id == *id));
+        let approved_peers = self.approved_peers();
+        by.retain(|id, _| approved_peers.iter().any(|n| n.id == *id));
         self.execute(Command::Cosigned(Cosigned { note, by })).await?;
         self.0.cosigning.asked.told();
         // The cosignatures may have put a thaw into effect.
@@ -295,7 +295,7 @@ impl Custodian {
     /// It waits briefly for cosignatures of new entries, so that a reader sees recent events.
     pub(crate) async fn served_checkpoint(&self) -> Result<String, KvError> {
         let newest = self.publish()?;
-        if self.0.neighbours.custodians().is_empty() {
+        if self.0.trust_directory.custodians().is_empty() {
             return Ok(newest.note.to_string());
         }
         let waits = self.0.cosigning.readers.try_acquire();
@@ -331,12 +331,12 @@ impl Custodian {
     }
 
     pub(crate) fn witness_lags(&self) -> Result<Vec<WitnessLag>, KvError> {
-        let others = self.believed();
+        let others = self.approved_peers();
         let now = self.now();
         let mut out = self.view(|kv| {
             let size = Log::load(kv)?.size();
             let by = quorate_custody::cosigned(kv)?.map(|r| r.by).unwrap_or_default();
-            let one = |n: Neighbour| {
+            let one = |n: PeerCustodian| {
                 let last = by.get(&n.id);
                 let seen = last.map_or(0, |b| b.size);
                 let since = quorate_custody::uncosigned_since(kv, seen)?;
@@ -366,7 +366,7 @@ impl Custodian {
         if let Some(entry) = self.closed()? {
             out.push(format!(
                 "CLOSED since log entry {entry}: other custodians cosigned entries of this log that it no longer has. It was \
-                 rolled back, and may have forgotten freezes and shreds: nothing is released until its people accept the loss \
+                 rolled back, and may have forgotten freezes and shreds: nothing is released until its officers accept the loss \
                  (`quorate officer propose … accept-checkpoint`, docs/operations.md)"
             ));
         }
@@ -384,7 +384,11 @@ impl Custodian {
 }
 
 /// Extracts the witness's valid cosignature of `note` from its reply.
-fn verified(n: &Neighbour, note: &Note, answer: Cosignature) -> TaskResult<(SignatureLine, u64)> {
+fn verified(
+    n: &PeerCustodian,
+    note: &Note,
+    answer: Cosignature,
+) -> TaskResult<(SignatureLine, u64)> {
     let forged = || "its reply has no cosignature of this checkpoint by its key";
     let lines = signature_lines(&answer?).map_err(|_| forged())?;
     for line in lines.into_iter().filter(|line| line.is_of(&n.witness)) {

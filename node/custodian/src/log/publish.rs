@@ -9,16 +9,16 @@ use crate::custodian::Custodian;
 use crate::task_state::SignedCheckpoint;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_authz::auditor::{AuditorRefusal, AuditorShown, AuditorToken, decide_auditor};
+use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_custody::{PossessionAnswer, PossessionAsked};
+use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_log::publish::{
     Checkpoint, PathHashes, Tile, TileKind, WIDTH, WitnessRefusal, encode_bundle, log_name,
     tile_hashes,
 };
 use quorate_log::{Log, NodeRows, entry_bytes, openings};
-use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, OrderPapers};
+use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl Custodian {
             let n = entries.len();
             return Err(invalid(format!("{n} entries, at most {KEYS_PER_REQUEST_MAX} per proof")));
         }
-        let alone = self.0.neighbours.custodians().is_empty();
+        let alone = self.0.trust_directory.custodians().is_empty();
         let plain = alone.then(|| self.publish()).transpose()?;
         let read = move |kv: &dyn KvRead| {
             let cosigned = quorate_custody::cosigned(kv)?.map(|row| (row.note, row.size));
@@ -167,7 +167,7 @@ impl AuditApi for Custodian {
                 Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
             })
             .map_err(unavailable)?;
-        let shown = AuditorShown {
+        let shown = AuditorContext {
             deployment: &self.0.place.deployment,
             custodian: &self.0.place.custodian,
             admitted: admitted.as_ref(),
@@ -179,7 +179,7 @@ impl AuditApi for Custodian {
     fn possession(
         &self,
         token: String,
-        asked: PossessionAsked,
+        asked: PossessionRequest,
     ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>> {
         Box::pin(async move { self.possession(&token, asked).await })
     }
@@ -218,8 +218,8 @@ impl AuditApi for Custodian {
         Box::pin(self.audit_signed_anywhere(note))
     }
 
-    fn orders(&self) -> AuditResult<OrderPapers> {
+    fn orders(&self) -> AuditResult<SubmittedOrders> {
         let orders = self.view(quorate_custody::orders).map_err(unavailable)?;
-        Ok(OrderPapers { orders: orders.into_iter().map(|o| o.envelope).collect() })
+        Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect() })
     }
 }

@@ -18,19 +18,19 @@ use tokio::time::Instant;
 pub const COSIGNED_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Counts one waiting request until it is dropped.
-struct Asking<'a>(&'a CosignatureWaiters);
+struct WaitGuard<'a>(&'a CosignatureWaiters);
 
-impl Drop for Asking<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
 impl CosignatureWaiters {
-    fn ask(&self) -> Asking<'_> {
+    fn ask(&self) -> WaitGuard<'_> {
         self.waiting.fetch_add(1, Ordering::AcqRel);
         self.asked.notify_one();
-        Asking(self)
+        WaitGuard(self)
     }
     /// Returns whether any request is waiting.
     pub(crate) fn any(&self) -> bool {

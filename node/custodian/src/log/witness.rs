@@ -10,7 +10,7 @@ use quorate_core::types::CustodianId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{Command, Effect, Witness};
 use quorate_log::publish::{
-    Checkpoint, Note, SeenHead, Submission, WitnessRefusal, decide_checkpoint, witness_name,
+    Checkpoint, Note, SeenCheckpoint, Submission, WitnessRefusal, decide_checkpoint, witness_name,
 };
 
 /// A checkpoint recorded this recently is cosigned again without a new commit.
@@ -37,7 +37,8 @@ impl Custodian {
         if let Err(why) = decide_checkpoint(seen.as_ref(), asked.old, &asked.proof, &new) {
             return Ok(Err(why));
         }
-        let fresh = |s: &SeenHead| s.size == new.size && s.time_s + FRESH_S > self.now() / 1000;
+        let fresh =
+            |s: &SeenCheckpoint| s.size == new.size && s.time_s + FRESH_S > self.now() / 1000;
         if let Some(seen) = seen.filter(fresh) {
             return self.cosignature(&seen, &asked.note);
         }
@@ -75,7 +76,7 @@ impl Custodian {
         let form = |e: &dyn std::fmt::Display| WitnessRefusal::Form(e.to_string());
         let mut asked = Submission::parse(body)?;
         let new = Checkpoint::parse(asked.note.text()).map_err(|e| form(&e))?;
-        let others = self.0.neighbours.custodians();
+        let others = self.0.trust_directory.custodians();
         let of = others.iter().find(|n| n.log.name().as_str() == new.origin);
         let of = of.ok_or(WitnessRefusal::UnknownLog)?;
         match asked.note.verify(std::slice::from_ref(&of.log)) {
@@ -91,7 +92,7 @@ impl Custodian {
         Ok((of.id.clone(), asked, new))
     }
 
-    fn cosignature(&self, head: &SeenHead, note: &Note) -> RequestResult<Cosignature> {
+    fn cosignature(&self, head: &SeenCheckpoint, note: &Note) -> RequestResult<Cosignature> {
         let place = &self.0.place;
         let name = witness_name(&place.deployment, &place.custodian);
         let line = head.cosign(note, &name, &self.0.signing.witness);

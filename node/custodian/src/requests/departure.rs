@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use quorate_core::types::Mono;
 use quorate_custody::{Departure, Departures};
-use quorate_net::peer::Departing;
+use quorate_net::peer::SendDeadline;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -60,8 +60,8 @@ impl ReleaseGuard {
     }
 
     /// Hands the deadline and this guard to the connection that sends the reply.
-    pub(crate) fn departing(self) -> Departing {
-        Departing {
+    pub(crate) fn departing(self) -> SendDeadline {
+        SendDeadline {
             until: self.gate.began + Duration::from_millis(self.departure.until()),
             guard: Box::new(self),
         }

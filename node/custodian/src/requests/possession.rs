@@ -10,7 +10,7 @@ use crate::metrics::UNSOUND;
 use quorate_authz::auditor::{AuditorRefusal, AuditorToken};
 use quorate_core::types::KeyId;
 use quorate_custody::{
-    CheckPossession, Command, Effect, Held, PossessionAnswer, PossessionAsked, is_whole, look_for,
+    CheckPossession, Command, Effect, Held, PossessionAnswer, PossessionRequest, is_whole, look_for,
 };
 use quorate_http::audit::{AuditError, AuditResult};
 use std::time::Instant;
@@ -36,7 +36,7 @@ impl Custodian {
     pub(crate) async fn possession(
         &self,
         token: &str,
-        asked: PossessionAsked,
+        asked: PossessionRequest,
     ) -> AuditResult<Result<PossessionAnswer, AuditorRefusal>> {
         let auditor = match AuditorToken::parse(token) {
             Ok(token) => *token.auditor(),

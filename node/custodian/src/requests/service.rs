@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
+use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, codec};
 use quorate_custody::{
@@ -54,7 +54,7 @@ impl Service for HomeService {
 }
 
 /// Logs one line per reason. Chats and accounts appear only in the log's disclosed fields.
-fn warn_of_refusals(who: &Authorised, reply: &ReleaseReply) {
+fn warn_of_refusals(who: &AuthorisedPeer, reply: &ReleaseReply) {
     let mut reasons = BTreeMap::<String, usize>::new();
     for share in &reply.shares {
         if let ShareResult::Refused(why) = share {
@@ -232,7 +232,7 @@ impl Custodian {
         home: &HomeId,
         deployment: DeploymentId,
         node: Option<NodeId>,
-    ) -> RequestResult<Authorised> {
+    ) -> RequestResult<AuthorisedPeer> {
         if from.role != ClusterRole::Home {
             return Err(invalid(format!("{from} is not a home")));
         }
@@ -243,7 +243,7 @@ impl Custodian {
             home: HomeId::new(&from.cluster).map_err(invalid)?,
             node: from.node,
         };
-        let claimed = Claimed { deployment, home: home.clone(), node };
+        let claimed = ClaimedPeer { deployment, home: home.clone(), node };
         let known = (self.0.homes)();
         authorise_peer(&self.0.place.deployment, &known, &peer, &claimed).map_err(invalid)
     }
@@ -271,7 +271,7 @@ impl Custodian {
 
     async fn store(
         &self,
-        who: &Authorised,
+        who: &AuthorisedPeer,
         request: StoreRequest,
     ) -> RequestResult<CustodianReply> {
         check_store(&self.0.place, who, &request)?;
@@ -342,7 +342,7 @@ impl Custodian {
 
     fn prepare_release(
         &self,
-        who: &Authorised,
+        who: &AuthorisedPeer,
         request: &ReleaseRequest,
     ) -> RequestResult<Command> {
         self.require_current(request.keys.iter().map(|k| k.chat), None)?;
@@ -362,7 +362,7 @@ impl Custodian {
     /// Commits a release and seals the granted shares, unless its deadline has passed.
     async fn release_shares(
         &self,
-        who: &Authorised,
+        who: &AuthorisedPeer,
         lease_key: RecipientPublic,
         command: Command,
     ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
@@ -401,7 +401,7 @@ impl Custodian {
 
     async fn abandon(
         &self,
-        who: &Authorised,
+        who: &AuthorisedPeer,
         request: &AbandonRequest,
     ) -> RequestResult<CustodianReply> {
         let command = prepare_abandon(&self.0.place, who, request)?;

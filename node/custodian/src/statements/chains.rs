@@ -12,13 +12,13 @@ use quorate_authz::identity::{AccountPayload, AccountState, DeviceRecord, accoun
 use quorate_authz::membership::{ChatPayload, chat_id};
 use quorate_core::crypto::labels;
 use quorate_core::types::{AccountId, CustodianId, DeviceId, Outcome};
-use quorate_custody::{ChainHead, Chained, Command, Effect};
-use quorate_http::registry::{FromAuthority, RegistryApi, RegistryError, RegistryResult};
+use quorate_custody::{ChainTip, Chained, Command, Effect};
+use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use quorate_log::EntryRef;
-use quorate_protocol::api::registry::{Account, AccountDevice, AccountHead, AccountRecovery};
+use quorate_protocol::api::registry::{Account, AccountDevice, AccountRecovery, AccountTip};
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainRequest, ChainTold, CustodianReply, LookupReply, LookupRequest,
-    SignedHead, StatementRefused, UNCONFIRMED,
+    CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, CustodianReply, LookupReply, LookupRequest,
+    SignedTip, StatementRefused, UNCONFIRMED,
 };
 use std::collections::BTreeMap;
 
@@ -102,9 +102,9 @@ impl Custodian {
     pub(crate) async fn submit_statement(
         &self,
         kind: Kind,
-        (source, told_by): (Source, Senders),
+        (source, senders): (Source, Senders),
         statement: Envelope,
-    ) -> Result<Result<SignedHead, StatementRefused>, SubmitError> {
+    ) -> Result<Result<SignedTip, StatementRefused>, SubmitError> {
         let place = match self.verify_statement(kind, &statement) {
             Ok(place) => place,
             Err(refusal) => {
@@ -114,7 +114,7 @@ impl Custodian {
         };
         // Peer custodians do not need the signed tip, so only clients wait for cosignatures.
         let asked = source == Source::Client;
-        let chained = Chained { source, told_by, envelope: statement };
+        let chained = Chained { source, senders, envelope: statement };
         let command = match kind {
             Kind::Account => Command::AccountStatement(chained),
             Kind::Chat => Command::ChatStatement(chained),
@@ -127,7 +127,7 @@ impl Custodian {
                 Ok(self.sign_tip(chain, (number, hash.0), &applied.entry))
             }
             Effect::Unchanged => {
-                match self.view(|kv| quorate_custody::chain_head(kv, &place.chain)) {
+                match self.view(|kv| quorate_custody::chain_tip(kv, &place.chain)) {
                     Ok(Some(tip)) => Ok(self.sign_stored_tip(&tip)),
                     Ok(None) => Err(refused("refused", "the chain is unknown")),
                     Err(e) => Err(refused("refused", e.0)),
@@ -183,12 +183,12 @@ impl Custodian {
         self.0.metrics.statement(kind.as_str(), code);
     }
 
-    fn sign_tip(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedHead {
+    fn sign_tip(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedTip {
         let (place, key) = (&self.0.place, &self.0.signing.log);
-        SignedHead::sign(&place.deployment, place.custodian.clone(), chain, head, entry, key)
+        SignedTip::sign(&place.deployment, place.custodian.clone(), chain, head, entry, key)
     }
 
-    fn sign_stored_tip(&self, tip: &ChainHead) -> SignedHead {
+    fn sign_stored_tip(&self, tip: &ChainTip) -> SignedTip {
         // The signature does not cover the leaf hash.
         let entry = EntryRef { index: tip.entry, time_ms: tip.time_ms, leaf: [0; 32] };
         self.sign_tip(tip.chain, (tip.number, tip.hash.0), &entry)
@@ -219,24 +219,24 @@ impl Custodian {
         let chain = ChainId::Account(r.account);
         let read = self.view(|kv| {
             Ok((
-                quorate_custody::chain_head(kv, &chain)?,
+                quorate_custody::chain_tip(kv, &chain)?,
                 quorate_custody::statements(kv, &chain, r.from)?,
             ))
         });
         let (head, statements) = read?;
-        let reply = head.map(|tip| ChainTold { head: self.sign_stored_tip(&tip), statements });
+        let reply = head.map(|tip| ChainReply { head: self.sign_stored_tip(&tip), statements });
         Ok(CustodianReply::AccountChain(reply))
     }
 
     pub(crate) async fn account_for(
         &self,
-        by: &FromAuthority,
+        by: &CallingAuthority,
         id: AccountId,
-    ) -> RegistryResult<(AccountState, ChainHead)> {
+    ) -> RegistryResult<(AccountState, ChainTip)> {
         self.0.consensus.read_index().await?;
         let chain = ChainId::Account(id);
         let found = self.view(|kv| {
-            Ok((quorate_custody::account(kv, &id)?, quorate_custody::chain_head(kv, &chain)?))
+            Ok((quorate_custody::account(kv, &id)?, quorate_custody::chain_tip(kv, &chain)?))
         });
         match found.map_err(SubmitError::from)? {
             // Other authorities must not learn that the account exists.
@@ -263,10 +263,10 @@ impl From<SubmitError> for RegistryError {
 impl RegistryApi for Custodian {
     fn statement(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: Option<AccountId>,
         statement: Envelope,
-    ) -> BoxFuture<'_, RegistryResult<AccountHead>> {
+    ) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         Box::pin(async move {
             let no =
                 |code: &str, reason: String| RegistryError::Refused { code: code.into(), reason };
@@ -293,7 +293,7 @@ impl RegistryApi for Custodian {
             let ChainId::Account(id) = place.chain else {
                 return Err(no("wrong_kind", "not about an account".into()));
             };
-            Ok(AccountHead {
+            Ok(AccountTip {
                 account: id.to_string(),
                 custodian: head.custodian.to_string(),
                 number: head.number,
@@ -307,7 +307,7 @@ impl RegistryApi for Custodian {
 
     fn account(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: AccountId,
     ) -> BoxFuture<'_, RegistryResult<Account>> {
         Box::pin(async move {

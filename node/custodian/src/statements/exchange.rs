@@ -12,7 +12,7 @@ use crate::log::witness::Cosignature;
 use crate::metrics::{BEHIND, FORKED};
 use crate::statements::chains::{Kind, Senders, position_of};
 use crate::task_state::Exchange;
-use crate::trust::Neighbour;
+use crate::trust::PeerCustodian;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -22,7 +22,7 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
-use quorate_custody::ChainHead;
+use quorate_custody::ChainTip;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ const CHAINS_MAX: usize = 4_096;
 
 /// A request from one custodian to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExchangeAsk {
+pub enum ExchangeRequest {
     /// Asks for the tips that changed at or after this entry of the receiver's log.
     Changed { since: u64 },
     /// Asks for a chain's statements, starting at number `from`.
@@ -65,9 +65,9 @@ pub enum ExchangeAsk {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExchangeTold {
+pub enum ExchangeReply {
     /// Oldest first. The next page starts after the last tip's entry; an empty page is the end.
-    Changed(Vec<ChainHead>),
+    Changed(Vec<ChainTip>),
     /// In order. An empty page is the end.
     Statements(Vec<Envelope>),
     NotLeader {
@@ -135,21 +135,21 @@ impl Service for ExchangeService {
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         // Cosigning reveals nothing, so it needs no approval. Otherwise two custodians that
         // approve each other would each wait for the other's cosignature.
-        let of_logs = matches!(ask, ExchangeAsk::AddCheckpoint(_) | ExchangeAsk::Witnessed);
+        let of_logs = matches!(ask, ExchangeRequest::AddCheckpoint(_) | ExchangeRequest::Witnessed);
         if !of_logs && !self.0.may_ask(&from.cluster) {
             let why = format!("this custodian's officers did not approve {from}");
             return Err(ServiceError::Forbidden(why));
         }
         let reported = self.0.answer_custodian(&from, ask).await.unwrap_or_else(|e| match e {
-            SubmitError::NotLeader { leader } => ExchangeTold::NotLeader { leader },
-            e => ExchangeTold::Busy(e.to_string()),
+            SubmitError::NotLeader { leader } => ExchangeReply::NotLeader { leader },
+            e => ExchangeReply::Busy(e.to_string()),
         });
         Ok(codec::encode(FORMAT, &reported))
     }
 }
 
 /// The tips that each peer reported, by chain.
-type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainHead>>;
+type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
 
 pub(crate) async fn run(custodian: Custodian) {
     let mut done: Option<(u64, tokio::time::Instant)> = None;
@@ -169,27 +169,27 @@ impl Custodian {
     async fn answer_custodian(
         &self,
         from: &PeerIdentity,
-        ask: ExchangeAsk,
-    ) -> RequestResult<ExchangeTold> {
+        ask: ExchangeRequest,
+    ) -> RequestResult<ExchangeReply> {
         Ok(match ask {
-            ExchangeAsk::AddCheckpoint(body) => {
-                ExchangeTold::Cosigned(self.add_checkpoint(body.as_bytes()).await?)
+            ExchangeRequest::AddCheckpoint(body) => {
+                ExchangeReply::Cosigned(self.add_checkpoint(body.as_bytes()).await?)
             }
             _ if !self.0.consensus.lead().is_leader => {
-                ExchangeTold::NotLeader { leader: self.0.consensus.lead().leader }
+                ExchangeReply::NotLeader { leader: self.0.consensus.lead().leader }
             }
-            ExchangeAsk::Changed { since } => ExchangeTold::Changed(
+            ExchangeRequest::Changed { since } => ExchangeReply::Changed(
                 self.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?,
             ),
-            ExchangeAsk::Statements { chain, from } => ExchangeTold::Statements(
+            ExchangeRequest::Statements { chain, from } => ExchangeReply::Statements(
                 self.view(|kv| quorate_custody::statements(kv, &chain, from))?,
             ),
-            ExchangeAsk::Endorsed => {
+            ExchangeRequest::Endorsed => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                ExchangeTold::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
+                ExchangeReply::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
             }
-            ExchangeAsk::Witnessed => {
-                ExchangeTold::Witnessed(self.witnessed_checkpoint(&from.cluster)?)
+            ExchangeRequest::Witnessed => {
+                ExchangeReply::Witnessed(self.witnessed_checkpoint(&from.cluster)?)
             }
         })
     }
@@ -215,7 +215,7 @@ impl Custodian {
 
     /// Polls every peer once and catches up with the reported tips.
     pub(crate) async fn exchange_round(&self) {
-        let others = self.believed();
+        let others = self.approved_peers();
         let ask = |n| tokio::time::timeout(TIPS_WAIT_MAX, self.changed(n));
         let asked = join_all(others.iter().map(ask)).await;
         let mut tips = Tips::new();
@@ -243,13 +243,14 @@ impl Custodian {
     }
 
     /// Fetches the tips that changed at `other` since the last round.
-    async fn changed(&self, other: &Neighbour) -> Vec<ChainHead> {
+    async fn changed(&self, other: &PeerCustodian) -> Vec<ChainTip> {
         let mut out = Vec::new();
         let (mut since, mut leader) =
             self.0.exchange.at.lock().get(&other.id).copied().unwrap_or_default();
         for _ in 0..PAGES_MAX {
-            let ask = ExchangeAsk::Changed { since };
-            let Some(ExchangeTold::Changed(page)) = self.ask_leader(other, &mut leader, &ask).await
+            let ask = ExchangeRequest::Changed { since };
+            let Some(ExchangeReply::Changed(page)) =
+                self.ask_leader(other, &mut leader, &ask).await
             else {
                 break;
             };
@@ -263,24 +264,28 @@ impl Custodian {
     }
 
     /// Derives a chain's tip at `other` from the statements that it returns.
-    async fn tip_of(&self, other: &Neighbour, chain: ChainId) -> Option<(CustodianId, ChainHead)> {
-        let own = self.view(|kv| quorate_custody::chain_head(kv, &chain)).ok()?;
+    async fn tip_of(
+        &self,
+        other: &PeerCustodian,
+        chain: ChainId,
+    ) -> Option<(CustodianId, ChainTip)> {
+        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain)).ok()?;
         let from = own.map_or(0, |h| h.number);
         let statements = self.fetch_statements(other, chain, from).await;
         let last = statements.last()?;
         let number = position_of(Kind::of(&chain), last).ok()?.number;
         let hash = quorate_core::types::StatementHash(last.hash());
-        let head = ChainHead { chain, number, hash, entry: 0, time_ms: 0, forked: false };
+        let head = ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false };
         Some((other.id.clone(), head))
     }
 
     /// Sends a request to a peer's leader. Tries the last known one, redirects, then all nodes.
     pub(crate) async fn ask_leader(
         &self,
-        other: &Neighbour,
+        other: &PeerCustodian,
         leader: &mut Option<NodeId>,
-        ask: &ExchangeAsk,
-    ) -> Option<ExchangeTold> {
+        ask: &ExchangeRequest,
+    ) -> Option<ExchangeReply> {
         let body = codec::encode(FORMAT, ask);
         let mut next: Vec<NodeId> = other.nodes.iter().rev().copied().collect();
         next.extend(*leader);
@@ -289,13 +294,13 @@ impl Custodian {
             if !asked.insert(node) {
                 continue;
             }
-            let call = self.0.neighbours.call(&other.id, node, body.clone());
+            let call = self.0.trust_directory.call(&other.id, node, body.clone());
             let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, call).await else {
                 continue;
             };
             match codec::decode("answer of a custodian", FORMAT, &answer) {
-                Ok(ExchangeTold::NotLeader { leader: named }) => next.extend(named),
-                Ok(ExchangeTold::Busy(_)) | Err(_) => {}
+                Ok(ExchangeReply::NotLeader { leader: named }) => next.extend(named),
+                Ok(ExchangeReply::Busy(_)) | Err(_) => {}
                 Ok(reported) => {
                     *leader = Some(node);
                     return Some(reported);
@@ -308,16 +313,16 @@ impl Custodian {
 
     async fn fetch_statements(
         &self,
-        other: &Neighbour,
+        other: &PeerCustodian,
         chain: ChainId,
         from: u64,
     ) -> Vec<Envelope> {
         let mut out: Vec<Envelope> = Vec::new();
         let mut leader = self.0.exchange.at.lock().get(&other.id).and_then(|(_, leader)| *leader);
         while out.len() < STATEMENTS_MAX {
-            let ask = ExchangeAsk::Statements { chain, from: from + out.len() as u64 };
+            let ask = ExchangeRequest::Statements { chain, from: from + out.len() as u64 };
             match self.ask_leader(other, &mut leader, &ask).await {
-                Some(ExchangeTold::Statements(more)) if !more.is_empty() => out.extend(more),
+                Some(ExchangeReply::Statements(more)) if !more.is_empty() => out.extend(more),
                 _ => break,
             }
         }
@@ -328,21 +333,21 @@ impl Custodian {
     async fn catch_up(
         &self,
         chain: ChainId,
-        reported: &BTreeMap<CustodianId, ChainHead>,
-        others: &[Neighbour],
+        reported: &BTreeMap<CustodianId, ChainTip>,
+        others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
-        let own = self.view(|kv| quorate_custody::chain_head(kv, &chain))?;
+        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         if own.is_some_and(|h| h.forked) {
             return Ok(true); // Nobody can read or extend it until officers resolve the fork.
         }
         // Catch up with the longest chain first. Shorter ones are only checked for conflicts.
-        let mut by_length: Vec<(&CustodianId, &ChainHead)> = reported.iter().collect();
+        let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();
         by_length.sort_by_key(|(_, h)| std::cmp::Reverse(h.number));
         let mut current = true;
         for (id, head) in by_length {
             let Some(other) = others.iter().find(|n| n.id == *id) else { continue };
             let by_peer = (Source::Peer, Senders::from([(id.clone(), other.identity)]));
-            let own = self.view(|kv| quorate_custody::chain_head(kv, &chain))?;
+            let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
             let have = own.map(|h| h.number);
             if have.is_none_or(|n| n < head.number) {
                 // A disputed statement that too few peers accepted must not block releases.
@@ -380,7 +385,7 @@ impl Custodian {
     }
 
     /// Returns whether the local statement with the tip's number differs from the tip.
-    fn contradicts(&self, chain: &ChainId, head: &ChainHead) -> Result<bool, KvError> {
+    fn contradicts(&self, chain: &ChainId, head: &ChainTip) -> Result<bool, KvError> {
         let here = self.view(|kv| quorate_custody::statements(kv, chain, head.number))?;
         Ok(here.first().is_some_and(|s| s.hash() != head.hash.0))
     }
@@ -404,8 +409,8 @@ impl Custodian {
     fn vouched(
         &self,
         statements: &[Envelope],
-        reported: &BTreeMap<CustodianId, ChainHead>,
-        head: &ChainHead,
+        reported: &BTreeMap<CustodianId, ChainTip>,
+        head: &ChainTip,
     ) -> Result<Option<Vec<CustodianId>>, KvError> {
         let end = statements.last().map(Envelope::hash);
         if end != Some(head.hash.0) {
@@ -485,7 +490,7 @@ impl Custodian {
     }
 }
 
-fn identities(others: &[Neighbour], ids: &[CustodianId]) -> Senders {
+fn identities(others: &[PeerCustodian], ids: &[CustodianId]) -> Senders {
     let reported = others.iter().filter(|n| ids.contains(&n.id));
     reported.map(|n| (n.id.clone(), n.identity)).collect()
 }

@@ -9,7 +9,7 @@ use quorate_authz::identity::{
 };
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
-use quorate_http::registry::{FromAuthority, RegistryApi, RegistryError};
+use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
 
 const HOUR: u64 = 60 * 60 * 1000;
 
@@ -27,7 +27,7 @@ pub(super) struct World {
 
 struct Around(CustodianId, Arc<World>);
 
-impl Neighbours for Around {
+impl TrustDirectory for Around {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let entity = "Home LLC".into();
         let home = TrustedHome { entity, ca: HOME_CA };
@@ -36,7 +36,7 @@ impl Neighbours for Around {
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         vec![(bank(), self.1.rotations.read().unwrap().clone())]
     }
-    fn custodians(&self) -> Vec<Neighbour> {
+    fn custodians(&self) -> Vec<PeerCustodian> {
         let names = ["br", "ch", "is"].map(custodian_id).into_iter();
         names.filter(|id| *id != self.0).map(neighbour).collect()
     }
@@ -82,7 +82,7 @@ impl Site {
     }
 
     fn head(&self, chain: ChainId) -> Option<(u64, bool)> {
-        let read = |kv: &dyn KvRead| quorate_custody::chain_head(kv, &chain);
+        let read = |kv: &dyn KvRead| quorate_custody::chain_tip(kv, &chain);
         let head = consensus::view(&*self.c.0.consensus, read).unwrap();
         head.map(|h| (h.number, h.forked))
     }
@@ -91,7 +91,7 @@ impl Site {
         &self,
         kind: &str,
         statement: &Envelope,
-    ) -> Result<SignedHead, StatementRefused> {
+    ) -> Result<SignedTip, StatementRefused> {
         let request = StatementRequest {
             home: HomeId::new("ae").unwrap(),
             deployment: place().deployment,
@@ -122,8 +122,11 @@ impl Site {
     }
 }
 
-fn by(authority: &str) -> FromAuthority {
-    FromAuthority { authority: AuthorityId::new(authority).unwrap(), request: RequestId([1; 16]) }
+fn by(authority: &str) -> CallingAuthority {
+    CallingAuthority {
+        authority: AuthorityId::new(authority).unwrap(),
+        request: RequestId([1; 16]),
+    }
 }
 
 #[tokio::test]
@@ -152,7 +155,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let add = AccountChange::AddDevice { public: public(7), expires_ms: T0 + 9 * DAY };
     let code = |r: Result<_, RegistryError>| match r {
         Err(RegistryError::Refused { code, .. }) => code,
-        other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountHead| ())),
+        other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountTip| ())),
     };
     let alone = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7]);
     let told = ch.c.statement(by("bank"), Some(account), alone).await;
@@ -219,7 +222,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     // The first round of a new custodian runs before its officers have approved any peer.
-    ch.bench.until(|| ch.c.believed().len() == 2).await;
+    ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
     ch.c.exchange_round().await;
     assert_eq!(ch.head(ChainId::Chat(chat)), None);
     assert!(ch.c.why_behind([chat], None).unwrap().contains("newer"));
@@ -331,14 +334,14 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
 #[tokio::test]
 async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     struct Liar;
-    impl Neighbours for Liar {
+    impl TrustDirectory for Liar {
         fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
             BTreeMap::new()
         }
         fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
             Vec::new()
         }
-        fn custodians(&self) -> Vec<Neighbour> {
+        fn custodians(&self) -> Vec<PeerCustodian> {
             let id = custodian_id("is");
             vec![neighbour(id)]
         }
@@ -348,10 +351,10 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
             _: NodeId,
             body: Vec<u8>,
         ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-            let ask: ExchangeAsk = codec::decode("ask", 1, &body).unwrap();
+            let ask: ExchangeRequest = codec::decode("ask", 1, &body).unwrap();
             let told = match ask {
-                ExchangeAsk::Changed { since: 0 } => {
-                    ExchangeTold::Changed(vec![quorate_custody::ChainHead {
+                ExchangeRequest::Changed { since: 0 } => {
+                    ExchangeReply::Changed(vec![quorate_custody::ChainTip {
                         chain: ChainId::Chat(ChatId([5; 32])),
                         number: 1 << 40,
                         hash: StatementHash([6; 32]),
@@ -360,9 +363,9 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
                         forked: false,
                     }])
                 }
-                ExchangeAsk::Changed { .. } => ExchangeTold::Changed(Vec::new()),
-                ExchangeAsk::Statements { .. } => ExchangeTold::Statements(vec![founded(4)]),
-                _ => ExchangeTold::Busy("not now".into()),
+                ExchangeRequest::Changed { .. } => ExchangeReply::Changed(Vec::new()),
+                ExchangeRequest::Statements { .. } => ExchangeReply::Statements(vec![founded(4)]),
+                _ => ExchangeReply::Busy("not now".into()),
             };
             Box::pin(async move { Ok(codec::encode(1, &told)) })
         }

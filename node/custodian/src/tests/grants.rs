@@ -181,7 +181,7 @@ async fn every_refusal_has_its_reason_its_entry_and_its_count() {
 
     let mut request = {
         let mut claims = s.good();
-        claims.actions = vec![Action::Read];
+        claims.actions = vec![GrantAction::Read];
         s.request(&sign(1, claims), chat(), &[SHARE])
     };
     request.reason = Reason::Write;

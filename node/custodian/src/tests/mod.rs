@@ -16,11 +16,11 @@ mod witness;
 use super::*;
 use futures::future::BoxFuture;
 use people::{account_of, chat_at, introduce, public, signer};
-use quorate_authz::grant::{Action, ChatRange, Claims, Grant, GrantHash};
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction, GrantHash};
 use quorate_authz::identity::{account_id, device_id};
 use quorate_authz::membership::chat_id;
 use quorate_authz::officers::{
-    Act, ApprovedCustodian, KeyHash, ShredKey, ThawScope, testkit as kit,
+    Action, ApprovedCustodian, KeyHash, ShredKey, ThawScope, testkit as kit,
 };
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
@@ -146,7 +146,7 @@ impl Peers for From {
 /// Nobody else is believed.
 struct Nobody;
 
-impl Neighbours for Nobody {
+impl TrustDirectory for Nobody {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         BTreeMap::new()
     }
@@ -156,7 +156,7 @@ impl Neighbours for Nobody {
     {
         Vec::new()
     }
-    fn custodians(&self) -> Vec<Neighbour> {
+    fn custodians(&self) -> Vec<PeerCustodian> {
         Vec::new()
     }
     fn call<'a>(
@@ -171,7 +171,7 @@ impl Neighbours for Nobody {
 
 struct Bench {
     place: Place,
-    around: Arc<dyn Neighbours>,
+    around: Arc<dyn TrustDirectory>,
     dir: tempfile::TempDir,
     shared: Arc<Shared>,
     wire: Arc<Wire>,
@@ -202,10 +202,10 @@ fn signing() -> SigningKeys {
 }
 
 /// Another custodian, of one node.
-fn neighbour(id: CustodianId) -> Neighbour {
+fn neighbour(id: CustodianId) -> PeerCustodian {
     let (deployment, keys) = (place().deployment, signing());
     let identity = policy().identities().get(&id).copied();
-    Neighbour {
+    PeerCustodian {
         entity: format!("Keys of {id}"),
         identity: identity.unwrap_or_default(),
         nodes: vec![1],
@@ -237,7 +237,7 @@ impl Bench {
         Self::slow(place().custodian, nodes, slow, Arc::new(Nobody))
     }
 
-    fn of(custodian: CustodianId, nodes: u64, around: Arc<dyn Neighbours>) -> Self {
+    fn of(custodian: CustodianId, nodes: u64, around: Arc<dyn TrustDirectory>) -> Self {
         Self::slow(custodian, nodes, Duration::ZERO, around)
     }
 
@@ -245,7 +245,7 @@ impl Bench {
         custodian: CustodianId,
         nodes: u64,
         slow: Duration,
-        around: Arc<dyn Neighbours>,
+        around: Arc<dyn TrustDirectory>,
     ) -> Self {
         let identity = policy().identities()[&custodian];
         let place = Place { custodian, ..place() };
@@ -311,7 +311,7 @@ impl Bench {
             self.around
                 .authorities()
                 .into_iter()
-                .map(|(record, _)| Act::ApproveAuthority { record }),
+                .map(|(record, _)| Action::ApproveAuthority { record }),
         );
         let mut all = self.around.custodians();
         if !all.is_empty() {
@@ -319,7 +319,7 @@ impl Bench {
             let all = all.into_iter().map(|c| {
                 (c.id, ApprovedCustodian { entity: c.entity, identity: KeyHash(c.identity) })
             });
-            approvals.push(Act::ApproveCustodians { custodians: all.collect() });
+            approvals.push(Action::ApproveCustodians { custodians: all.collect() });
         }
         approvals.push(kit::approve_policy(&policy()));
         kit::keyring(self.place.deployment, &self.place.custodian)
@@ -339,7 +339,7 @@ impl Bench {
                 all.extend(believed.homes().into_iter().map(|(id, h)| (id, h.ca)));
                 all
             }),
-            neighbours: self.around.clone(),
+            trust_directory: self.around.clone(),
             clock: Arc::new(move || clock.load(Ordering::SeqCst)),
             vault,
             provider: None,
@@ -439,7 +439,7 @@ fn claims(account: AccountId, chat: ChatId, now_ms: u64) -> Claims {
         account,
         deployment: place().deployment,
         home: HomeId::new("ae").unwrap(),
-        actions: vec![Action::Write],
+        actions: vec![GrantAction::Write],
         chats: vec![ChatRange { chat, from: 0, to: None }],
         ceiling: 1_000,
         not_before_s,
@@ -611,7 +611,7 @@ fn operator() -> Operator {
     Operator { name: "olga".into(), certificate: [7; 32] }
 }
 
-fn signed_by_quorum(c: &Custodian, act: Act) -> quorate_authz::envelope::Envelope {
+fn signed_by_quorum(c: &Custodian, act: Action) -> quorate_authz::envelope::Envelope {
     kit::keyring(c.place().deployment, &c.place().custodian).decide(
         act,
         "agreed",
@@ -620,12 +620,12 @@ fn signed_by_quorum(c: &Custodian, act: Act) -> quorate_authz::envelope::Envelop
     )
 }
 
-async fn decide(c: &Custodian, act: Act) -> Result<Recorded<String>, OperatorProblem> {
-    c.hand_in(operator(), signed_by_quorum(c, act)).await
+async fn decide(c: &Custodian, act: Action) -> Result<Recorded<String>, OperatorProblem> {
+    c.submit_officer_statement(operator(), signed_by_quorum(c, act)).await
 }
 
-const THAW: Act = Act::Thaw { scope: ThawScope::All };
+const THAW: Action = Action::Thaw { scope: ThawScope::All };
 
-fn shred(keys: &[KeyRef]) -> Act {
-    Act::Shred { keys: keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect() }
+fn shred(keys: &[KeyRef]) -> Action {
+    Action::Shred { keys: keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id }).collect() }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Act, Bootstrap, Decision, DocumentHash, Officer, OfficerKey, Proposal, Statement, Subject,
+    Action, Bootstrap, Decision, DocumentHash, Officer, OfficerKey, Proposal, Statement, Subject,
     ThawScope, Verdict,
 };
 use quorate_authz::orders::{Order, OrderScope, OrderStatus, order_id};
@@ -42,7 +42,7 @@ fn thaw_proposed_by(by: &[u8]) -> Envelope {
     let statement = Statement::Proposal(Proposal {
         custodian: place().custodian,
         number: 1,
-        act: Act::Thaw { scope: ThawScope::All },
+        act: Action::Thaw { scope: ThawScope::All },
         reason: "the court lifted it".into(),
         by: public_of(by[0]).id(),
         expires_ms: T0 + DAY,
@@ -68,22 +68,23 @@ async fn once_there_are_officers_an_operator_alone_stops_everything_and_starts_n
     let home = Home::meet(&c).await;
     stored(&c, home.store(&[1], None)).await;
     c.freeze(operator(), FreezeScope::All, "seizure".into()).await.unwrap();
-    let alone = c.hand_in(operator(), thaw_proposed_by(&[7, 8])).await;
+    let alone = c.submit_officer_statement(operator(), thaw_proposed_by(&[7, 8])).await;
     assert!(matches!(alone, Err(OperatorProblem::Refused(_))), "{alone:?}");
 
-    let paper = thaw_proposed_by(&[1]);
-    c.hand_in(operator(), paper.clone()).await.unwrap();
+    let signed_statement = thaw_proposed_by(&[1]);
+    c.submit_officer_statement(operator(), signed_statement.clone()).await.unwrap();
     assert_eq!(released(&c, &home, 1, &[1]).await, [Err(Refusal::Frozen)], "one of two is none");
     let seen = c.officers().unwrap();
     let (roster, open) = &seen.value;
     assert_eq!(roster.as_ref().unwrap().officers().len(), 3);
     assert_eq!((open.len(), seen.position), (1, bench.log_size()));
     let id = open[0].id();
-    assert_eq!(id.0, paper.hash());
-    let again = c.hand_in(operator(), paper).await;
+    assert_eq!(id.0, signed_statement.hash());
+    let again = c.submit_officer_statement(operator(), signed_statement).await;
     assert!(matches!(again, Err(OperatorProblem::Refused(_))), "{again:?}");
 
-    let done = c.hand_in(operator(), decision(Subject::Proposal(id), 2)).await.unwrap();
+    let done =
+        c.submit_officer_statement(operator(), decision(Subject::Proposal(id), 2)).await.unwrap();
     assert!(done.value.contains("carried out: thaw"), "{}", done.value);
     assert!(c.officers().unwrap().value.1.is_empty());
     assert!(c.proposal(&id).unwrap().is_some(), "what was decided stays");
@@ -133,16 +134,16 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
         expires_ms: T0 + DAY,
         recipient: "ab".repeat(32),
     });
-    let paper = signed(&order, &[9]);
-    let id = order_id(&paper);
+    let signed_statement = signed(&order, &[9]);
+    let id = order_id(&signed_statement);
     assert!(c.order(&id).unwrap().is_none());
-    c.hand_in(operator(), paper).await.unwrap();
+    c.submit_officer_statement(operator(), signed_statement).await.unwrap();
     let seen = c.order(&id).unwrap().unwrap();
     let epochs = &seen.value.scope[0].epochs;
     let found: Vec<_> = epochs.iter().map(|e| (e.epoch, e.key, e.closed)).collect();
     assert_eq!(found, [(EPOCH, key(1), false)]);
     for n in [1, 2] {
-        c.hand_in(operator(), decision(Subject::Order(id), n)).await.unwrap();
+        c.submit_officer_statement(operator(), decision(Subject::Order(id), n)).await.unwrap();
     }
     let seen = c.orders().unwrap();
     let (roster, orders) = &seen.value;
@@ -157,11 +158,11 @@ async fn a_statement_over_its_limits_is_not_even_proposed() {
     let c = bench.node(1);
     let before = bench.log_size();
     let huge = Envelope { payload: "x".repeat(1 << 20), signatures: Vec::new() };
-    let refused = c.hand_in(operator(), huge).await;
+    let refused = c.submit_officer_statement(operator(), huge).await;
     assert!(matches!(refused, Err(OperatorProblem::Invalid(_))), "{refused:?}");
     assert_eq!(bench.log_size(), before);
     let unread = Envelope { payload: "{}".into(), signatures: other_officers().signatures };
-    let refused = c.hand_in(operator(), unread).await;
+    let refused = c.submit_officer_statement(operator(), unread).await;
     assert!(matches!(refused, Err(OperatorProblem::Refused(_))), "{refused:?}");
     assert_eq!(bench.log_size(), before + 1, "what was refused stands in the log");
 }

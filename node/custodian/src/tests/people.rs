@@ -144,7 +144,7 @@ pub(super) fn of_account_chain(envelope: Envelope) -> Command {
 
 pub(super) fn of_chat_chain(source: Source, envelope: Envelope) -> Command {
     let relayed = (source != Source::Client).then(|| (CustodianId::new("is").unwrap(), [3; 32]));
-    Command::ChatStatement(Chained { source, told_by: relayed.into_iter().collect(), envelope })
+    Command::ChatStatement(Chained { source, senders: relayed.into_iter().collect(), envelope })
 }
 
 /// Has `c` apply `command`; it must change something, or have done so before.
@@ -156,7 +156,7 @@ pub(super) async fn applied(c: &Custodian, command: Command) {
 
 /// Makes the authority, the account of device 1 and its chat known, all of `at_ms`.
 pub(super) async fn introduce(c: &Custodian, at_ms: u64) {
-    let act = Act::ApproveAuthority { record: bank_since(at_ms) };
+    let act = Action::ApproveAuthority { record: bank_since(at_ms) };
     applied(
         c,
         Command::Officers(Officers { operator: operator(), statement: signed_by_quorum(c, act) }),

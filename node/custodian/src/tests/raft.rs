@@ -23,7 +23,7 @@ struct Node {
     _storage: Storage,
 }
 
-struct World {
+struct RaftWorld {
     _dir: tempfile::TempDir,
     nodes: BTreeMap<NodeId, Node>,
     home: PeerClient,
@@ -74,7 +74,7 @@ async fn node(
     Node { cluster, custodian, stop, _storage: storage }
 }
 
-impl World {
+impl RaftWorld {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let make = |role, id, nodes| entity(dir.path(), role, id, nodes);
@@ -166,7 +166,7 @@ fn target(node: NodeId) -> PeerTarget {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shares_survive_their_leader() {
-    let mut world = World::new().await;
+    let mut world = RaftWorld::new().await;
     let home = world.meet().await;
     let reply = world.ask(&home.store(&[1, 2], None)).await;
     // The policy may be approved a moment after the first key is in use.
@@ -183,7 +183,8 @@ async fn shares_survive_their_leader() {
     let CustodianReply::Release(first) = world.ask(&release).await else { panic!("a release") };
     assert_eq!(home.open(&[1, 2, 3], &first), want);
 
-    let serving = |w: &World| w.nodes.iter().find(|(_, n)| n.custodian.serves()).map(|(n, _)| *n);
+    let serving =
+        |w: &RaftWorld| w.nodes.iter().find(|(_, n)| n.custodian.serves()).map(|(n, _)| *n);
     let leader = serving(&world).unwrap();
     let gone = world.nodes.remove(&leader).unwrap();
     gone.stop.cancel();

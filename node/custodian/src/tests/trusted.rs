@@ -7,7 +7,7 @@ use super::rotation::entries;
 use super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
-use quorate_authz::officers::{Act, KeyHash, Proposal, Statement};
+use quorate_authz::officers::{Action, KeyHash, Proposal, Statement};
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState};
 use quorate_protocol::peer::LookupRequest;
@@ -16,17 +16,17 @@ use quorate_protocol::peer::LookupRequest;
 #[derive(Default)]
 struct Directory {
     homes: RwLock<BTreeMap<HomeId, TrustedHome>>,
-    custodians: RwLock<Vec<Neighbour>>,
+    custodians: RwLock<Vec<PeerCustodian>>,
 }
 
-impl Neighbours for Directory {
+impl TrustDirectory for Directory {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         self.homes.read().unwrap().clone()
     }
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         vec![(bank(), Vec::new())]
     }
-    fn custodians(&self) -> Vec<Neighbour> {
+    fn custodians(&self) -> Vec<PeerCustodian> {
         self.custodians.read().unwrap().clone()
     }
     fn call<'a>(
@@ -47,7 +47,7 @@ impl Directory {
         homes.insert(HomeId::new(name).unwrap(), home);
     }
     fn custodian(&self, name: &str, identity: u8) {
-        self.custodians.write().unwrap().push(Neighbour {
+        self.custodians.write().unwrap().push(PeerCustodian {
             identity: [identity; 32],
             ..neighbour(CustodianId::new(name).unwrap())
         });
@@ -112,7 +112,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
     assert_eq!(standing(&c, Other, "xx"), Some(TrustedState::Waits));
     let warnings = c.status().unwrap().warnings.join("\n");
     assert!(warnings.contains("home zz of zz LLC is in the trust directory and not approved"));
-    let heard: Vec<String> = c.believed().iter().map(|n| n.id.to_string()).collect();
+    let heard: Vec<String> = c.approved_peers().iter().map(|n| n.id.to_string()).collect();
     assert_eq!(heard, ["is"]);
     match looks_up(&c, "zz").await {
         CustodianReply::Invalid { reason } => {
@@ -124,12 +124,12 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(refused(&bench).len(), 2);
 
-    let act = Act::ApproveHome {
+    let act = Action::ApproveHome {
         home: HomeId::new("zz").unwrap(),
         entity: "zz LLC".into(),
         ca: KeyHash([0xcb; 32]),
     };
-    let paper = Statement::Proposal(Proposal {
+    let signed_statement = Statement::Proposal(Proposal {
         custodian: place().custodian,
         number: 1,
         act,
@@ -137,7 +137,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
         by: public_of(1).id(),
         expires_ms: T0 + DAY,
     });
-    c.hand_in(operator(), signed(&paper, &[1, 2])).await.unwrap();
+    c.submit_officer_statement(operator(), signed(&signed_statement, &[1, 2])).await.unwrap();
     assert_eq!(standing(&c, Home, "zz"), Some(TrustedState::InEffect));
     assert!(matches!(looks_up(&c, "zz").await, CustodianReply::Lookup(_)));
     // The same name under another CA is somebody else.

@@ -97,7 +97,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
 /// A neighbour that cosigns everything, with this key.
 struct Cosigner(SigningKey);
 
-impl Neighbours for Cosigner {
+impl TrustDirectory for Cosigner {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         BTreeMap::new()
     }
@@ -107,7 +107,7 @@ impl Neighbours for Cosigner {
     {
         Vec::new()
     }
-    fn custodians(&self) -> Vec<Neighbour> {
+    fn custodians(&self) -> Vec<PeerCustodian> {
         vec![neighbour(custodian_id("is"))]
     }
     fn call<'a>(
@@ -117,13 +117,13 @@ impl Neighbours for Cosigner {
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         let told = match codec::decode("ask", 1, &body).unwrap() {
-            ExchangeAsk::AddCheckpoint(asked) => {
+            ExchangeRequest::AddCheckpoint(asked) => {
                 let note = Submission::parse(asked.as_bytes()).unwrap().note;
                 let name = witness_name(&place().deployment, &custodian_id("is"));
-                ExchangeTold::Cosigned(Ok(note.cosign(&name, &self.0, T0 / 1000).to_string()))
+                ExchangeReply::Cosigned(Ok(note.cosign(&name, &self.0, T0 / 1000).to_string()))
             }
-            ExchangeAsk::Witnessed => ExchangeTold::Witnessed(None),
-            _ => ExchangeTold::Changed(Vec::new()),
+            ExchangeRequest::Witnessed => ExchangeReply::Witnessed(None),
+            _ => ExchangeReply::Changed(Vec::new()),
         };
         Box::pin(async move { Ok(codec::encode(1, &told)) })
     }
@@ -192,14 +192,14 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
     let head = |site: &Site| {
         let state = site.bench.shared.state.lock().unwrap();
         let log = Log::load(&state.0).unwrap();
-        LogHead { log: custodian_id("ch"), size: log.size(), root: LogRoot(log.root()) }
+        CheckpointRef { log: custodian_id("ch"), size: log.size(), root: LogRoot(log.root()) }
     };
-    let accepted = decide(&ch.c, Act::AcceptHead { head: head(&ch) }).await;
+    let accepted = decide(&ch.c, Action::AcceptCheckpoint { head: head(&ch) }).await;
     assert!(accepted.unwrap().changed);
     assert_eq!(ch.c.status().unwrap().closed, None);
     // The others cosign its new history when their people accepted it, too.
     let now = head(&ch);
-    let accepted = decide(&is.c, Act::AcceptHead { head: now.clone() }).await;
+    let accepted = decide(&is.c, Action::AcceptCheckpoint { head: now.clone() }).await;
     assert!(accepted.unwrap().changed);
     ch.tell("account", &founded(2)).await.unwrap();
     let by = |site: &Site, name: &str| {

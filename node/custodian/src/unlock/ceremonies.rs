@@ -17,7 +17,7 @@ use quorate_custody::unlock::{
 };
 use quorate_custody::{KeyEvent, KeyEventKind, KeyKind, Operator};
 use quorate_protocol::api::keys::{
-    CollectRequest, ConfirmRequest, GatheringView, KeysDone, KeysStep, KeysView, NamedRequest,
+    CollectRequest, ConfirmRequest, GatheringView, KeysReply, KeysStep, KeysView, NamedRequest,
     OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
 };
 use quorate_protocol::api::operator::REASON_CHARS_MAX;
@@ -154,7 +154,7 @@ impl Custodian {
     }
 
     /// Runs an operator's command. A refused command changes nothing.
-    pub async fn keys_step(&self, by: Operator, step: KeysStep) -> Step<KeysDone> {
+    pub async fn keys_step(&self, by: Operator, step: KeysStep) -> Step<KeysReply> {
         // Discard expired ceremonies, so that nobody can join them.
         let _ = self.keys_view();
         let mut share = None;
@@ -190,7 +190,7 @@ impl Custodian {
                 format!("slot {} was removed; a new root key is in use", r.name)
             }
         };
-        Ok(KeysDone { detail, view: self.keys_view(), share })
+        Ok(KeysReply { detail, view: self.keys_view(), share })
     }
 
     /// Rotates a key, unless the request looks like a retry.

@@ -11,14 +11,15 @@ use crate::error::{OperationError, Result};
 use crate::shard::Shard;
 use directory::{Directory, Subject};
 use quorate_authz::grant::{
-    Action, Grant, GrantHash, GrantRefusal, KnownGrants, Shown, decide_grant, decide_key,
+    Grant, GrantAction, GrantContext, GrantHash, GrantRefusal, KnownGrants, decide_grant,
+    decide_key,
 };
-use quorate_authz::service::{ServiceRefusal, ServiceShown, ServiceToken, decide_service};
+use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::types::{AccountId, ChatId, EpochNo, PublicKey, ServiceId};
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
-use quorate_net::grants::GrantMemory;
+use quorate_net::grants::GrantCache;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use std::sync::Arc;
 pub struct Access {
     context: Arc<Context>,
     pub directory: Directory,
-    grants: GrantMemory,
+    grants: GrantCache,
 }
 
 impl Deref for Access {
@@ -38,7 +39,7 @@ impl Deref for Access {
 
 impl Access {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, directory: Directory::default(), grants: GrantMemory::default() }
+        Self { context, directory: Directory::default(), grants: GrantCache::default() }
     }
 }
 
@@ -84,7 +85,7 @@ pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
 pub async fn admit(
     cx: &Access,
     caller: &Caller,
-    action: Action,
+    action: GrantAction,
     chat: Option<ChatId>,
 ) -> Result<AuthorizedCaller> {
     admit_under(cx, parse_grant(cx, caller)?, action, chat, |_| {}).await
@@ -101,7 +102,7 @@ pub async fn admit_reader(
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
     let grant = parse_grant(cx, caller)?;
-    admit_under(cx, grant, Action::Read, Some(chat), meanwhile).await
+    admit_under(cx, grant, GrantAction::Read, Some(chat), meanwhile).await
 }
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
@@ -113,13 +114,13 @@ fn parse_grant(cx: &Access, caller: &Caller) -> Result<Arc<Grant>> {
 async fn admit_under(
     cx: &Access,
     grant: Arc<Grant>,
-    action: Action,
+    action: GrantAction,
     chat: Option<ChatId>,
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
     let claims = grant.claims();
     // Run the local checks first, so that an expired grant causes no load on custodians.
-    let assuming_live_device = Shown {
+    let assuming_live_device = GrantContext {
         deployment: &cx.config.deployment,
         home: &cx.config.home,
         device: DeviceStanding::Live { public: [0; 32] },
@@ -189,7 +190,7 @@ impl Author {
 pub async fn author(cx: &Access, shard: &Shard, caller: &Caller, chat: ChatId) -> Result<Author> {
     match parse_grant(cx, caller) {
         Ok(grant) => {
-            let admitted = admit_under(cx, grant, Action::Write, Some(chat), |_| {}).await;
+            let admitted = admit_under(cx, grant, GrantAction::Write, Some(chat), |_| {}).await;
             admitted.map(Author::Person)
         }
         Err(OperationError::Home(HomeError::Denied {
@@ -218,7 +219,7 @@ async fn admit_service(
         let row = read::service(kv, &service)?;
         Ok((row, read::member(kv, chat, &account)?.is_some()))
     })?;
-    let shown = ServiceShown {
+    let shown = ServiceContext {
         deployment: &cx.config.deployment,
         home: &cx.config.home,
         key: row.as_ref().map(|row| (&row.key, row.ended_ms)),

@@ -82,8 +82,8 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
             certificate_expires_ms: cx.transport.certificate_ends_ms(&cx.peer(*node)),
         });
     }
-    let rewound = cx.shards.first().map(|s| s.rewound()).unwrap_or_default();
-    for (node, why) in rewound {
+    let rolled_back = cx.shards.first().map(|s| s.rolled_back()).unwrap_or_default();
+    for (node, why) in rolled_back {
         let advice = advice(cx.config.home.as_str(), node);
         warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
     }

@@ -88,7 +88,7 @@ pub async fn store_local(
     sealed: Arc<SealedChunk>,
 ) -> Result<(), String> {
     // A rolled-back node applies nothing, and deletes chunks that its state does not name.
-    let out = cx.shards.first().map(|shard| shard.rewound()).unwrap_or_default();
+    let out = cx.shards.first().map(|shard| shard.rolled_back()).unwrap_or_default();
     if let Some(why) = out.get(&cx.config.node) {
         return Err(format!("this node is excluded: {why}"));
     }

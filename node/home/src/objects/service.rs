@@ -7,13 +7,13 @@ use crate::objects::wire::{ChunkReply, ChunkRequest, WIRE_VERSION, ask};
 use crate::objects::{Objects, download, repair, replicas, upload};
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_authz::grant::Action;
+use quorate_authz::grant::GrantAction;
 use quorate_core::types::{NodeId, codec};
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::{At, Caller};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_raft::GroupId;
-use quorate_raft::cluster::Belongings;
+use quorate_raft::cluster::ExternalData;
 use serde_bytes::ByteBuf;
 use std::sync::Arc;
 
@@ -67,14 +67,14 @@ impl Chunks {
 
     async fn seal(&self, caller: &Caller, at: (ObjectRef, u32), bytes: Bytes) -> Result<At<()>> {
         let shard = self.0.shard(&at.0.chat).led()?;
-        let who = admit(&self.0, caller, Action::Write, Some(at.0.chat)).await?;
+        let who = admit(&self.0, caller, GrantAction::Write, Some(at.0.chat)).await?;
         let index = upload::put_chunk(&self.0, &shard, &who, at, bytes).await?;
         Ok(At { shard: shard.number, index, value: () })
     }
 
     async fn open(&self, caller: &Caller, at: (ObjectRef, u32)) -> Result<At<Bytes>> {
         let shard = self.0.shard(&at.0.chat).led()?;
-        let who = admit(&self.0, caller, Action::Read, Some(at.0.chat)).await?;
+        let who = admit(&self.0, caller, GrantAction::Read, Some(at.0.chat)).await?;
         let value = download::chunk(&self.0, &shard, &who, at).await?;
         // Objects are immutable, so no ReadIndex is needed.
         Ok(At { shard: shard.number, index: shard.applied(), value })
@@ -125,7 +125,7 @@ impl Service for Chunks {
 }
 
 #[async_trait]
-impl Belongings for Chunks {
+impl ExternalData for Chunks {
     async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String> {
         let request = ChunkRequest::Lacks { shard: group, index };
         match ask(&self.0, node, &request, LACKS_MS_MAX).await {

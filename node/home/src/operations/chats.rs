@@ -9,7 +9,7 @@ use crate::operations::{open_records, statements};
 use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, decide_key};
+use quorate_authz::grant::{GrantAction, decide_key};
 use quorate_authz::membership::ChatPayload;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::ChatId;
@@ -33,7 +33,7 @@ impl LeaderOperation for AddChat {
         let (id, request) = (self.body.chat(), self.body);
         let statement = Envelope::from(&request.genesis);
         let profile = write_records::encode_content(&request.profile)?;
-        let creator = access::admit(leader, &leader.caller, Action::Write, None).await?;
+        let creator = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
         check_genesis(leader, &creator, &id, &statement)?;
         if leader.shard.view(|kv| read::chat(kv, &id))?.is_none() {
             create(leader, id, &creator, statement).await?;
@@ -70,7 +70,7 @@ impl LeaderOperation for GetChatHead {
     /// Visible to members, holders of a valid invite, and everyone if the chat is public.
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = &self.chat;
-        let who = access::admit(leader, &leader.caller, Action::Read, None).await?;
+        let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
         let (row, member, invite) = leader.shard.view(|kv| {
             let invite = match &self.query.invite {
                 Some(key) => read::invite(kv, chat, key)?,
@@ -101,7 +101,7 @@ impl LeaderOperation for ListShardChats {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let ChatsQuery { after, limit, profile } = self.query;
-        let who = access::admit(leader, &leader.caller, Action::Read, None).await?;
+        let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
         let chats = list(&leader.shard, &who, after, limit.0)?;
         let chats = match profile {
             true => with_profiles(leader, &who, chats).await,

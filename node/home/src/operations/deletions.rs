@@ -4,7 +4,7 @@ use crate::context::blocking;
 use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
 use crate::error::{OperationError, Result, invalid, not_found, rejected, unavailable};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::deletion::{Mandate, MandateRefusal, Whose};
+use quorate_authz::deletion::{DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::message;
 use quorate_core::crypto::subkeys::Subkeys;
@@ -92,7 +92,7 @@ async fn own_devices(
 ) -> Result<BTreeSet<String>> {
     let d = mandate.deletion();
     let mut own = BTreeSet::from([signer]);
-    if d.whose == Whose::Anyone {
+    if d.whose == DeletionScope::Anyone {
         return Ok(own);
     }
     let writers = leader.shard.view(|kv| {

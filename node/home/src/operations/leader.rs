@@ -7,7 +7,7 @@ use crate::error::{Result, not_done};
 use crate::objects::Objects;
 use crate::operations::write_records::Writers;
 use crate::shard::{Shard, shard_of};
-use quorate_authz::grant::Action;
+use quorate_authz::grant::GrantAction;
 use quorate_core::types::ChatId;
 use quorate_http::home_api::{At, Caller};
 use serde::Serialize;
@@ -88,12 +88,12 @@ impl Deref for Leader {
 impl Leader {
     /// Admits the caller as a member who may read the chat.
     pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        access::admit(self, &self.caller, Action::Read, Some(chat)).await
+        access::admit(self, &self.caller, GrantAction::Read, Some(chat)).await
     }
 
     /// Admits the caller as a member who may write to the chat.
     pub async fn writer(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        access::admit(self, &self.caller, Action::Write, Some(chat)).await
+        access::admit(self, &self.caller, GrantAction::Write, Some(chat)).await
     }
 }
 

@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::Action;
+use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey};
@@ -20,7 +20,7 @@ use quorate_home::{Command, read};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{AccountChain, StatementAck, StatementAcks, SubmitChatStatement};
 use quorate_protocol::peer::{
-    ChainId, ChainRequest, ChainTold, CustodianReply, CustodianRequest, SignedHead,
+    ChainId, ChainReply, ChainRequest, CustodianReply, CustodianRequest, SignedTip,
     StatementRefused, StatementRequest, UNCONFIRMED,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ impl LeaderOperation for SubmitChatStatement {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = self.chat;
         // A joining account is not a member yet. Check its device; the statement proves the rest.
-        access::admit(leader, &leader.caller, Action::Read, None).await?;
+        access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
         let statement = Envelope::from(&self.body.statement);
         let s = match statement.read("chat statement") {
             Ok(ChatPayload::Statement(s)) if s.chat == chat => s,
@@ -137,7 +137,7 @@ async fn conclude(
 #[derive(Debug, Default)]
 pub struct StatementReplies {
     /// Verified acknowledgements.
-    pub acks: BTreeMap<CustodianId, SignedHead>,
+    pub acks: BTreeMap<CustodianId, SignedTip>,
     pub refused: BTreeMap<CustodianId, StatementRefused>,
     /// Custodians that timed out or sent an invalid answer.
     pub silent: BTreeSet<CustodianId>,
@@ -168,7 +168,7 @@ impl StatementReplies {
     }
 
     pub fn to_api(&self) -> StatementAcks {
-        let ack = |head: &SignedHead| StatementAck {
+        let ack = |head: &SignedTip| StatementAck {
             custodian: head.custodian.to_string(),
             number: head.number,
             hash: hex::encode(head.hash),
@@ -230,7 +230,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
         from,
     });
     let mut silent = cx.config.policy.custodians();
-    let (mut replies, mut longest) = (StatementReplies::default(), None::<ChainTold>);
+    let (mut replies, mut longest) = (StatementReplies::default(), None::<ChainReply>);
     for (custodian, reply) in join_all(cx.ask_all(&request, STATEMENT_MS_MAX)).await {
         let Ok(CustodianReply::AccountChain(reply)) = reply else {
             continue;
@@ -263,7 +263,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
     })
 }
 
-type StatementReply = Result<SignedHead, StatementRefused>;
+type StatementReply = Result<SignedTip, StatementRefused>;
 
 /// Sends a statement to one custodian, preceded by any earlier chat statements that it lacks.
 async fn submit_to(
@@ -329,7 +329,7 @@ async fn send(
     }
 }
 
-fn verify_tip(cx: &Access, custodian: &CustodianId, chain: &ChainId, head: &SignedHead) -> bool {
+fn verify_tip(cx: &Access, custodian: &CustodianId, chain: &ChainId, head: &SignedTip) -> bool {
     let log_key = cx.custodians.log_key(custodian);
     log_key.is_some_and(|key| head.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
 }

@@ -49,7 +49,7 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn lags(&self) -> Vec<(NodeId, Option<u64>)>;
     fn members(&self) -> Members;
     /// Returns the rolled-back nodes, which are excluded, each with the reason.
-    fn rewound(&self) -> BTreeMap<NodeId, String> {
+    fn rolled_back(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
 }

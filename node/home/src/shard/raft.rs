@@ -61,8 +61,8 @@ impl ShardGroup for Group {
         self.status().lag.into_iter().collect()
     }
 
-    fn rewound(&self) -> BTreeMap<NodeId, String> {
-        let all = Group::rewound(self).into_iter();
+    fn rolled_back(&self) -> BTreeMap<NodeId, String> {
+        let all = Group::rolled_back(self).into_iter();
         all.map(|(node, why)| (node, why.to_string())).collect()
     }
 

@@ -1,11 +1,11 @@
 //! Test accounts with one device each, and an in-memory custodian's registry of them.
 
 use super::world::{DEPLOYMENT, content, wall};
-use quorate_authz::chain::{Misplaced, Source};
+use quorate_authz::chain::{SequenceError, Source};
 use quorate_authz::deletion::{self, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{
-    Action, ChatRange, Claims, Grant, GrantRefusal, Shown, decide, decide_grant,
+    ChatRange, Claims, Grant, GrantAction, GrantContext, GrantRefusal, decide, decide_grant,
 };
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -109,7 +109,7 @@ impl Person {
             account: self.account(),
             deployment: DEPLOYMENT,
             home: HomeId::new("ae").unwrap(),
-            actions: vec![Action::Write],
+            actions: vec![GrantAction::Write],
             chats: chats.iter().map(range).collect(),
             ceiling: u32::MAX,
             not_before_s: now_s - 60,
@@ -251,13 +251,15 @@ impl Registry {
         };
         let delta = match next.unwrap() {
             Ok(delta) => delta,
-            Err(MembershipRefusal::Misplaced(Misplaced::AlreadyApplied { .. })) => {
+            Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => {
                 let head = self.chats[&chat].head.head;
                 return Ok((chat, (head.number, head.hash.0)));
             }
             Err(e) => {
                 let have = match &e {
-                    MembershipRefusal::Misplaced(Misplaced::Behind { have, .. }) => Some(*have),
+                    MembershipRefusal::SequenceError(SequenceError::Behind { have, .. }) => {
+                        Some(*have)
+                    }
                     _ => None,
                 };
                 return Err(refused(e.code(), e.to_string(), have));
@@ -293,7 +295,7 @@ impl Registry {
     ) -> Result<(), MandateRefusal> {
         let mandate = Mandate::read(&request.statement)?;
         let d = mandate.deletion();
-        mandate.decide(&deletion::Shown {
+        mandate.decide(&deletion::MandateContext {
             deployment: &request.deployment,
             home: &request.home,
             device: self.device(&d.account, &d.device),
@@ -312,14 +314,14 @@ impl Registry {
     ) -> Result<(), GrantRefusal> {
         let grant = Grant::parse(&request.grant)?;
         let device = self.device(&grant.claims().account, grant.device());
-        let shown = Shown {
+        let shown = GrantContext {
             deployment: &request.deployment,
             home: &request.home,
             device,
             signature_holds: device.live().is_some_and(|key| grant.verify(key).is_ok()),
             action: match request.reason {
-                Reason::Write => Action::Write,
-                _ => Action::Read,
+                Reason::Write => GrantAction::Write,
+                _ => GrantAction::Read,
             },
             now_ms: wall(),
         };

@@ -2,8 +2,8 @@
 
 use super::accounts::{ANNA, BORIS, Person};
 use super::world::{DEPLOYMENT, World, append, caller, id, policy, wall};
-use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, Whose};
-use quorate_authz::grant::{Action, Claims};
+use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
+use quorate_authz::grant::{Claims, GrantAction};
 use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::types::{ChatId, HomeId, Nonce};
@@ -30,7 +30,7 @@ fn by(who: Person, chat: ChatId, messages: &[u64]) -> Deletion {
         chat,
         account: who.account(),
         device: who.device(),
-        whose: Whose::Own,
+        whose: DeletionScope::Own,
         messages: messages.to_vec(),
         epochs: vec![0],
         at_ms: wall(),
@@ -157,7 +157,7 @@ async fn only_ones_own_messages_unless_an_admin_says_otherwise() {
     assert_eq!(code(his), "role_missing");
     let hers = tell(&w, boris(), &by(BORIS, chat, &[1]), BORIS, false).await;
     assert_eq!(code(hers), "role_missing");
-    let anyone = |who| Deletion { whose: Whose::Anyone, ..by(who, chat, &[1, 3]) };
+    let anyone = |who| Deletion { whose: DeletionScope::Anyone, ..by(who, chat, &[1, 3]) };
     let member = tell(&w, boris(), &anyone(BORIS), BORIS, false).await;
     assert_eq!(code(member), "role_missing");
     let creator = tell(&w, caller(), &anyone(ANNA), ANNA, true).await.unwrap();
@@ -183,7 +183,7 @@ async fn what_does_not_fit_its_caller_or_the_records_is_not_kept() {
     assert_eq!(code(tell(&w, caller(), &old, ANNA, false).await), "horizon_over");
     // A grant to read is none to delete.
     let mut claims = ANNA.claims(&[chat]);
-    claims.actions = vec![Action::Read];
+    claims.actions = vec![GrantAction::Read];
     let reads = tell(&w, ANNA.shows(claims), &by(ANNA, chat, &[1]), ANNA, false).await;
     assert!(matches!(reads, Err(HomeError::Denied { .. })), "{reads:?}");
     let told = tell(&w, caller(), &by(ANNA, chat, &[1]), ANNA, false).await.unwrap();

@@ -3,7 +3,7 @@
 use super::accounts::{ANNA, BORIS, Person, chat_named};
 use super::world::{Mode, PATIENCE, World, append, caller, content, id, policy, wall};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, Claims, Grant, GrantRefusal};
+use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};
 use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
@@ -122,7 +122,7 @@ async fn every_operation_looks_at_the_grant() {
     };
     let edit = |text: &str| Edit { idempotency_key: format!("e-{text}"), content: content(text) };
     let mut claims = ANNA.claims(&[chat]);
-    claims.actions = vec![Action::Read];
+    claims.actions = vec![GrantAction::Read];
     let reader = ANNA.shows(claims);
     for result in reads(&reader).await {
         result.unwrap();
@@ -294,7 +294,7 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
     claims.chats[0].from = 1;
     assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::EpochBeforeRange);
     let mut claims = ANNA.claims(&[chat]);
-    claims.actions = vec![Action::Read];
+    claims.actions = vec![GrantAction::Read];
     assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::ActionNotGranted);
     let known = |name: &str| w.net.get(&id(name)).registry.number(&chat);
     assert_eq!(known("ch"), None, "nobody was told");

@@ -187,7 +187,7 @@ impl FakeCustodian {
                     let entry = self.entry();
                     let chain = ChainId::Chat(chat);
                     let id = self.id.clone();
-                    SignedHead::sign(&DEPLOYMENT, id, chain, at, &entry, &self.log_key)
+                    SignedTip::sign(&DEPLOYMENT, id, chain, at, &entry, &self.log_key)
                 }))
             }
             CustodianRequest::Lookup(r) => {

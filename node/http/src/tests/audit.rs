@@ -5,9 +5,9 @@ use crate::audit::{AuditApi, AuditResult, router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
-use quorate_custody::{PossessionAnswer, PossessionAsked};
+use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleOpenings, OrderPapers};
+use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
 use std::sync::Arc;
 use tower::ServiceExt;
 
@@ -35,14 +35,14 @@ impl AuditApi for FakeLog {
     fn possession(
         &self,
         _: String,
-        _: PossessionAsked,
+        _: PossessionRequest,
     ) -> Answer<'_, Result<PossessionAnswer, AuditorRefusal>> {
         unreachable!()
     }
     fn audit_signed(&self, _: String) -> Answer<'_, ()> {
         unreachable!()
     }
-    fn orders(&self) -> AuditResult<OrderPapers> {
+    fn orders(&self) -> AuditResult<SubmittedOrders> {
         unreachable!()
     }
 }

@@ -1,7 +1,7 @@
 //! The registry plane with the TLS configuration of real nodes: only authorities reach it.
 
 use super::fixture::{Reply, request, send, start};
-use crate::registry::{self, FromAuthority, RegistryApi, RegistryError, RegistryResult};
+use crate::registry::{self, CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use crate::serve::{Listener, ServeLimits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,7 +10,7 @@ use quorate_core::types::{AccountId, CustodianId};
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::testkit::{self, DEPLOYMENT, entity, forged, source, trust};
 use quorate_net::pki::{CertRole, CertSource, Entity, tls};
-use quorate_protocol::api::registry::{Account, AccountHead, REGISTRY_BODY_BYTES_MAX};
+use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX};
 use rustls_pki_types::ServerName;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
@@ -33,13 +33,13 @@ impl FakeRegistry {
 impl RegistryApi for FakeRegistry {
     fn statement(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: Option<AccountId>,
         statement: Envelope,
-    ) -> BoxFuture<'_, RegistryResult<AccountHead>> {
+    ) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         let account = account.map_or("new".to_owned(), |a| a.to_string());
         let what = format!("{} {account} {}", by.authority, statement.payload);
-        let head = AccountHead {
+        let head = AccountTip {
             account,
             custodian: "ch".into(),
             number: 3,
@@ -52,7 +52,7 @@ impl RegistryApi for FakeRegistry {
     }
     fn account(
         &self,
-        by: FromAuthority,
+        by: CallingAuthority,
         account: AccountId,
     ) -> BoxFuture<'_, RegistryResult<Account>> {
         let shown = Account {
@@ -69,7 +69,7 @@ impl RegistryApi for FakeRegistry {
     }
 }
 
-struct Plane {
+struct RegistryPlane {
     dir: tempfile::TempDir,
     api: Arc<FakeRegistry>,
     ch: Entity,
@@ -78,7 +78,7 @@ struct Plane {
     running: Listener,
 }
 
-impl Plane {
+impl RegistryPlane {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ch = entity(dir.path(), ClusterRole::Custodian, "ch", 1);
@@ -121,7 +121,7 @@ const STATEMENT: &str = r#"{"payload":"{}","signatures":[{"key":"k","signature":
 
 #[tokio::test]
 async fn authorities_reach_every_route() {
-    let plane = Plane::new().await;
+    let plane = RegistryPlane::new().await;
     let account = "ab".repeat(32);
     let reply = plane.call("POST", "/v1/accounts", STATEMENT).await;
     assert_eq!(reply.status, 200, "{reply:?}");
@@ -150,7 +150,7 @@ async fn authorities_reach_every_route() {
 
 #[tokio::test]
 async fn refusals_are_problems_with_the_custodians_own_code() {
-    let plane = Plane::new().await;
+    let plane = RegistryPlane::new().await;
     let refused =
         |code: &str| RegistryError::Refused { code: code.into(), reason: "the reason".into() };
     for (error, status, code) in [
@@ -176,7 +176,7 @@ async fn refusals_are_problems_with_the_custodians_own_code() {
 
 #[tokio::test]
 async fn nobody_else_gets_through_the_handshake() {
-    let plane = Plane::new().await;
+    let plane = RegistryPlane::new().await;
     let cases = [
         (&plane.ae, CertRole::Home, "ae"),
         (&plane.ae, CertRole::Operator, "ae"),

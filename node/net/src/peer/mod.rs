@@ -131,13 +131,13 @@ impl CallError {
 /// A reply with an optional deadline for sending it.
 pub struct Answer {
     pub body: Vec<u8>,
-    pub departing: Option<Departing>,
+    pub departing: Option<SendDeadline>,
 }
 
 /// The deadline by which a reply must be written to the socket.
 ///
 /// A late reply is dropped. If writing has already begun, the connection is closed.
-pub struct Departing {
+pub struct SendDeadline {
     pub until: Instant,
     /// Dropped when the reply has been written completely or abandoned.
     pub guard: Box<dyn Send>,

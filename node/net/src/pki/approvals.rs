@@ -2,7 +2,7 @@
 
 use super::Descriptor;
 use super::trust::ca_hash;
-use quorate_authz::officers::{Act, ApprovedCustodian, Dependence, KeyHash};
+use quorate_authz::officers::{Action, ApprovedCustodian, Dependence, KeyHash};
 use quorate_core::policy::{Facts, Policy, PolicyFile};
 use quorate_core::types::{CustodianId, HomeId};
 
@@ -13,8 +13,8 @@ pub const LOCAL_OFFICERS_DIR: &str = "officers";
 /// The officers of every custodian in a local deployment.
 pub const LOCAL_OFFICERS: [&str; 3] = ["anna", "bo", "cy"];
 
-pub fn approve_home(home: &Descriptor) -> Result<Act, String> {
-    Ok(Act::ApproveHome {
+pub fn approve_home(home: &Descriptor) -> Result<Action, String> {
+    Ok(Action::ApproveHome {
         home: HomeId::new(&home.id).map_err(|e| e.to_string())?,
         entity: home.legal_entity.clone(),
         ca: KeyHash(ca_hash(home).map_err(|e| e.to_string())?),
@@ -22,16 +22,16 @@ pub fn approve_home(home: &Descriptor) -> Result<Act, String> {
 }
 
 /// Approves the custodians among `descriptors`.
-pub fn approve_custodians(descriptors: &[Descriptor]) -> Act {
+pub fn approve_custodians(descriptors: &[Descriptor]) -> Action {
     let custodian = |d: &Descriptor| {
         let (entity, identity) = (d.legal_entity.clone(), KeyHash(d.identity_hash()));
         Some((d.custodian()?, ApprovedCustodian { entity, identity }))
     };
-    Act::ApproveCustodians { custodians: descriptors.iter().filter_map(custodian).collect() }
+    Action::ApproveCustodians { custodians: descriptors.iter().filter_map(custodian).collect() }
 }
 
 /// Approves a policy of `file`, which was loaded with `facts`.
-pub fn approve_policy(policy: &Policy, file: &PolicyFile, facts: &Facts) -> Act {
+pub fn approve_policy(policy: &Policy, file: &PolicyFile, facts: &Facts) -> Action {
     let member = |id: CustodianId| {
         let entity = facts.custodians.get(&id)?.entity.clone();
         let blocs = file.blocs.iter().filter(|(_, members)| members.contains(&id));
@@ -39,5 +39,5 @@ pub fn approve_policy(policy: &Policy, file: &PolicyFile, facts: &Facts) -> Act 
         Some((id, Dependence { entity, blocs }))
     };
     let members = policy.custodians().into_iter().filter_map(member).collect();
-    Act::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
+    Action::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
 }

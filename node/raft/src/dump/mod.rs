@@ -66,7 +66,7 @@ struct PerGroup {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Shown {
+pub struct DumpOptions {
     /// List every record of the write-ahead log.
     pub records: bool,
     /// List the identifiers of log entries, keys and receipts.
@@ -76,7 +76,7 @@ pub struct Shown {
 }
 
 /// Describes the directory `data`. Damage inside a file is part of the output, not an error.
-pub fn write(data: &Path, show: Shown, out: &mut dyn Write) -> Result<(), DumpError> {
+pub fn write(data: &Path, show: DumpOptions, out: &mut dyn Write) -> Result<(), DumpError> {
     let read = |path: &Path| {
         let path = path.to_owned();
         move |source| DumpError::Read { path, source }

@@ -7,7 +7,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, KeyId};
 use quorate_custody::Held;
 use quorate_home::read;
-use quorate_home::rows::{DealingRow, table};
+use quorate_home::rows::{KeySplitRow, table};
 use quorate_log::{Entry, KeyOutcome, leaf_hash};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -81,10 +81,10 @@ pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
         Ok(())
     })?;
     for id in ids(view, |first| first == table::KEY_SPLIT)? {
-        let Some(dealing) = read::key_split(view, &id)? else {
+        let Some(key_split) = read::key_split(view, &id)? else {
             continue;
         };
-        print(describe_key_split(view, id, &dealing, &unconfirmed)?)?;
+        print(describe_key_split(view, id, &key_split, &unconfirmed)?)?;
     }
     for r in read::receipts(view, RECEIPTS_MAX)? {
         print(
@@ -97,12 +97,12 @@ pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
 fn describe_key_split(
     view: &dyn View,
     id: KeyId,
-    dealing: &DealingRow,
+    key_split: &KeySplitRow,
     unconfirmed: &BTreeSet<KeyId>,
 ) -> Result<Value, KvError> {
-    let chat: ChatId = dealing.chat;
-    let mut line = json!({"dealing": id, "chat": chat, "epoch": dealing.epoch});
-    if dealing.abandoned_ms.is_some() {
+    let chat: ChatId = key_split.chat;
+    let mut line = json!({"key_split": id, "chat": chat, "epoch": key_split.epoch});
+    if key_split.abandoned_ms.is_some() {
         let state = match unconfirmed.contains(&id) {
             true => "abandoning",
             false => "abandoned",
@@ -110,7 +110,7 @@ fn describe_key_split(
         line["state"] = json!(state);
         return Ok(line);
     }
-    let row = read::epoch(view, &chat, dealing.epoch)?.filter(|row| row.key_id == id);
+    let row = read::epoch(view, &chat, key_split.epoch)?.filter(|row| row.key_id == id);
     let Some(row) = row else {
         line["state"] = json!("replaced");
         return Ok(line);

@@ -68,7 +68,7 @@ pub enum Answer {
     /// What the sender of `Rejoin` lost, if anything.
     RollbackChecked(Option<Rollback>),
     /// Refused, because the receiver was rolled back.
-    Rewound(Rollback),
+    RolledBack(Rollback),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,7 +87,7 @@ pub enum RequestError {
 
 pub fn exclusion_reason(standing: Standing) -> String {
     match standing {
-        Standing::Rewound(why) => format!("this node is excluded: {why}"),
+        Standing::RolledBack(why) => format!("this node is excluded: {why}"),
         _ => "this node is waiting for a peer to check its log for a rollback".into(),
     }
 }

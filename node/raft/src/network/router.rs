@@ -130,7 +130,7 @@ impl Router {
         })?;
         match reply.body {
             Answer::Failed(why) => Err(RequestError::Answer(why)),
-            Answer::Rewound(why) => {
+            Answer::RolledBack(why) => {
                 self.acknowledged.mark(node, why);
                 Err(RequestError::Answer(why.to_string()))
             }

@@ -100,7 +100,7 @@ impl RaftService {
         match standing {
             Standing::Member => None,
             _ if asks => None,
-            Standing::Rewound(why) => Some(Answer::Rewound(why)),
+            Standing::RolledBack(why) => Some(Answer::RolledBack(why)),
             Standing::Asking if matches!(message, Message::Hello) => None,
             Standing::Asking => Some(Answer::Failed(exclusion_reason(standing))),
         }

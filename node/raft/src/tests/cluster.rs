@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 const WAIT: Duration = Duration::from_secs(20);
 
 /// Stores each command under its index; answers how many there are.
-struct Counter;
+struct ClusterCounter;
 
 /// A node that starts again takes its old port, which a passing connection of
 /// another test may have been given meanwhile.
@@ -40,7 +40,7 @@ async fn bind_again(address: &str) -> TcpListener {
     }
 }
 
-impl Machine for Counter {
+impl Machine for ClusterCounter {
     fn apply(&self, kv: &mut dyn Kv, at: Position, command: &[u8]) -> Result<Vec<u8>, KvError> {
         let n = kv.get(b"n")?.map_or(0, |v| u64::from_le_bytes(v.try_into().unwrap())) + 1;
         kv.put(b"n", &n.to_le_bytes())?;
@@ -51,7 +51,7 @@ impl Machine for Counter {
     }
 }
 
-pub(super) struct Node {
+pub(super) struct ClusterNode {
     pub(super) id: NodeId,
     pub(super) cluster: Cluster,
     storage: Option<Storage>,
@@ -59,7 +59,7 @@ pub(super) struct Node {
     pub(super) address: String,
 }
 
-impl Node {
+impl ClusterNode {
     pub(super) fn group(&self, id: GroupId) -> Group {
         self.cluster.group(id).unwrap()
     }
@@ -103,7 +103,7 @@ impl World {
         self.dir.path().join(format!("{name}-{id}"))
     }
 
-    pub(super) async fn start(&mut self, id: NodeId) -> Node {
+    pub(super) async fn start(&mut self, id: NodeId) -> ClusterNode {
         let nodes = self.seed.clone();
         self.start_with(id, "data", nodes).await
     }
@@ -133,7 +133,7 @@ impl World {
         id: NodeId,
         name: &str,
         nodes: BTreeMap<NodeId, String>,
-    ) -> Node {
+    ) -> ClusterNode {
         let listener = match self.listeners.remove(&id) {
             Some(l) => l,
             None => bind_again(self.seed.get(&id).map_or("127.0.0.1:0", String::as_str)).await,
@@ -145,8 +145,9 @@ impl World {
         let server = PeerServer::new(trust, certs, ServerOptions::default());
         self.freed(id, name).await;
         let storage = self.open(id, name);
-        let groups =
-            (0..self.groups).map(|g| (g, storage.group(g, Arc::new(Counter)).unwrap())).collect();
+        let groups = (0..self.groups)
+            .map(|g| (g, storage.group(g, Arc::new(ClusterCounter)).unwrap()))
+            .collect();
         let options = ClusterOptions {
             name: "ch".into(),
             node: id,
@@ -160,10 +161,10 @@ impl World {
         let cluster = Cluster::start(options, groups, client, &server).await.unwrap();
         let stop = CancellationToken::new();
         server.serve(listener, stop.clone());
-        Node { id, cluster, storage: Some(storage), stop, address }
+        ClusterNode { id, cluster, storage: Some(storage), stop, address }
     }
 
-    pub(super) async fn start_all(&mut self) -> Vec<Node> {
+    pub(super) async fn start_all(&mut self) -> Vec<ClusterNode> {
         let ids: Vec<NodeId> = self.seed.keys().copied().collect();
         let mut out = Vec::new();
         for id in ids {
@@ -188,7 +189,7 @@ pub(super) async fn until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 /// The node that leads `group`, by its own word.
-pub(super) async fn leader(nodes: &[Node], group: GroupId) -> &Node {
+pub(super) async fn leader(nodes: &[ClusterNode], group: GroupId) -> &ClusterNode {
     let mut found = None;
     until("a leader", || {
         found = nodes.iter().position(|n| n.group(group).is_leader());
@@ -199,7 +200,7 @@ pub(super) async fn leader(nodes: &[Node], group: GroupId) -> &Node {
 }
 
 /// Proposes at whoever leads, as a caller would: again only where nothing was done.
-pub(super) async fn propose(nodes: &[Node], group: GroupId, command: &[u8]) -> u64 {
+pub(super) async fn propose(nodes: &[ClusterNode], group: GroupId, command: &[u8]) -> u64 {
     let end = Instant::now() + WAIT;
     loop {
         for node in nodes {
@@ -338,7 +339,7 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     let at = leader(&nodes, 0).await;
     let removed = at.id;
     at.cluster.remove_node(removed).await.unwrap();
-    let rest: Vec<&Node> = nodes.iter().filter(|n| n.id != removed).collect();
+    let rest: Vec<&ClusterNode> = nodes.iter().filter(|n| n.id != removed).collect();
     until("it is gone everywhere", || {
         rest.iter().all(|n| (0..2).all(|g| !n.group(g).status().voters.contains_key(&removed)))
     })
@@ -415,8 +416,9 @@ async fn restarts_wiped_nodes_shutdown_and_recovery() {
     w.freed(id, "data").await;
     let storage = w.open(id, "data");
     let data = w.data(id, "data");
-    let done =
-        recover::recover(&data, &storage, &[0], |_| Arc::new(Counter), id, &address).await.unwrap();
+    let done = recover::recover(&data, &storage, &[0], |_| Arc::new(ClusterCounter), id, &address)
+        .await
+        .unwrap();
     assert_eq!(done.given_up.len(), 2);
     storage.close().unwrap();
     drop(storage);

@@ -1,6 +1,6 @@
 //! Tests that rolled-back nodes are excluded, and that nodes that were only offline are not.
 
-use super::cluster::{Node, World, count, leader, propose, until};
+use super::cluster::{ClusterNode, World, count, leader, propose, until};
 use crate::acknowledged::Standing;
 use crate::store::StoreKind;
 use quorate_core::types::NodeId;
@@ -20,14 +20,14 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Takes a node that does not lead `group` out of `nodes`.
-async fn follower(nodes: &mut Vec<Node>, group: u32) -> Node {
+async fn follower(nodes: &mut Vec<ClusterNode>, group: u32) -> ClusterNode {
     let leader = leader(nodes, group).await.id;
     let at = nodes.iter().position(|n| n.id != leader).unwrap();
     nodes.remove(at)
 }
 
 /// Three nodes with thirty commands, one of which has only the first ten on its disk, and is stopped.
-async fn rewound(w: &mut World) -> (Vec<Node>, NodeId) {
+async fn rolled_back(w: &mut World) -> (Vec<ClusterNode>, NodeId) {
     let mut nodes = w.start_all().await;
     for n in 1..=10 {
         assert_eq!(propose(&nodes, 0, b"x").await, n);
@@ -51,7 +51,7 @@ async fn rewound(w: &mut World) -> (Vec<Node>, NodeId) {
         assert_eq!(propose(&nodes, 0, b"x").await, n);
     }
     until("it acknowledged all", || count(&victim.group(0)) == 30).await;
-    assert!(nodes.iter().all(|n| n.cluster.status().rewound.is_empty()));
+    assert!(nodes.iter().all(|n| n.cluster.status().rolled_back.is_empty()));
     victim.kill().await;
     w.freed(id, "data").await;
     let data = w.data(id, "data");
@@ -60,22 +60,24 @@ async fn rewound(w: &mut World) -> (Vec<Node>, NodeId) {
     (nodes, id)
 }
 
-fn closed(node: &Node) -> bool {
-    matches!(node.cluster.standing(), Standing::Rewound(_))
+fn closed(node: &ClusterNode) -> bool {
+    matches!(node.cluster.standing(), Standing::RolledBack(_))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let mut w = World::new(3, 1, StoreKind::Redb).await;
     w.add_entity_node(4);
-    let (mut nodes, id) = rewound(&mut w).await;
+    let (mut nodes, id) = rolled_back(&mut w).await;
     let rejoin = w.start(id).await;
     until("it finds out", || closed(&rejoin)).await;
-    let why = rejoin.cluster.status().rewound[&id].to_string();
+    let why = rejoin.cluster.status().rolled_back[&id].to_string();
     assert!(why.contains("comes back with"), "{why}");
     assert_eq!(propose(&nodes, 0, b"x").await, 31, "the others go on");
-    until("all know of it", || nodes.iter().all(|n| n.cluster.status().rewound.contains_key(&id)))
-        .await;
+    until("all know of it", || {
+        nodes.iter().all(|n| n.cluster.status().rolled_back.contains_key(&id))
+    })
+    .await;
 
     // It helps nobody to a majority: the one other node that is left has all, and leads nothing.
     let leads = leader(&nodes, 0).await.id;
@@ -97,7 +99,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let at = nodes.iter().position(|n| n.id == leads).unwrap();
     nodes.remove(at).kill().await;
     assert_eq!(propose(&nodes, 0, b"x").await, 33, "the new node carries");
-    assert!(nodes.iter().all(|n| n.cluster.status().rewound.is_empty()));
+    assert!(nodes.iter().all(|n| n.cluster.status().rolled_back.is_empty()));
     for node in nodes {
         node.kill().await;
     }
@@ -106,7 +108,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_outlives_a_node_that_does_not_ask() {
     let mut w = World::new(3, 1, StoreKind::Redb).await;
-    let (nodes, id) = rewound(&mut w).await;
+    let (nodes, id) = rolled_back(&mut w).await;
     let leads = leader(&nodes, 0).await.id;
     w.asks = false;
     let rejoin = w.start(id).await;
@@ -116,7 +118,7 @@ async fn a_leader_outlives_a_node_that_does_not_ask() {
     assert_eq!(group.status().stopped, None);
     assert_eq!(propose(&nodes, 0, b"x").await, 31);
     assert_eq!(leader(&nodes, 0).await.id, leads, "the same leader goes on");
-    assert!(group.rewound().contains_key(&id));
+    assert!(group.rolled_back().contains_key(&id));
     assert!(count(&rejoin.group(0)) <= 10);
     for node in nodes.into_iter().chain([rejoin]) {
         node.kill().await;

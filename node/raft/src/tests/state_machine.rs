@@ -226,7 +226,7 @@ fn the_dump_shows_structure_and_no_content() {
         s.close().unwrap();
     });
     let mut out = Vec::new();
-    let show = crate::dump::Shown { records: true, ..Default::default() };
+    let show = crate::dump::DumpOptions { records: true, ..Default::default() };
     crate::dump::write(dir.path(), show, &mut out).unwrap();
     let text = String::from_utf8(out).unwrap();
     assert!(text.contains("entry 1-1-0 Command 20 bytes"), "{text}");

@@ -2,7 +2,7 @@
 
 use super::format::{self, EntriesBody, EntryHead, EntryKind, Kind, LogPos};
 use super::group::{Cell, Floor, GroupLog};
-use super::writer::{Done, GroupSlot, Op};
+use super::writer::{GroupSlot, Op, WriteCallback};
 use super::{GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
 use bytes::Bytes;
 
@@ -51,7 +51,7 @@ impl GroupWal {
     ///
     /// # Errors
     /// [`WalError::Order`] if they do not continue the log, or [`WalError::TooLarge`].
-    pub fn append(&self, entries: Vec<NewEntry>, done: Done) -> Result<(), WalError> {
+    pub fn append(&self, entries: Vec<NewEntry>, done: WriteCallback) -> Result<(), WalError> {
         let mut bodies = Vec::new();
         let mut body = EntriesBody::new(&[]);
         for (pos, kind, payload) in &entries {
@@ -89,7 +89,7 @@ impl GroupWal {
     }
 
     /// Sets the vote; `done` is called when it is durable.
-    pub fn set_vote(&self, vote: Vec<u8>, done: Done) -> Result<(), WalError> {
+    pub fn set_vote(&self, vote: Vec<u8>, done: WriteCallback) -> Result<(), WalError> {
         let mut g = self.slot.lock();
         let op = Op::small(self.id, Kind::Vote, vote.clone(), Some(done));
         self.shared().submit(&mut g, op)?;
@@ -112,7 +112,11 @@ impl GroupWal {
     ///
     /// Wait for it before installing a snapshot over the same indexes. Otherwise a crash could
     /// bring back entries that contradict the snapshot.
-    pub fn truncate_after(&self, keep: Option<LogPos>, done: Done) -> Result<(), WalError> {
+    pub fn truncate_after(
+        &self,
+        keep: Option<LogPos>,
+        done: WriteCallback,
+    ) -> Result<(), WalError> {
         let mut g = self.slot.lock();
         if g.range(keep.map_or(0, |k| k.index + 1), u64::MAX).is_empty() {
             drop(g);

@@ -33,7 +33,7 @@ pub use self::format::{EntryHead, EntryKind, LogPos};
 pub use self::group::Floor;
 pub use self::handle::{GroupWal, NewEntry};
 pub use self::recovery::Report;
-pub use self::writer::Done;
+pub use self::writer::WriteCallback;
 
 use self::format::WalId;
 use self::group::{Cell, GroupLog, LogOrderError};

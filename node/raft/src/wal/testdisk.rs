@@ -20,7 +20,7 @@ pub enum Event {
 }
 
 #[derive(Clone, Default)]
-struct Node {
+struct Inode {
     now: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Pending>,
@@ -43,8 +43,8 @@ fn put(v: &mut Vec<u8>, at: usize, bytes: &[u8]) {
 
 #[derive(Default)]
 struct State {
-    files: BTreeMap<PathBuf, Node>,
-    removed: BTreeMap<PathBuf, Node>,
+    files: BTreeMap<PathBuf, Inode>,
+    removed: BTreeMap<PathBuf, Inode>,
     events: Vec<Event>,
     ops_left: Option<u64>,
     fail_sync: bool,
@@ -100,7 +100,7 @@ impl TestDisk {
         d.0.lock().unwrap().files = files
             .into_iter()
             .map(|(k, v)| {
-                (k, Node { now: v.clone(), durable: v, entry_durable: true, ..Node::default() })
+                (k, Inode { now: v.clone(), durable: v, entry_durable: true, ..Inode::default() })
             })
             .collect();
         d
@@ -189,7 +189,7 @@ impl Disk for TestDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.op(|s| {
             s.events.push(Event::Create(path.to_owned()));
-            s.files.insert(path.to_owned(), Node::default());
+            s.files.insert(path.to_owned(), Inode::default());
             Ok(())
         })?;
         Ok(Arc::new(TestFile(self.clone(), path.to_owned())))

@@ -31,7 +31,7 @@ pub const PINNED_SEGMENTS_MAX: usize = 3;
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
 
 /// Called when a record is durable or has failed.
-pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// One record to be written.
 pub struct Op {
@@ -43,12 +43,12 @@ pub struct Op {
     /// Entries in it, with each payload's offset in the body.
     pub cells: Vec<(Arc<Cell>, usize)>,
     /// Without a callback, the record does not trigger a sync.
-    pub done: Option<Done>,
+    pub done: Option<WriteCallback>,
 }
 
 impl Op {
     /// A record without entries.
-    pub fn small(group: GroupId, kind: Kind, body: Vec<u8>, done: Option<Done>) -> Self {
+    pub fn small(group: GroupId, kind: Kind, body: Vec<u8>, done: Option<WriteCallback>) -> Self {
         let crc = crc32fast::hash(&body);
         Self { group, kind, body: Bytes::from(body), crc, cells: Vec::new(), done }
     }

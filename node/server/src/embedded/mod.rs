@@ -104,7 +104,7 @@ impl Embedded {
     }
 
     /// Replaces a stopped custodian with one that answers every release with false shares.
-    pub async fn start_liar(
+    pub async fn start_false_shares(
         &mut self,
         custodian: &str,
         policy: PolicyId,
@@ -118,8 +118,8 @@ impl Embedded {
         Ok(())
     }
 
-    /// Undoes [`Self::start_liar`], and returns how many false shares were sent.
-    pub async fn stop_liar(&mut self, custodian: &str) -> u64 {
+    /// Undoes [`Self::start_false_shares`], and returns how many false shares were sent.
+    pub async fn stop_false_shares(&mut self, custodian: &str) -> u64 {
         let mut sent = 0;
         for (service, stop) in self.impostors.remove(custodian).unwrap_or_default() {
             stop.cancel();

@@ -1,6 +1,6 @@
 //! Creates the officers of a local deployment, and signs what its custodians need to start.
 
-use quorate_authz::officers::{Act, Keyring};
+use quorate_authz::officers::{Action, Keyring};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::load;
 use quorate_net::clock::system_clock;
@@ -38,7 +38,7 @@ pub(super) fn appoint(
     let mut entities =
         vec![approvals::approve_home(trust.own())?, approvals::approve_custodians(descriptors)];
     let authorities = descriptors.iter().filter_map(Descriptor::authority);
-    entities.extend(authorities.map(|record| Act::ApproveAuthority { record }));
+    entities.extend(authorities.map(|record| Action::ApproveAuthority { record }));
     for (cluster, descriptor) in layout.clusters.iter().zip(descriptors) {
         let Some(custodian) = descriptor.custodian() else { continue };
         let policies =

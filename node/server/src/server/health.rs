@@ -9,7 +9,7 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
     match node.cluster.standing() {
         Standing::Member => {}
         Standing::Asking => reasons.push("waiting for a peer to rule out a rollback".into()),
-        Standing::Rewound(why) => {
+        Standing::RolledBack(why) => {
             let advice = advice(&status.cluster, status.node);
             reasons
                 .push(format!("closed: this node lost what it had acknowledged: {why}; {advice}"));

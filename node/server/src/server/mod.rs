@@ -271,7 +271,7 @@ fn start_home(
         CHUNKS_IN_FLIGHT_MAX,
         chunks.clone(),
     );
-    cluster.set_belongings(chunks);
+    cluster.set_external_data(chunks);
     Ok(home)
 }
 

@@ -5,7 +5,7 @@ use quorate_authz::identity::RECOVERY_WAIT_MS;
 use quorate_authz::officers::{ProposalId, ProposalState, Roster};
 use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::{OrderId, Outcome, WallMs};
-use quorate_custodian_node::{Custodian, Seen};
+use quorate_custodian_node::{AtPosition, Custodian};
 use quorate_custody::ChatEpochs;
 use quorate_http::operator::{OperatorError, OperatorResult};
 use quorate_protocol::api::officers::{
@@ -126,7 +126,7 @@ pub(super) fn orders(c: &Custodian) -> OperatorResult<OrdersView> {
 }
 
 pub(super) fn order(c: &Custodian, id: &OrderId) -> OperatorResult<Option<OrderDetail>> {
-    let Some(Seen { position, now_ms, value }) = c.order(id).map_err(unreadable)? else {
+    let Some(AtPosition { position, now_ms, value }) = c.order(id).map_err(unreadable)? else {
         return Ok(None);
     };
     let status = c.order_status(&value.state, &value.roster, now_ms).map_err(unreadable)?;

@@ -9,7 +9,7 @@ use crate::simulation::world::{self, DEPLOYMENT, Event, T0_MS, World};
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::deletion::Deletion;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
     account_id, device_id,
@@ -22,7 +22,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, ChatId, CustodianId, DeviceId, EpochNo, GrantId, Nonce, PublicKey,
     StatementHash, WallMs,
 };
-use quorate_custody::{Chained, Command, chain_head, statements};
+use quorate_custody::{Chained, Command, chain_tip, statements};
 use rand::RngExt;
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -438,7 +438,7 @@ impl World {
         let mut missing = Vec::new();
         for chain in self.accounts.chains() {
             let own = self.custodians[number].cluster.kv();
-            let head = chain_head(own, &chain).expect("memory does not fail");
+            let head = chain_tip(own, &chain).expect("memory does not fail");
             let next = head.map_or(0, |h| h.number + 1);
             let (mut having, mut found) = (BTreeSet::new(), None);
             let others = self.custodians.iter().enumerate();
@@ -454,8 +454,8 @@ impl World {
             let source =
                 if self.policy.satisfied_by(&rest) { Source::Peer } else { Source::Vouched };
             let identity = |id: &CustodianId| (id.clone(), self.policy.identities()[id]);
-            let told_by: BTreeMap<_, _> = having.iter().map(identity).collect();
-            missing.extend(found.map(|envelope| chained(&chain, (source, told_by), envelope)));
+            let senders: BTreeMap<_, _> = having.iter().map(identity).collect();
+            missing.extend(found.map(|envelope| chained(&chain, (source, senders), envelope)));
         }
         if !missing.is_empty() {
             self.custodian_propose(number, missing, 0, 0, CustodianTicket::Nobody);
@@ -479,7 +479,7 @@ impl World {
             account: self.accounts.users[who].account,
             deployment: DEPLOYMENT,
             home: world::home(),
-            actions: vec![Action::Write],
+            actions: vec![GrantAction::Write],
             chats: vec![range],
             ceiling: 512,
             not_before_s: now_s - 60,
@@ -515,10 +515,10 @@ impl World {
 
 fn chained(
     chain: &ChainId,
-    (source, told_by): (Source, BTreeMap<CustodianId, [u8; 32]>),
+    (source, senders): (Source, BTreeMap<CustodianId, [u8; 32]>),
     envelope: Envelope,
 ) -> Command {
-    let chained = Chained { source, told_by, envelope };
+    let chained = Chained { source, senders, envelope };
     match chain {
         ChainId::Account(_) => Command::AccountStatement(chained),
         ChainId::Chat(_) => Command::ChatStatement(chained),

@@ -5,11 +5,11 @@
 use crate::simulation::actors::accounts::USERS;
 use crate::simulation::nodes::custodian::{Custodian, CustodianTicket, HOME_CA};
 use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
-use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, Whose};
+use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
-    Act, Decision, DocumentHash, Keyring, OfficerKey, Proposal, ShredKey, Statement, Subject,
+    Action, Decision, DocumentHash, Keyring, OfficerKey, Proposal, ShredKey, Statement, Subject,
     ThawScope, Verdict, testkit,
 };
 use quorate_authz::orders::{COOL_OFF_MS_MIN, Order, OrderScope, order_id};
@@ -68,7 +68,7 @@ impl Permissions {
             testkit::approve_policy(policy),
             testkit::approve_custodians(policy),
             testkit::approve_home(home().as_str(), "Home LLC", HOME_CA),
-            Act::ApproveAuthority { record },
+            Action::ApproveAuthority { record },
         ];
         let keyring = Keyring { deployment: DEPLOYMENT, custodian: custodian.clone(), keys };
         let submit =
@@ -96,7 +96,7 @@ fn submit_statement(statement: &Statement, by: &[&SigningKey]) -> Command {
 }
 
 impl World {
-    fn carried(&mut self, number: usize, act: Act) -> Command {
+    fn carried(&mut self, number: usize, act: Action) -> Command {
         let fresh = self.next_id();
         let keys = &self.permissions.officers[number];
         let statement = Statement::Proposal(Proposal {
@@ -124,14 +124,14 @@ impl World {
             FreezeScope::All => ThawScope::All,
             FreezeScope::Chat(chat) => ThawScope::Chat(chat),
         };
-        let command = self.carried(number, Act::Thaw { scope });
+        let command = self.carried(number, Action::Thaw { scope });
         self.custodian_propose(number, vec![command], 0, 0, CustodianTicket::Nobody);
     }
 
     pub fn shreds(&mut self, number: usize, keys: &[KeyRef]) {
         let forbidden = keys.iter().map(|k| (None, Some(k.key_id))).collect();
         let keys = keys.iter().map(|k| ShredKey { chat: k.chat, key: k.key_id });
-        let act = Act::Shred { keys: keys.collect() };
+        let act = Action::Shred { keys: keys.collect() };
         let command = self.carried(number, act);
         let ticket = CustodianTicket::Restriction(forbidden);
         self.custodian_propose(number, vec![command], 0, 0, ticket);
@@ -333,8 +333,8 @@ impl World {
             account: self.accounts.users[who].account,
             device: self.accounts.users[who].devices[device].id,
             whose: match self.chance(30) {
-                true => Whose::Anyone,
-                false => Whose::Own,
+                true => DeletionScope::Anyone,
+                false => DeletionScope::Own,
             },
             messages: vec![1],
             epochs,

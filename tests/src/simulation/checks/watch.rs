@@ -15,7 +15,7 @@ use quorate_core::types::kv::{Kv, KvError, KvRead, MemKv, Row};
 use quorate_core::types::{ChatId, CustodianId, KeyId, MessageId, OfficerId};
 use quorate_custody::{Command, LinkRow, Proposal, ShareRow, TABLES, Tombstone};
 use quorate_home::read;
-use quorate_home::rows::{self, DealingRow, EpochRow, IdempotencyRow, RecordRow, table};
+use quorate_home::rows::{self, EpochRow, IdempotencyRow, KeySplitRow, RecordRow, table};
 use quorate_log::{Entry, Log, entry_bytes};
 use quorate_protocol::peer::KeyRef;
 
@@ -220,7 +220,7 @@ fn home_row(kv: &MemKv, key: &[u8], value: Option<&[u8]>, recorder: &mut Recorde
             }
         }
         (table::KEY_SPLIT, Some(value)) => {
-            let row: DealingRow = rows::decode(key, value).expect("applied rows decode");
+            let row: KeySplitRow = rows::decode(key, value).expect("applied rows decode");
             if row.abandoned_ms.is_some() {
                 recorder.fact(Fact::Abandoned { key_id: KeyId(array(&key[1..17])) });
             }

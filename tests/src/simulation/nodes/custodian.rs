@@ -6,9 +6,9 @@ use crate::simulation::checks::watch::Side;
 use crate::simulation::nodes::cluster::Cluster;
 use crate::simulation::nodes::releases::{Permission, ShareRequest};
 use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
-use quorate_authz::grant::Afresh;
+use quorate_authz::grant::NoGrantCache;
 use quorate_authz::standing::DeviceStanding;
-use quorate_authz::{Authorised, Claimed, HomePeer, authorise_peer};
+use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientKey};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::kv::{Machine, Position};
@@ -178,10 +178,10 @@ impl Custodian {
     }
 }
 
-fn authorised(node: u64) -> Authorised {
+fn authorised(node: u64) -> AuthorisedPeer {
     let (home, deployment) = (home(), DEPLOYMENT);
     let peer = HomePeer { deployment, home: home.clone(), node };
-    let claimed = Claimed { deployment, home: home.clone(), node: Some(node) };
+    let claimed = ClaimedPeer { deployment, home: home.clone(), node: Some(node) };
     authorise_peer(&DEPLOYMENT, &BTreeMap::from([(home, HOME_CA)]), &peer, &claimed)
         .expect("the home is known")
 }
@@ -256,16 +256,22 @@ impl World {
                         None => standing,
                     })
                 };
-                let command =
-                    match prepare_release(&c.place, &who, request, &Afresh, |_| false, looked_up) {
-                        Ok(command) => command,
-                        Err(RequestError::GrantLength(_)) => {
-                            let reason = "no grant".to_owned();
-                            let reply = CustodianReply::Invalid { reason };
-                            return self.answer(number, leader, call, reply, false);
-                        }
-                        Err(e) => unreachable!("the home sends well-formed releases: {e}"),
-                    };
+                let command = match prepare_release(
+                    &c.place,
+                    &who,
+                    request,
+                    &NoGrantCache,
+                    |_| false,
+                    looked_up,
+                ) {
+                    Ok(command) => command,
+                    Err(RequestError::GrantLength(_)) => {
+                        let reason = "no grant".to_owned();
+                        let reply = CustodianReply::Invalid { reason };
+                        return self.answer(number, leader, call, reply, false);
+                    }
+                    Err(e) => unreachable!("the home sends well-formed releases: {e}"),
+                };
                 let asked = ShareRequest {
                     request: request.request,
                     lease_key: request.lease_key.clone(),

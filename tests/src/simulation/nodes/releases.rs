@@ -4,7 +4,7 @@ use crate::simulation::actors::accounts::{Accounts, window};
 use crate::simulation::checks::facts::{Fact, ObservedGrant, ObservedMandate};
 use crate::simulation::nodes::custodian::Lie;
 use crate::simulation::world::{DEPLOYMENT, World, home};
-use quorate_authz::deletion::{Mandate, Whose};
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
 use quorate_core::crypto::labels::SIGN_DELETION;
@@ -139,7 +139,7 @@ fn mandated(accounts: &Accounts, statement: &Envelope) -> Option<ObservedMandate
         at_ms: d.at_ms,
         chat: d.chat,
         epochs: d.epochs.iter().copied().collect(),
-        of_anyone: d.whose == Whose::Anyone,
+        of_anyone: d.whose == DeletionScope::Anyone,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use super::taken::{Dealt, Hostile, Person, draw, home, now_ms, public, signing_key};
 use quorate_authz::deletion::{
-    Deletion, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, MandateRefusal, Whose,
+    Deletion, DeletionScope, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, MandateRefusal,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -11,7 +11,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, HomeId, KeyId, Nonce, RequestId, Share};
 use quorate_protocol::peer::*;
 
-type Told = Result<Share, Refusal>;
+type ReleaseResult = Result<Share, Refusal>;
 
 struct Hand<'a> {
     h: &'a Hostile<'a>,
@@ -27,7 +27,7 @@ impl Hand<'_> {
             chat: self.chat,
             account: who.account,
             device: device_id(&public(&who.device)),
-            whose: Whose::Own,
+            whose: DeletionScope::Own,
             messages: vec![1],
             epochs: vec![0],
             at_ms: now_ms(),
@@ -47,14 +47,14 @@ impl Hand<'_> {
         }
     }
 
-    fn send(&self, r: &MandateReleaseRequest, lease: &RecipientKey) -> Told {
+    fn send(&self, r: &MandateReleaseRequest, lease: &RecipientKey) -> ReleaseResult {
         let request = CustodianRequest::MandateRelease(r.clone());
         let authority = r.statement.hash();
         self.at.answered(self.h, lease, &request, authority, r.keys[0])
     }
 
     /// Requests a release with a fresh lease key and request id.
-    fn ask(&self, s: &Envelope, key_id: KeyId) -> Told {
+    fn ask(&self, s: &Envelope, key_id: KeyId) -> ReleaseResult {
         let lease = RecipientKey::generate(&mut rand::rng());
         self.send(&self.request(s, &lease, key_id), &lease)
     }

@@ -35,7 +35,7 @@ fn under(h: &Hostile<'_>, order: OrderId, chat: ChatId, key_id: KeyId) -> Result
     ch.answered(h, &lease, &request, order.0, key)
 }
 
-fn accounts(h: &Hostile<'_>, order: OrderId) -> Option<OrderTold> {
+fn accounts(h: &Hostile<'_>, order: OrderId) -> Option<OrderAccountsReply> {
     let request = OrderAccountsRequest { home: home(), deployment: h.deployment, order };
     match h.ask("ch", &CustodianRequest::OrderAccounts(request)) {
         CustodianReply::OrderAccounts(told) => told,

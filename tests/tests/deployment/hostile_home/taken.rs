@@ -2,7 +2,7 @@
 
 use super::super::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{Action, ChatRange, Claims, Grant};
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{AccountGenesis, AccountPayload, account_id, device_id};
 use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
 use quorate_authz::standing::Role;
@@ -164,7 +164,7 @@ impl<'a> Hostile<'a> {
         custodian: &str,
         wrap: fn(StatementRequest) -> CustodianRequest,
         statement: &Envelope,
-    ) -> Result<SignedHead, StatementRefused> {
+    ) -> Result<SignedTip, StatementRefused> {
         let request = StatementRequest {
             home: self.home.clone(),
             deployment: self.deployment,
@@ -180,7 +180,7 @@ impl<'a> Hostile<'a> {
         &self,
         to: &str,
         s: &Envelope,
-    ) -> Result<SignedHead, StatementRefused> {
+    ) -> Result<SignedTip, StatementRefused> {
         self.tell(to, CustodianRequest::AccountStatement, s)
     }
 
@@ -188,7 +188,7 @@ impl<'a> Hostile<'a> {
         &self,
         to: &str,
         s: &Envelope,
-    ) -> Result<SignedHead, StatementRefused> {
+    ) -> Result<SignedTip, StatementRefused> {
         self.tell(to, CustodianRequest::ChatStatement, s)
     }
 
@@ -289,7 +289,7 @@ impl<'a> Hostile<'a> {
             account: person.account,
             deployment: self.deployment,
             home: self.home.clone(),
-            actions: vec![Action::Read],
+            actions: vec![GrantAction::Read],
             chats: vec![ChatRange { chat, from: 0, to: Some(0) }],
             ceiling: 64,
             not_before_s: now - 30,

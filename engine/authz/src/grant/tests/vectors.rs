@@ -10,7 +10,7 @@ fn vectors() -> String {
         let g = Grant::sign(device(1), &key(1), c).unwrap();
         json!({"name": name, "compact": g.compact(), "payload": g.claims(), "hash": hex::encode(g.hash().0)})
     };
-    let write = Claims { actions: vec![Action::Read, Action::Write], ..claims() };
+    let write = Claims { actions: vec![GrantAction::Read, GrantAction::Write], ..claims() };
     let mut rows = vec![accepted("read", claims()), accepted("write", write)];
     let wanted = [
         "alg none",

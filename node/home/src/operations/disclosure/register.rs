@@ -11,7 +11,7 @@ use quorate_home::command::{RegisterStep, Reply};
 use quorate_home::register::{disclosure_head, disclosures, register_seen, register_tip};
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, DisclosureHead, DisclosureRequest, DisclosureSeen,
+    CustodianReply, CustodianRequest, DisclosureRequest, DisclosureSeen, DisclosureTip,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -119,7 +119,7 @@ async fn sync_one(cx: &Context, shard: &Shard, custodian: &CustodianId, newest: 
 async fn ask(
     cx: &Context,
     custodian: &CustodianId,
-    head: Option<DisclosureHead>,
+    head: Option<DisclosureTip>,
 ) -> Result<Option<DisclosureSeen>> {
     let request = CustodianRequest::Disclosure(DisclosureRequest {
         home: cx.config.home.clone(),

@@ -15,7 +15,7 @@ use quorate_core::types::{ChatId, CustodianId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, OrderAccountsRequest, OrderTold, Refusal,
+    CustodianReply, CustodianRequest, OrderAccountsReply, OrderAccountsRequest, Refusal,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
         order: *id,
     });
     let policy = &cx.config.policy;
-    let (mut told, mut refused) = (BTreeMap::<CustodianId, OrderTold>::new(), Vec::new());
+    let (mut told, mut refused) = (BTreeMap::<CustodianId, OrderAccountsReply>::new(), Vec::new());
     let mut unreachable = BTreeSet::new();
     for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
         match value {

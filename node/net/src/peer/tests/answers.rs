@@ -23,7 +23,7 @@ impl Service for Held {
     async fn answer(&self, _: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
         let until = if body.starts_with(b"late") { Instant::now() } else { Instant::now() + WAIT };
         let guard = Box::new(Guard(self.0.clone()));
-        let departing = Some(Departing { until, guard });
+        let departing = Some(SendDeadline { until, guard });
         let body = body.to_vec();
         Ok(Answer { body, departing })
     }

@@ -35,7 +35,7 @@ fn entry(term: u64, index: u64, payload: &[u8]) -> NewEntry {
 }
 
 /// A callback and whether it was called with success.
-fn waiting() -> (Done, mpsc::Receiver<bool>) {
+fn waiting() -> (WriteCallback, mpsc::Receiver<bool>) {
     let (tx, rx) = mpsc::channel();
     (Box::new(move |r: Result<(), WalError>| tx.send(r.is_ok()).unwrap_or(())), rx)
 }
@@ -413,7 +413,7 @@ fn no_acknowledgement_without_a_sync_between_it_and_its_write() {
                     let marker = format!("<marker {id:08}>");
                     let (tx, rx) = mpsc::channel();
                     let d = disk.clone();
-                    let done: Done = Box::new(move |r| {
+                    let done: WriteCallback = Box::new(move |r| {
                         assert!(r.is_ok());
                         d.ack(id);
                         tx.send(()).unwrap();

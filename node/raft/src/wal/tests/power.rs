@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum PowerStep {
     Append(u32, u8, u8),
     Vote(u32, u8),
     Committed(u32),
@@ -14,15 +14,15 @@ enum Step {
     Wait,
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<PowerStep>> {
     let g = 0u32..3;
     let step = prop_oneof![
-        6 => (g.clone(), 1u8..4, 0u8..120).prop_map(|(g, n, l)| Step::Append(g, n, l)),
-        2 => (g.clone(), any::<u8>()).prop_map(|(g, v)| Step::Vote(g, v)),
-        1 => g.clone().prop_map(Step::Committed),
-        1 => (g.clone(), 0u8..4).prop_map(|(g, n)| Step::Truncate(g, n)),
-        2 => (g, 0u8..6).prop_map(|(g, n)| Step::Purge(g, n)),
-        2 => Just(Step::Wait),
+        6 => (g.clone(), 1u8..4, 0u8..120).prop_map(|(g, n, l)| PowerStep::Append(g, n, l)),
+        2 => (g.clone(), any::<u8>()).prop_map(|(g, v)| PowerStep::Vote(g, v)),
+        1 => g.clone().prop_map(PowerStep::Committed),
+        1 => (g.clone(), 0u8..4).prop_map(|(g, n)| PowerStep::Truncate(g, n)),
+        2 => (g, 0u8..6).prop_map(|(g, n)| PowerStep::Purge(g, n)),
+        2 => Just(PowerStep::Wait),
     ];
     proptest::collection::vec(step, 1..60)
 }
@@ -35,7 +35,7 @@ struct History {
 }
 
 impl History {
-    fn step(&mut self, f: impl FnOnce(&mut Seen)) -> Done {
+    fn step(&mut self, f: impl FnOnce(&mut Seen)) -> WriteCallback {
         let mut next = self.states.last().cloned().unwrap_or_default();
         f(&mut next);
         self.states.push(next);
@@ -49,11 +49,11 @@ impl History {
 }
 
 /// Submits `steps` until the power goes. Returns what each group passed through.
-fn submit(wal: &Wal, steps: &[Step], histories: &mut [History]) {
+fn submit(wal: &Wal, steps: &[PowerStep], histories: &mut [History]) {
     let mut term = 1;
     for step in steps {
         let r = match step {
-            Step::Append(g, n, len) => {
+            PowerStep::Append(g, n, len) => {
                 let h = &mut histories[*g as usize];
                 let now = h.states.last().cloned().unwrap_or_default();
                 let first = now.entries.last().map(|e| e.0.index).max(now.purged.map(|p| p.index));
@@ -65,16 +65,16 @@ fn submit(wal: &Wal, steps: &[Step], histories: &mut [History]) {
                 let done = h.step(|s| s.entries.extend(add));
                 wal.group(*g).append(new, done)
             }
-            Step::Vote(g, v) => {
+            PowerStep::Vote(g, v) => {
                 let done = histories[*g as usize].step(|s| s.vote = Some(vec![*v]));
                 wal.group(*g).set_vote(vec![*v], done)
             }
-            Step::Committed(g) => {
+            PowerStep::Committed(g) => {
                 let last =
                     histories[*g as usize].states.last().and_then(|s| s.entries.last().cloned());
                 wal.group(*g).set_committed(last.map(|e| e.0))
             }
-            Step::Truncate(g, n) => {
+            PowerStep::Truncate(g, n) => {
                 term += 1;
                 let h = &mut histories[*g as usize];
                 let now = h.states.last().cloned().unwrap_or_default();
@@ -90,7 +90,7 @@ fn submit(wal: &Wal, steps: &[Step], histories: &mut [History]) {
                 let done = h.step(|s| s.entries.truncate(keep));
                 wal.group(*g).truncate_after(keep_pos, done)
             }
-            Step::Purge(g, n) => {
+            PowerStep::Purge(g, n) => {
                 let h = &mut histories[*g as usize];
                 let now = h.states.last().cloned().unwrap_or_default();
                 let Some(upto) = now.entries.get(*n as usize).map(|e| e.0) else {
@@ -102,7 +102,7 @@ fn submit(wal: &Wal, steps: &[Step], histories: &mut [History]) {
                 });
                 wal.group(*g).purge(upto)
             }
-            Step::Wait => {
+            PowerStep::Wait => {
                 let (done, rx) = waiting();
                 let r = wal.group(3).set_vote(vec![0], done);
                 let _ = rx.recv();

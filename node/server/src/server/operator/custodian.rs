@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use quorate_custodian_node::{Custodian, Recorded};
 use quorate_http::input::JsonBody;
 use quorate_http::problem::{self, Failure, HttpResult};
-use quorate_protocol::api::keys::{KeysDone, KeysStep, KeysView};
+use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
 use quorate_protocol::api::officers::*;
 use quorate_protocol::api::operator::*;
 use quorate_protocol::peer::FreezeScope;
@@ -54,7 +54,7 @@ async fn keys<T>(
     by: Caller,
     body: Body<T>,
     step: fn(T) -> KeysStep,
-) -> Reply<KeysDone> {
+) -> Reply<KeysReply> {
     Ok(Json(custodian(&node)?.keys_step(by.0, step(body.0)).await.map_err(to_failure)?))
 }
 
@@ -62,10 +62,12 @@ async fn keys<T>(
 async fn submit(
     node: ThisNode,
     by: Caller,
-    JsonBody(request): JsonBody<HandIn, STATEMENT_BODY_BYTES_MAX>,
+    JsonBody(request): JsonBody<SubmitStatement, STATEMENT_BODY_BYTES_MAX>,
 ) -> Reply {
-    let recorded =
-        custodian(&node)?.hand_in(by.0, (&request.statement).into()).await.map_err(to_failure)?;
+    let recorded = custodian(&node)?
+        .submit_officer_statement(by.0, (&request.statement).into())
+        .await
+        .map_err(to_failure)?;
     confirm_restriction(recorded.value.clone(), recorded)
 }
 
@@ -101,7 +103,7 @@ fn confirm_restriction<T>(mut detail: String, recorded: Recorded<T>) -> Reply {
         detail += &format!("; not confirmed yet: {missing}");
     }
     let (entry, index) = (Some(recorded.entry), Some(recorded.position.index));
-    Ok(Json(OperatorDone { detail, entry, index, waits: recorded.waits }))
+    Ok(Json(OperatorReply { detail, entry, index, waits: recorded.waits }))
 }
 
 fn check_reason(text: String) -> HttpResult<String> {

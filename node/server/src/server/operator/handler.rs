@@ -6,7 +6,7 @@ use axum::{Extension, Json};
 use quorate_http::input::JsonBody;
 use quorate_http::operator::OperatorError;
 use quorate_http::problem::{self, Failure, HttpResult};
-use quorate_protocol::api::operator::{OPERATOR_BODY_BYTES_MAX, OperatorDone};
+use quorate_protocol::api::operator::{OPERATOR_BODY_BYTES_MAX, OperatorReply};
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use std::sync::Arc;
 pub type ThisNode = State<Arc<NodeState>>;
 pub type Caller = Extension<quorate_custody::Operator>;
 pub type Body<T> = JsonBody<T, OPERATOR_BODY_BYTES_MAX>;
-pub type Reply<T = OperatorDone> = HttpResult<Json<T>>;
+pub type Reply<T = OperatorReply> = HttpResult<Json<T>>;
 
 /// Confirms a change that has no entry in a custodian's log.
 pub fn confirm(detail: String) -> Reply {
-    Ok(Json(OperatorDone { detail, entry: None, index: None, waits: None }))
+    Ok(Json(OperatorReply { detail, entry: None, index: None, waits: None }))
 }
 
 pub fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> HttpResult<T> {

@@ -41,7 +41,7 @@ pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
         node: *node,
         address: address.clone(),
         voter: status.groups.iter().all(|g| g.voters.contains_key(node)),
-        rewound: status.rewound.get(node).map(ToString::to_string),
+        rolled_back: status.rolled_back.get(node).map(ToString::to_string),
     });
     let groups = status.groups.iter().map(group_status).collect();
     Json(ClusterView { cluster: status.cluster.clone(), groups, members: members.collect() })
@@ -72,7 +72,7 @@ fn warnings(node: &NodeState) -> Vec<String> {
     if status.removed {
         out.push("this node was removed from its cluster; its id cannot be used again".into());
     }
-    for (id, why) in &status.rewound {
+    for (id, why) in &status.rolled_back {
         let advice = advice(&status.cluster, *id);
         out.push(format!(
             "node {id} is excluded, it lost what it had acknowledged: {why}; {advice}"
@@ -88,7 +88,7 @@ fn warnings(node: &NodeState) -> Vec<String> {
 fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: CustodianStatus) {
     let overview = &status.overview;
     let (audited, pruned) = custodian.last_audit().unwrap_or_default();
-    out.log = Some(LogStatus {
+    out.log = Some(OwnLogStatus {
         size: overview.log_size,
         root: hex::encode(overview.log_root),
         time_ms: overview.log_time_ms,
