@@ -4,7 +4,7 @@
 //! of the deployment for it: raw, as hex, and as base64 of either. Two controls must find it: a
 //! read through a quorum, and a search of a file with the canary planted.
 
-use super::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
+use crate::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use quorate_home::read;

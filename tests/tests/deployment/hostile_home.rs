@@ -9,7 +9,7 @@ mod order_accounts;
 mod taken;
 mod timing;
 
-use super::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, GRANT_BYTES_MAX, Grant, GrantRefusal};

@@ -1,6 +1,6 @@
 //! Background writers and readers for fault tests, with a ledger to verify chats against.
 
-use super::world::{World, all, message};
+use crate::world::{World, all, message};
 use quorate_client::client::{Client, ClientError};
 use quorate_core::types::Outcome;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! Routes are extracted from the source, so new ones are covered automatically. The results are
 //! compared with `planes.txt`.
 
-use crate::officers::Officers;
+use crate::custody::officers::Officers;
 use crate::world::{HOME, World, node, topology};
 use http_body_util::{BodyExt, Full};
 use hyper::Request;

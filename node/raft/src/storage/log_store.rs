@@ -63,7 +63,9 @@ fn encode_entry(e: Entry) -> io::Result<(LogPos, EntryKind, Vec<u8>)> {
 }
 
 /// Submits a write and waits until it is durable.
-async fn durably(submit: impl FnOnce(crate::wal::WriteCallback) -> Result<(), WalError>) -> io::Result<()> {
+async fn durably(
+    submit: impl FnOnce(crate::wal::WriteCallback) -> Result<(), WalError>,
+) -> io::Result<()> {
     let (tx, rx) = tokio::sync::oneshot::channel();
     submit(Box::new(move |result| drop(tx.send(result))))?;
     Ok(rx.await.map_err(|_| WalError::Stopped("the writer ended".into()))??)

@@ -1,9 +1,9 @@
 //! Impersonation: a custodian posing as the home, a home using unapproved policies, and a fake home
 //! created by an operator.
 
-use super::super::officers::{Officers, done};
-use super::super::world::{HOME, World, eventually, node, topology};
 use super::taken::{Dealt, Hostile, WAIT, counted, draw, share, trust_of};
+use crate::custody::officers::{Officers, done};
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_authz::membership::chat_id;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::policy::Policy;

@@ -1,9 +1,9 @@
 //! A compromised home tries to extend an order for an account to additional chats.
 
-use super::super::officers::{Officers, refused};
-use super::super::orders::approve;
-use super::super::world::{World, topology};
 use super::taken::{Dealt, Hostile, Person, draw, home, share};
+use crate::custody::officers::{Officers, refused};
+use crate::custody::orders::approve;
+use crate::world::{World, topology};
 use quorate_authz::membership::chat_id;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{ChatId, KeyId, OrderId, RequestId, Share};

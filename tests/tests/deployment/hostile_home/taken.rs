@@ -1,6 +1,6 @@
 //! Helpers for acting as a compromised home.
 
-use super::super::world::{CUSTODIANS, HOME, World, eventually, node};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{AccountGenesis, AccountPayload, account_id, device_id};

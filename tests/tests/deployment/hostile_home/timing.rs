@@ -1,8 +1,8 @@
 //! Races and clock attacks: a freeze between check and commit, a leader paused during a revocation,
 //! and clocks that are off by a minute or by ten years.
 
-use super::super::world::{World, eventually, node, offline, topology};
 use super::taken::{Dealt, Hostile, Person, draw, now_ms, public, share, signing_key};
+use crate::world::{World, eventually, node, offline, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::identity::{

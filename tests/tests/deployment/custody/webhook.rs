@@ -1,7 +1,7 @@
 //! A webhook notifies officers of a pending order without revealing its subject.
 
-use super::officers::Officers;
-use super::world::{HOME, World, eventually, node, topology};
+use crate::custody::officers::Officers;
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_net::pki::{CertSource, tls};
 use serde_json::Value;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Custodians' published logs, read by outsiders and by auditors through the `quorate` binary.
 
-use super::officers::{Officers, done, refused};
-use super::planes::{Credential, connector};
-use super::world::{World, eventually, node, topology};
+use crate::custody::officers::{Officers, done, refused};
+use crate::planes::{Credential, connector};
+use crate::world::{World, eventually, node, topology};
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http1;

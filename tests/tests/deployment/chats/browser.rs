@@ -1,7 +1,7 @@
 //! Browser sessions over HTTP: exchanging a grant for a cookie.
 
-use super::planes::{Credential, connector};
-use super::world::{World, message, topology};
+use crate::planes::{Credential, connector};
+use crate::world::{World, message, topology};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};

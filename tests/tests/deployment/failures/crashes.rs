@@ -1,7 +1,7 @@
 //! Crashes and graceful stops of nodes under write load.
 
-use super::load::{Load, check, longest};
-use super::world::{CUSTODIANS, HOME, World, eventually, node, topology};
+use crate::load::{Load, check, longest};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use std::time::Duration;
 
 /// Maximum request latency when one node of every cluster crashes. Allows for failure detection,

@@ -1,7 +1,7 @@
 //! Possession checks, decoys and drills, and how each detects a lost share.
 
-use super::audit::{auditor, value};
-use super::world::{World, eventually, node, topology};
+use crate::audits::audit::{auditor, value};
+use crate::world::{World, eventually, node, topology};
 use quorate_core::types::{KeyId, codec};
 use quorate_custodian_node::GROUP;
 use quorate_custody::{Held, ShareRow, TABLES};

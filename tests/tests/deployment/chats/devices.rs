@@ -1,6 +1,6 @@
 //! Device enrolment and account recovery through the CLI, with a separate keystore per machine.
 
-use super::world::{CUSTODIANS, Ran, World, node, run, topology};
+use crate::world::{CUSTODIANS, Ran, World, node, run, topology};
 use quorate_tests::deployment::binary;
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 //! To skip the one-hour cool-off, custodians restart with the failpoint `custodian-clock` set two
 //! hours ahead.
 
-use super::officers::{Officers, done, refused};
-use super::world::{HOME, World, eventually, message, node, offline, topology};
+use crate::custody::officers::{Officers, done, refused};
+use crate::world::{HOME, World, eventually, message, node, offline, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
 use serde_json::Value;
@@ -41,7 +41,7 @@ fn fill(world: &World, chat: &str) {
 }
 
 /// Has two officers approve the order, then skips the cool-off.
-pub(super) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
+pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
     for (_, key) in keys {
         let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
         let args = [&["order", "approve", custodian, order][..], &yes].concat();
@@ -274,7 +274,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
 fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let own = world.chat("his own");
-    let json = |ran: super::world::Ran| -> Value {
+    let json = |ran: crate::world::Ran| -> Value {
         assert_eq!(ran.code, Some(0), "{ran:?}");
         serde_json::from_str(&ran.out).unwrap()
     };

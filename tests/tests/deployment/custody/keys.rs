@@ -1,6 +1,6 @@
 //! Locking and unlocking custodian nodes with each kind of key slot.
 
-use super::world::{HOME, Ran, World, eventually, node, topology};
+use crate::world::{HOME, Ran, World, eventually, node, topology};
 use quorate_tests::deployment::{NodeName, binary, http_get};
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Shredding makes an epoch permanently unreadable and leaves other epochs intact.
 
-use super::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
+use crate::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
 use quorate_core::types::ChatId;
 use quorate_home::read;
 use quorate_tests::deployment::NodeName;

@@ -1,6 +1,6 @@
 //! Bad input and misconfiguration give clear errors and do not disturb the deployment.
 
-use super::world::{HOME, Ran, World, content, message, node, run_node, topology};
+use crate::world::{HOME, Ran, World, content, message, node, run_node, topology};
 use quorate_client::client::ClientError;
 use quorate_core::types::{Outcome, codec};
 use quorate_net::config::Config;
@@ -99,7 +99,7 @@ fn two_processes_do_not_share_a_data_directory_and_the_first_goes_on() {
     let name = node("ch", 1);
     world.d.start_node(&name).unwrap();
     let health = world.d.node(&name).health.to_string();
-    super::world::eventually(Duration::from_secs(20), || {
+    crate::world::eventually(Duration::from_secs(20), || {
         quorate_tests::deployment::http_get(&health, "/livez")
     })
     .unwrap();
@@ -284,7 +284,7 @@ fn two_nodes_with_one_id(world: &mut World) {
             .spawn()
             .unwrap();
     let log = config.with_file_name("twin.log");
-    let said = super::world::eventually(Duration::from_secs(20), || {
+    let said = crate::world::eventually(Duration::from_secs(20), || {
         let text = std::fs::read_to_string(&log)?;
         anyhow::ensure!(text.contains("another data directory"), "{text}");
         let health = twin.listen.health.to_string();

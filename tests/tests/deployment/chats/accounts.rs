@@ -1,6 +1,6 @@
 //! Accounts and chat membership: logging in, adding and removing members.
 
-use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
+use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use quorate_client::accounts::Keystore;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;

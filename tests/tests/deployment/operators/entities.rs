@@ -1,6 +1,6 @@
 //! Renewing certificates and creating nodes through the CLI, at a custodian and at the home.
 
-use super::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
+use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use quorate_net::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;

@@ -1,8 +1,8 @@
 //! Rotation of wrapping keys, under crashes and against old disk images.
 
-use super::failpoints::died_there;
-use super::keys::{set_provider, with_passphrase};
-use super::world::{CUSTODIANS, HOME, World, eventually, node, offline, run_node, topology};
+use crate::custody::keys::{set_provider, with_passphrase};
+use crate::failures::failpoints::died_there;
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, run_node, topology};
 use anyhow::Context;
 use quorate_cli::local::attacks::disk::{KeySplit, StolenDisk};
 use quorate_core::crypto::wrap::unwrap;
@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_secs(60);
 /// More than a test stores.
 const SHARES_MAX: usize = 10_000;
 
-pub(super) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").arg(from).arg(to).status();
     assert!(copied.unwrap().success());
 }
@@ -114,7 +114,7 @@ fn holds(world: &World, name: &NodeName, chats: usize) -> f64 {
     seen.unwrap()
 }
 
-pub(super) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
+pub(crate) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
     world.d.node(name).config.parent().unwrap().to_owned()
 }
 
@@ -250,7 +250,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     .unwrap();
     let ran = world.quorate(&["message", "get", &chat, "1"]);
     assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
-    let [size, root] = super::old_disks::head(&world, "is");
+    let [size, root] = crate::failures::old_disks::head(&world, "is");
     world.decide("is", &["accept-checkpoint", "is", &size, &root]);
     eventually(WAIT, || reads(&world, &chat)).unwrap();
     // After the current node gets new key holders, they can unlock it and the old root key cannot.

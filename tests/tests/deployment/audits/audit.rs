@@ -1,7 +1,7 @@
 //! End-to-end audits through the CLI: run, export, offline verification, reports, forged receipts.
 
-use super::officers::{Officers, done, refused};
-use super::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
+use crate::custody::officers::{Officers, done, refused};
+use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -10,18 +10,18 @@ use std::time::Duration;
 /// Timeout for the home to obtain proofs of its receipts.
 const PROVED_MAX: Duration = Duration::from_secs(60);
 
-pub(super) fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 /// Asserts the exit code and parses the command's JSON output.
-pub(super) fn value(ran: Ran, code: i32) -> Value {
+pub(crate) fn value(ran: Ran, code: i32) -> Value {
     assert_eq!(ran.code, Some(code), "{ran:?}");
     serde_json::from_str(&ran.out).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
 }
 
 /// Admits an auditor at every custodian and returns the key file.
-pub(super) fn auditor(world: &World) -> PathBuf {
+pub(crate) fn auditor(world: &World) -> PathBuf {
     let officers = Officers::new(world);
     let key = world.scratch().join("auditor.key");
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
@@ -67,7 +67,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     done(world.quorate(&[&export[..], &[text(&bundle)]].concat()));
     let alone = |args: &[&str]| {
         let nowhere = scratch.join("nowhere");
-        super::world::run("quorate", &[&["--json", "--deployment", text(&nowhere)], args].concat())
+        crate::world::run("quorate", &[&["--json", "--deployment", text(&nowhere)], args].concat())
     };
     let offline = value(alone(&["audit", "verify", text(&bundle)]), 0);
     assert_eq!(offline["logs"], second["logs"]);

@@ -1,6 +1,6 @@
 //! Officer workflows through the CLI: appointing the first officers, thawing, approving an order.
 
-use super::world::{Ran, World, topology};
+use crate::world::{Ran, World, topology};
 use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -175,7 +175,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
 fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let world = World::start(&topology(1, [1; 3], ""));
     world.send(&world.chat("held"), &["a record".into()]);
-    let auditor = super::audit::auditor(&world);
+    let auditor = crate::audits::audit::auditor(&world);
     world.quorate_ok(&["custodian", "freeze", CH, "--reason", "seized"]);
     let mut o = Officers::new(&world);
     let mut statement = |names: [&str; 2]| {

@@ -4,8 +4,8 @@
 //! is never hit fails the test. Needs a `quorate-node` with the `failpoints` feature, which
 //! `cargo build --workspace --bins` enables.
 
-use super::load::{Ledger, Load};
-use super::world::{
+use crate::load::{Ledger, Load};
+use crate::world::{
     CUSTODIANS, HOME, World, content, eventually, message, node, offline, topology,
 };
 use quorate_client::client::{Client, NewChat};

@@ -1,10 +1,10 @@
 //! Disk rollbacks of one home node, and of a whole custodian whose officers must accept the loss.
 
-use super::load::{Load, check};
-use super::officers::{Officers, done, refused};
-use super::operations::join;
-use super::rotation::{copy, dir_of};
-use super::world::{HOME, World, eventually, node, topology};
+use crate::custody::officers::{Officers, done, refused};
+use crate::custody::rotation::{copy, dir_of};
+use crate::load::{Load, check};
+use crate::operators::operations::join;
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_tests::deployment::{NodeName, http_get};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
 }
 
 /// Returns the size and root of the newest checkpoint as CLI arguments.
-pub(super) fn head(world: &World, custodian: &str) -> [String; 2] {
+pub(crate) fn head(world: &World, custodian: &str) -> [String; 2] {
     let shown = world.quorate_ok(&["--json", "log", "checkpoint", custodian]);
     let shown: Value = serde_json::from_str(&shown).unwrap();
     let root = shown["root"].as_str().unwrap();

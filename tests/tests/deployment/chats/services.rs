@@ -1,6 +1,6 @@
 //! A service credential can import messages but cannot read them.
 
-use super::world::{CUSTODIANS, Ran, World, node, run, topology};
+use crate::world::{CUSTODIANS, Ran, World, node, run, topology};
 use quorate_cli::sample::sample_export;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::client::ClientError;
@@ -99,7 +99,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     let list = json(&world.quorate(&["--json", "home", "service-credential", "list"]));
     assert_eq!(list["services"][0]["id"], id.as_str(), "{list}");
     world.quorate_ok(&["home", "service-credential", "revoke", &id]);
-    let text = vec![super::world::message("late")];
+    let text = vec![crate::world::message("late")];
     let Err(ClientError::Problem(p)) = world.wait(client.append(&archive, text)) else {
         panic!("it writes on");
     };
@@ -131,7 +131,7 @@ fn long_transfers_go_on_under_fresh_grants() {
 
     let mut reader = Command::new(quorate_tests::deployment::binary("quorate").unwrap())
         .args(["--deployment", world.dir().to_str().unwrap()])
-        .args(["--as", super::world::TESTER, "--grant-life", "2"])
+        .args(["--as", crate::world::TESTER, "--grant-life", "2"])
         .args(["export", "telegram", archive, "--out", "-"])
         .stdout(Stdio::piped())
         .spawn()

@@ -1,6 +1,6 @@
 //! A freeze stops releases immediately and makes the home drop its leases.
 
-use super::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
+use crate::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Large objects survive a crash during upload and disk corruption, and replicate to new nodes.
 
-use super::operations::join;
-use super::world::{HOME, World, eventually, node, topology};
+use crate::operators::operations::join;
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_client::objects::{self, Source};
 use quorate_core::types::ChatId;
 use quorate_home_node::shard::shard_of;

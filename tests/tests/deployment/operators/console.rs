@@ -1,9 +1,9 @@
 //! Pages in a real browser: the console of a custodian and of a home, and the
 //! transparency report. `QUORATE_SCREENSHOTS=DIR` saves screenshots.
 
-use super::audit::{auditor, text};
-use super::planes::{Credential, connector};
-use super::world::{HOME, World, node, topology};
+use crate::audits::audit::{auditor, text};
+use crate::planes::{Credential, connector};
+use crate::world::{HOME, World, node, topology};
 use quorate_tests::shared::skip;
 use rustls_pki_types::ServerName;
 use std::net::SocketAddr;

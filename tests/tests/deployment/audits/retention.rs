@@ -1,8 +1,8 @@
 //! Log retention: pruning after a signed audit, its effect on later audits, and the append-only
 //! disclosure register.
 
-use super::audit::{auditor, text, value};
-use super::world::{Ran, World, eventually, node, topology};
+use crate::audits::audit::{auditor, text, value};
+use crate::world::{Ran, World, eventually, node, topology};
 use anyhow::Context;
 use serde_json::Value;
 use std::io::Write;
@@ -61,7 +61,7 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     while log_of(&world, "ch")["size"].as_u64().unwrap() <= BUNDLE {
         for _ in 0..16 {
             let id = hex::encode(rand::random::<[u8; 16]>());
-            let chat = quorate_client::client::NewChat::new(id, super::world::content("filler"));
+            let chat = quorate_client::client::NewChat::new(id, crate::world::content("filler"));
             world.wait(client.create_chat(&chat)).unwrap();
         }
     }

@@ -1,7 +1,7 @@
 //! Operator tasks: renewing certificates, adding and removing nodes, recovering from a lost majority.
 
-use super::load::{Load, check};
-use super::world::{HOME, World, all, eventually, node, run, topology};
+use crate::load::{Load, check};
+use crate::world::{HOME, World, all, eventually, node, run, topology};
 use quorate_net::config::{Config, Listen};
 use quorate_net::pki::entity::NodeSpec;
 use quorate_net::pki::{CertSource, Entity, TrustStore, tls};
@@ -88,7 +88,7 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
 }
 
 /// Lays out one more node of `cluster` and starts it.
-pub(super) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
+pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     let dir = world.dir().join(cluster);
     let like = Config::load(&dir.join("node-1/config.toml")).unwrap();
     let free = || {

@@ -1,6 +1,6 @@
 //! Watching a chat survives grant expiry and a node crash, and ends with the membership.
 
-use super::world::{HOME, World, eventually, node, topology};
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_tests::deployment::binary;
 use std::fs::File;
 use std::path::PathBuf;

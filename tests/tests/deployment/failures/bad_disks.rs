@@ -1,8 +1,8 @@
 //! Disks that are full, that hang, and that somebody empties: their node acknowledges nothing any more, stops and
 //! says why, and holds nobody up.
 
-use super::load::{Load, check};
-use super::world::{HOME, World, eventually, node, run_within, topology};
+use crate::load::{Load, check};
+use crate::world::{HOME, World, eventually, node, run_within, topology};
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, run, skipped};

@@ -1,7 +1,7 @@
 //! Deletion statements through the CLI: they are recorded, custodians honour them, and no output
 //! claims that data was erased.
 
-use super::world::{Ran, World, node, offline, topology};
+use crate::world::{Ran, World, node, offline, topology};
 use quorate_custodian_node::GROUP;
 use quorate_log::{Entry, EntryKind, KeyOutcome};
 use serde_json::Value;
@@ -52,7 +52,7 @@ fn a_signed_deletion_is_recorded_honoured_by_custodians_and_erases_nothing() {
     }
     // The check appears as a release in the logs of two of the three custodians.
     let mut released = 0;
-    for custodian in super::world::CUSTODIANS {
+    for custodian in crate::world::CUSTODIANS {
         let at = node(custodian, 1);
         world.d.stop(&at).unwrap();
         let config = world.d.node(&at).config.clone();

@@ -1,7 +1,7 @@
 //! Verifies published logs with Go's implementation of notes and tiles (`tests/interop/main.go`).
 
-use super::log::admitted_auditor;
-use super::world::{World, eventually, node, topology};
+use crate::audits::log::admitted_auditor;
+use crate::world::{World, eventually, node, topology};
 use quorate_tests::source::root;
 use serde_json::Value;
 use std::path::Path;

@@ -1,0 +1,9 @@
+//! What users do: accounts, devices, messages and files.
+
+pub(crate) mod accounts;
+pub(crate) mod browser;
+pub(crate) mod deletions;
+pub(crate) mod devices;
+pub(crate) mod events;
+pub(crate) mod objects;
+pub(crate) mod services;

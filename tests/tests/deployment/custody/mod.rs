@@ -1,0 +1,9 @@
+//! What officers and key holders do at a custodian.
+
+pub(crate) mod freeze;
+pub(crate) mod keys;
+pub(crate) mod officers;
+pub(crate) mod orders;
+pub(crate) mod rotation;
+pub(crate) mod shred;
+pub(crate) mod webhook;

@@ -1,0 +1,7 @@
+//! Crashes, broken disks and bad input.
+
+pub(crate) mod bad_disks;
+pub(crate) mod crashes;
+pub(crate) mod failpoints;
+pub(crate) mod faults;
+pub(crate) mod old_disks;

@@ -1,0 +1,5 @@
+//! Setting up and running clusters.
+
+pub(crate) mod console;
+pub(crate) mod entities;
+pub(crate) mod operations;
