@@ -37,7 +37,7 @@ use quorate_log::{
 };
 use quorate_net::clock::system_clock;
 use quorate_raft::store::{self, Changes, Store, StoreKind, Txn};
-use quorate_raft::wal::{Done, EntryKind, GroupWal, LogPos, Wal, WalOptions};
+use quorate_raft::wal::{EntryKind, GroupWal, LogPos, Wal, WalOptions, WriteCallback};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
@@ -88,7 +88,7 @@ impl OneNode {
         let (node, term) = (1, 1);
         let pos = LogPos { term, node, index: *index };
         let (sender, durable) = mpsc::channel();
-        let done: Done = Box::new(move |r| sender.send(r.is_ok()).unwrap());
+        let done: WriteCallback = Box::new(move |r| sender.send(r.is_ok()).unwrap());
         let entry = (pos, EntryKind::Command, command.clone());
         self.log.append(vec![entry], done).unwrap();
         assert!(durable.recv().unwrap());

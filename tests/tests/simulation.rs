@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Seeds run by default.
 const SEEDS: u64 = 300;
 /// Seeds within which a planted bug must be caught.
-const PLANTED_SEEDS: u64 = 1_000;
+const PLANTED_FAULT_SEEDS: u64 = 1_000;
 /// Seeds whose custodians' logs are audited.
 const AUDITED_SEEDS: u64 = 60;
 const THREADS: usize = 2;

@@ -6,7 +6,7 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
-use quorate_raft::wal::{Done, EntryKind, LogPos, Wal, WalOptions};
+use quorate_raft::wal::{EntryKind, LogPos, Wal, WalOptions, WriteCallback};
 use std::io::Write;
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
@@ -38,7 +38,7 @@ fn log(dir: &Path, writers: u32) -> (f64, f64) {
             s.spawn(move || {
                 while start.elapsed() < RUN {
                     let (tx, rx) = mpsc::channel();
-                    let done: Done = Box::new(move |r| tx.send(r.is_ok()).unwrap());
+                    let done: WriteCallback = Box::new(move |r| tx.send(r.is_ok()).unwrap());
                     {
                         let mut index = next.lock().unwrap();
                         let pos = LogPos { term: 1, node: 1, index: *index };

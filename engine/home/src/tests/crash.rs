@@ -18,7 +18,7 @@ use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::{BTreeMap, BTreeSet};
 
-struct World {
+struct CrashWorld {
     shard: Shard,
     chat: ChatId,
     custodians: BTreeMap<CustodianId, FakeCustodian>,
@@ -34,7 +34,7 @@ struct World {
 /// The leader died.
 struct Died;
 
-impl World {
+impl CrashWorld {
     fn new(seed: u64, down: &[&str], deaf: &[&str]) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let mut shard = Shard::new(MARGINS);
@@ -178,7 +178,7 @@ fn a_leader_that_dies_at_any_step_is_completed_or_abandoned() {
             // The second leader dies early, late or not at all.
             for second in [0, 1, 4, 9, usize::MAX] {
                 let schedule = format!("down {down:?}, deaf {deaf:?}, {first}, {second}");
-                let mut w = World::new(first as u64, down, deaf);
+                let mut w = CrashWorld::new(first as u64, down, deaf);
                 for budget in [first, second] {
                     w.budget = budget;
                     if let Ok(Some(End::Abandoned { .. })) = w.lead() {
@@ -201,7 +201,7 @@ fn a_leader_that_dies_at_any_step_is_completed_or_abandoned() {
 
 #[test]
 fn a_deposed_leader_and_its_successor_never_mix_two_dealings() {
-    let mut w = World::new(1, &[], &[]);
+    let mut w = CrashWorld::new(1, &[], &[]);
     w.budget = 14; // six sessions and the intent: then it is cut off, not dead
     assert!(w.lead().is_err());
     let intent = read::pending_intent(&w.shard.kv, &w.chat).unwrap().unwrap().key();

@@ -224,7 +224,7 @@ fn one_device_cannot_take_the_room_of_others_and_uploads_wear_an_epoch_out() {
 }
 
 #[derive(Clone, Debug)]
-enum Op {
+enum ObjectOp {
     Begin { name: u8, device: bool },
     Store { name: u8, index: u32, tag: u8, aged: bool },
     Complete { name: u8, stale: bool },
@@ -232,21 +232,21 @@ enum Op {
     Sweep { wait: u64 },
 }
 
-fn op() -> impl Strategy<Value = Op> {
+fn op() -> impl Strategy<Value = ObjectOp> {
     let name = || 0u8..3;
     prop_oneof![
-        3 => (name(), any::<bool>()).prop_map(|(name, device)| Op::Begin { name, device }),
+        3 => (name(), any::<bool>()).prop_map(|(name, device)| ObjectOp::Begin { name, device }),
         8 => (name(), 0u32..3, 0u8..3, prop::bool::weighted(0.1))
-            .prop_map(|(name, index, tag, aged)| Op::Store { name, index, tag, aged }),
-        3 => (name(), prop::bool::weighted(0.2)).prop_map(|(name, stale)| Op::Complete { name, stale }),
-        1 => name().prop_map(|name| Op::Abandon { name }),
-        2 => prop_oneof![Just(1), Just(UPLOAD_MS_MAX / 2)].prop_map(|wait| Op::Sweep { wait }),
+            .prop_map(|(name, index, tag, aged)| ObjectOp::Store { name, index, tag, aged }),
+        3 => (name(), prop::bool::weighted(0.2)).prop_map(|(name, stale)| ObjectOp::Complete { name, stale }),
+        1 => name().prop_map(|name| ObjectOp::Abandon { name }),
+        2 => prop_oneof![Just(1), Just(UPLOAD_MS_MAX / 2)].prop_map(|wait| ObjectOp::Sweep { wait }),
     ]
 }
 
 /// One upload or object: when it ends, its chunks, how often they changed.
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct ModelObject {
     blob: u8,
     ends: Option<u64>,
     chunks: BTreeMap<u32, u8>,
@@ -261,7 +261,7 @@ proptest! {
     fn uploads_are_their_model(ops in prop::collection::vec(op(), 1..80)) {
         let (mut shard, key) = ready();
         // By idempotency key and device.
-        let mut model: BTreeMap<(u8, bool), Known> = BTreeMap::new();
+        let mut model: BTreeMap<(u8, bool), ModelObject> = BTreeMap::new();
         let (mut now, mut fresh) = (100, 0u8);
         let mut log = Vec::new();
         let start = shard.clone();
@@ -269,18 +269,18 @@ proptest! {
             now += 1;
             model.retain(|_, k| k.ends.is_none_or(|ends| now < ends));
             let step = match op {
-                Op::Begin { name, device } => {
+                ObjectOp::Begin { name, device } => {
                     fresh += 1;
                     let mut c = new(key, fresh, &name.to_string(), CHUNKS);
                     if device { c.device = "laptop".into() }
                     UploadStep::Begin(c)
                 }
-                Op::Store { name, index, tag, aged } => UploadStep::Stored(ChunksStored {
+                ObjectOp::Store { name, index, tag, aged } => UploadStep::Stored(ChunksStored {
                     upload: of(key.chat, model.get(&(name, false)).map_or(0, |k| k.blob)),
                     sealed_ms: if aged { 0 } else { now },
                     chunks: vec![(index, [tag; 16])],
                 }),
-                Op::Complete { name, stale } => {
+                ObjectOp::Complete { name, stale } => {
                     let known = model.get(&(name, false)).cloned().unwrap_or_default();
                     let layout = Layout::new(u64::from(CHUNKS * CHUNK - 3), CHUNK).unwrap();
                     UploadStep::Complete(CompleteUpload {
@@ -289,9 +289,9 @@ proptest! {
                         manifest: vec![1; layout.manifest_len()],
                     })
                 }
-                Op::Abandon { name } =>
+                ObjectOp::Abandon { name } =>
                     UploadStep::Abandon(of(key.chat, model.get(&(name, false)).map_or(0, |k| k.blob))),
-                Op::Sweep { wait } => {
+                ObjectOp::Sweep { wait } => {
                     now += wait;
                     model.retain(|_, k| k.ends.is_none_or(|ends| now < ends));
                     log.push((now, Command::Sweep));
@@ -330,19 +330,24 @@ proptest! {
     }
 }
 
-fn expect(model: &mut BTreeMap<(u8, bool), Known>, now: u64, fresh: u8, op: &Op) -> Reply {
+fn expect(
+    model: &mut BTreeMap<(u8, bool), ModelObject>,
+    now: u64,
+    fresh: u8,
+    op: &ObjectOp,
+) -> Reply {
     let of_name = |name: &u8| (*name, false);
     match op {
-        Op::Begin { name, device } => {
+        ObjectOp::Begin { name, device } => {
             let repeated = model.contains_key(&(*name, *device));
-            let known = model.entry((*name, *device)).or_insert(Known {
+            let known = model.entry((*name, *device)).or_insert(ModelObject {
                 blob: fresh,
                 ends: Some(now + UPLOAD_MS_MAX),
-                ..Known::default()
+                ..ModelObject::default()
             });
             begun(known.blob, repeated)
         }
-        Op::Store { name, index, tag, aged } => match model.get_mut(&of_name(name)) {
+        ObjectOp::Store { name, index, tag, aged } => match model.get_mut(&of_name(name)) {
             None => Reply::NotFound,
             Some(k) if k.ends.is_none() => Reply::Upload(UploadReply::AlreadyComplete),
             Some(_) if *index >= CHUNKS => Reply::invalid("a chunk index is out of range"),
@@ -354,7 +359,7 @@ fn expect(model: &mut BTreeMap<(u8, bool), Known>, now: u64, fresh: u8, op: &Op)
                 Reply::Done
             }
         },
-        Op::Complete { name, stale } => match model.get_mut(&of_name(name)) {
+        ObjectOp::Complete { name, stale } => match model.get_mut(&of_name(name)) {
             None => Reply::NotFound,
             Some(k) if k.ends.is_none() => Reply::Upload(UploadReply::Complete),
             Some(k) if k.chunks.len() < CHUNKS as usize => Reply::Upload(UploadReply::Incomplete),
@@ -364,13 +369,13 @@ fn expect(model: &mut BTreeMap<(u8, bool), Known>, now: u64, fresh: u8, op: &Op)
                 Reply::Upload(UploadReply::Complete)
             }
         },
-        Op::Abandon { name } => match model.get(&of_name(name)) {
+        ObjectOp::Abandon { name } => match model.get(&of_name(name)) {
             Some(k) if k.ends.is_none() => Reply::Upload(UploadReply::AlreadyComplete),
             _ => {
                 model.remove(&of_name(name));
                 Reply::Done
             }
         },
-        Op::Sweep { .. } => Reply::Done,
+        ObjectOp::Sweep { .. } => Reply::Done,
     }
 }

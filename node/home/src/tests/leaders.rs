@@ -17,14 +17,14 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-struct World {
+struct RaftWorld {
     dir: tempfile::TempDir,
     ae: Entity,
     ch: Entity,
     is: Entity,
 }
 
-impl World {
+impl RaftWorld {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ae = entity(dir.path(), ClusterRole::Home, "ae", 1);
@@ -46,7 +46,12 @@ impl Service for Node {
 }
 
 /// A node of `ch` that shows this certificate and answers so; its address.
-async fn node(w: &World, cert: &Issued, reply: CustodianReply, stop: &CancellationToken) -> String {
+async fn node(
+    w: &RaftWorld,
+    cert: &Issued,
+    reply: CustodianReply,
+    stop: &CancellationToken,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let certs = source(w.dir.path(), &address.replace(':', "-"), cert);
@@ -61,7 +66,7 @@ async fn node(w: &World, cert: &Issued, reply: CustodianReply, stop: &Cancellati
 /// descriptor. They follow the others' word to where it is, and believe its certificate only.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
-    let w = World::new();
+    let w = RaftWorld::new();
     let stop = CancellationToken::new();
     let feed = CustodianReply::Feed(Feed { position: 7, freezes: Vec::new() });
     let role = CertRole::Custodian;
