@@ -43,6 +43,7 @@ pub struct JournalState {
 pub struct ImportJournal {
     pub state: JournalState,
     path: PathBuf,
+    saved_ms: u64,
     _lock: File,
 }
 
@@ -57,7 +58,12 @@ impl ImportJournal {
             return Err(Failure::new(Exit::Conflict, "import_running", what, "wait, or stop it"));
         }
         let empty = JournalState { import: import.to_owned(), bytes, ..JournalState::default() };
-        Ok(Self { state: if path.exists() { read(&path)? } else { empty }, path, _lock: lock })
+        Ok(Self {
+            state: if path.exists() { read(&path)? } else { empty },
+            path,
+            saved_ms: 0,
+            _lock: lock,
+        })
     }
 
     /// Whether the home still recognises unacknowledged records if they are sent again.
@@ -91,8 +97,12 @@ impl ImportJournal {
 
     /// Writes the journal atomically. Without `force`, it does so at most twice a second.
     pub fn save(&mut self, force: bool) -> Result<(), Failure> {
-        if force || now_ms().abs_diff(self.state.updated_ms) >= WRITE_EVERY_MS {
-            self.state.updated_ms = now_ms();
+        if force || now_ms().abs_diff(self.saved_ms) >= WRITE_EVERY_MS {
+            self.saved_ms = now_ms();
+            // Saving does not bring back the idempotency keys that the home has forgotten.
+            if self.repeatable() {
+                self.state.updated_ms = self.saved_ms;
+            }
             let text = serde_json::to_vec(&self.state).map_err(Failure::internal)?;
             files::replace(&self.path, &text, Access::Secret)?;
         }
@@ -123,6 +133,16 @@ fn read(path: &Path) -> Result<JournalState, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn saving_does_not_make_an_old_import_repeatable() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut journal = ImportJournal::open(dir.path(), "ab", 9).unwrap();
+        journal.state.updated_ms = now_ms() - REPEATABLE_MS;
+        journal.created(None, "archive").unwrap();
+        drop(journal);
+        assert!(!ImportJournal::open(dir.path(), "ab", 9).unwrap().repeatable());
+    }
 
     #[test]
     fn a_journal_is_found_again_and_held_by_one() {
