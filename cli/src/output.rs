@@ -1,4 +1,4 @@
-//! Standard output: text for people, one JSON value a line for programs. Also dates and tables.
+//! Standard output: readable text, or one JSON value per line. Also dates and tables.
 
 use quorate_client::exit::{Exit, Failure};
 use serde::Serialize;
@@ -14,7 +14,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Prints `value` as JSON, or `text` for people.
+    /// Prints `value` as JSON, or `text` without `--json`.
     pub fn show<T: Serialize>(
         &self,
         value: &T,
@@ -32,26 +32,31 @@ impl Output {
         match writeln!(out, "{text}").and_then(|()| out.flush()) {
             Err(e) if e.kind() != ErrorKind::BrokenPipe => {
                 let what = format!("cannot write to standard output: {e}");
-                Err(Failure::new(Exit::Failed, "stdout", what, "check where it goes"))
+                Err(Failure::new(
+                    Exit::Failed,
+                    "stdout",
+                    what,
+                    "check the pipe or file that it is redirected to",
+                ))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Prints a remark for people to standard error.
+/// Prints a remark to standard error.
 pub fn remark(text: impl Display) {
     // A closed standard error must not fail the command.
     let _ = writeln!(std::io::stderr().lock(), "{}", plain(&text.to_string()));
 }
 
-/// Replaces control characters, so that content of other people cannot control the terminal.
+/// Replaces control characters, so that untrusted content cannot control the terminal.
 pub fn plain(text: &str) -> String {
     let visible = |c: char| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
     text.chars().map(visible).collect()
 }
 
-/// A table for people.
+/// A plain-text table.
 pub fn table<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,

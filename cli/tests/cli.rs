@@ -1,5 +1,4 @@
-//! What people and scripts see: help, results, error texts, exit codes.
-//! The real binary runs against a home in memory.
+//! Tests help, results, errors and exit codes of the real binary against an in-memory home.
 
 #![allow(
     clippy::unwrap_used,
@@ -264,7 +263,7 @@ fn deployments_that_are_not_there() {
         "{err}"
     );
     let s = Shell::new();
-    // Bound and never accepting is unknown to TCP; bound and closed again refuses.
+    // A listener that never accepts still completes TCP handshakes; a closed port refuses them.
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     s.home.deployment(dir.path(), &[format!("https://{closed}")]);
     let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
@@ -282,7 +281,7 @@ fn deployments_that_are_not_there() {
         )),
         "{err}"
     );
-    // Another deployment's CA: nothing is sent to whoever answers there.
+    // The client sends nothing to a server with another deployment's CA.
     let other = FakeHome::start();
     other.deployment(dir.path(), &[]);
     let stranger = s.home.address.to_string();
@@ -420,7 +419,7 @@ fn without_a_wallet_the_next_step_is_said() {
     let error: Value = serde_json::from_str(&err).unwrap();
     assert_eq!(error["error"]["code"], "no_keystore");
     assert_eq!(s.home.shared.requests.load(Ordering::SeqCst), 0);
-    // What an operator looks at takes none.
+    // Operator queries need no grant.
     s.ok(&["status"]);
 }
 

@@ -1,4 +1,4 @@
-//! Commands that the pages name exist.
+//! Checks that every command in the documentation exists.
 
 #![allow(clippy::unwrap_used)]
 
@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use quorate_cli::commands::Cli;
 use std::path::Path;
 
-/// What stands between backticks or on a line of its own, and begins with a call of `quorate`.
+/// Extracts `quorate` invocations from code spans and standalone lines.
 fn calls(page: &str) -> Vec<String> {
     let spans = page.split('`').skip(1).step_by(2);
     let text = spans.chain(page.lines());
@@ -55,14 +55,14 @@ fn commands_that_the_pages_name_exist() {
     let (mut tried, mut missing) = (0, Vec::new());
     for page in pages {
         let name = page.file_name().unwrap().to_str().unwrap();
-        // What files hold, byte by byte, begins with the project's name as well.
+        // Skip format.md: file headers also begin with the project's name.
         if name != "format.md" {
             for call in calls(&std::fs::read_to_string(&page).unwrap()) {
                 tried += 1;
                 missing.extend(known(&call).err());
             }
         }
-        // And the readme leads to every page.
+        // The README must link to every page.
         assert!(
             name == "README.md" || readme.contains(&format!("(docs/{name})")),
             "README.md does not name docs/{name}"

@@ -47,7 +47,7 @@ impl Bench {
         let out =
             self.run(&[&["--json", "import", "telegram", file.to_str().unwrap()], more].concat());
         let code = out.status.code().unwrap();
-        // A failure is told on standard error, behind no events.
+        // Failures go to standard error, with no preceding events.
         let text = if matches!(code, 0 | 6) { &out.stdout } else { &out.stderr };
         let last =
             String::from_utf8_lossy(text).trim_end().lines().last().unwrap_or_default().to_owned();
@@ -70,7 +70,7 @@ impl Bench {
         let (first, code) = self.import(file, &[]);
         assert_eq!(code, 0, "{first}");
         let out = self.export(first["archive"].as_str().unwrap(), "one.json", &[]);
-        // A byte more, so that it is another file even where the export is the file itself.
+        // Add a byte, so that the file differs even if the export equals the original.
         let copy = self.file("one-again.json", [&out[..], b" "].concat());
         let (second, code) = self.import(&copy, &[]);
         assert_eq!(code, 0, "{second}");
@@ -109,7 +109,7 @@ fn fixtures_and_small_json_come_back_equal() {
     }
 }
 
-/// Bytes unlike each other, longer than one chunk.
+/// Generates distinct content that is longer than one chunk.
 fn media(n: u8, length: usize) -> Vec<u8> {
     (0..length).map(|i| (i / 7) as u8 ^ n).collect()
 }
@@ -159,7 +159,7 @@ fn media_files_beside_the_export_come_back_beside_it() {
         assert_eq!((code, &summary["files_stored"]), (0, &4.into()), "{summary}");
         archive = summary["archive"].as_str().unwrap().to_owned();
     }
-    // What is there and is another file stays, unless it is to go.
+    // An existing file with different content is replaced only on request.
     let target = export("to").with_file_name("photos/photo_1.jpg");
     std::fs::write(&target, "mine").unwrap();
     let out = export("to").with_file_name("other.json");
@@ -245,7 +245,7 @@ fn unreadable_messages_are_named_kept_and_counted() {
     assert_eq!(exported["messages"].as_array().unwrap().len(), 4);
     let kept = &exported["messages"][1]["quorate:unreadable"];
     assert_eq!(kept["base64"], "eyJpZCI6MiwidGV4dCI6IlxxIn0=");
-    // And what stands in for it comes around like any message.
+    // The placeholder survives a round trip like any other message.
     let around = b.around(&b.path("out.json"));
     assert_eq!(value(&around), exported);
 }
@@ -282,7 +282,7 @@ fn an_interrupted_import_goes_on_where_it_stopped() {
         b.home.shared.faults.refuse_after.store(0, Ordering::SeqCst);
         let stored = b.home.stored();
         assert!(stored > 1000 && stored < 6000, "{stored}");
-        // One person, one directory of journals.
+        // Each account has one journal directory.
         let people = std::fs::read_dir(b.path("client/imports")).unwrap();
         let imports = people.last().unwrap().unwrap().path();
         let journal = std::fs::read_dir(&imports)

@@ -89,7 +89,7 @@ struct Suite {
 struct Soak {
     #[command(flatten)]
     run: Run,
-    /// Stop after so many runs
+    /// Stop after this many runs
     #[arg(long, default_value_t = u64::MAX)]
     runs: u64,
 }
@@ -157,7 +157,7 @@ async fn command(command: Command) -> anyhow::Result<u8> {
             Ok(results.verdict.exit_code())
         }
         Command::Run(args) => {
-            // Somebody else's deployment is not in namespaces of ours.
+            // An attached deployment runs outside the harness's namespaces.
             if args.spec.attach.is_none() {
                 if !inside::is_inside() {
                     return inside::run_inside().await;
@@ -259,7 +259,7 @@ fn show(results: &Analysis, dir: &Path) {
 
 fn print(text: &str) {
     use std::io::Write;
-    // A reader that went away has had enough.
+    // Ignore a closed pipe.
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 

@@ -90,7 +90,7 @@ impl Report {
         let why = |name: &&str| match self.probes.iter().find(|p| p.name == *name) {
             Some(p) if p.works => None,
             Some(p) => Some(format!("{name}: {}", p.detail)),
-            None => Some(format!("{name}: nothing probes it")),
+            None => Some(format!("{name}: no probe is defined")),
         };
         needed.iter().filter_map(why).collect()
     }
@@ -219,9 +219,7 @@ fn tmpfs_resize(dir: &Path) -> anyhow::Result<String> {
     let at = Mounted(at);
     run("mount", &["-o", "remount,size=1m", text(&at.0)?])?;
     match std::fs::write(at.0.join("big"), vec![0u8; 2 << 20]) {
-        Err(e) if e.kind() == std::io::ErrorKind::StorageFull => {
-            Ok("made smaller while mounted".into())
-        }
+        Err(e) if e.kind() == std::io::ErrorKind::StorageFull => Ok("shrunk while mounted".into()),
         other => bail!("2 MiB in 1 MiB: {other:?}"),
     }
 }
@@ -250,7 +248,7 @@ fn tcp_reset(_: &Path) -> anyhow::Result<String> {
 
 fn faketime(_: &Path) -> anyhow::Result<String> {
     let lib = crate::cluster::FAKETIME;
-    ensure!(Path::new(lib).exists(), "{lib} is not there; install libfaketime");
+    ensure!(Path::new(lib).exists(), "{lib} is missing; install libfaketime");
     let out = Command::new("date")
         .args(["-u", "+%Y"])
         .env("LD_PRELOAD", lib)
@@ -322,7 +320,7 @@ mod tests {
         };
         assert!(report.missing(&["tun"]).is_empty());
         assert_eq!(report.missing(&["tun", "loop"]), ["loop: no device"]);
-        assert_eq!(report.missing(&["moon"]), ["moon: nothing probes it"]);
+        assert_eq!(report.missing(&["moon"]), ["moon: no probe is defined"]);
     }
 
     #[test]

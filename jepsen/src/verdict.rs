@@ -58,7 +58,7 @@ impl<'de> Deserialize<'de> for Verdict {
             serde_json::Value::Bool(false) => Ok(Verdict::False),
             serde_json::Value::String(s) if s == "unknown" => Ok(Verdict::Unknown),
             other => Err(serde::de::Error::custom(format!(
-                "a verdict is true, false or \"unknown\", not {other}"
+                "a verdict must be true, false or \"unknown\", not {other}"
             ))),
         }
     }

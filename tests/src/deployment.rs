@@ -61,7 +61,7 @@ impl Process {
                 return Ok(status.code());
             }
             if Instant::now() > until {
-                bail!("process {} still runs after {limit:?}", self.pid());
+                bail!("process {} is still running after {limit:?}", self.pid());
             }
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -38,7 +38,7 @@ fn doctor_prints_a_table_and_refuses_what_is_not_there() {
     let out = harness(&["doctor", "--need", "an-earthquake"]);
     assert_eq!(out.status.code(), Some(3));
     let said = String::from_utf8_lossy(&out.stderr);
-    assert!(said.contains("an-earthquake: nothing probes it"), "{said}");
+    assert!(said.contains("an-earthquake: no probe is defined"), "{said}");
 }
 
 fn results(store: &Path) -> Value {

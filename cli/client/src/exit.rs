@@ -21,7 +21,7 @@ pub enum Exit {
     Unavailable = 3,
     /// Too few custodians answered to open a key.
     NoQuorum = 4,
-    /// Not found, or in conflict with what is there.
+    /// Not found, or in conflict with existing data.
     Conflict = 5,
     /// Done, but parts of the input could not be read. The output names them.
     Partial = 6,
@@ -80,7 +80,7 @@ impl Failure {
         let next = match error.kind() {
             std::io::ErrorKind::NotFound => "check the path",
             std::io::ErrorKind::PermissionDenied => "check the file's permissions",
-            std::io::ErrorKind::StorageFull => "make room on that disk and run the command again",
+            std::io::ErrorKind::StorageFull => "free space on that disk and run the command again",
             _ => "check the file and the disk it is on",
         };
         let what = format!("cannot {doing} {}: {error}", path.display());

@@ -192,7 +192,7 @@ pub async fn write_rest(
     while let Some(piece) = pieces.try_next().await.map_err(Failure::from)? {
         out.write_all(&piece).map_err(|e| {
             let what = format!("cannot write object {}: {e}", object.id);
-            Failure::new(Exit::Failed, "file", what, "make room, and run the command again")
+            Failure::new(Exit::Failed, "file", what, "free disk space, and run the command again")
         })?;
         progress(piece.len() as u64);
     }

@@ -86,7 +86,7 @@ impl LogClient {
     /// Posts an idempotent request to the first node that is available.
     pub async fn post(&self, path: &str, body: &str) -> Result<(), Failure> {
         let body = Bytes::from(body.to_owned());
-        let mut last = self.failure("it has no nodes");
+        let mut last = self.failure("the custodian has no nodes");
         for node in 0..self.wire.nodes() {
             match self.send_once(node, path, true, Some(&body)).await {
                 Ok((status, _)) if status.is_success() => return Ok(()),
@@ -182,7 +182,7 @@ impl LogClient {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        Err(last.unwrap_or_else(|| self.failure("it has no nodes")))
+        Err(last.unwrap_or_else(|| self.failure("the custodian has no nodes")))
     }
 
     /// Returns the largest checkpoint of any node, with the most signatures. It is not verified.
@@ -198,7 +198,7 @@ impl LogClient {
         });
         let replies = futures::future::join_all(replies).await.into_iter();
         let best = replies.max_by_key(|reply| reply.as_ref().ok().map(|(rank, _)| *rank));
-        Ok(best.ok_or_else(|| self.failure("it has no nodes"))??.1)
+        Ok(best.ok_or_else(|| self.failure("the custodian has no nodes"))??.1)
     }
 
     /// Downloads the missing hash tiles and, for an auditor, the entries starting at `from`.

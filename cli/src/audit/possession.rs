@@ -185,7 +185,7 @@ mod tests {
         let of = |keys: &[HeldKey]| -> BTreeSet<KeyId> { keys.iter().map(|k| k.key).collect() };
         assert_eq!(of(&some).len(), 12);
         assert!(of(&some).is_superset(&of(&all[6..8])));
-        // Where they stand says nothing.
+        // The position of a decoy does not reveal it.
         let first = |_| chosen(all.clone(), &decoys, Some(10))[0].chat;
         assert!((0..50).map(first).any(|chat| chat != Some(ChatId([3; 32]))));
         assert_eq!(of(&chosen(all.clone(), &decoys, None)), of(&all));

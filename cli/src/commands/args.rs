@@ -18,7 +18,7 @@ pub struct Signer {
     /// Your officer's key file
     #[arg(long, value_name = "FILE")]
     pub(crate) key: PathBuf,
-    /// Sign: without it, the command only shows what you would sign
+    /// Sign the statement; without this flag, only show it
     #[arg(long)]
     pub(crate) yes: bool,
 }

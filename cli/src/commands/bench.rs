@@ -47,7 +47,7 @@ pub struct BenchArgs {
     /// Number of chats for cold reads
     #[arg(long, default_value_t = 200, value_parser = up_to(100_000))]
     cold_chats: usize,
-    /// Chats in one grant of a cold read, as if somebody opened several at once
+    /// Chats in one grant of a cold read, as if a user opened several at once
     #[arg(long, default_value_t = 1, value_parser = up_to(GRANT_CHATS_MAX))]
     together: usize,
     /// Seconds to wait before cold reads, so that leases expire

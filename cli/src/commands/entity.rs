@@ -82,7 +82,7 @@ enum Keys {
     KeyFile,
     /// One person's passphrase
     Passphrase,
-    /// Shares of several people
+    /// Key shares of several operators
     Shares,
 }
 
@@ -98,7 +98,7 @@ fn node(text: &str) -> Result<NodeAddress, String> {
 }
 
 pub(crate) fn failed(e: impl std::fmt::Display) -> Failure {
-    let next = "nothing that existed was changed; correct it and run the command again";
+    let next = "no existing file was changed; fix the error and run the command again";
     Failure::new(Exit::Failed, "entity", e.to_string(), next)
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn run(role: ClusterRole, command: EntityCommand, context: &Context) 
 fn init(role: ClusterRole, args: Init, context: &Context) -> CommandResult {
     let home = role == ClusterRole::Home;
     if home && args.keys != Keys::KeyFile {
-        return Err(Failure::usage("people do not unlock a home's nodes", "omit --keys"));
+        return Err(Failure::usage("--keys applies only to custodians", "omit --keys"));
     }
     CustodianId::new(&args.name)
         .map_err(|e| Failure::usage(format!("--name: {e}"), "choose a short lowercase name"))?;

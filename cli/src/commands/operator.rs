@@ -98,7 +98,7 @@ pub(crate) async fn ask_each<T: DeserializeOwned>(
     Ok((answered, missing))
 }
 
-/// The answer of the node that has most of the custodian's log.
+/// Returns the answer of the node with the longest log.
 pub(crate) async fn newest<T: DeserializeOwned>(
     custodian: &str,
     path: &str,

@@ -85,7 +85,7 @@ impl Joiner {
         }
         match serde_json::from_str(&std::mem::take(self).text) {
             Ok(content) => Ok(Some(unwrap(content))),
-            Err(e) => fail(&format!("the parts of a long message do not fit together: {e}")),
+            Err(e) => fail(&format!("cannot reassemble a long message: {e}")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Input for tests: shared real exports where they are, and made ones.
+//! Test input: real exports, if available, and generated ones.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub fn synthetic(chats: usize, messages: usize) -> String {
     out
 }
 
-/// Everything exporters do that JSON does not foresee, with every root key.
+/// An export with every root key and all nonstandard JSON that exporters produce.
 pub const ODD: &str = r#"{
  "about": "odd \x07 one",
  "personal_information": {"user_id": 1, "bio": "b", "user_id": 2},

@@ -1,9 +1,7 @@
-//! A home in memory: the client plane over real TLS, nothing behind it.
+//! An in-memory home that serves the client plane over real TLS.
 //!
-//! It keeps what it is given and answers as `engine::api` says: grants that name
-//! the chat and the action, write-once idempotency keys per device and chat,
-//! dense message ids, `If-Match`. Faults can be ordered: answers that never come,
-//! writes that are lost, refusals.
+//! It implements grants per chat and action, write-once idempotency keys per device and chat, dense
+//! message ids and `If-Match`. Tests can inject lost replies, lost writes and refusals.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -39,14 +37,14 @@ pub struct Room {
     pub keys: BTreeMap<(String, String), Written>,
 }
 
-/// What to do wrong.
+/// Faults to inject.
 #[derive(Default)]
 pub struct Faults {
     /// Every n-th append is applied, and its connection closed without an answer.
     pub lose_answer_every: AtomicU64,
-    /// After this many appends, every one is refused with 503 and applied not. 0: never.
+    /// After this many appends, further ones fail with 503 and have no effect. 0: never.
     pub refuse_after: AtomicU64,
-    /// Every n-th request is refused because its grant is over. 0: none.
+    /// Every n-th request fails with an expired grant. 0: never.
     pub expire_every: AtomicU64,
     /// Everything is answered with a missing quorum.
     pub no_quorum: AtomicBool,
@@ -65,7 +63,7 @@ pub struct Shared {
     pub objects: Mutex<objects::Shelf>,
     pub faults: Faults,
     pub appends: AtomicU64,
-    /// Different grants that were shown.
+    /// The distinct grants received.
     pub grants: Mutex<BTreeSet<String>>,
     pub requests: AtomicU64,
     pub in_flight_max: AtomicU64,
@@ -148,7 +146,7 @@ impl FakeHome {
     }
 }
 
-/// The wallet beside a deployment that points to a home in memory.
+/// Returns the path of the keystore next to a test deployment.
 pub fn keystore_in(deployment: &Path) -> std::path::PathBuf {
     deployment.join("keystore")
 }
@@ -157,7 +155,7 @@ fn key() -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut [7; 32]))
 }
 
-/// Makes a wallet whose device every home in memory knows.
+/// Creates a keystore whose device every in-memory home accepts.
 pub fn keystore(dir: &Path) -> Keystore {
     let authorities = [AuthorityId::new("id-ee").unwrap()].into();
     let genesis = enrolment::sign_genesis(&DeploymentId([0; 16]), authorities, &key()).unwrap();
@@ -167,7 +165,7 @@ pub fn keystore(dir: &Path) -> Keystore {
     keystore
 }
 
-/// The device that a request's grant is signed by; the grant must hold and cover the request.
+/// Checks that the grant is valid and covers the request; returns its device.
 fn device(shared: &Shared, parts: &hyper::http::request::Parts, chat: Option<&str>) -> String {
     let bearer = parts.headers.get("authorization").expect("a grant");
     let compact = bearer.to_str().unwrap().strip_prefix("Bearer ").unwrap();
@@ -183,7 +181,7 @@ fn device(shared: &Shared, parts: &hyper::http::request::Parts, chat: Option<&st
         _ => GrantAction::Write,
     };
     assert!(grant.allows(action), "{} needs more", parts.method);
-    // It names what it is for and nothing else.
+    // The grant must allow no more than the request needs.
     assert_eq!(grant.allows(GrantAction::Write), action == GrantAction::Write);
     if let Some(chat) = chat {
         let named: Vec<_> = claims.chats.iter().map(|c| c.chat.to_string()).collect();
@@ -393,7 +391,7 @@ fn create(shared: &Shared, device: &str, request: CreateChat) -> Answer {
     let genesis = quorate_authz::envelope::Envelope::from(&request.genesis);
     let signers = genesis.signers(SIGN_MEMBERSHIP, &DeploymentId([0; 16]));
     assert_eq!(signers.unwrap(), [key().public()].into());
-    // As a home does: the genesis makes the chat, whatever the key.
+    // Like a real home, derive the chat id from the genesis alone.
     let id = chat_id(&genesis).to_string();
     let room = store.rooms.entry(id.clone()).or_insert_with(|| Room {
         messages: vec![message(0, device, request.profile)],

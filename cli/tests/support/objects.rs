@@ -20,7 +20,7 @@ pub struct Item {
 #[derive(Default)]
 pub struct Shelf {
     pub items: BTreeMap<(String, String), Item>,
-    /// Chunks that came, repetitions too.
+    /// Number of chunks received, including retries.
     pub chunks: u64,
     /// After this many chunks, every one is refused. 0: never.
     pub refuse_after: u64,

@@ -21,7 +21,7 @@ pub enum ChainId {
     Chat(ChatId),
 }
 
-/// How a statement came to this custodian.
+/// The source of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {

@@ -8,7 +8,7 @@
 //! equally. The output shows medians and ratios: `first line ×5.5` means that the group's first
 //! line, ours, is 5.5 times as fast. Without `--bench` (as under `cargo test --benches`) each
 //! implementation runs once as a smoke test.
-#![allow(clippy::print_stdout, reason = "it is a report")]
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
 
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
@@ -174,7 +174,7 @@ fn share_sealing(measure: bool) {
     let data_key = DataKey::generate(&mut rng);
     let check = quorate_core::crypto::subkeys::key_check(&data_key);
     group(
-        "shares on their way and at rest",
+        "shares in transit and at rest",
         measure,
         vec![
             contender("seal one share in a session", || {

@@ -6,8 +6,8 @@
 //!
 //! It times the leader's check and `apply` in memory, without raft or a disk. The variants run in
 //! alternating rounds, and medians are printed. Without `--bench`, each runs once as a smoke test.
-#![allow(clippy::print_stdout, reason = "it is a report")]
-#![allow(clippy::unwrap_used, reason = "what it measures it made itself")]
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
+#![allow(clippy::unwrap_used, reason = "the benchmark generates its own input")]
 #![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
 
 use quorate_authz::envelope::Envelope;
@@ -51,7 +51,7 @@ const T0: u64 = 1_700_000_000_000;
 const CA: [u8; 32] = [0xca; 32];
 const DEPLOYMENT: DeploymentId = DeploymentId([1; 16]);
 
-/// Grants with the keys they were found signed with.
+/// Cache of verified grants and their signing keys.
 type Kept = BTreeMap<[u8; 32], (Arc<Grant>, Option<[u8; 32]>)>;
 
 #[derive(Debug, Default)]
@@ -237,7 +237,7 @@ fn item(chat: ChatId, n: usize, policy: PolicyId) -> StoreItem {
     }
 }
 
-/// Seconds of one call of `run`, which does `n` things.
+/// Returns the seconds per operation of `run`, which performs `n` of them.
 fn timed(n: usize, run: impl FnOnce()) -> f64 {
     let start = Instant::now();
     run();
@@ -251,7 +251,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 type Round<'a> = Box<dyn FnMut(&Arc<dyn KnownGrants>) -> f64 + 'a>;
 
-/// Both memories in turn; prints a line.
+/// Measures with and without the cache, and prints one line.
 fn race(what: &str, rounds: usize, mut round: Round<'_>) {
     let memories: [Arc<dyn KnownGrants>; 2] =
         [Arc::new(NoGrantCache), Arc::new(Remembered::default())];
@@ -274,7 +274,7 @@ fn main() {
     let lease = RecipientKey::generate(&mut world.rng);
     let place = Place { deployment: DEPLOYMENT, custodian: ch() };
     let who = authorised();
-    println!("{:<44} {:>12} {:>12}", "a release costs", "read anew", "remembered");
+    println!("{:<44} {:>12} {:>12}", "cost per release", "uncached", "cached");
     let requests: Vec<_> = (0..1024).map(|n| world.request(n, &lease, 1)).collect();
     let prepared = |known: &dyn KnownGrants, request: &ReleaseRequest| {
         let device = |account: &_, device: &_| {

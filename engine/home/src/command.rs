@@ -310,7 +310,7 @@ pub enum KeySplitState {
         under_replicated: bool,
     },
     Closed,
-    /// It never opened and never will.
+    /// The epoch was never opened and can no longer be opened.
     Abandoned,
     Unknown,
 }
@@ -372,7 +372,7 @@ pub struct Prove {
     pub note: String,
     /// The checkpoint's tree size.
     pub size: u64,
-    /// From the receipts' entries to its root.
+    /// Hashes that prove the receipts' entries against the checkpoint's root.
     pub hashes: PathHashes,
     /// Journal keys of the receipts, at most [`BATCH_ITEMS_MAX`](crate::BATCH_ITEMS_MAX).
     pub receipts: Vec<ByteBuf>,

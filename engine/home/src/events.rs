@@ -192,7 +192,7 @@ mod tests {
         Members,
     }
 
-    /// A node that has applied so much.
+    /// A node that has applied a prefix of the changes.
     #[derive(Default)]
     struct Node {
         kv: MemKv,
@@ -242,8 +242,8 @@ mod tests {
     }
 
     proptest! {
-        /// A reader goes from node to node, each of which has applied more or less, and takes
-        /// its cursor along as text: it is told everything once, each kind in order.
+        /// A reader that moves its cursor between lagging nodes gets each event once, in order per
+        /// kind.
         #[test]
         fn a_reader_that_changes_nodes_is_told_everything_once(
             ops in prop::collection::vec(op(), 1..60),
@@ -273,7 +273,7 @@ mod tests {
             let expected: Vec<u64> = ops.iter().filter_map(|o| match o { Op::Edit(m) => Some(*m), _ => None }).collect();
             prop_assert_eq!(written, (1..=writes).collect::<Vec<_>>());
             prop_assert_eq!(edits, expected);
-            // Of several changes of members the last one is enough, and it is never told twice.
+            // Membership events may be coalesced but are never repeated.
             let members: Vec<u64> = told.iter().filter_map(|n| match n { ChatEvent::Members(n) => Some(*n), _ => None }).collect();
             let last = ops.iter().filter(|o| **o == Op::Members).count() as u64;
             prop_assert!(members.windows(2).all(|w| w[0] < w[1]), "{:?}", members);

@@ -19,7 +19,7 @@ pub struct ProofRow {
     /// The checkpoint.
     pub note: String,
     pub size: u64,
-    /// From the receipts' entries to its root.
+    /// Hashes that prove the receipts' entries against the checkpoint's root.
     pub hashes: PathHashes,
     pub receipts: Vec<Receipt>,
 }

@@ -100,7 +100,7 @@ pub enum EntryKind {
     OfficerRecovery,
     OfficerProposal,
     OfficerDecision,
-    /// A disclosure order came in.
+    /// A disclosure order was submitted.
     Order,
     /// Like `Release`, under a disclosure order.
     OrderRelease,

@@ -198,7 +198,7 @@ mod tests {
         let head = SignedTip::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
         let vk = key.public();
         assert_eq!(head.verify(&d, &ch, &chain, &vk), Ok(()));
-        // The same bytes as an account's id are another chain.
+        // An account id with the same bytes names a different chain.
         let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
         assert_eq!(head.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
         let bad = Err(StatementError::Signature(ch.clone()));

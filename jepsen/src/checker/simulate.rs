@@ -95,7 +95,7 @@ impl Registers {
                     let run = running.get_mut(&client).expect("it began");
                     let now = state.entry(run.key).or_default();
                     let Value::List(asked) = &run.asked else {
-                        unreachable!("asked is a pair");
+                        unreachable!("the request is a pair");
                     };
                     match (run.f, &asked[1]) {
                         ("read", _) => run.answer = pair(run.key, now.clone()),

@@ -39,7 +39,7 @@ const SWEEP: &[(&str, &[&str], &str)] = &[
     ("custody", &["custodian-shred-"], "tiny"),
 ];
 
-/// Operations a second and processes of a sweep: an armed node comes to each step within seconds.
+/// Operations per second and process count of a sweep, chosen to hit each failpoint within seconds.
 const SWEEP_LOAD: (f64, u64) = (60.0, 12);
 
 /// Runs of a suite: workload, nemeses, topology, seconds.
@@ -66,7 +66,7 @@ fn lines(name: &str, seed: u64) -> Vec<(&'static str, Vec<String>, &'static str,
     fixed.iter().map(one).collect()
 }
 
-/// How far the seed of a run is from the one that it repeats.
+/// Offset between the seed of a run and the seed of its repetition.
 const AGAIN: u64 = 1_000;
 
 /// Starts the runs and prints their verdicts. An inconclusive run is repeated once.
@@ -99,7 +99,7 @@ pub(super) async fn suite(args: &Suite) -> anyhow::Result<u8> {
     let (codes, summary): (Vec<u8>, Vec<String>) =
         runs.buffer_unordered(args.jobs.get()).try_collect().await?;
     summary.iter().for_each(|line| print(line));
-    // Worst first: false over a failed harness over unknown over true.
+    // Precedence: false, harness failure, unknown, true.
     Ok([1, 3, 2].into_iter().find(|c| codes.contains(c)).unwrap_or(0))
 }
 

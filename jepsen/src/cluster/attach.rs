@@ -32,7 +32,7 @@ impl Cluster {
 
     /// Reads the home's policy file.
     pub fn policy_text(&self) -> anyhow::Result<String> {
-        let home = self.nodes.first().context("it has no node")?;
+        let home = self.nodes.first().context("the cluster has no nodes")?;
         let path = home.dir().join("policy.toml");
         std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
     }

@@ -289,7 +289,7 @@ impl Cluster {
     pub fn clock_control(&self, at: usize) -> anyhow::Result<ClockControl> {
         let node = &self.nodes[at];
         let clock = node.clock.clone();
-        let clock = clock.with_context(|| format!("{} has no movable clock", node.name))?;
+        let clock = clock.with_context(|| format!("{} has no adjustable clock", node.name))?;
         Ok(ClockControl(clock))
     }
 
@@ -304,7 +304,7 @@ impl Cluster {
                     if node.damaged {
                         break;
                     }
-                    bail!("{} has ended with {code:?}:\n{}", node.name, tail(&node.log, 30));
+                    bail!("{} exited with {code:?}:\n{}", node.name, tail(&node.log, 30));
                 }
                 match health::ready(node.place.health) {
                     Ok(()) => break,
@@ -411,7 +411,7 @@ impl Cluster {
                 }
                 ensure!(
                     Instant::now() < until,
-                    "{} does not converge within {limit:?}: {states:?}",
+                    "{} did not converge within {limit:?}: {states:?}",
                     cluster.name
                 );
                 std::thread::sleep(Duration::from_millis(200));
@@ -453,7 +453,7 @@ fn netns(cluster: &ClusterPlace, node: &NodePlace) -> String {
 
 fn interface(name: &str, address: &str, netns: Option<&str>) -> anyhow::Result<std::fs::File> {
     let file =
-        crate::machine::sys::tun(name).with_context(|| format!("make the interface {name}"))?;
+        crate::machine::sys::tun(name).with_context(|| format!("create the interface {name}"))?;
     if let Some(netns) = netns {
         run("ip", &["link", "set", name, "netns", netns])?;
     }

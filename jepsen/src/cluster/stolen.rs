@@ -41,9 +41,9 @@ impl Cluster {
         if !node.home {
             let (of, key) = (named("vault"), named("key"));
             let copied = std::fs::copy(node.dir().join("data/keys.vault"), dir.join(&of));
-            copied.with_context(|| format!("take the vault of {}", node.name))?;
+            copied.with_context(|| format!("copy the vault of {}", node.name))?;
             let copied = std::fs::copy(node.dir().join("root.key"), dir.join(&key));
-            copied.with_context(|| format!("take the key of {}", node.name))?;
+            copied.with_context(|| format!("copy the key of {}", node.name))?;
             vault = Some((of, key));
         }
         let image = named("img");
@@ -75,7 +75,7 @@ impl Cluster {
         let node = &self.nodes[at];
         let named = format!("{STOLEN}/{}-{when}.core", node.name.replace('/', "-"));
         let taken = memory::take(node.pid()?, &dir.join(&named));
-        taken.with_context(|| format!("take the memory of {}", node.name))?;
+        taken.with_context(|| format!("dump the memory of {}", node.name))?;
         Ok(named)
     }
 }

@@ -112,7 +112,7 @@ pub fn with_addresses(text: &str) -> anyhow::Result<String> {
     give(table.get_mut("home").context("the topology has no [home]")?, 1)?;
     let custodians = table.get_mut("custodian").and_then(toml::Value::as_array_mut);
     let custodians = custodians.context("the topology has no [[custodian]]")?;
-    ensure!(custodians.len() < 200, "{} custodians are too many", custodians.len());
+    ensure!(custodians.len() < 200, "too many custodians: {}", custodians.len());
     for (i, custodian) in custodians.iter_mut().enumerate() {
         give(custodian, i + 2)?;
     }

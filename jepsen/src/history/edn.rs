@@ -78,13 +78,13 @@ fn parse(line: &str) -> Result<Op, String> {
     let mut reader = Reader { text: line, at: 0 };
     reader.skip_tag()?;
     if !reader.eat('{') {
-        return Err("an operation is a map".into());
+        return Err("an operation must be a map".into());
     }
     let fields = reader.entries(0)?;
     reader.space();
     match reader.rest() {
         "" => op_from_fields(fields),
-        rest => Err(format!("more after the operation: {:?}", first(rest))),
+        rest => Err(format!("trailing data after the operation: {:?}", first(rest))),
     }
 }
 
@@ -211,7 +211,7 @@ impl<'a> Reader<'a> {
         let mut out = String::new();
         loop {
             match self.next() {
-                None => return Err("the line ends in the middle of a text".into()),
+                None => return Err("the line ends in the middle of a string".into()),
                 Some('"') => return Ok(out),
                 Some('\\') => out.push(self.escape()?),
                 Some(c) => out.push(c),
@@ -246,7 +246,7 @@ fn atom(token: &str, rest: &str) -> Result<Value, String> {
         return if is_name(name) {
             Ok(Value::Keyword(name.to_owned()))
         } else {
-            Err(format!("{token:?} is not a keyword of histories"))
+            Err(format!("{token:?} is not a valid history keyword"))
         };
     }
     match token {
@@ -260,6 +260,6 @@ fn atom(token: &str, rest: &str) -> Result<Value, String> {
             .unwrap_or(number)
             .parse()
             .map(Value::Int)
-            .map_err(|_| format!("{number:?} is not a value of histories")),
+            .map_err(|_| format!("{number:?} is not a valid history value")),
     }
 }

@@ -46,7 +46,7 @@ fn parse(line: &str) -> Result<Op, String> {
                 .collect::<Result<_, String>>()?;
             op_from_fields(fields)
         }
-        _ => Err("an operation is a JSON object".into()),
+        _ => Err("an operation must be a JSON object".into()),
     }
 }
 
@@ -59,7 +59,7 @@ fn from_json(json: Json, depth: usize) -> Result<Value, String> {
         Json::Bool(b) => Value::Bool(b),
         Json::Number(n) => match n.as_i64() {
             Some(n) => Value::Int(n),
-            None => return Err(format!("{n} is not a whole number of 64 bits")),
+            None => return Err(format!("{n} is not a 64-bit integer")),
         },
         Json::String(text) => match text.strip_prefix(':') {
             None => Value::Text(text),

@@ -86,7 +86,7 @@ impl History {
         &self.ops
     }
 
-    /// The other half of the operation that line `index` belongs to.
+    /// Returns the matching invocation or completion of line `index`.
     pub(crate) fn partner(&self, index: usize) -> Option<&Op> {
         let other = *self.partner.get(index)?;
         other.map(|i| &self.ops[i as usize])

@@ -135,25 +135,25 @@ fn bad_lines_are_named() {
     assert!(edn::read(good.as_bytes()).is_ok());
     let deep = format!("{{:index 0 :value {}", "[".repeat(100_000));
     let cases = [
-        ("[1 2]", "an operation is a map"),
+        ("[1 2]", "an operation must be a map"),
         ("{:index 0", "ends in the middle"),
-        ("{:index 0 :value \"x", "ends in the middle of a text"),
+        ("{:index 0 :value \"x", "ends in the middle of a string"),
         ("{:index -1}", "cannot be negative"),
-        ("{:index 1.5}", "is not a value"),
-        ("{:index 99999999999999999999}", "is not a value"),
+        ("{:index 1.5}", "is not a valid history value"),
+        ("{:index 99999999999999999999}", "is not a valid history value"),
         ("{:index 0 :index 0}", "index occurs twice"),
         ("{:value {:a 1 :a 2}}", ":a occurs twice"),
         ("{:when 0}", "unknown field"),
         ("{\"index\" 0}", "must be a keyword"),
         ("{:index 0 :value #{1}}", "not used in histories"),
-        ("{:index 0 :value \\c}", "is not a value"),
+        ("{:index 0 :value \\c}", "is not a valid history value"),
         ("{:index 0 :value \"\\q\"}", "unknown escape"),
         ("{:index 0 :value \"\\ud800\"}", "is not a character"),
         ("{:index 0 :value ]}", "unexpected"),
         ("{:index 0 :time 0 :process 1 :type :done :f :read}", "unknown type"),
         ("{:index 0 :time 0 :process 1 :type :ok :f \"read\"}", "f must be a keyword"),
         ("{:index 0 :time 0 :process 1 :type :invoke}", "f is missing"),
-        ("{:index 0 :time 0 :process 1 :type :invoke :f :read} {}", "more after"),
+        ("{:index 0 :time 0 :process 1 :type :invoke :f :read} {}", "trailing data"),
         (deep.as_str(), "nested deeper"),
     ];
     for (line, reason) in cases {
@@ -193,7 +193,7 @@ fn value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Histories as a run makes them: each step lets some process do what it may.
+/// Generates valid histories: at each step, one process makes a legal transition.
 fn history() -> impl Strategy<Value = Vec<Op>> {
     let step = (0u64..5, 0u8..4, 0u64..1000, value(), prop::option::of(any::<String>()), name());
     prop::collection::vec(step, 0..40).prop_map(|steps| {

@@ -151,7 +151,7 @@ impl Image {
         }
         // Force the delayed allocation of the blocks.
         let _ = file.sync_all();
-        ensure!(filled > 0, "{} was full before", self.mount.display());
+        ensure!(filled > 0, "{} was already full", self.mount.display());
         Ok(filled)
     }
 

@@ -42,7 +42,7 @@ pub fn take(pid: u32, to: &Path) -> anyhow::Result<u64> {
         }
     }
     out.flush()?;
-    anyhow::ensure!(taken > 0, "nothing of process {pid} could be read");
+    anyhow::ensure!(taken > 0, "cannot read any memory of process {pid}");
     Ok(taken)
 }
 
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn what_a_process_holds_is_found_in_its_memory() {
         let dir = Directory::new("memory");
-        // Put together here, so that the program's own text does not have it.
+        // Computed at run time, so that the binary does not contain it.
         let secret: Vec<u8> = (0..32_u8).map(|i| i.wrapping_mul(37) ^ 0x5a).collect();
         let kept = std::hint::black_box(vec![secret.clone(); 3]);
         let path = dir.0.join("core");

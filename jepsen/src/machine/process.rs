@@ -63,7 +63,8 @@ impl NodeProcess {
 
     pub fn wait(&mut self, limit: Duration) -> anyhow::Result<Option<i32>> {
         super::poll(limit, 20, || self.ended().is_some());
-        self.ended().with_context(|| format!("process {} still runs after {limit:?}", self.pid()))
+        self.ended()
+            .with_context(|| format!("process {} is still running after {limit:?}", self.pid()))
     }
 }
 
@@ -83,7 +84,7 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
         let path = PathBuf::from(dir).join(name);
         anyhow::ensure!(
             path.is_file(),
-            "{} is not there; QUORATE_BIN must name the directory with quorate and quorate-node",
+            "{} is missing; QUORATE_BIN must name the directory with quorate and quorate-node",
             path.display()
         );
         return Ok(path);

@@ -37,7 +37,7 @@ struct IfReq {
 pub fn tun(name: &str) -> io::Result<File> {
     let file = File::options().read(true).write(true).open("/dev/net/tun")?;
     if name.len() >= IFNAMSIZ {
-        return Err(io::Error::other(format!("{name} is too long a name")));
+        return Err(io::Error::other(format!("the name {name} is too long")));
     }
     let mut request = IfReq {
         name: [0; IFNAMSIZ],

@@ -45,7 +45,7 @@ nemeses! {
     "cpu" ["cgroup-cpu"] limits::ResourceLimit::new(limits::Resource::Cpu),
         "one home node gets 1 to 4 % of a processor";
     "slow-disk" ["cgroup-blkio"] limits::ResourceLimit::new(limits::Resource::Disk),
-        "one home node's disk is limited to 8 to 60 writes a second";
+        "one home node's disk is limited to 8 to 60 writes per second";
     "memory" ["cgroup-memory"] limits::ResourceLimit::new(limits::Resource::Memory),
         "one home node may allocate only a few hundred KiB more, and is killed beyond that";
     "liar" [] custodians::Liar::default(),

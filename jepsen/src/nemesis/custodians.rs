@@ -93,7 +93,7 @@ impl Nemesis for Minority {
         }
         match last.asked - first.asked {
             0.0 => Err("it received no release request".into()),
-            n => Ok(format!("it was asked {n} times")),
+            n => Ok(format!("the custodian received {n} requests")),
         }
     }
 }

@@ -33,7 +33,9 @@ impl Nemesis for Power {
             };
             let threads: Vec<_> = nodes.iter().map(cut).collect();
             let joined = threads.into_iter().map(|thread| thread.join());
-            joined.map(|cut| cut.unwrap_or_else(|_| anyhow::bail!("a cut panicked"))).collect()
+            joined
+                .map(|cut| cut.unwrap_or_else(|_| anyhow::bail!("a power-cut thread panicked")))
+                .collect()
         });
         nodes.iter().for_each(|at| cluster.kill_node(*at));
         cuts.into_iter().collect::<anyhow::Result<()>>()?;
@@ -75,7 +77,7 @@ impl Nemesis for DiskFailure {
     /// A node that acknowledges only durable writes stops when a write fails.
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
         let process = cluster.nodes[nodes[0]].process.as_mut();
-        let code = process.and_then(|p| p.ended()).ok_or("the node never needed the disk")?;
+        let code = process.and_then(|p| p.ended()).ok_or("the node never hit the disk fault")?;
         Ok(format!("the node stopped with {code:?}"))
     }
 

@@ -53,7 +53,7 @@ impl Nemesis for Split {
         let fork = cluster.start_fork(nodes[0])?;
         let view = self.0.insert(SplitView { fork, custodian, policy, seen: None });
         // This entry makes the two logs diverge.
-        let why = "told to one auditor only";
+        let why = "forked log shown to one auditor only";
         let freeze = ["custodian", "freeze", &view.custodian, "--reason", why];
         retry(|| view.fork.auditor.run(&freeze)).context("write to the fork's log")?;
         Ok("forked, and one auditor is shown the fork".into())

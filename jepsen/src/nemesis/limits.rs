@@ -11,7 +11,7 @@ const PREFIX: &str = "quorate-jepsen-";
 const CPU_PERCENT: std::ops::RangeInclusive<u32> = 1..=4;
 /// In addition to the node's current usage.
 const MEMORY_KIB: std::ops::RangeInclusive<u64> = 64..=768;
-/// Writes a second.
+/// Writes per second.
 const WRITES: std::ops::RangeInclusive<u32> = 8..=60;
 
 /// Returns the mount point of a cgroup v1 controller.
@@ -88,7 +88,7 @@ impl Nemesis for ResourceLimit {
                 let (major, minor) = (device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xf_ff00);
                 let limit = format!("{major}:{minor} {writes}");
                 let settings = vec![("blkio.throttle.write_iops_device", limit)];
-                (format!("{writes} writes a second"), "blkio", settings)
+                (format!("{writes} writes per second"), "blkio", settings)
             }
             Resource::Cpu => {
                 let percent = rng.random_range(CPU_PERCENT);
@@ -117,9 +117,9 @@ impl Nemesis for ResourceLimit {
         let line = text.lines().find(|l| l.contains(word));
         let count = line.and_then(|l| l.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0);
         match (count, self.of) {
-            (0, Resource::Disk) => Err("it wrote nothing".into()),
+            (0, Resource::Disk) => Err("the node wrote nothing".into()),
             (0, _) => Err("it never reached the limit".into()),
-            (n, Resource::Disk) => Ok(format!("{n} writes went through")),
+            (n, Resource::Disk) => Ok(format!("{n} writes completed")),
             (n, _) => Ok(format!("it reached the limit {n} times")),
         }
     }

@@ -239,7 +239,7 @@ impl Nemesis for Reset {
 
     fn observe(&mut self, _: &mut Cluster, _: &[usize]) -> Result<String, String> {
         match self.closed {
-            0 => Err("it had no connection".into()),
+            0 => Err("no connection was open".into()),
             n => Ok(format!("{n} connections were reset")),
         }
     }
@@ -308,7 +308,7 @@ impl Nemesis for Links {
             (now.passed - self.before.passed, now.dropped - self.before.dropped);
         match self.lossy {
             true if dropped == 0 => Err("no packet was lost".into()),
-            false if passed == 0 => Err("no packet went over the links".into()),
+            false if passed == 0 => Err("the links carried no packets".into()),
             _ => Ok(format!("{passed} packets passed, {dropped} were dropped")),
         }
     }

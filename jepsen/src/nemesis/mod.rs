@@ -35,7 +35,7 @@ pub enum Outcome {
     Installed {
         what: String,
         nodes: Vec<String>,
-        /// Raft groups that those nodes led right before.
+        /// Raft groups that those nodes led just before the fault.
         led: Vec<String>,
         expect: Option<Expect>,
     },
@@ -320,9 +320,9 @@ mod tests {
             assert_eq!(first.len(), 4);
         }
         assert!(schedule(1, &[], Duration::from_secs(60)).is_empty());
-        // A run that is too short still has one.
+        // Even a very short run gets one fault.
         assert_eq!(schedule(1, &what, Duration::from_secs(4)).len(), 1);
-        // Whatever the seed, half a minute is enough to judge a fault that promises something.
+        // For any seed, 30 seconds are enough to check a fault's liveness expectation.
         for seed in 0..50 {
             let steps = schedule(seed, &names(&["kill"]), Duration::from_secs(30));
             assert!(steps[0].hold_ms >= HOLD_JUDGED_MS);

@@ -84,7 +84,7 @@ impl Nemesis for Crash {
         poll(LATE_MAX, 100, || !node.running());
         match node.process.as_mut().and_then(|p| p.ended()) {
             Some(Some(EXIT_FAILPOINT)) => Ok("the node crashed at the failpoint".into()),
-            Some(code) => Err(format!("the node ended with {code:?}")),
+            Some(code) => Err(format!("the node exited with {code:?}")),
             None => Err("the node never reached the failpoint; is it a debug build?".into()),
         }
     }
@@ -116,7 +116,7 @@ impl Nemesis for Syscall {
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
         match cluster.nodes[nodes[0]].running() {
-            false => Ok("the node was killed there".into()),
+            false => Ok("the node was killed at that system call".into()),
             true => Err("the node never made that call".into()),
         }
     }

@@ -49,7 +49,7 @@ impl Nemesis for FsyncFault {
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection {
         let first = rng.random_range(1..=FIRST_MAX);
         let (inject, what) = match self.lies {
-            true => ("retval=0".to_owned(), "its fsync does nothing".to_owned()),
+            true => ("retval=0".to_owned(), "fsync is disabled".to_owned()),
             false => (
                 format!("error=EIO:when={first}+"),
                 format!("its fsync fails, starting at call {first} of any thread"),
@@ -66,7 +66,7 @@ impl Nemesis for FsyncFault {
         let seen = self.tracer.as_ref().map(Trace::seen).unwrap_or_default();
         match seen.matches(INJECTED).count() {
             0 => Err("the node never called fsync".into()),
-            n => Ok(format!("{n} calls did nothing")),
+            n => Ok(format!("{n} fsync calls were skipped")),
         }
     }
 

@@ -68,7 +68,7 @@ pub async fn destroy(
     }
     let (cluster, rotated) = blocking(cluster, |cluster| rotate(cluster)).await?;
     let enough = || {
-        ensure!(!chats.is_empty(), "no chat that could be read was destroyed");
+        ensure!(!chats.is_empty(), "no readable chat was destroyed");
         rotated?;
         Ok(Deletion { before: before?, chats })
     };

@@ -378,7 +378,7 @@ mod tests {
                 receipt("is"),
             ],
         );
-        // One that lags says less.
+        // A lagging node reports an earlier state.
         let late = dump("ae", 2, &[json!({"key_split": "k1", "state": "opening"})]);
         vec![late, home, custodian("ch"), custodian("is")]
     }

@@ -109,7 +109,7 @@ fn restart_ended(cluster: &mut Cluster, report: &mut FaultReport) -> anyhow::Res
             continue;
         }
         let end = crate::machine::process::tail(&node.log, 15);
-        report.ended.push(format!("{} ended with {code:?}:\n{end}", node.name));
+        report.ended.push(format!("{} exited with {code:?}:\n{end}", node.name));
         cluster.kill_node(at);
         cluster.start_node(at)?;
     }

@@ -66,7 +66,7 @@ fn too_few(history: &History, needed: &BTreeMap<String, usize>) -> Vec<String> {
         *ok.entry(&op.f).or_default() += usize::from(op.kind == Kind::Ok);
     }
     if ok.is_empty() {
-        return vec!["no client did anything".into()];
+        return vec!["the history has no client operations".into()];
     }
     let few = |(f, n): (&&str, &usize)| {
         let needed = needed.get(*f).copied().unwrap_or(1);

@@ -35,7 +35,7 @@ impl Custody {
     pub fn new(env: Environment) -> anyhow::Result<Self> {
         Ok(Self {
             keys: Keys::new(env.accounts.clone(), WINDOW, USES, Some(content(1))),
-            log: env.log.clone().context("nobody reads its log")?,
+            log: env.log.clone().context("no log reader is configured")?,
             env,
         })
     }

@@ -57,7 +57,7 @@ impl Import {
         let printed = self.env.program(n as usize, &args, limit).await?.success()?;
         let last = printed.lines().last().unwrap_or_default();
         let summary: serde_json::Value = serde_json::from_str(last)?;
-        let archive = summary["archive"].as_str().context("it names no archive")?;
+        let archive = summary["archive"].as_str().context("the output names no archive")?;
         *state = Some(archive.to_owned());
         Ok(())
     }

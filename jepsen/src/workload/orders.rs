@@ -82,7 +82,7 @@ impl Orders {
         self.env.program(0, &open, PROGRAM_MAX).await?.success()?;
         let opened = std::fs::read(dir.join("records.json"))?;
         let opened: serde_json::Value = serde_json::from_slice(&opened)?;
-        let records = opened["records"].as_array().context("it has no records")?;
+        let records = opened["records"].as_array().context("the result has no records")?;
         let number = |r: &serde_json::Value| r["content"]["v"].as_i64().unwrap_or(-1);
         Ok(Some(records.iter().map(number).collect()))
     }

@@ -329,7 +329,7 @@ impl Stream {
         if self.subscription.timed_out.load(Ordering::Relaxed) {
             return Some(end(
                 "unread",
-                format!("nothing was read for {} s", UNREAD_MS_MAX / 1_000),
+                format!("the client read nothing for {} s", UNREAD_MS_MAX / 1_000),
             ));
         }
         let (caller, ends_ms) = self.subscription.grant.lock().clone();

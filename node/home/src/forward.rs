@@ -124,7 +124,7 @@ impl Home {
             let done = match (leading.here, leading.leader.or(hint)) {
                 (true, _) => attempt(None, left).await,
                 (false, Some(node)) if node != parts.config.node => attempt(Some(node), left).await,
-                _ => Err(not_done("the shard has no leader now")),
+                _ => Err(not_done("the shard currently has no leader")),
             };
             let why = match done {
                 Ok(at) => return Ok(at),

@@ -14,7 +14,8 @@ use std::time::Duration;
 const BODY_MS_MAX: u64 = 15_000;
 
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    HeaderValue::from_str(&format!("\"{revision}\"")).expect("digits and quotes are header text")
+    HeaderValue::from_str(&format!("\"{revision}\""))
+        .expect("digits and quotes are a valid header value")
 }
 
 pub(crate) fn header_text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {

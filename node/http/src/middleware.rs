@@ -128,7 +128,7 @@ fn finish(mut reply: Response, id: RequestId) -> Response {
         reply = failure.into_reply(&id);
         reply.headers_mut().extend(allowed.map(|methods| (header::ALLOW, methods)));
     }
-    let value = HeaderValue::from_str(&id).expect("hex is header text");
+    let value = HeaderValue::from_str(&id).expect("hex is a valid header value");
     reply.headers_mut().insert(REQUEST_HEADER, value);
     reply
 }

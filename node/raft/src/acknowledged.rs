@@ -278,7 +278,7 @@ mod tests {
         // The operators restored the right disk.
         assert_eq!(a.check_rollback(2, &shown(end(3, 100))), None);
         assert!(a.rolled_back().is_empty());
-        // Nobody knows anything of node 3, nor of a group that it does not run.
+        // Nothing is recorded for node 3, or for a group that a node does not run.
         assert_eq!(a.check_rollback(3, &shown(LogEnd::default())), None);
         assert_eq!(a.check_rollback(2, &LogEnds::new()), None);
     }
@@ -287,7 +287,7 @@ mod tests {
     fn an_answer_that_openraft_would_die_of_is_told_from_one_that_is_behind() {
         let a = Acknowledged::new("ch", 1, Standing::Member);
         let leader = |term| LeaderId { term, node_id: 1 };
-        // A node that was never heard of may lack anything.
+        // A node without recorded acknowledgements never counts as rolled back.
         assert_eq!(a.check_conflict(2, 0, leader(5), at(5, 50)), None);
         a.matched(2, 0, leader(5), at(5, 50));
         a.matched(2, 0, leader(5), at(5, 40));

@@ -31,8 +31,8 @@ pub enum ProposeError {
     /// Not appended here; ask the leader, if one is known.
     #[error("not the leader{}", .leader.map(|l| format!(", node {l} is")).unwrap_or_default())]
     NotLeader { leader: Option<NodeId> },
-    /// Not appended: too many proposals wait already.
-    #[error("busy: {PROPOSALS_MAX} proposals wait already")]
+    /// Not appended: too many proposals are already queued.
+    #[error("busy: {PROPOSALS_MAX} proposals are already queued")]
     Busy,
     /// Not appended: over [`COMMAND_BYTES_MAX`].
     #[error("a command of {0} bytes, at most {COMMAND_BYTES_MAX}")]
@@ -246,7 +246,7 @@ impl Group {
         let (tx, rx) = oneshot::channel();
         self.0.reads.try_send(tx).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => {
-                ReadError::Unavailable(format!("{READS_MAX} reads wait already"))
+                ReadError::Unavailable(format!("{READS_MAX} reads are already queued"))
             }
             mpsc::error::TrySendError::Closed(_) => ReadError::Stopped("shutdown".into()),
         })?;

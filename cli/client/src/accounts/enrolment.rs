@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Age in milliseconds at which an interrupted login signs its genesis anew.
+/// Age in milliseconds at which an interrupted login signs a new genesis.
 const GENESIS_AGE_MS_MAX: u64 = STATEMENT_AGE_MS_MAX / 2;
 
 fn wrong(what: impl std::fmt::Display) -> Failure {

@@ -198,7 +198,7 @@ impl Keystore {
             Some(sealed) => sealed.clone(),
             None => StoredKey::Seed(SecretText(hex::encode(self.key()?.seed().expose()))),
         };
-        // Large enough from the start: growing would leave copies of the key behind.
+        // Preallocate: reallocation would leave copies of the key in memory.
         let room = self.statements.iter().map(|s| 2 * s.payload.len() + 8_192);
         let mut text = Zeroizing::new(Vec::with_capacity(16_384 + room.sum::<usize>()));
         let content = DeviceFile { format: FORMAT, device, keystore: self };

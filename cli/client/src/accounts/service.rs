@@ -75,7 +75,7 @@ impl ServiceFile {
 
     /// Writes the credential to a new file, mode 0600.
     pub fn create(&self, path: &Path) -> Result<(), Failure> {
-        // Large enough from the start: growing would leave copies of the key behind.
+        // Preallocate: reallocation would leave copies of the key in memory.
         let mut text = Zeroizing::new(Vec::with_capacity(32 << 10));
         serde_json::to_writer(&mut *text, &self.content).map_err(Failure::internal)?;
         files::create(path, &text, Access::Secret).map_err(unusable)
@@ -100,7 +100,7 @@ impl ServiceFile {
 }
 
 fn unusable(what: impl fmt::Display) -> Failure {
-    let next = "give the file that `quorate home service-credential issue --out` wrote";
+    let next = "pass the file that `quorate home service-credential issue --out` wrote";
     Failure::new(Exit::Usage, "service_file", what, next)
 }
 

@@ -350,7 +350,7 @@ mod tests {
         let next = signer().keeping(dir.clone());
         assert_eq!(next.genesis_for("k 1", false, true).unwrap().0, chat);
         assert_ne!(next.genesis_for("k 3", false, false).unwrap().0, passing);
-        // A public chat is another one, and so is one whose file was changed.
+        // A public chat gets a different id, as does a chat whose file was changed.
         assert_ne!(next.genesis_for("k 1", true, true).unwrap().0, chat);
         let (chat, _) = next.genesis_for("k 4", false, true).unwrap();
         let path = dir.join(format!("{}.json", hex::encode("k 4")));

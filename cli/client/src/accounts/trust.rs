@@ -182,7 +182,7 @@ fn missing_sets(policy: &Policy, confirmed: &BTreeSet<CustodianId>) -> Vec<Vec<S
 }
 
 impl Acceptance {
-    /// Fails unless the statement is in force, and also `sufficient` if it gives somebody access.
+    /// Fails unless the statement is in force, and also `sufficient` if it grants access.
     pub fn require_done(&self, name: &str, gives_access: bool) -> Result<(), Failure> {
         if self.done && (self.sufficient || !gives_access) {
             return Ok(());
@@ -206,7 +206,7 @@ impl Acceptance {
         }
         let conflicts = ["fork", "forked", "behind", "other_head"];
         Err(if self.refused.iter().any(|(_, code, _)| conflicts.contains(&code.as_str())) {
-            let next = "somebody made another change at the same time; check it and try again";
+            let next = "another change was made concurrently; check it and try again";
             Failure::new(Exit::Conflict, "statement_conflict", what, next)
         } else if self.refused.iter().all(|(_, code, _)| code == UNCONFIRMED) {
             let next = "run the command again when the unavailable custodians are back";
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!((e.exit, e.code.as_str()), (Exit::Unavailable, "statement_not_done"));
         let three = known.judge(chain, wanted, &said(of(&[0, 1, 2])));
         assert!(three.done && three.sufficient);
-        // One custodian's word counts once.
+        // Repeated answers from one custodian count once.
         let twice = known.judge(chain, wanted, &said(of(&[1, 1, 1])));
         assert!(!twice.done);
     }
@@ -306,7 +306,7 @@ mod tests {
         let e = acceptance.require_done("it", false).unwrap_err();
         assert_eq!(e.exit, Exit::Conflict, "{e}");
         assert!(e.what.contains("is refused (other_head)"), "{e}");
-        // Nobody is believed where no policy is known.
+        // Without a known policy, no answer is trusted.
         let blind = TrustedCustodians { policies: Vec::new(), ..known };
         let acceptance = blind.judge(chain, wanted, &said(vec![ack(0, chain, (3, [8; 32]))]));
         assert!(!acceptance.done && !acceptance.sufficient);

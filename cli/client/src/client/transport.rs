@@ -272,7 +272,10 @@ impl Transport {
         let body = Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await;
         let body = body.map_err(|e| match e.is::<LengthLimitError>() {
             true => SendError::TooLarge,
-            false => SendError::Unknown(format!("{}: the answer broke off: {e}", self.name(node))),
+            false => SendError::Unknown(format!(
+                "{}: the response was interrupted: {e}",
+                self.name(node)
+            )),
         })?;
         let mut idle = self.nodes[node].idle.lock();
         if idle.len() < IDLE_MAX {
@@ -303,7 +306,7 @@ impl Transport {
                 .map_err(|e| SendError::NotSent(format!("{}: {e}", node.authority)))?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection ended");
+                tracing::debug!(%error, "connection closed");
             }
         });
         Ok(sender)

@@ -60,8 +60,8 @@ fn verdict(r: &Report, out: &mut String) {
         }
         (0, 1, _) => ("open", "No rule was broken. One finding has to be explained.".into()),
         (0, w, _) => ("open", format!("No rule was broken. {w} findings have to be explained.")),
-        (1, _, _) => ("bad", "One finding says that a rule was broken.".into()),
-        (b, _, _) => ("bad", format!("{b} findings say that rules were broken.")),
+        (1, _, _) => ("bad", "One finding shows that a rule was broken.".into()),
+        (b, _, _) => ("bad", format!("{b} findings show that rules were broken.")),
     };
     let _ = writeln!(out, "<p class=\"verdict {class}\"><strong>{text}</strong></p>");
 }
@@ -182,7 +182,7 @@ fn custodians(r: &Report, out: &mut String) {
         out.push_str(&Tree::draw(&policy.structure, &r.logs));
     }
     if r.policies.is_empty() {
-        out.push_str("<p class=\"none\">The home did not say how it splits keys.</p>");
+        out.push_str("<p class=\"none\">The home did not report its policies.</p>");
     }
     out.push_str("\n<h3>Fault tolerance</h3>\n<p>How many custodians may be lost before a key becomes unrecoverable.</p>\n");
     out.push_str(&charts::margins(&r.margins));

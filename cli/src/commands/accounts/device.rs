@@ -146,7 +146,7 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
     }
     if device_id(public) != device {
         let next = "do not sign it; compare the id with the one that the new device shows";
-        return refuse(format!("the request is about another device than {device}"), next);
+        return refuse(format!("the request is not for device {device}"), next);
     }
     if request.statement.signatures.iter().all(|one| one.key != public.to_string()) {
         let next = "make it again with `quorate device request`";

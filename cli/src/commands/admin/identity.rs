@@ -1,5 +1,5 @@
 //! `quorate identity`: an identity authority. It runs no node. On its own machine it signs
-//! statements about people's accounts, and sends them to each custodian's registry plane.
+//! statements about user accounts, and sends them to each custodian's registry plane.
 
 use crate::commands::Context;
 use crate::commands::accounts::device::save_card;
@@ -213,7 +213,7 @@ impl SignArgs {
             AccountPayload::Statement(s) => (s.change.name(), s.change.device()),
         };
         if device.is_some_and(|d| d != self.device) {
-            let what = format!("the request is about another device than {}", self.device);
+            let what = format!("the request is not for device {}", self.device);
             let next = "do not sign it; ask the person again, over a channel that you trust";
             return Err(Failure::new(Exit::Conflict, "device", what, next));
         }

@@ -15,7 +15,7 @@ pub enum TrustCommand {
         dir: PathBuf,
         /// The other entity's descriptor.json
         descriptor: PathBuf,
-        /// Its fingerprint, as its owner read it to you
+        /// Its fingerprint, as confirmed by its owner over a separate channel
         #[arg(long, value_name = "TEXT")]
         fingerprint: String,
     },

@@ -79,7 +79,7 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
         Some(path) => {
             let (case, mut audit) = examine(path, None, Period::ALL, context)?;
             if audit.policies.is_empty() {
-                let next = "make the audit with the home's journal";
+                let next = "run the audit with the home's journal";
                 return Err(Failure::usage("the audit has no policies", next));
             }
             audit.findings.retain(|f| f.code.is_of_placement());
@@ -112,7 +112,7 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
 }
 
 fn unreadable(e: impl std::fmt::Display) -> Failure {
-    Failure::usage(e.to_string(), "`quorate policy lint` says more about the file")
+    Failure::usage(e.to_string(), "`quorate policy lint` shows the details")
 }
 
 type LocalPolicies = (Vec<(Policy, u8)>, Vec<Party>, String);

@@ -116,7 +116,9 @@ const TITLES: [&str; 6] = ["Sunday", "Flat", "Trip", "Books", "Football", "Garde
 
 /// Returns the decoy chats, and creates new ones until there are `wanted`.
 async fn decoys(dir: &Dir, client: &Client, wanted: usize) -> Result<BTreeSet<ChatId>, Failure> {
-    let unusable = |e: String| Failure::usage(e, "remove decoys.json there, and new ones are made");
+    let unusable = |e: String| {
+        Failure::usage(e, "remove decoys.json from that directory to create new decoys")
+    };
     let mut known: BTreeSet<ChatId> = read_json(dir, DECOYS).map_err(unusable)?.unwrap_or_default();
     let before = known.len();
     while known.len() < wanted {

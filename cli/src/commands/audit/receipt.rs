@@ -54,7 +54,8 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> CommandResult {
 }
 
 fn wrong(what: impl std::fmt::Display) -> Failure {
-    let next = "keep it as evidence: either somebody changed it, or a custodian did not record the release";
+    let next =
+        "keep it as evidence: either it was modified, or a custodian did not record the release";
     Failure::new(Exit::Failed, "receipt_not_believed", what.to_string(), next)
 }
 

@@ -85,7 +85,7 @@ fn read_journal(path: &Path) -> Result<Journal, Failure> {
     let read = std::io::BufReader::new(file.take(JOURNAL_BYTES_MAX));
     serde_json::from_reader(read).map_err(|e| {
         let what = format!("{} is not a home's journal: {e}", path.display());
-        Failure::usage(what, "the home's operator makes it with `quorate audit journal`")
+        Failure::usage(what, "the home's operator creates it with `quorate audit journal`")
     })
 }
 

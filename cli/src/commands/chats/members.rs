@@ -38,7 +38,7 @@ pub enum MembersCommand {
         /// The chat
         chat: ChatId,
     },
-    /// Add somebody to a chat; needs the creator or an admin
+    /// Add an account to a chat; needs the creator or an admin
     Add {
         #[command(flatten)]
         member: Member,
@@ -49,7 +49,7 @@ pub enum MembersCommand {
         #[arg(long, value_name = "EPOCH", default_value_t = 0)]
         from_epoch: EpochNo,
     },
-    /// Remove somebody from a chat: custodians stop releasing keys to them
+    /// Remove an account from a chat: custodians stop releasing keys to it
     Remove(Member),
     /// Make a member an admin, or an admin a member
     Role {
@@ -162,7 +162,7 @@ fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
     };
     location::check_name(text)?;
     if !Keystore::exists(&all.join(text)) {
-        let what = format!("nobody called {text} is logged in to this deployment");
+        let what = format!("no account named {text} is logged in to this deployment");
         return Err(Failure::usage(what, next));
     }
     Ok(Keystore::load(&all.join(text))?.account)

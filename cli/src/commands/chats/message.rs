@@ -92,7 +92,7 @@ pub enum MessageCommand {
         /// The messages
         #[arg(required = true, num_args = 1..)]
         ids: Vec<u64>,
-        /// Include messages of other people; needs the creator or an admin
+        /// Include messages of other accounts; needs the creator or an admin
         #[arg(long)]
         anyone: bool,
         /// Ask the custodians once for the keys under this request, to see that they accept it
@@ -154,7 +154,7 @@ async fn send(
     let new = NewMessage { idempotency_key: key.clone(), content: message };
     let written = context.client()?.append(chat, vec![new]).await;
     let written = written.map_err(|e| with_key(e.into(), &key))?;
-    let missing = || Failure::bad_answer("the home's answer names no message");
+    let missing = || Failure::bad_answer("the home's reply contains no message id");
     show("Sent", written.messages.first().ok_or_else(missing)?, context)
 }
 

@@ -40,7 +40,7 @@ pub struct UnlockArgs {
     #[arg(long, group = "source")]
     own: bool,
     /// Reason, recorded in the custodian's log
-    #[arg(long, default_value = "asked for by an operator")]
+    #[arg(long, default_value = "requested by an operator")]
     reason: String,
 }
 
@@ -237,9 +237,11 @@ fn passphrase_slot(view: &KeysView, name: Option<&str>) -> Result<SlotPublic, Fa
     }
     match (found.pop(), found.is_empty()) {
         (Some(slot), true) => Ok(slot),
-        (Some(_), false) => Err(wrong("several passphrases open it; choose one with --slot")),
+        (Some(_), false) => {
+            Err(wrong("the node has several passphrase slots; choose one with --slot"))
+        }
         (None, _) => Err(wrong(format!(
-            "node {} has no such slot that a passphrase opens; give --share or --own",
+            "node {} has no matching passphrase slot; give --share or --own",
             view.node
         ))),
     }
@@ -273,7 +275,7 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
                 split == Some(&ceremony) || gathering == Some(&ceremony)
             };
             let node =
-                nodes.iter().find(is).ok_or_else(|| wrong("no such ceremony is under way"))?;
+                nodes.iter().find(is).ok_or_else(|| wrong("no such ceremony is in progress"))?;
             let request = NamedRequest { name: ceremony.clone(), reason };
             show(&[node.ask("/v1/keys/cancel", &request).await.0], context)
         }
@@ -323,7 +325,7 @@ fn node_text(v: &KeysView) -> String {
     if let Some(g) = &v.gathering {
         let have = g.have.join(", ");
         out += &format!(
-            "\n  holders are gathering for slot {}: here are {have} of {} (ceremony {})",
+            "\n  collecting shares for slot {}: received {have} of {} (ceremony {})",
             g.slot, g.holders, g.ceremony
         );
     }
@@ -374,7 +376,7 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
 fn ceremony_node(nodes: &[Node]) -> Result<(&Node, &RekeyView), Failure> {
     let found = nodes.iter().find_map(|n| Some((n, n.view.rekey.as_ref()?)));
     let next = "begin with `quorate custodian keys replace-slot --holders`";
-    found.ok_or_else(|| Failure::usage("no ceremony with new shares is under way", next))
+    found.ok_or_else(|| Failure::usage("no ceremony with new shares is in progress", next))
 }
 
 async fn fetch_share(

@@ -17,7 +17,7 @@ use quorate_protocol::api::operator::FreezeRequest;
 pub enum CustodianCommand {
     #[command(flatten)]
     Entity(EntityCommand),
-    /// Show a custodian as its own nodes see it
+    /// Show the status of a custodian's nodes
     Status {
         /// The custodian
         custodian: String,

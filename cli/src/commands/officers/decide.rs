@@ -55,7 +55,7 @@ pub async fn run(args: ApproveArgs, context: &Context) -> CommandResult {
 
 /// A node gave another statement than the one that was asked for.
 pub(crate) fn another(id: &dyn std::fmt::Display) -> Failure {
-    wrong(format!("the node gave another statement than {id}; do not sign, and find out why"))
+    wrong(format!("the node returned a statement other than {id}; do not sign, and find out why"))
 }
 
 /// Shows what is decided, signs the decision and submits it.

@@ -37,13 +37,13 @@ pub enum OrderCommand {
     List {
         /// The custodian
         custodian: String,
-        /// Only those that still need approvals
+        /// List only orders that still need approvals
         #[arg(long)]
         pending: bool,
     },
     /// Approve an order; its submitter cannot
     Approve(VoteArgs),
-    /// Reject an order for good; this also revokes your own approval
+    /// Reject an order permanently; this also revokes your own approval
     Reject(VoteArgs),
     /// Withdraw an order that you submitted
     Withdraw(VoteArgs),

@@ -1,4 +1,4 @@
-//! The roster, what it decides, and attacks on both.
+//! Tests of the roster and its decisions, including attacks.
 
 use super::testkit::*;
 use super::*;
@@ -48,7 +48,7 @@ fn the_first_roster_is_signed_by_all_in_it() {
         let refused = try_one(bootstrap(3, quorum), &[1, 2, 3]).unwrap_err();
         assert!(matches!(refused, OfficerRefusal::Quorum { max: 2, .. }), "{quorum}");
     }
-    // Omitted is no number at all.
+    // An omitted quorum has no default.
     let mut omitted = sign(&bootstrap(2, 2), &[1, 2]);
     omitted.payload = omitted.payload.replace(",\"quorum\":2", "");
     assert!(matches!(Roster::bootstrap(&omitted, &at(T0)), Err(OfficerRefusal::Envelope(_))));
@@ -120,13 +120,13 @@ fn a_quorum_of_distinct_present_officers_and_no_less() {
     assert!(!two.stands(&r).unwrap());
     let three = approve(&r, &two, 3).unwrap();
     assert!(three.stands(&r).unwrap());
-    // One of them leaves: her approval is gone with her.
+    // An officer's approval stops counting when the officer leaves.
     let smaller = r.after(&Action::SetQuorum { quorum: 2 }).unwrap().unwrap();
     let left = without(&smaller, 2);
     assert!(three.stands(&left).unwrap());
     assert!(!two.stands(&left).unwrap());
     assert_eq!(approve(&without(&smaller, 1), &s, 2), Err(OfficerRefusal::ProposerGone(id(1))));
-    // All at once on one paper.
+    // All officers sign a single statement.
     assert!(proposed(&r, thaw(), 1, &[2, 3]).unwrap().stands(&r).unwrap());
 }
 
@@ -142,7 +142,7 @@ fn approvals_are_of_the_very_bytes() {
         decide(&r, &edited, &signed_statement, &at(T0)),
         Err(OfficerRefusal::Unknown(_))
     ));
-    // Bytes bent in the envelope hold no signature.
+    // Modifying the envelope invalidates its signature.
     let mut bent = s.envelope.clone();
     bent.payload = bent.payload.replace("agreed", "thwarted");
     assert!(matches!(propose(&r, &bent, &at(T0)), Err(OfficerRefusal::Envelope(_))));
@@ -159,7 +159,7 @@ fn approvals_are_of_the_very_bytes() {
     let elsewhere = Decision { custodian: is, ..d };
     let elsewhere = Decision::verified(&sign(&Statement::Decision(elsewhere), &[2]), &at(T0));
     assert!(matches!(elsewhere, Err(OfficerRefusal::OtherCustodian { .. })));
-    // A proposal is no decision, whatever it is shown as.
+    // A proposal is never accepted as a decision.
     assert_eq!(
         Decision::verified(&s.envelope, &at(T0)),
         Err(OfficerRefusal::Type("decision of an officer"))
@@ -212,7 +212,7 @@ fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     let r = roster(3, 2);
     let add = |n| Action::AddOfficer { officer: officer(n) };
     assert_eq!(proposed(&r, add(4), 1, &[2]), Err(OfficerRefusal::Possession(id(4))));
-    // The key that joins counts for nothing yet.
+    // The joining officer's key does not count yet.
     let s = proposed(&r, add(4), 1, &[4]).unwrap();
     assert_eq!(s.approvals, BTreeSet::from([id(1)]));
     assert!(approve(&r, &s, 2).unwrap().stands(&r).unwrap());
@@ -220,7 +220,7 @@ fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     assert!(four.has(&id(4)));
     let three = without(&four, 4);
     assert_eq!(three.after(&add(4)), Err(OfficerRefusal::KeyUsed(id(4))));
-    // A stolen key neither defends itself nor names its successor.
+    // A stolen key can neither block nor approve its own replacement.
     let replace = Action::ReplaceKey { officer: id(3), public: OfficerKey(key(5).public()) };
     let s = proposed(&r, replace.clone(), 3, &[1, 5]).unwrap();
     assert!(!s.stands(&r).unwrap());
@@ -229,7 +229,7 @@ fn officers_join_with_their_key_leave_for_good_and_lose_keys() {
     let next = r.after(&replace).unwrap().unwrap();
     assert!(next.has(&id(5)) && !next.has(&id(3)));
     assert_eq!(next.officers()[&id(5)].name, "officer 3");
-    // Never below two, never with a quorum that one lost key locks.
+    // The quorum must be at least two and must not lock officers out when one key is lost.
     let two = without(&r, 1);
     assert_eq!(
         two.after(&Action::RemoveOfficer { officer: id(2) }),
@@ -270,7 +270,7 @@ fn no_policy_passes_under_the_floor() {
     let bloc = members(&[("ch", "A", &[]), ("de", "B", &["eu"]), ("nl", "C", &["eu"])]);
     let refused = floor.admits(&all, &bloc, &two).unwrap_err();
     assert!(matches!(refused, FloorRefusal::Under { what: "independent groups", .. }));
-    // Tied over a third: still one group.
+    // Custodians linked through a third one form a single group.
     let chain = members(&[("ch", "A", &["x"]), ("de", "B", &["y"]), ("nl", "C", &["x", "y"])]);
     assert!(floor.admits(&all, &chain, &two).is_err());
     let three = |s: &BTreeSet<CustodianId>| s.len() >= 3;
@@ -283,14 +283,14 @@ fn no_policy_passes_under_the_floor() {
         let floor = Floor { entities: bad, ..floor };
         assert_eq!(floor.check(), Err(FloorRefusal::Value(bad)));
     }
-    // Raised, and never lowered again.
+    // The floor can be raised but never lowered.
     let raise = |threshold| Action::RaiseFloor { floor: Floor { threshold, ..floor } };
     let up = roster(3, 2).after(&raise(3)).unwrap().unwrap();
     let again = up.after(&raise(2)).unwrap().unwrap();
     assert_eq!(again.floor().unwrap().threshold, 3);
 }
 
-/// The vectors of `docs/format.md`; whoever writes another client starts there.
+/// Checks the test vectors that `docs/format.md` publishes for other clients.
 #[test]
 fn the_format_pages_vectors_hold() {
     let page = include_str!("../../../../docs/format.md");
@@ -309,8 +309,7 @@ enum Op {
     Tick(u8),
 }
 
-/// What officers decided, as simply as it can be said: who is in, and for
-/// every paper who is for and against it.
+/// Reference model: the current officers and the votes on each proposal.
 struct Naive {
     present: BTreeSet<u8>,
     gone: BTreeSet<u8>,
@@ -332,7 +331,7 @@ impl Naive {
         who.iter().filter(|n| self.present.contains(n) && p.removes != Some(**n)).count()
     }
 
-    /// Whether the officer's word was taken, and whether it completed the quorum.
+    /// Returns whether the vote was accepted and whether it completed the quorum.
     fn say(&mut self, signed_statement: usize, n: u8, yes: bool) -> (bool, bool) {
         let p = &self.papers[signed_statement];
         let may = self.present.contains(&n) && self.present.contains(&p.by);
@@ -361,8 +360,8 @@ fn op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Random proposals, approvals and rejections by officers, former officers
-    /// and strangers, against the naive account above.
+    /// Compares random proposals and votes with the reference model. The signers include former
+    /// officers and unknown keys.
     #[test]
     fn decisions_are_those_of_the_naive_account(ops in prop::collection::vec(op(), 1..50)) {
         let mut r = roster(5, 2);

@@ -117,7 +117,7 @@ pub struct OrderState {
     pub expires_ms: WallMs,
     /// Approvals and the entry time of each.
     pub approvals: BTreeMap<OfficerId, WallMs>,
-    /// Officers against it, with their reasons.
+    /// Officers who rejected the order, with their reasons.
     pub rejections: BTreeMap<OfficerId, String>,
     pub withdrawn_ms: Option<WallMs>,
     /// Log entry of the first release.

@@ -108,7 +108,7 @@ pub fn seal_chunk(
     nonce: [u8; 24],
     plaintext: &[u8],
 ) -> Vec<u8> {
-    assert!(plaintext.len() <= CHUNK_BYTES_MAX, "the caller cuts into chunks");
+    assert!(plaintext.len() <= CHUNK_BYTES_MAX, "the caller splits the data into chunks");
     aead::seal(key.0.expose(), nonce, &chunk_associated_data(blob, index, last), plaintext)
 }
 

@@ -29,7 +29,7 @@ pub fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut out = vec![version];
     // Encoding has no limit to hit: only decoding sees hostile lengths.
     bincode::serde::encode_into_std_write(value, &mut out, bincode::config::standard())
-        .expect("types of this crate serialize without error into memory");
+        .expect("serializing this crate's types into memory cannot fail");
     out
 }
 

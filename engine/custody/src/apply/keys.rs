@@ -135,7 +135,7 @@ impl Run<'_> {
             return Err("the statement is for another custodian or version");
         }
         if statement.public.hash() != c.fingerprint {
-            return Err("the statement names another key than was attested");
+            return Err("the statement's key differs from the attested key");
         }
         let left = statement.expires_ms.saturating_sub(draft.time_ms());
         if left == 0 || left > SEALING_LIFE_MS_MAX {

@@ -145,8 +145,8 @@ impl Draft<'_> {
 
     /// Commits to `value` under a salt of its own.
     fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) {
-        let n =
-            u16::try_from(self.openings.len()).expect("commands name some hundreds of subjects");
+        let n = u16::try_from(self.openings.len())
+            .expect("a command names at most a few hundred subjects");
         let opening = self.blinds.opening(n, kind, value);
         let commitment = HexBytes(opening.commitment());
         match kind {

@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Ok(()));
         dry(OVERALL_BUDGET, &[], &mut kv);
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Err("overall"));
-        // What was not taken is not saved.
+        // An unused budget is not written to the store.
         let before = kv.clone();
         open(&kv, 9000, 1, 2).save(&mut kv).unwrap();
         assert!(kv == before);

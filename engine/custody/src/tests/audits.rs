@@ -13,7 +13,7 @@ fn auditor(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
 }
 
-/// What auditor `n` signs for the first `size` entries of a log with this root.
+/// Builds auditor `n`'s statement for the log with this size and root.
 fn signed(log: &str, size: u64, root: [u8; 32], n: u8) -> Command {
     let name = log_name(&DEPLOYMENT, &custodian(log));
     let mut note = Checkpoint::new(&name, size, root).to_note().unwrap();
@@ -73,7 +73,7 @@ fn only_an_admitted_auditor_signs_for_a_log_and_only_for_what_it_has() {
     assert_eq!(entry.kind, EntryKind::AuditSigned);
     assert_eq!(entry.head.map(|h| h.size), Some(600));
     assert_eq!(audited(&b.kv).unwrap().unwrap().name, "Treuhand");
-    // It never goes back, and whoever's time is over signs for nothing more.
+    // The audited size never decreases, and an expired auditor cannot sign.
     let less = signed("ch", 300, root(&b, 300), 9);
     assert_eq!(b.effect(less), Effect::Unchanged);
     b.clock += 301 * DAY;
@@ -126,7 +126,7 @@ fn a_register_only_goes_on_from_what_was_recorded() {
     assert_eq!(entry.kind, EntryKind::MetadataDisclosed);
     assert_eq!((entry.number, entry.statement.unwrap().0), (Some(1), [1; 32]));
     assert_eq!(b.effect(grew(CA, 1, 0, 1)), Effect::Unchanged);
-    // Another first entry, and a second that follows another first.
+    // Conflicting entries: a different hash, or a different predecessor.
     for (number, previous, hash) in [(1, 0, 7), (2, 7, 8), (3, 1, 3)] {
         assert!(refused(&b.effect(grew(CA, number, previous, hash))).contains("follow"));
     }

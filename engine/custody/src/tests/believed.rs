@@ -10,13 +10,13 @@ use quorate_authz::officers::*;
 
 const OTHER_CA: [u8; 32] = [0xcb; 32];
 
-/// A share that home `h` deals, under `ca`.
+/// Builds a command that stores a share of home `h` under `ca`.
 fn dealt(h: &str, ca: [u8; 32], k: u8) -> Command {
     let Command::StoreShares(c) = store(1, vec![item(1, k, k)]) else { panic!("a store") };
     Command::StoreShares(StoreShares { home: home(h), ca, ..c })
 }
 
-/// A release of it.
+/// Builds a command that releases that share.
 fn asked(h: &str, ca: [u8; 32], request: u8, k: u8) -> Command {
     let Command::Release(c) = release_as(h, request, 1, vec![key_ref(1, k)]) else {
         panic!("a release")
@@ -28,7 +28,7 @@ fn approve_home(h: &str, ca: [u8; 32]) -> Action {
     Action::ApproveHome { home: home(h), entity: "Other LLC".into(), ca: KeyHash(ca) }
 }
 
-/// What two officers decide is done.
+/// Carries out an action approved by two officers.
 fn decided(b: &mut Bench, number: u64, act: Action) {
     let done = b.effect(submit_signed(signed_statement(number, act, &[1, 2])));
     assert!(carried(&done), "{done:?}");
@@ -78,7 +78,7 @@ fn a_home_of_an_operators_own_gets_nothing_until_a_quorum_approved_it() {
     assert_eq!(results(&b.effect(Command::OrderRelease(c))), not_released);
     turned_away(&b);
 
-    // One of two is none.
+    // One approval is not enough.
     let open = signed_statement(1, approve_home("yy", OTHER_CA), &[1]);
     assert!(!carried(&b.effect(submit_signed(open))));
     assert_eq!(b.effect(dealt("yy", OTHER_CA, 2)), not_stored);
@@ -97,7 +97,7 @@ fn a_home_of_an_operators_own_gets_nothing_until_a_quorum_approved_it() {
     assert!(self::refused(&twice).contains("no home yy is approved"));
 }
 
-/// Whoever has the trust directory can put another CA under a name that was approved.
+/// An attacker with access to the trust directory could swap an approved home's CA.
 #[test]
 fn another_ca_of_an_approved_home_needs_another_approval() {
     let mut b = Bench::ready();
@@ -127,7 +127,7 @@ fn an_authority_of_an_operators_own_attests_nobody_until_a_quorum_approved_it() 
     }
     let taken = b.effect(account());
     assert!(matches!(taken, Effect::Chained { number: 0, .. }), "{taken:?}");
-    // Other keys under an approved name are another authority.
+    // An authority with an approved name but different keys is not approved.
     let thief = AuthorityRecord { id: people[0].id.clone(), ..authority("thief", "Bank", 104) };
     let swapped = Action::ApproveAuthority { record: thief.clone() };
     assert!(
@@ -169,7 +169,7 @@ fn custodians_that_no_quorum_approved_are_not_heard() {
         "{alone}"
     );
     let e = founded(4);
-    // A stranger, an approved name with another key, one stranger among friends, nobody.
+    // Cases: unknown custodian, wrong key, one unknown among approved ones, empty set.
     let strangers: [&[(&str, u8)]; 4] = [&[("xx", 9)], &[("is", 9)], &[("is", 3), ("xx", 9)], &[]];
     for who in strangers {
         let heard = refused(&b.effect(senders(who, &e)));
@@ -177,7 +177,7 @@ fn custodians_that_no_quorum_approved_are_not_heard() {
     }
     assert!(matches!(b.effect(senders(&[("is", 3)], &e)), Effect::Chained { .. }));
 
-    // A set without this custodian, with another key for it, or under the floor is none.
+    // A set is refused if it omits this custodian, has the wrong key for it, or is below the floor.
     for (number, (custodians, why)) in (1..).zip([
         (set(&[("is", "I", 3), ("xx", "X", 9)]), "not in the set"),
         (set(&[("ch", "C", 8), ("xx", "X", 9)]), "another identity"),

@@ -166,7 +166,7 @@ fn statements_become_rows_and_entries_that_name_nobody() {
         device.to_string(),
     ];
     assert!(names.iter().all(|n| !json.contains(n.as_str())));
-    // The openings open exactly these commitments.
+    // The disclosed fields match exactly these commitments.
     let openings = quorate_log::openings(&w.b.kv, entry.index).unwrap();
     let of = |kind| -> Vec<_> {
         let found = openings.iter().filter(|o| o.kind == kind);
@@ -222,11 +222,11 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let ours = w.add(chat);
     let theirs = w.next(chat, ChatChange::SetPublic { public: true });
     w.b.effect(of_chat(ours.clone(), Source::Client));
-    // Two that were signed at the same moment only race.
+    // Concurrent statements from clients are a race, not a fork.
     let race = w.b.effect(of_chat(theirs.clone(), Source::Client));
     assert_eq!(race, Effect::Forked { marked: false });
     assert_eq!(forks(&w.b.kv).unwrap(), []);
-    // Not on a stranger's word, whoever brings it.
+    // A statement signed by an unknown key proves no fork, regardless of its source.
     let stranger = signed(SIGN_MEMBERSHIP, &theirs.read::<ChatPayload>("t").unwrap(), &[9]);
     assert!(refused(&w.b.effect(of_chat(stranger, Source::Peer)), "unsigned"));
     assert_eq!(forks(&w.b.kv).unwrap(), []);
@@ -243,7 +243,7 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     assert!(w.b.last_entry().refused.unwrap().starts_with("forked"));
     let head = chain_tip(&w.b.kv, &ChainId::Chat(chat)).unwrap().unwrap();
     assert!(head.forked && head.number == 1);
-    // Other chains go on.
+    // Other chains are unaffected.
     let renew = AccountChange::Renew { device: device_id(&public(1)), expires_ms: T0 + 20 * DAY };
     let renew = w.account_next(renew, &[1, 100]);
     let effect = w.b.effect(of_account(renew, Source::Client));
@@ -270,10 +270,10 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
     assert_eq!(sent.len(), 2);
     assert_eq!(statements(&ahead.b.kv, &chain, 1).unwrap(), sent[1..]);
     assert_eq!(statements(&ahead.b.kv, &chain, 2).unwrap(), []);
-    // Out of order it says what is missing.
+    // An out-of-order statement reports the gap.
     let got = behind.b.effect(of_chat(sent[1].clone(), Source::Peer));
     assert_eq!(got, Effect::Behind { have: None, got: 1 });
-    // Two hours later a peer's word is not enough for old statements; a blocking set's is.
+    // Two hours later, old statements need confirmation from a blocking set, not just one peer.
     behind.b.clock += 2 * HOUR;
     let late = behind.b.effect(of_chat(sent[0].clone(), Source::Peer));
     assert!(refused(&late, "untimely"), "{late:?}");
@@ -319,7 +319,7 @@ fn authorities_are_registered_once_and_never_share_a_key() {
     let known = authorities(&w.b.kv).unwrap();
     assert!(known[&bank.id].signs_with(&public(140).0, T0));
     assert!(!known[&bank.id].signs_with(&public(100).0, T0));
-    // The old key enrols nobody any more.
+    // The old key can no longer enrol accounts.
     let late = w.b.effect(of_account(founded(9), Source::Client));
     assert!(matches!(late, Effect::Refused { .. }), "{late:?}");
 }
@@ -329,7 +329,7 @@ fn recovery_waits_by_this_custodians_log() {
     let mut w = World::new();
     let begin = AccountChange::RecoverBegin { public: public(3) };
     let begin = w.account_next(begin, &[100, 102, 3]);
-    // Without a home's entity nobody can tell who is independent of it.
+    // Independence from the home cannot be checked while its entity is unknown.
     let mut unknown = Bench::appointed();
     unknown.effects(vec![
         register(authority("bank", "Bank", 100)),

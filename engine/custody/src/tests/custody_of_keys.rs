@@ -157,8 +157,7 @@ impl WrappingKeys for Keys {
     }
 }
 
-/// The leader's part, over real wrapping: the new bytes hold the same share, and only what
-/// opens and keeps its commitment is wrapped anew.
+/// Rewrapping preserves the share, and skips shares that fail to decrypt or to match their commitment.
 #[test]
 fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
     let place = Place { deployment: DEPLOYMENT, custodian: custodian("ch") };

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A clock that reads the end of time does not pin entry time: the next sane one goes on.
+/// Entry time recovers from a clock reading in the far future.
 #[test]
 fn an_absurd_clock_does_not_pin_entry_time() {
     let log = Log::default();
@@ -61,7 +61,7 @@ fn a_new_leader_waits_for_what_a_former_one_may_still_send() {
         let confirmed = new.confirmable_at(&restricted, now).is_none();
         assert!(!(confirmed && flying.may_leave(now)), "at {now}");
     }
-    // Seen again, the same term begins no new wait; another term does.
+    // Only a new term restarts the wait.
     new.leads(4, 30_000);
     let again = new.restricted(4, 30_000);
     assert_eq!(new.confirmable_at(&again, 30_000), None);

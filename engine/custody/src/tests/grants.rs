@@ -27,7 +27,7 @@ fn sign(claims: Claims) -> String {
     grant.compact().to_owned()
 }
 
-/// A grant with another header or payload, of which nothing but form is checked.
+/// Modifies a grant's header or payload, to test syntax checks.
 fn bent(part: usize, from: &str, to: &str) -> String {
     use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD as B64;
@@ -39,7 +39,7 @@ fn bent(part: usize, from: &str, to: &str) -> String {
     parts.join(".")
 }
 
-/// The one key asked for was refused, for this reason and no other, and the log says so.
+/// Asserts that the key is refused for exactly this reason and that this is logged.
 fn refused(b: &mut Bench, c: Release, why: GrantRefusal, what: &str) {
     let effect = b.effect(Command::Release(c));
     assert_eq!(results(&effect), [Err(Refusal::Grant(why))], "{what}");
@@ -81,7 +81,7 @@ fn each_bad_form_has_its_own_reason_and_entry() {
         assert_eq!(reason, format!("grant: {}: {why}", why.code()));
         assert!(entry.accounts.is_empty(), "nobody is named by what cannot be read");
     }
-    // Too long never gets as far as being read.
+    // An oversized grant is refused before parsing.
     let mut b = stored();
     let long = under(&"a".repeat(8193), 1, true, vec![key_ref(1, 1)]);
     assert!(matches!(b.effect(Command::Release(long)), Effect::Refused { .. }));
@@ -155,7 +155,7 @@ fn each_grant_that_does_not_hold_has_its_own_reason_and_entry() {
         }
         refused(&mut b, under(&sign(c), 1, holds, vec![key_ref(1, 1)]), why, what);
     }
-    // The control: nothing changed, and it goes out.
+    // Control: the unmodified grant releases the share.
     let mut b = stored();
     let ok = under(&sign(good()), 1, true, vec![key_ref(1, 1)]);
     assert_eq!(results(&b.effect(Command::Release(ok))), [Ok(1)]);
@@ -191,11 +191,11 @@ fn the_ceiling_counts_keys_once_a_request_and_never_forgets_before_the_end() {
     let (one, two) = (key_ref(1, 1), key_ref(1, 2));
     let spent = Err(Refusal::Grant(GrantRefusal::CeilingSpent));
     assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)]);
-    // Repeated: decided anew, not charged anew.
+    // A retry is evaluated again but not charged again.
     for _ in 0..3 {
         assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)]);
     }
-    // What was refused was not charged; repeated after the thaw it is.
+    // A refused request is charged only when it is retried after the thaw.
     b.effect(freeze(FreezeScope::All));
     let frozen = Err(Refusal::Frozen);
     assert_eq!(results(&b.effect(ask(2, &[two, one]))), [frozen, frozen]);
@@ -205,10 +205,10 @@ fn the_ceiling_counts_keys_once_a_request_and_never_forgets_before_the_end() {
     assert_eq!(b.last_entry().keys[1].outcome, KeyOutcome::Grant(GrantRefusal::CeilingSpent));
     assert_eq!(results(&b.effect(ask(3, &[one]))), [spent]);
     assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)], "paid for");
-    // Another grant under the same id does not begin anew.
+    // A different grant with the same id does not reset the count.
     let other = sign(Claims { ceiling: 3, ..good() });
     refused_again(&mut b, &other);
-    // Its row goes once it has expired, and then time refuses it.
+    // The row is deleted after expiry; the time check then refuses the grant.
     let rows = |b: &Bench| b.kv.0.range(vec![rows::GRANT]..vec![rows::GRANT_AGE + 1]).count();
     assert_eq!(rows(&b), 2);
     b.clock += 900_000;
@@ -271,7 +271,7 @@ fn the_log_names_people_by_commitments_that_openings_open() {
     assert_eq!(commitments[2..], [entry.chats[0].0, entry.chats[1].0]);
 }
 
-/// Remembers every grant, and counts what was asked of it.
+/// Caches every grant and counts accesses.
 #[derive(Debug, Default)]
 struct Remembered(Mutex<(BTreeMap<GrantHash, Arc<Grant>>, usize)>);
 
@@ -304,7 +304,7 @@ fn what_a_node_remembers_of_grants_changes_nothing_that_it_decides() {
         let say = |b: &mut Bench, what: &[u8]| b.kv.put(&said_device(&phone()), what).unwrap();
         decided.push(b.effect(Command::Release(again(1, &text, true))));
         decided.push(b.effect(Command::Release(again(2, &text, true))));
-        // The leader says of the very same text that its signature does not hold.
+        // The leader reports an invalid signature for the same grant text.
         decided.push(b.effect(Command::Release(again(3, &text, false))));
         decided.push(b.effect(Command::Release(again(4, &other, true))));
         decided.push(b.effect(Command::Release(again(5, &format!("{text}="), true))));

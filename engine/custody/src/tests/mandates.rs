@@ -54,7 +54,7 @@ fn stored() -> Bench {
     b
 }
 
-/// The one key asked for was refused, for this reason and no other, and the log says so.
+/// Asserts that the key is refused for exactly this reason and that this is logged.
 fn refused(b: &mut Bench, c: MandateRelease, why: MandateRefusal, what: &str) {
     let asked = c.keys[0].key_id;
     assert_eq!(ask(b, c), [no(why)], "{what}");
@@ -121,7 +121,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
     assert!(!entry.done && entry.accounts.is_empty() && entry.devices.is_empty());
     assert_eq!(entry.refused, Some(format!("mandate: form: {}", M::Form)));
 
-    // The controls: nothing changed, and an admin for others' messages.
+    // Controls: the unmodified statement, and an admin deleting others' messages.
     let mut b = stored();
     assert_eq!(ask(&mut b, under(&sign(&good()), 1, 1, vec![key_ref(1, 1)])), [Ok(1)]);
     let mut b = stored();
@@ -135,7 +135,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
 fn rules_that_hold_for_every_release_hold_under_a_mandate() {
     let mut b = stored();
     let statement = sign(&good());
-    // A key of a chat it does not name is not even looked for; another home's stays there.
+    // Keys of unnamed chats are not looked up, and another home's keys are not released.
     let keys = vec![key_ref(2, 3), key_ref(1, 9), key_ref(1, 3)];
     let told = ask(&mut b, under(&statement, 1, 1, keys));
     let elsewhere = no(MandateRefusal::ChatNotNamed);
@@ -143,7 +143,7 @@ fn rules_that_hold_for_every_release_hold_under_a_mandate() {
     let mut anothers = under(&statement, 2, 1, vec![key_ref(1, 1)]);
     anothers.home = home("zz");
     assert_eq!(ask(&mut b, anothers), [no(MandateRefusal::OtherHome)]);
-    // A hold stops it, and costs nothing.
+    // A freeze blocks the release without using up the mandate.
     b.effect(freeze(FreezeScope::Chat(chat(1))));
     let c = under(&statement, 3, 1, vec![key_ref(1, 1)]);
     assert_eq!(ask(&mut b, c.clone()), [Err(Refusal::Frozen)]);
@@ -178,7 +178,7 @@ fn an_epoch_goes_out_to_eight_lease_keys_and_to_none_twice() {
     for n in 1..=8 {
         let one = vec![key_ref(1, 1)];
         assert_eq!(ask(&mut b, under(&statement, n, n, one.clone())), [Ok(1)], "{n}");
-        // The very request again, and another for the same lease key.
+        // Retry the same request, then send a new one with the same lease key.
         assert_eq!(ask(&mut b, under(&statement, n, n, one.clone())), [used], "{n}");
         assert_eq!(ask(&mut b, under(&statement, 100 + n, n, one)), [used], "{n}");
     }
@@ -188,14 +188,14 @@ fn an_epoch_goes_out_to_eight_lease_keys_and_to_none_twice() {
     assert_eq!(ask_for(&mut b, 20, 20, 1), [spent]);
     let outcome = serde_json::to_value(b.last_entry().keys[0].outcome).unwrap();
     assert_eq!(outcome, "mandate_releases_spent");
-    // A key more under the same number is the same epoch; another epoch is counted apart.
+    // Uses are counted per epoch number, not per key.
     assert_eq!(ask_for(&mut b, 21, 21, 2), [spent]);
     assert_eq!(ask_for(&mut b, 22, 1, 4), [Ok(4)]);
     let keys = vec![key_ref(1, 4), key_ref(1, 2)];
     assert_eq!(ask(&mut b, under(&statement, 23, 23, keys)), [Ok(4), spent]);
-    // Signed anew, it is a mandate of its own: what bounds those is the account's budget.
+    // Signing again creates a new mandate; the account's budget limits their number.
     let again = sign(&Deletion { nonce: Nonce([2; 16]), ..good() });
-    // Two keys under one number: one of them, whichever comes first.
+    // Of two keys with the same epoch number, only the first is released.
     let keys = vec![key_ref(1, 1), key_ref(1, 2)];
     assert_eq!(ask(&mut b, under(&again, 24, 24, keys)), [Ok(1), used]);
 }
@@ -216,7 +216,7 @@ fn a_mandate_ends_with_the_horizon_with_its_device_and_with_the_membership() {
     assert_eq!(ask(&mut b, one(4)), [Ok(1)]);
     b.clock += 1;
     assert_eq!(ask(&mut b, one(5)), [no(MandateRefusal::HorizonOver)]);
-    // Its row is forgotten when others come after its end; then time refuses it.
+    // Later mandates sweep the expired row; the time check then refuses the mandate.
     let rows = |b: &Bench| {
         let rows = b.kv.0.range(vec![rows::MANDATE]..vec![rows::MANDATE_AGE + 1]);
         rows.count()
@@ -270,7 +270,7 @@ fn the_account_pays_for_what_its_mandates_fetch() {
     let dry = Err(Refusal::AccountBudget { retry_ms });
     let last = under(&sign(&good()), 200, 200, vec![key_ref(1, 1)]);
     assert_eq!(ask(&mut b, last.clone()), [dry]);
-    // The same budget as its reads': neither is a way around the other.
+    // Mandates and reads share one budget, so neither bypasses the limit.
     assert_eq!(results(&b.effect(release(201, vec![key_ref(1, 1)]))), [dry]);
     b.clock += retry_ms;
     assert_eq!(ask(&mut b, last), [Ok(1)], "what was refused was not counted");

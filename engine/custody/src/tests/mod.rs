@@ -43,7 +43,7 @@ const DEPLOYMENT: DeploymentId = DeploymentId([1; 16]);
 const EPOCH: EpochNo = 5;
 /// Hash of the home's CA.
 const CA: [u8; 32] = [0xca; 32];
-/// Table of what these tests say of devices and members.
+/// Table of test overrides for devices and members.
 const SAID: u8 = 0x7e;
 
 fn machine(name: &str, identity: [u8; 32]) -> Custody {
@@ -60,7 +60,7 @@ fn person() -> AccountId {
     AccountId([0xac; 32])
 }
 
-/// One account with one device, member of every chat, unless a row says otherwise.
+/// Test directory: by default, one account with one device is in every chat.
 #[derive(Debug)]
 struct Said;
 
@@ -107,8 +107,7 @@ impl Standings for Said {
     }
 }
 
-/// What a device would sign at `time_ms` for these keys at home `h`: the same
-/// text within a quarter of an hour.
+/// Builds claims for these keys at home `h`; constant within each 15-minute window.
 fn claims(h: &HomeId, keys: &[KeyRef], time_ms: u64) -> Claims {
     let not_before_s = time_ms / 900_000 * 900;
     let chats: BTreeSet<_> = keys.iter().map(|k| k.chat).collect();
@@ -130,7 +129,7 @@ fn claims(h: &HomeId, keys: &[KeyRef], time_ms: u64) -> Claims {
     }
 }
 
-/// `command`, with a good grant where it is a release without one.
+/// Adds a valid grant to a release command that has none.
 fn granted(mut command: Command, time_ms: u64, number: u64) -> Command {
     if let Command::Release(c) = &mut command
         && c.grant.is_empty()
@@ -261,7 +260,7 @@ impl Bench {
             assert_eq!(leaf_hash(&json), entry.leaf);
             assert!(entry.time_ms >= before.time_ms());
         }
-        // Of pruned entries the hash is left.
+        // Only the hashes of pruned entries remain.
         let kept = kept_from(&self.kv).unwrap();
         let leaf = |i| match quorate_log::entry_bytes(&self.kv, i).unwrap() {
             Some(json) if i >= kept => leaf_hash(&json),
@@ -379,7 +378,7 @@ fn expire(up_to_ms: u64) -> Command {
     Command::ExpireShares(ExpireShares { up_to_ms })
 }
 
-/// What a release answered: `Ok(commitment byte)` or the refusal.
+/// Returns the result per key: `Ok(commitment byte)` or the refusal.
 fn results(effect: &Effect) -> Vec<Result<u8, Refusal>> {
     let Effect::Released(granted) = effect else { panic!("not a release: {effect:?}") };
     let byte = |r: &Result<Granted, Refusal>| r.as_ref().map(|g| g.commitment[0]).map_err(|e| *e);

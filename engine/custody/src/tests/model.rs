@@ -1,5 +1,4 @@
-//! Random commands against a model a person can check by eye, and the same
-//! commands on two nodes.
+//! Runs random commands against a reference model, and on two nodes.
 
 use super::*;
 use proptest::prelude::*;
@@ -10,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// Under the version in use, or so many before it.
+    /// Stores under the current wrapping version minus this offset.
     Store(u32, Vec<(u8, u8, u8, Option<u64>)>),
     Release(u8, u8, Vec<(u8, u8)>),
     Abandon(Vec<(u8, u8)>),
@@ -23,9 +22,9 @@ enum Op {
     Attest(bool, u64),
     /// The next wrapping version comes into use.
     Use,
-    /// To the version in use, from so many before it.
+    /// Rewraps from the current version minus this offset.
     Rewrap(u32, Vec<u8>),
-    /// The wrapping version so many before the one in use.
+    /// Drops the current wrapping version minus this offset.
     Drop(u32),
 }
 
@@ -63,10 +62,10 @@ struct Share {
     wrapped: u8,
 }
 
-/// A request: its lease key, when it came first, its keys.
+/// A request's lease key, first arrival time and keys.
 type Request = (u8, u64, Vec<(u8, u8)>);
 
-/// What a custodian holds, as simply as it can be said.
+/// Reference model of a custodian's state.
 struct Model {
     now: u64,
     shares: BTreeMap<u8, Share>,
@@ -96,17 +95,17 @@ impl Default for Model {
     }
 }
 
-/// What nodes attest for a version.
+/// Returns the value that nodes attest for a version.
 fn drawn(version: u32) -> [u8; 32] {
     [10 - version.min(9) as u8; 32]
 }
 
-/// What a share looks like after it was wrapped anew.
+/// Returns the byte that marks a rewrapped share.
 fn anew(version: u32, k: u8) -> u8 {
     0x80 | ((version as u8) << 3) | k
 }
 
-/// So many versions before `current`; the first when there are not so many.
+/// Returns `current - by`, but at least the first version.
 fn back(current: u32, by: u32) -> u32 {
     current.saturating_sub(by).max(1)
 }
@@ -297,7 +296,7 @@ fn step(b: &mut Bench, m: &mut Model, op: &Op) -> Result<(), TestCaseError> {
             prop_assert_eq!(effect, want);
         }
         Op::Release(r, lease, keys) => {
-            // A quarter of an hour later it is another grant.
+            // The grant changes every 15 minutes.
             let this = (*lease, m.now / 900_000, keys.clone());
             let same = *m.requests.entry(*r).or_insert(this.clone()) == this;
             let want: Vec<_> = keys

@@ -62,7 +62,7 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
     b.effect(store(1, vec![item(1, 1, 5)]));
     let again = b.effect(submit_signed(kit::sign(&kit::bootstrap(2, 2), &[1, 2])));
     assert!(refused(&again).contains("has officers already"));
-    // One operator still stops everything, and alone starts nothing again.
+    // A single operator can still freeze, but cannot thaw.
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
     let keys = vec![ShredKey { chat: chat(1), key: key(1) }];
     for act in [
@@ -90,7 +90,7 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
     assert_eq!(entry.officer, Some(kit::id(2)));
     assert!(proposals_open(&b.kv, T0).unwrap().is_empty());
     assert_eq!(results(&b.effect(release(2, vec![key_ref(1, 1)]))), [Ok(5)]);
-    // The same paper again, after the next freeze.
+    // Replay the same statement after the next freeze.
     b.effect(freeze(FreezeScope::All));
     assert!(refused(&b.effect(submit_signed(first))).contains("submitted before"));
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 3))).contains("carried out"));
@@ -234,7 +234,7 @@ fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
     assert_eq!(results(&b.effect(order_release(1, id, asked.clone()))), nothing);
     assert_eq!(b.last_entry().refused.unwrap(), "the order is open here");
     let subject = Subject::Order(id);
-    // The submitter is an officer and counts for nothing.
+    // The submitter cannot approve, despite being an officer.
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 3))).contains("submitted the order"));
     b.effect(say(subject, Verdict::Approve, 1));
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 1))).contains("counts once"));
@@ -251,7 +251,7 @@ fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
     let shown = order_scope(&b.kv, &id, &order_of(&b, &id)).unwrap();
     let keys: Vec<_> = shown[0].epochs.iter().map(|e| (e.key, e.closed)).collect();
     assert_eq!((shown.len(), keys), (1, vec![(key(2), true)]));
-    // A freeze stands above any order, and an ordinary release is no way around one.
+    // A freeze overrides any order, and an ordinary release cannot stand in for an order.
     b.effect(freeze(FreezeScope::Chat(chat(1))));
     assert_eq!(
         results(&b.effect(order_release(4, id, vec![key_ref(1, 2)]))),
@@ -306,7 +306,7 @@ fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
         b.effect(say(Subject::Order(id), Verdict::Approve, n));
     }
     b.clock += 2 * HOUR;
-    // Epoch 1 lay in the home's outbox; epoch 2 is the one being written still.
+    // Epoch 1 was delayed in the home's outbox; epoch 2 is still being written.
     b.effect(store(1, vec![epoch(1, 1)]));
     let asked = vec![key_ref(1, 1), key_ref(1, 2)];
     let refused = Err(Refusal::NotAuthorised);
@@ -350,8 +350,7 @@ fn op() -> impl Strategy<Value = OfficerOp> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// One order over chat 1 and two days, everything random: a share goes
-    /// out exactly when the plain account below says so.
+    /// Under an order for one chat and two days, releases match the reference model.
     #[test]
     fn who_gets_what_under_an_order(ops in prop::collection::vec(op(), 1..60)) {
         let mut b = Bench::ready();

@@ -53,9 +53,8 @@ fn stored(b: &mut Bench, chat: ChatId, k: u8) -> KeyRef {
     KeyRef { chat, key_id: super::key(k) }
 }
 
-/// Every order of coming, going and coming back against every range of dates:
-/// in scope is a chat when any moment of the dates lies between the first
-/// coming and the last going.
+/// Checks every sequence of joins and leaves against every date range. A chat is in scope if the range
+/// overlaps the time from the first join to the last leave.
 #[test]
 fn a_chat_is_in_scope_when_the_dates_touch_the_time_between_first_coming_and_last_going() {
     const END: u64 = 6;
@@ -119,7 +118,7 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     stored(b, chat(9), 10);
     let (from, to) = (T0 + DAY, T0 + 4 * DAY);
 
-    // Before he came, after he left: nowhere.
+    // No chat is in scope before the account joined or after it left.
     for (from, to) in [(T0, T0 + DAY), (T0 + 2 * DAY + 1, T0 + 9 * DAY)] {
         let found = chats_of(&b.kv, &scope(&[his], from, to)).unwrap();
         assert_eq!(found, Ok(BTreeSet::new()), "{from} {to}");
@@ -142,7 +141,7 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let no = Err(Refusal::NotAuthorised);
     assert_eq!(results(&closed), [Ok(1), no, no]);
 
-    // A chat that an account comes into later is not the order's: nobody saw it.
+    // A chat that the account joins later is out of scope: no officer reviewed it.
     let both = super::order(&w.b.kv, &id).unwrap().unwrap();
     assert_eq!(both.order().unwrap().scope.accounts, [his].into());
     assert!(!order_chats(&w.b.kv, &id).unwrap().contains(&chat(9)));
@@ -188,7 +187,7 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
     let why = refused(&w.b.effect(submit_signed(over.clone())));
     assert!(why.contains("more than 256 chats") && why.contains("split it by dates"), "{why}");
     assert!(order_chats(&w.b.kv, &order_id(&over)).unwrap().is_empty());
-    // Of other dates it is none of them; but what has to be looked at has a limit too.
+    // Other dates match no chat, but the number of memberships scanned is limited too.
     let elsewhere = signed_statement(scope(&[who], T0 + DAY, T0 + 2 * DAY));
     assert!(matches!(w.b.effect(submit_signed(elsewhere)), Effect::Decided { .. }));
     join(&mut w, 0..MEMBERSHIPS_READ_MAX + 1, T0);
@@ -200,7 +199,7 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
     assert!(why.contains("more than 16384 chats"), "{why}");
 }
 
-/// Rows as they lie on disks.
+/// Pins the on-disk encoding of membership rows.
 #[test]
 fn a_membership_keeps_its_bytes() {
     let who = AccountId([7; 32]);

@@ -28,7 +28,7 @@ fn authorised(place: &Place, node: NodeId) -> AuthorisedPeer {
     authorise_peer(&place.deployment, &BTreeMap::from([(home("ae"), CA)]), &peer, &claimed).unwrap()
 }
 
-/// A share dealt, stored, released and opened again, with everything that may go wrong on the way.
+/// Follows a share through split, store, release and decryption, including errors.
 #[test]
 fn a_share_goes_through_a_custodian_and_comes_back() {
     let mut b = Bench::ready();
@@ -96,7 +96,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     request.items.push(sealed(0, 1));
     assert_eq!(check_store(&place, &who, &request), Err(RequestError::Twice(key(1))));
 
-    // Asking for it.
+    // Request the share.
     let lease_key = RecipientKey::generate(&mut rng);
     let keys_asked = vec![key_ref(1, 1), key_ref(1, 2), key_ref(1, 3)];
     let grant = claims(&home("ae"), &keys_asked, T0);
@@ -134,7 +134,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
         prepare_release(&place, &who, &malformed, &NoGrantCache, |_| false, live),
         Err(RequestError::GrantLength(9000))
     );
-    // A lease key that is none is refused, unless it was looked at before: by its own hash.
+    // An invalid lease key is refused, unless its hash is marked as already validated.
     let mut keyless = ask.clone();
     keyless.lease_key.0.truncate(9);
     let refused = prepare_release(&place, &who, &keyless, &NoGrantCache, |_| false, live);
@@ -176,7 +176,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
         ReleaseBinding { authority: grant.hash().0, node: 4, lease_key: ask.lease_key.hash() };
     let got = opener.open(&binding, Some(&context), sealed).unwrap();
     assert_eq!(got.expose(), shares[0].expose());
-    // Sealed to another lease key than the committed one: nothing is opened.
+    // No share is unwrapped for a lease key other than the committed one.
     let other = RecipientKey::generate(&mut rng).public();
     let other = LeaseSender::new(&place, &other, &mut rng).unwrap();
     let reply = finish_release(&place, &keys, &granted, &other, &log_key, &mut rng);

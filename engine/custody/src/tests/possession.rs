@@ -91,7 +91,7 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
     b.effect(store(1, (1..=5).map(stored).collect()));
     b.effect(shred(vec![key_ref(1, 5)]));
     let entry = b.last_entry().index;
-    // A byte rots, a row is gone, a share is another one's.
+    // Corrupt one byte, delete one row and swap one share.
     let row = |b: &Bench, n: u8| -> ShareRow {
         rows::get(&b.kv, &rows::share_key(&key(n))).unwrap().unwrap()
     };
@@ -122,14 +122,14 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
     let proofs: Vec<_> = found.iter().filter_map(|f| f.proof).collect();
     assert_eq!(proofs, [HexBytes(proof)]);
 
-    // The node's own rounds go by the list beside the shares: what is gone is missed.
+    // The node's own scan uses a separate index, so it detects missing rows.
     let (first, at) = stored_after(&b.kv, None, 2).unwrap();
     let (rest, end) = stored_after(&b.kv, at.as_deref(), 9).unwrap();
     assert_eq!((first.len(), rest.len(), end), (2, 3, None));
     let gone = first.iter().chain(&rest).filter(|(_, h)| *h == Held::Nothing);
     assert_eq!(gone.map(|(k, _)| *k).collect::<Vec<_>>(), [key(3)]);
 
-    // The answer is signed as a whole, and to one question.
+    // The signature covers the whole answer and binds it to one challenge.
     let log_key = device_key();
     let at = quorate_log::EntryRef { index: 7, leaf: [0; 32], time_ms: T0 };
     let who = (auditor(1).id(), &asked);

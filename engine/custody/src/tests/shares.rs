@@ -80,7 +80,7 @@ fn releases_are_decided_and_recorded_key_by_key() {
     let foreign = b.effect(release_as("zz", 2, 1, vec![key_ref(1, 1)]));
     assert_eq!(results(&foreign), [Err(NotAuthorised)]);
 
-    // A repetition is a new entry, decided anew.
+    // A retry is evaluated again and gets a new log entry.
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done, "freeze everything");
     let again = b.effect(release(1, ask.clone()));
     assert_eq!(results(&again)[0], Err(Frozen));
@@ -138,7 +138,7 @@ fn abandon_is_for_fresh_unreleased_keys_only() {
         Effect::Abandoned(vec![Refused]),
         "stored over an hour ago"
     );
-    // Tombstones refuse for ever, also what never arrived.
+    // Tombstones are permanent and also cover shares that never arrived.
     assert_eq!(
         b.effect(store(1, vec![item(1, 1, 1), item(1, 9, 9)])),
         Effect::Stored(vec![StoreOutcome::Tombstoned; 2])
@@ -164,7 +164,7 @@ fn abandon_and_shred_have_budgets_that_come_back() {
         for n in 0..budget.capacity / size {
             assert!(!matches!(b.effect(command(n)), Effect::OverBudget { .. }));
         }
-        // Repeating costs nothing; more has to wait, and says how long.
+        // A retry is free; further requests are refused with a retry delay.
         assert!(!matches!(b.effect(command(0)), Effect::OverBudget { .. }));
         let Effect::OverBudget { retry_ms } = b.effect(command(1000)) else {
             panic!("the budget is spent")
@@ -217,7 +217,7 @@ fn shares_expire_at_the_time_fixed_when_dealt() {
     let none = Effect::Expired { destroyed: 0, more: false };
     assert_eq!(b.effect(expire(u64::MAX)), none);
     b.clock = T0 + 10;
-    // Due but not swept yet: refused all the same.
+    // An expired share is refused even before the sweep.
     assert_eq!(
         results(&b.effect(release(1, vec![key_ref(1, 1), key_ref(1, 2)]))),
         [Err(Refusal::Tombstoned), Ok(2)]
@@ -229,7 +229,7 @@ fn shares_expire_at_the_time_fixed_when_dealt() {
         share(&b.kv, &key(1)).unwrap(),
         Held::Tombstone(Tombstone { cause: TombstoneCause::Expired, .. })
     ));
-    // A shred takes the expiry row along.
+    // Shredding also deletes the expiry row.
     b.effect(shred(vec![key_ref(1, 2)]));
     b.clock = T0 + 20;
     assert_eq!(b.effect(expire(u64::MAX)), none);

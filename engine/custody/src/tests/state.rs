@@ -60,7 +60,7 @@ fn versions_come_into_use_only_by_a_majority_of_the_voters() {
     assert!(refused(&b.effect(seal1.clone())), "half is no majority");
     b.effect(attest(Sealing, 1, f1, 9));
     assert!(refused(&b.effect(seal1.clone())), "node 9 is no voter");
-    // Another draw under the same number never passes for it.
+    // A different key with the same version number is refused.
     assert!(refused(&b.effect(attest(Sealing, 1, [8; 32], 3))));
     assert_eq!(b.effect(attest(Sealing, 1, f1, 3)), Effect::Done);
     assert_eq!(b.effect(attest(Sealing, 1, f1, 3)), Effect::Unchanged);
@@ -116,7 +116,7 @@ fn a_wrapping_version_is_dropped_only_when_nothing_lives_under_it() {
     assert_eq!(b.effect(store(1, vec![item(1, 4, 4)])), again(Some(2)));
     b.effects((1..=3).map(|n| attest(Wrapping, 3, [7; 32], n)).collect());
     b.effect(use_version(Wrapping, 3, [7; 32], None));
-    // The one before stays in use for what lives under it, never as the current one again.
+    // The previous version still serves its shares but never becomes current again.
     assert_eq!(b.effect(use_version(Wrapping, 2, [8; 32], None)), Effect::Unchanged);
     assert_eq!(version_in_use(&b.kv, Wrapping).unwrap(), Some(3));
 }

@@ -1,4 +1,4 @@
-//! Permissions that act once others have cosigned them, and restrictions that act at once.
+//! Permissions take effect once cosigned; restrictions take effect immediately.
 
 use super::officers::{
     DAY, carried, order, order_release, refused, say, signed_statement, submit_signed,
@@ -31,9 +31,9 @@ fn register_custodians<const N: usize>(names: [&str; N]) -> Command {
     by_quorum(Action::ApproveCustodians { custodians })
 }
 
-/// Two other custodians, and a share that somebody may want.
+/// Sets up two peer custodians and one stored share.
 pub(super) fn watched(mut b: Bench) -> Bench {
-    // As at their beginning: nothing waits.
+    // As during initial setup, nothing waits for cosignatures.
     let mut kv = MemKv::default();
     std::mem::swap(&mut kv, &mut b.kv);
     let custodians = CustodiansRow {
@@ -50,7 +50,7 @@ pub(super) fn watched(mut b: Bench) -> Bench {
     b
 }
 
-/// `by` cosign the log as it is.
+/// Has the custodians in `by` cosign the current log.
 pub(super) fn cosign(b: &mut Bench, by: &[&str]) {
     let log = Log::load(&b.kv).unwrap();
     let name = log_name(&DEPLOYMENT, &custodian("ch"));
@@ -86,7 +86,7 @@ fn a_thaw_waits_for_both_others_and_a_freeze_for_nobody() {
     assert_eq!(waiting(&b.kv).unwrap().len(), 2);
     cosign(&mut b, &["is"]);
     assert_eq!(released(&mut b, 3), [Err(Refusal::Frozen)]);
-    // One that is no custodian here is none of two.
+    // A cosignature from an unknown custodian does not count.
     cosign(&mut b, &["is", "xx"]);
     assert_eq!(released(&mut b, 4), [Err(Refusal::Frozen)]);
     cosign(&mut b, &["br"]);
@@ -102,7 +102,7 @@ fn a_freeze_after_a_thaw_that_waits_stays() {
     b.effect(freeze(FreezeScope::Chat(chat(1))));
     waits(&b.effect(thaw(FreezeScope::All)));
     waits(&b.effect(thaw(FreezeScope::Chat(chat(1)))));
-    // It was frozen still, and is frozen anew: with a place of its own in what homes are told.
+    // Freezing again while frozen gets a new position in the feed to homes.
     assert_eq!(b.effect(freeze(FreezeScope::All)), Effect::Done);
     let at = b.last_entry().index;
     cosign(&mut b, &["br", "is"]);
@@ -115,7 +115,7 @@ fn a_freeze_after_a_thaw_that_waits_stays() {
 #[test]
 fn a_deployment_is_set_up_before_anybody_can_cosign() {
     let mut b = Bench::ready();
-    // Others count, and nothing was stored: nothing waits.
+    // Before the first share is stored, nothing waits for cosignatures.
     assert_eq!(b.effect(register_custodians(["br", "is"])), Effect::Done);
     assert_eq!(waits_for(&b.kv).unwrap(), WaitsFor::NothingYet);
     assert_eq!(b.effect(register_home("ae", "Home LLC", CA)), Effect::Done);
@@ -168,7 +168,7 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
     assert!(!homes(&b.kv).unwrap().contains_key(&home("be")));
     assert!(auditors(&b.kv).unwrap().is_empty());
 
-    // Who takes away what only waits ends it.
+    // Revoking a pending permission cancels it.
     let out = Action::DismissAuditor { auditor: auditor.id() };
     assert!(carried(&b.effect(submit_signed(signed_statement(11, out.clone(), &[1, 2])))));
     let floor = Floor { threshold: 3, ..Floor::default() };
@@ -190,7 +190,7 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
         refused(&b.effect(submit_signed(signed_statement(14, out, &[1, 2]))))
             .contains("no auditor")
     );
-    // From now on three of them are asked, of whom two must.
+    // Two of three peers must now cosign.
     let WaitsFor::Witnesses(w) = waits_for(&b.kv).unwrap() else { panic!("nobody") };
     assert_eq!((w.needed, w.seen.len()), (2, 3));
 }
@@ -235,13 +235,13 @@ fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
     assert_eq!(asked(&mut b, 2), Err(Refusal::Order));
     cosign(&mut b, &["is"]);
     assert_eq!(asked(&mut b, 3), Ok(1));
-    // One more approval is none that it needs.
+    // A surplus approval needs no cosignature.
     let joins = Action::AddOfficer { officer: kit::officer(4) };
     b.effect(submit_signed(super::officers::signed_statement(1, joins, &[1, 2, 4])));
     cosign(&mut b, &["br", "is"]);
     b.effect(say(subject, Verdict::Approve, 4));
     assert_eq!(asked(&mut b, 4), Ok(1));
-    // Without one of the two who were cosigned, it counts, and is not cosigned.
+    // After a cosigned approver leaves, the surplus approval is needed but not yet cosigned.
     let leaves = Action::RemoveOfficer { officer: kit::id(2) };
     b.effect(submit_signed(super::officers::signed_statement(2, leaves, &[1, 3])));
     b.clock += COOL_OFF_MS_MIN;
@@ -258,7 +258,7 @@ fn custodians_that_are_gone_can_be_replaced_after_a_week() {
     b.clock += REPLACE_WITNESSES_MS - 1;
     waits(&b.effect(register_custodians(["br", "sg"])));
     b.clock += 1;
-    // A home is none of those without whom nothing goes on.
+    // Registering a home is not exempt from waiting.
     waits(&b.effect(register_home("be", "Other LLC", CA)));
     assert_eq!(b.effect(register_custodians(["br", "sg"])), Effect::Done);
     assert!(home_row(&b.kv, &home("be")).unwrap().is_none());
@@ -288,8 +288,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Against a plain account: it is open when the newest thaw after the newest freeze is in what
-    /// both others have cosigned.
+    /// Reference model: releases work once both peers cosigned the latest thaw after the latest freeze.
     #[test]
     fn nothing_leaves_between_a_freeze_and_a_thaw_that_others_have_seen(steps in steps()) {
         let mut b = watched(Bench::ready());

@@ -24,7 +24,7 @@ fn witness(log: &str, old: u64, proof: Vec<Hash>, note: &Note) -> Command {
     Command::Witness(Witness { log: custodian(log), old, proof, note: note.to_string() })
 }
 
-/// What a command answers that leaves no entry, and that it leaves none.
+/// Applies a command, asserts that it logs nothing, and returns its effect.
 pub(super) fn beside(b: &mut Bench, command: Command) -> Effect {
     let before = Log::load(&b.kv).unwrap();
     let bytes = Proposal::new(b.clock, vec![command], &mut b.rng).encode();
@@ -38,7 +38,7 @@ pub(super) fn beside(b: &mut Bench, command: Command) -> Effect {
     applied.effect
 }
 
-/// Histories of one log: each is the first one up to a place, and then its own.
+/// Builds a history that matches the first one up to its fork point.
 fn history(which: u8, forks: &[u64; 3], size: u64) -> Vec<Hash> {
     let fork = match which {
         0 => u64::MAX,
@@ -72,8 +72,8 @@ fn tries() -> impl Strategy<Value = Try> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Whatever forks of its log a custodian shows in whatever order, and whatever old requests
-    /// come again: all that one witness signs is one history. The honest next step is always signed.
+    /// A witness signs only one history, under any order of forks and replays. It always signs a valid
+    /// extension.
     #[test]
     fn no_witness_signs_two_histories(
         forks in [0u64..30, 0u64..30, 0u64..30],
@@ -109,14 +109,14 @@ proptest! {
                 Effect::NotWitnessed(why) => {
                     let honest = follows && old == have && t.proof == t.history;
                     prop_assert!(!honest, "{t:?}: {why}");
-                    // Nothing was recorded of it.
+                    // The refused request left no record.
                     let now = witnessed(&b.kv, &custodian("is")).unwrap().map(|r| r.head);
                     prop_assert_eq!(now, seen);
                 }
                 other => prop_assert!(false, "{other:?}"),
             }
         }
-        // In the order of their times, too, none is shorter than the one before.
+        // Signed sizes and timestamps never decrease.
         prop_assert!(signatures.windows(2).all(|w| w[1].0.starts_with(&w[0].0) && w[0].1 <= w[1].1));
     }
 }
@@ -166,7 +166,7 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
         Command::LoseCheckpoint(LoseCheckpoint { witness: custodian("is"), size, root })
     };
     let keys = vec![KeyRef { chat: chat(1), key_id: key(1) }];
-    // A head that it has closes nothing, whoever shows it.
+    // A checkpoint that matches the log never closes the custodian.
     let shown = b.effect(lose(had.size, had.root.0));
     assert!(matches!(shown, Effect::Refused { .. }));
     assert_eq!(results(&b.effect(release(1, keys.clone()))), [Ok(1)]);
@@ -178,7 +178,7 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     assert_eq!(b.effect(lose(size, [7; 32])), Effect::Unchanged);
     let frozen = [Err(Refusal::Frozen)];
     assert_eq!(results(&b.effect(release(2, keys.clone()))), frozen);
-    // Homes hear of it as of a freeze; a thaw does not end it.
+    // Homes see the closure as a freeze, but a thaw does not end it.
     let told = feed(&b.kv).unwrap().freezes;
     assert_eq!(told, [(FreezeScope::All, closed.index)]);
     b.effect(thaw(FreezeScope::All));
@@ -191,7 +191,7 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     assert_eq!(b.effect(accept(head)), Effect::Done);
     assert_eq!(results(&b.effect(release(4, keys.clone()))), [Ok(1)]);
     assert_eq!(feed(&b.kv).unwrap().freezes, []);
-    // The same head, shown again, closes it no second time; another one does.
+    // Only a different checkpoint closes the custodian again.
     assert_eq!(b.effect(lose(size, [7; 32])), Effect::Unchanged);
     assert_eq!(results(&b.effect(release(5, keys.clone()))), [Ok(1)]);
     assert_eq!(b.effect(lose(size + 1, [9; 32])), Effect::Done);

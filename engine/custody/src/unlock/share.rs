@@ -58,7 +58,7 @@ impl HeldShare {
             hex::encode(self.ceremony),
             self.holder
         );
-        out.push_str(std::str::from_utf8(hex.as_ref()).expect("hex is text"));
+        out.push_str(std::str::from_utf8(hex.as_ref()).expect("hex is valid UTF-8"));
         out.push('\n');
         let check = check(&out);
         let _ = writeln!(out, "check {check}");

@@ -199,7 +199,7 @@ fn a_new_root_opens_through_every_slot_and_an_altered_table_does_not() {
     assert!(second.open(&place(), 1, "main", &pass).is_err());
     assert!(second.open(&place(), 2, "main", &file).is_err(), "another node's table");
     assert!(matches!(second.open(&place(), 1, "x", &file), Err(SlotError::NoSlot { .. })));
-    // Somebody with the disk puts a public half of his own into a slot.
+    // An attacker with disk access puts their own public key into a slot.
     let own = secret(0x66);
     let forged =
         [slots[0].clone(), SlotPublic::new(id("emergency"), slots[1].provider.clone(), &own)];

@@ -92,7 +92,7 @@ fn run(key_split: &SplitFixture, fates: &BTreeMap<CustodianId, Fate>) {
     let config = CollectorConfig::default();
     let mut collector = Collector::new(0, config, vec![key_split.wanted.clone()], known.collect());
     let (mut now, mut steps) = (0, 0);
-    // What the test itself knows of each custodian: good, waited for, late.
+    // Track each custodian's state independently of the collector.
     let (mut good, mut prompt, mut asked) = (set(&[]), set(&[]), set(&[]));
     let mut events: Vec<(Mono, AskId, CustodianId)> = Vec::new();
     let mut hedges: Vec<(Mono, CustodianId)> = Vec::new();
@@ -106,7 +106,7 @@ fn run(key_split: &SplitFixture, fates: &BTreeMap<CustodianId, Fate>) {
             assert!(!policy.satisfied_by(&counted), "asked without a reason: {fates:?}");
             let hopeful: BTreeSet<_> = good.union(&asked).cloned().collect();
             for one in &fresh {
-                // Each of those asked now is needed, with whoever is counted on.
+                // Each new request must be necessary, given the shares already expected.
                 let without = |have: &BTreeSet<CustodianId>| {
                     let mut rest: BTreeSet<_> = have.union(&fresh).cloned().collect();
                     rest.remove(one);
@@ -259,7 +259,7 @@ fn the_nearest_minimal_set_is_asked_then_the_next_when_one_is_late() {
     // ch and de are late: their next best replacements, nl for the bloc.
     c.on_timeout(40);
     assert_eq!(asked(&mut c), names(&[("nl", 1), ("sg", 1)]));
-    // is becomes late: br is the last there is.
+    // Custodian `is` times out; `br` is the last candidate.
     c.on_timeout(60);
     assert_eq!(asked(&mut c), names(&[("br", 1)]));
 }
@@ -287,7 +287,7 @@ fn one_request_carries_many_keys_and_each_key_has_its_own_end() {
     let asks = c.take_asks();
     assert_eq!(asks.iter().map(|a| a.keys.len()).collect::<Vec<_>>(), [3, 3]);
     let from = |custodian: &str, n: usize| answer(&d[n], &id(custodian), Fate::Share);
-    // a: a share, a refusal, a lie. b: all three.
+    // a returns a share, a refusal and a corrupt share. b returns all three shares.
     let lie = answer(&d[2], &id("a"), Fate::Lie);
     let refusal = Answer::Refused(Refusal::Tombstoned);
     c.on_answer(5, asks[0].id, vec![from("a", 0), refusal, lie]);

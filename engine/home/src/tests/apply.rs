@@ -117,7 +117,7 @@ fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
     };
     assert_eq!(acks(&["ch", "is"], false).0, KeySplitState::Intent);
     assert_eq!(acks(&["ch", "is"], true).0, KeySplitState::Intent);
-    // de and nl count once: three, without margin.
+    // de and nl count once: three failure domains, fault tolerance 0.
     assert_eq!(acks(&["de", "nl"], false).0, KeySplitState::Intent);
     let (state, under_replicated) = acks(&[], true);
     assert_eq!(state, KeySplitState::Open { under_replicated: true });
@@ -125,7 +125,7 @@ fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
     assert!(
         read::chat(&under_replicated.kv, &chat).unwrap().unwrap().open.unwrap().under_replicated
     );
-    // Delivery goes on, and the margin comes back.
+    // Further deliveries restore the fault tolerance.
     let (state, full) = acks(&["sg"], false);
     assert_eq!(state, KeySplitState::Open { under_replicated: false });
     assert_eq!(read::under_replicated_epochs(&full.kv, 9).unwrap(), vec![]);
@@ -249,7 +249,7 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     assert_eq!(written(same), vec![(1, 0, 30, Repeat::Same)]);
     let mismatch = shard.apply(32, write(key, 2, vec![record(2, "x", 9)]));
     assert_eq!(written(mismatch), vec![(1, 0, 30, Repeat::Mismatch)]);
-    // Partly repeated: the caller leaves those out.
+    // Some records are retries; the caller must omit those.
     let partly = write(key, 2, vec![record(2, "x", 1), record(3, "z", 3)]);
     assert_eq!(conflict_of(shard.apply(33, partly)).0, ConflictReason::Repeats);
     // Under the next epoch's key, even though that write names a closed epoch's.

@@ -1,4 +1,4 @@
-//! The leader dies between any two steps of an opening.
+//! Crashes the leader between any two steps of creating an epoch.
 //!
 //! Each schedule says which custodians are down and after which step the leader
 //! dies; a second leader (which may die too) takes over from applied state. At
@@ -65,7 +65,7 @@ impl CrashWorld {
         Ok(reply)
     }
 
-    /// One leader's whole work: finish what it finds, else open anew.
+    /// Runs one leader: finishes a pending key split, or starts a new one.
     fn lead(&mut self) -> Result<Option<End>, Died> {
         let pending = read::pending_intent(&self.shard.kv, &self.chat).unwrap();
         if let Some(pending) = pending {
@@ -112,7 +112,8 @@ impl CrashWorld {
                             opening.on_failed(self.now, &custodian);
                             continue;
                         }
-                        // Persist before send: whatever arrives stands committed at the home.
+                        // Persist before send: every share that arrives is already committed at the
+                        // home.
                         let row = read::epoch(&self.shard.kv, &self.chat, 0).unwrap().unwrap();
                         assert_eq!(row.key_id, item.key_id);
                         let session = read::session(&self.shard.kv, &session).unwrap().unwrap();

@@ -73,7 +73,7 @@ fn a_statement_stands_once_and_changes_no_record() {
     let stands = |repeated| Reply::DeletionRecorded { at_ms: NOW, repeated };
     assert_eq!(tell(&mut shard, &d, 1), stands(false));
     let after = shard.kv.clone();
-    // Repeated, also when its mandate is long over.
+    // A retry succeeds even after the mandate has expired.
     let late = Command::RecordDeletion(recorded(&d, 1));
     assert_eq!(shard.apply(NOW + 2 * MANDATE_LIFE_MS, late), stands(true));
     let id = StatementHash(recorded(&d, 1).statement.hash());
@@ -118,7 +118,7 @@ fn who_may_not_delete_what_is_not_there_and_other_epochs_are_refused() {
     bent.statement.payload = bent.statement.payload.replace("[1,3]", "[3,1]");
     let reply = shard.apply(NOW, Command::RecordDeletion(bent));
     assert_eq!(code(reply), "form");
-    // Somebody who is not in the chat; and a member, of others' messages, whom an admin may delete.
+    // A non-member is refused. Only an admin can delete others' messages.
     assert_eq!(code(tell(&mut shard, &good(chat, 2), 2)), "not_member");
     let anyone = Deletion {
         whose: DeletionScope::Anyone,
@@ -131,7 +131,7 @@ fn who_may_not_delete_what_is_not_there_and_other_epochs_are_refused() {
     let creators = Deletion { account: account(1), device: device_id(&public(1)), ..anyone };
     let reply = tell(&mut shard, &creators, 1);
     assert!(matches!(reply, Reply::DeletionRecorded { .. }), "{reply:?}");
-    // A newcomer does not reach epochs before it.
+    // A new member cannot delete from epochs before it joined.
     let early = Deletion { messages: vec![1], epochs: vec![0], ..good(chat, 2) };
     assert_eq!(code(tell(&mut shard, &early, 2)), "epoch_before_membership");
     // An edit moves the record to the open epoch: the statement must name that one.

@@ -119,7 +119,7 @@ pub fn public(n: u8) -> PublicKey {
     PublicKey(signer(n).public())
 }
 
-/// What account `n` says of a chat, signed by its device.
+/// Builds a chat statement signed by account `n`'s device.
 pub fn says(n: u8, payload: &ChatPayload) -> ChatStatement {
     ChatStatement {
         deployment: DEPLOYMENT,
@@ -195,7 +195,7 @@ pub fn write(key: KeyRef, first: u64, records: Vec<NewRecord>) -> Command {
     Command::WriteMessages(WriteMessages { key, first, records })
 }
 
-/// A custodian that opens what it is sent and keeps it, write-once.
+/// A custodian that decrypts shares and stores them write-once.
 pub struct FakeCustodian {
     pub id: CustodianId,
     sealing: RecipientKey,

@@ -50,7 +50,7 @@ fn it_is_bounded_in_number_least_recently_used_first() {
     assert_eq!(t.insert(3, grantee(3, 3, &[])).unwrap(), vec![2]);
     assert!(t.get(3, &key(2)).is_none());
     assert_eq!(t.len(), 2);
-    // The same key again takes its own place, not another's.
+    // Reinserting a key replaces its own entry and evicts no other.
     assert_eq!(t.insert(4, grantee(3, 4, &[])).unwrap(), vec![3]);
     assert_eq!(t.len(), 2);
 }
@@ -90,7 +90,7 @@ fn freezes_that_block_the_policy_drop_leases_of_their_scope() {
     assert_eq!(t.on_feed(2, &id("sg"), &feed(5, &[(chat, 5)])), vec![1]);
     assert!(t.get(3, &key(2)).is_some());
     assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((LeaseRefusal::Unavailable, 1)));
-    // One half of the bloc is not the bloc.
+    // A freeze by one of two members does not freeze their failure domain.
     assert_eq!(t.on_feed(4, &id("de"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
     assert_eq!(t.on_feed(4, &id("br"), &feed(6, &[(FreezeScope::All, 6)])), NONE);
     assert_eq!(t.on_feed(4, &id("sg"), &feed(7, &[(FreezeScope::All, 7)])), vec![2]);
@@ -135,7 +135,7 @@ fn a_lagging_feed_does_not_undo_a_freeze() {
 }
 
 proptest! {
-    /// Against a list that is searched from end to end.
+    /// Compares the table with a linearly searched list.
     #[test]
     fn it_behaves_like_a_plain_list(
         ops in prop::collection::vec((0u8..4, 0u8..12, 0u64..200_000), 1..120),

@@ -12,7 +12,7 @@ use quorate_core::types::{AccountId, ChatId, DeploymentId, Nonce, StatementHash,
 
 const NOW: WallMs = 1_000;
 
-/// What account `by` says next in a chat, as its leader proposes it.
+/// Builds account `by`'s next chat statement, as the leader proposes it.
 fn next(shard: &Shard, chat: ChatId, by: u8, change: ChatChange) -> ChatStatement {
     let head = read::chat(&shard.kv, &chat).unwrap().unwrap().head.head;
     at(chat, by, head.number + 1, head.hash, change)
@@ -86,7 +86,7 @@ fn members_come_and_go_and_their_chats_are_listed() {
     assert_eq!(listed(&shard, 2), [a]);
     assert_eq!(accounts(&shard, b).len(), 1, "the other chat is as it was");
 
-    // The reply was lost, and the client says it again, also after more was said.
+    // The client retries after a lost reply, even after later statements.
     let before = shard.kv.clone();
     assert_eq!(take(&mut shard, &statement), chained(true));
     assert_eq!(shard.kv, before);
@@ -121,7 +121,7 @@ fn what_is_not_the_next_statement_of_one_who_may_changes_nothing() {
     assert_eq!(refused(&mut shard, &by_member).0, "role");
     let by_stranger = next(&shard, chat, 4, add(3));
     assert_eq!(refused(&mut shard, &by_stranger).0, "not_a_member");
-    // The leader asked about another device than the one that signs, or about another account.
+    // The leader looked up a device or account other than the signer's.
     let mut other = next(&shard, chat, 1, add(3));
     other.device = public(2);
     assert_eq!(refused(&mut shard, &other).0, "device");
@@ -141,7 +141,7 @@ fn what_is_not_the_next_statement_of_one_who_may_changes_nothing() {
         nowhere.statement.payload.replace(&chat.to_string(), &"ab".repeat(32));
     assert_eq!(take(&mut shard, &nowhere), Reply::NotFound);
     assert_eq!(shard.kv, before);
-    // The control: the next one of one who may.
+    // Control: the next statement from an authorised account.
     let good = next(&shard, chat, 1, add(3));
     assert!(matches!(take(&mut shard, &good), Reply::Chained { number: 2, .. }));
 }

@@ -108,7 +108,7 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
     assert_eq!(read::chunks(&shard.kv, &at, 0, 9).unwrap(), [(0, [4; 16]), (1, [6; 16])]);
     assert_eq!(read::tag(&shard.kv, &at, 1).unwrap(), Some([6; 16]));
     assert_eq!(read::tag(&shard.kv, &at, 2).unwrap(), None);
-    // It does not change any more, and its key leads to it for good.
+    // A complete object is immutable, and its idempotency key always resolves to it.
     let over = Reply::Upload(UploadReply::AlreadyComplete);
     assert_eq!(store(&mut shard, 38, at, &[(1, 7)]), over);
     assert_eq!(apply(&mut shard, 38, UploadStep::Abandon(at)), over);
@@ -166,7 +166,7 @@ fn a_chunk_is_recorded_soon_after_its_sealing_or_never() {
     let now = 40 + CHUNK_RECORD_MS_MAX;
     let late = Reply::Upload(UploadReply::Late);
     assert_eq!(apply(&mut shard, now, sealed(39)), late);
-    // Whatever the next leader's clock says: entry time does not run back.
+    // Entry time never decreases, regardless of the next leader's clock.
     assert_eq!(apply(&mut shard, 39, sealed(39)), late);
     assert_eq!(apply(&mut shard, now, sealed(40)), Reply::Done);
 }
@@ -311,7 +311,7 @@ proptest! {
             let objects = read::objects(&shard.kv, &key.chat, None, 99).unwrap().len();
             prop_assert_eq!(objects, model.values().filter(|k| k.ends.is_none()).count());
         }
-        // Another node, through bytes.
+        // Replay the serialised commands on another node.
         let (mut kv, mut index) = (start.kv, start.index);
         for (now_ms, command) in log {
             index += 1;
@@ -321,7 +321,7 @@ proptest! {
             apply::apply(&mut kv, at, proposal).unwrap();
         }
         prop_assert!(kv == shard.kv);
-        // When all time is over, objects are all that is left.
+        // After all uploads expire, only complete objects remain.
         shard.apply(now + 2 * UPLOAD_MS_MAX, Command::Sweep);
         let objects = model.values().filter(|k| k.ends.is_none()).count();
         let left = rows(&shard.kv);

@@ -1,4 +1,4 @@
-//! The opening's exact effects.
+//! Tests the exact effects of creating an epoch.
 
 use super::fixtures::*;
 use crate::command::*;

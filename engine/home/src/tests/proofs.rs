@@ -55,7 +55,7 @@ fn a_receipt_waits_for_its_proof_and_keeps_it_as_long_as_itself() {
     assert_eq!(proved, Ok(()));
     assert_eq!(proofs::proof(&shard.kv, &id("is"), 3).unwrap(), None);
     assert_eq!(proofs::proof(&shard.kv, &id("ch"), 4).unwrap(), None);
-    // Said again, by a leader that did not hear of it, it changes nothing.
+    // A duplicate from another leader changes nothing.
     shard.apply(300, prove(&open[..2], 30));
     let again = proofs::proof(&shard.kv, &id("ch"), 17).unwrap().unwrap();
     assert_eq!(again.1.size, 20);

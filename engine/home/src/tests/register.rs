@@ -49,7 +49,7 @@ fn entries_follow_each_other_and_stay() {
         let stands = Reply::Chained { number, hash, repeated };
         assert_eq!(enter(&mut shard, first.clone()), stands);
     }
-    // Another one under the same number, and one that follows another.
+    // Conflicting entries: a reused number, and a wrong predecessor.
     let other = entry(1, StatementHash::default(), 4);
     for wrong in [other.clone(), entry(2, other.hash(), 1)] {
         assert!(matches!(enter(&mut shard, wrong), Reply::Refused(_)));

@@ -35,7 +35,7 @@ fn a_key_is_enrolled_once_and_ended_for_ever() {
     assert_eq!(enrol(&mut shard, NOW, key(1)), Reply::Done);
     let row = read::service(&shard.kv, &id).unwrap().unwrap();
     assert_eq!((row.key, row.enrolled_ms, row.ended_ms), (key(1), NOW, None));
-    // Repeating it is success, even when its time is over; changing it is not.
+    // A retry succeeds even after expiry; a modified enrolment fails.
     assert_eq!(enrol(&mut shard, NOW + 6_000, key(1)), Reply::Done);
     let other = ServiceKey { accounts: None, ..key(1) };
     assert!(matches!(enrol(&mut shard, NOW, other), Reply::Invalid { .. }));

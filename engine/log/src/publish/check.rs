@@ -98,7 +98,7 @@ pub fn check_log(head: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault>
         };
         if tile.width < WIDTH {
             let bytes: Vec<u8> = row.concat();
-            edge.add(tile, &bytes).expect("it is of this tree and of this length");
+            edge.add(tile, &bytes).expect("the tile belongs to this tree and has this length");
             continue;
         }
         let above = Tile::at(TileKind::Hashes(level + 1), tile.index / u64::from(WIDTH), size)

@@ -166,7 +166,7 @@ pub struct FreezeRequest {
     pub reason: String,
 }
 
-/// What an operator's change led to.
+/// The outcome of an operator's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorReply {
     pub detail: String,

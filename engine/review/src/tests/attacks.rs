@@ -25,7 +25,7 @@ fn an_honest_world_is_clean_and_every_figure_is_right() {
     assert_eq!(fate.executed_ms, Some(T0 + 8 * DAY));
     let margins: Vec<_> = audit.margins.iter().map(|m| (m.margin, m.keys)).collect();
     assert_eq!(margins, [(Some(1), 6)]);
-    // It grows, and what was there stays.
+    // The log grows and keeps its earlier entries.
     w.audited();
     w.logs[0].store(T0 + 11 * DAY, OTHER, &[51]);
     for log in &mut w.logs[1..] {
@@ -37,7 +37,7 @@ fn an_honest_world_is_clean_and_every_figure_is_right() {
     assert_eq!(audit.logs[&custodian("ch")].since, Some(before));
 }
 
-/// The honest world after `attack`, and after the home journalled what it was then promised.
+/// Applies `attack` to the honest world, journals the receipts and audits it.
 fn after(attack: impl FnOnce(&mut World)) -> Vec<&'static str> {
     let mut w = World::honest();
     attack(&mut w);
@@ -47,7 +47,7 @@ fn after(attack: impl FnOnce(&mut World)) -> Vec<&'static str> {
 
 const LATE: u64 = T0 + 12 * DAY;
 
-/// What a case is called, and what it does to the world.
+/// A test case's name and mutation.
 type Case<'a> = (&'a str, &'a dyn Fn(&mut Made));
 
 #[test]
@@ -144,11 +144,11 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
         });
         assert_eq!(wider, ["order_wider_than_approved"], "{key}");
     }
-    // Of the day after the dates: only a share that came late could be of them.
+    // An epoch from the day after the date range is in scope only if its share arrived late.
     let doubtful = after(|w| give(w, LATE, CHAT, &[4]));
     assert_eq!(doubtful, ["order_dates_doubtful"]);
     let not_in_force: [&dyn Fn(&mut World); 4] = [
-        // It is over.
+        // The order has expired.
         &|w| give(w, T0 + 16 * DAY, CHAT, &[1]),
         &|w| {
             let id = w.order;
@@ -202,7 +202,7 @@ fn a_log_that_was_rewritten_since_the_last_audit_is_found() {
 
 #[test]
 fn a_release_without_an_entry_and_a_rewritten_one_are_found_by_their_receipts() {
-    // The custodian's software lets a share go and writes nothing.
+    // The custodian releases a share without logging it.
     let mut w = World::honest();
     let mut patched = w.logs[0].clone();
     patched.read(LATE, 7, &[1]);
@@ -210,7 +210,7 @@ fn a_release_without_an_entry_and_a_rewritten_one_are_found_by_their_receipts() 
     assert_eq!(w.codes(), ["receipt_unproven"]);
     w.logs[0].store(LATE + 1, CHAT, &[6]);
     assert!(w.codes().contains(&"receipt_contradicted"));
-    // Within a minute it may still come: nothing is found, and nothing is called clean.
+    // For one minute the entry may still appear, so the audit is inconclusive.
     let mut w = World::honest();
     let mut patched = w.logs[0].clone();
     patched.read(NOW - 30_000, 7, &[1]);
@@ -218,7 +218,7 @@ fn a_release_without_an_entry_and_a_rewritten_one_are_found_by_their_receipts() 
     assert!(w.codes().is_empty());
     let early = w.audit();
     assert!(!early.clean() && early.inconclusive[0].what.contains("has not published"));
-    // It wrote the entry down, and changed it before the first auditor came.
+    // The custodian logged the entry but changed it before the first audit.
     let mut w = World::honest();
     let at = w.logs[0].lines.iter().position(|l| l.entry.request.is_some());
     w.logs[0].lines[at.unwrap()].entry.reason = Some("drill".into());
@@ -292,7 +292,7 @@ fn openings_are_erased_openly_or_they_are_withheld() {
     assert_eq!(w.codes(), ["opening_false"]);
 }
 
-/// A policy that believes a log once both others have cosigned it.
+/// A policy that trusts a log once both peers have cosigned it.
 fn both_others() -> TlogPolicy {
     let (mut logs, mut witnesses) = (String::new(), String::new());
     for log in &World::honest().logs {
@@ -304,7 +304,7 @@ fn both_others() -> TlogPolicy {
     TlogPolicy::parse((logs + &witnesses + quorum).as_bytes()).unwrap()
 }
 
-/// What an auditor finds who is shown `w`, its first log cosigned by `by` and the others by everybody.
+/// Audits `w` with its first log cosigned by `by` and the other logs fully cosigned.
 fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
     let mut files = w.files();
     for (n, log) in w.logs.iter().enumerate() {
@@ -330,8 +330,8 @@ fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
     found.collect()
 }
 
-/// One log for each auditor: without the order that was executed for the second. A witness signs one of
-/// two histories (`no_witness_signs_two_histories`), a bribed one both.
+/// Split view: the second auditor's log omits the executed order. An honest witness signs only one
+/// history (`no_witness_signs_two_histories`); a malicious one signs both.
 #[test]
 fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
     let one = World::honest();
@@ -344,7 +344,7 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
     other.journal();
     assert_eq!(shown(&one, &["is", "sg"]), [""; 0]);
     let no = ["log_not_believed"];
-    // Whoever cosigned what: the two logs together have two honest signatures and no more.
+    // In every case the two logs have only two honest cosignatures in total.
     for (first, second) in [
         (&["is", "sg"][..], &[][..]),
         (&["is"], &["sg"]),
@@ -354,6 +354,6 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
         let (a, b) = (shown(&one, first), shown(&other, second));
         assert!(a == no || b == no, "{first:?} {a:?}, {second:?} {b:?}");
     }
-    // With both of them bribed, each auditor is content with the log that it is shown.
+    // If both witnesses are malicious, neither auditor detects the fork.
     assert_eq!(shown(&other, &["is", "sg"]), [""; 0]);
 }

@@ -108,7 +108,7 @@ fn a_receipt_with_its_proof_needs_only_a_policy() {
             .and_then(|p| p.verify(&w.trust(), None).map_err(|e| e.to_string()));
         assert!(holds.is_err(), "byte {at} of\n{text}");
     }
-    // A policy that believes others only, and one that asks for witnesses.
+    // One policy trusts only other logs; another requires witnesses.
     let others = w.trust();
     let keys = others.logs().iter().filter(|k| !k.name().as_str().ends_with("/ch"));
     let text: String = keys.map(|k| format!("log {k}\n")).collect();

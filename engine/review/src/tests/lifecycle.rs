@@ -33,7 +33,7 @@ fn a_finding_is_open_acknowledged_remedied_and_open_again() {
     assert_eq!(states(&kept), [("release_without_receipt", "acknowledged")]);
     assert!(!kept[0].needs_attention());
 
-    // Nobody looked at that custodian: nothing is remedied.
+    // A finding is not remedied while its custodian goes unaudited.
     w.receipts.insert(receipt.clone());
     let mut blind = w.files();
     blind.0.retain(|name, _| !name.starts_with("logs/ch/"));
@@ -101,7 +101,7 @@ fn the_report_counts_its_period_and_each_order_once() {
     };
     assert_eq!(figure(&all, "released"), (Some(10), Claim::Proven));
     assert_eq!(figure(&all, "released_read"), (Some(6), Claim::Declared));
-    // Three custodians took the same order in, and two executed it.
+    // Three custodians received the same order, and two executed it.
     assert_eq!(figure(&all, "orders_received"), (Some(1), Claim::Attested));
     assert_eq!(figure(&all, "orders_executed").0, Some(1));
     assert_eq!(figure(&all, "records_disclosed").0, None);

@@ -66,7 +66,7 @@ fn decoys() -> Vec<DecoyShare> {
     NAMES.map(one).into()
 }
 
-/// All custodians are asked; `how` is what the first one does.
+/// Checks all custodians; `how` sets the behaviour of the first.
 fn checked(
     how: &dyn Fn(&str, &KeyId) -> ShareFound,
     decoys: Vec<DecoyShare>,
@@ -128,21 +128,21 @@ fn a_share_that_was_silently_lost_is_found_with_the_first_lost_margin() {
 
 #[test]
 fn a_custodian_that_answers_from_stored_commitments_is_found_by_decoys_alone() {
-    // Its word alone is worth nothing: without decoys nobody can tell.
+    // Without decoys, a false claim of possession goes undetected.
     assert_eq!(codes(&audited(checked(&echo, Vec::new()))), [""; 0]);
     let audit = audited(checked(&echo, decoys()));
-    // From then on none of its answers counts: its shares are as good as lost.
+    // Once the custodian is caught, all its shares count as lost.
     let caught = ["margin_lost", "possession_false"];
     assert_eq!(codes(&audit), caught);
     assert_eq!(audit.possession.unwrap().lost.len(), 4);
-    // One that gives no share when it comes to it is found as well.
+    // A custodian that fails to release a valid share is also detected.
     for told in [ShareAnswer::Lost, ShareAnswer::False] {
         let mut decoys = decoys();
         (decoys[0].told, decoys[0].proof) = (told, None);
         let found = codes(&audited(checked(&honest, decoys)));
         assert_eq!(found, caught, "{told:?}");
     }
-    // One that refuses for now is neither found nor clean.
+    // A temporary refusal is inconclusive.
     let mut decoys = decoys();
     (decoys[0].told, decoys[0].proof) = (ShareAnswer::Refused, None);
     let audit = audited(checked(&honest, decoys));
@@ -208,7 +208,7 @@ fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
         ("drill_contradicted", |p| {
             p.tries[0].releases = BTreeSet::from([(custodian("ch"), 2)]);
         }),
-        // The home asked one more than it was told to.
+        // The home asked one more custodian than the drill specified.
         ("drill_contradicted", |p| {
             let other = p.tries[1].releases.clone();
             p.tries[0].releases.extend(other);
@@ -234,7 +234,7 @@ fn every_set_of_a_policy_is_opened_or_shut_as_its_drill_says() {
         let of = |n: usize| bits >> n & 1 == 1;
         let set: BTreeSet<_> = (0..all.len()).filter(|n| of(*n)).map(|n| all[n].clone()).collect();
         let may = policy.satisfied_by(&set);
-        // Every set is above a smallest one that was opened, or below a largest one that was not.
+        // Every set contains a minimal set that succeeded, or is within a maximal set that failed.
         let told = sets.iter().any(|s| match policy.satisfied_by(s) {
             true => may && s.is_subset(&set),
             false => !may && set.is_subset(s),

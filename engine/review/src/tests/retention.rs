@@ -13,7 +13,7 @@ fn head(log: &Made, size: u64) -> CheckpointRef {
     CheckpointRef { log: custodian(log.name), size, root: LogRoot([1; 32]) }
 }
 
-/// The first log, with over 256 entries, an audit of 300 of them, and a release after the first bundle went.
+/// Builds a world whose first log was audited at 300 entries, pruned, then extended.
 fn pruned(kept_from: u64) -> World {
     let mut w = World::honest();
     let log = &mut w.logs[0];
@@ -57,7 +57,7 @@ fn whoever_kept_what_was_pruned_can_tell_and_nobody_else() {
     let ch = &first.logs[&custodian("ch")];
     assert_eq!((ch.read, ch.from, ch.tally.released["read"]), (true, 256, 2));
     assert!(first.margins.is_empty(), "a part of a log counts no shares");
-    // The same without a word in the log is told as such.
+    // Pruning without a log entry is reported.
     let mut silent = w;
     silent.logs[0].lines[301].entry.done = false;
     let silent = silent.audit_of(&without_the_first_bundle(&silent)).unwrap();
@@ -162,7 +162,7 @@ fn a_register_is_counted_and_nothing_of_it_can_be_taken_back() {
     let payload = &mut changed[2].signed.payload;
     *payload = payload.replace("\"accounts\":3", "\"accounts\":1");
     assert_eq!(codes(&changed), ["register_withdrawn"]);
-    // Entered long ago, and told nobody.
+    // An old register entry that no custodian witnessed.
     assert_eq!(codes(&register(4)), ["register_unwitnessed"]);
     let none = audit(&w, None, Period::ALL);
     assert!(!none.clean() && none.metadata.is_none());

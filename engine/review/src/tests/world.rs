@@ -1,4 +1,4 @@
-//! Three custodians, one home, one person, one chat: logs written by hand, entry by entry.
+//! Hand-written logs for three custodians, one home, one account and one chat.
 
 use super::super::*;
 use quorate_authz::envelope::Envelope;
@@ -25,7 +25,7 @@ pub(super) const NAMES: [&str; 3] = ["ch", "is", "sg"];
 pub(super) const ANNA: AccountId = AccountId([0xaa; 32]);
 pub(super) const PHONE: DeviceId = DeviceId([0xdd; 32]);
 pub(super) const CHAT: ChatId = ChatId([0xcc; 32]);
-/// One that the order does not name.
+/// A chat that the order does not name.
 pub(super) const OTHER: ChatId = ChatId([0xcd; 32]);
 
 /// Files in memory.
@@ -51,7 +51,7 @@ fn home() -> HomeId {
     HomeId::new("ae").unwrap()
 }
 
-/// An entry being written, with its openings.
+/// An entry under construction, with its disclosed fields.
 #[derive(Clone)]
 pub(super) struct Line {
     pub(super) entry: Entry,
@@ -285,7 +285,7 @@ fn order() -> Envelope {
 }
 
 impl World {
-    /// Nobody did anything wrong.
+    /// Builds a world without faults.
     pub(super) fn honest() -> Self {
         let paper = order();
         let id = order_id(&paper);
@@ -353,12 +353,12 @@ impl World {
         out
     }
 
-    /// The home journals everything that it was promised.
+    /// Adds all receipts to the home's journal.
     pub(super) fn journal(&mut self) {
         self.receipts = self.logs.iter().flat_map(Made::receipts).collect();
     }
 
-    /// An auditor comes, and keeps the checkpoints.
+    /// Saves the current checkpoints as those of the last audit.
     pub(super) fn audited(&mut self) {
         let heads = self.logs.iter().map(|l| (l.name, l.checkpoint()));
         self.former = heads.collect();

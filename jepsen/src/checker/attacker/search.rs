@@ -190,7 +190,7 @@ mod tests {
     fn frames_are_unpacked_also_within_frames() {
         let text = [TEXT, TEXT, TEXT].concat();
         for frame in [zstd(&text), lz4(&text), lz4(&zstd(&text)), zstd(&lz4(&lz4(&text)))] {
-            // The second may lie open in the frame as well, and is found in both places.
+            // The second may also appear uncompressed in the frame, and is then found twice.
             let found = forms(&among(&frame));
             assert!(!found.is_empty() && found.iter().all(|f| *f == "raw"), "{found:?}");
         }

@@ -139,7 +139,7 @@ fn contents(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) {
             let append = key.appends.get(element);
             let what = match append {
                 _ if !seen.insert(element) => "twice",
-                None => "although nobody appended it",
+                None => "although it was never appended",
                 Some(a) if a.outcome == Kind::Fail => "although its append failed",
                 Some(a) if a.invoked > read.completed => "before it was appended",
                 Some(_) => continue,
@@ -235,7 +235,7 @@ fn numbers(name: &Value, key: &ListHistory<'_>, found: &mut Vec<Evidence>) {
 
 fn judge_transactions(test: &TestRecord) -> Judgement {
     let history = adya::History::from_json(&to_adya(&test.history)?)
-        .map_err(|e| format!("adya cannot read it: {e}"))?;
+        .map_err(|e| format!("adya cannot read the history: {e}"))?;
     let options =
         adya::Opts { timeout: std::time::Duration::from_secs(20), ..adya::Opts::default() };
     let report = adya::check(&history, adya::Workload::ListAppend, &options);
@@ -321,7 +321,7 @@ mod tests {
         let with = |last: &str| GOOD.replace("[1 3 2]", last);
         for (bad, says) in [
             (with("[1 3 2 3]"), "shows 3 twice"),
-            (with("[1 3 2 9]"), "nobody appended"),
+            (with("[1 3 2 9]"), "never appended"),
             (with("[1 3 2 4]"), "its append failed"),
             (with("[1]"), "2 is lost"),
             (with("[1 2]"), "sequence number 3 but is element 2"),

@@ -50,7 +50,7 @@ fn judge(test: &TestRecord) -> Judgement {
     }
     let details = json!({"elements_shown": shown, "findings": found.len()});
     Ok(CheckResult::from_findings(found, details)
-        .unknown_if(shown == 0, "no element was ever shown"))
+        .unknown_if(shown == 0, "no read returned an element"))
 }
 
 #[cfg(test)]

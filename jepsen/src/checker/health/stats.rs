@@ -37,7 +37,7 @@ fn judge(test: &TestRecord) -> Judgement {
         }
     }
     if counts.is_empty() {
-        return Err("no client did anything".into());
+        return Err("the history has no client operations".into());
     }
     let mut details = Map::new();
     let mut never: Vec<Evidence> = Vec::new();

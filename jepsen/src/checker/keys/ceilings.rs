@@ -44,8 +44,7 @@ fn judge(test: &TestRecord) -> Judgement {
         }
     }
     let details = json!({"grants": grants, "spent": spent, "releases": released.len()});
-    Ok(CheckResult::from_findings(found, details)
-        .unknown_if(spent == 0, "no grant was ever used up"))
+    Ok(CheckResult::from_findings(found, details).unknown_if(spent == 0, "no grant was exhausted"))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ fn judge(test: &TestRecord) -> Judgement {
     let caught: u64 = liars.iter().map(|l| l.caught).sum();
     let details = json!({"liars": liars.len(), "caught": caught});
     Ok(CheckResult::from_findings(found, details)
-        .unknown_if(caught == 0, "no custodian gave enough wrong shares"))
+        .unknown_if(caught == 0, "no custodian returned enough corrupt shares"))
 }
 
 #[cfg(test)]

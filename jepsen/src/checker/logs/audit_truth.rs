@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(check(&[head(1, 3, root(2))]), Verdict::False, "another log");
         assert_eq!(check(&[head(1, 5, root(4))]), Verdict::False, "entries are gone");
         assert_eq!(check(&[]), Verdict::Unknown);
-        // Entries that a custodian lost are missing, unless it closed itself for them; only those from before.
+        // Lost entries count as missing, unless the custodian later closed itself because of the loss.
         let gone = |at_ms: u64, closed: &str| {
             let seen = head(1, 5, root(4)).replace("\"at_ms\":5", &format!("\"at_ms\":{at_ms}"));
             let told = format!(

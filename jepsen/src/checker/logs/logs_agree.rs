@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(check(&read(2, 2, "dd")), Verdict::True, "an older one, to another reader");
         assert_eq!(check(&receipt(":broken \"it is not there\"")), Verdict::False);
         assert_eq!(CHECKER.check(&record(&read(0, 3, "aa"))).verdict, Verdict::Unknown);
-        // What was lost when old disks came back, and accepted, is held against nobody; afterwards it is again.
+        // Entries lost in an accepted rollback are excused; later losses are not.
         let dir = Directory::new("logs-agree");
         let told = |closed: &str| {
             let rollback = format!(

@@ -62,7 +62,7 @@ impl LogReader {
 
     /// Ids of the keys whose shares were stored for `chat`, in hex.
     pub async fn keys_of(&self, chat: &str) -> Result<Vec<String>, Failure> {
-        let mut last = not_read("it has no nodes");
+        let mut last = not_read("the custodian has no nodes");
         for at in &self.at {
             match self.read(&mut self.connector.client(*at), chat).await {
                 Ok(keys) => return Ok(keys),

@@ -95,7 +95,7 @@ pub(crate) fn view<T>(
 ) -> Result<T, KvError> {
     let (mut read, mut out) = (Some(read), None);
     consensus.view(&mut |kv| out = read.take().map(|read| read(kv)))?;
-    out.ok_or_else(|| KvError("the store gave no view".into()))?
+    out.ok_or_else(|| KvError("cannot open a read view of the store".into()))?
 }
 
 /// Calls the internal service of this custodian's other nodes.

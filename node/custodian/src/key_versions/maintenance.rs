@@ -233,7 +233,7 @@ impl Custodian {
                 && ring.fingerprint(kind, version) == Some(row.fingerprint)
                 && let Err(e) = self.report(Report::Attested(attestation)).await
             {
-                tracing::debug!("an attestation was not recorded yet: {e}");
+                tracing::debug!("cannot record the attestation yet: {e}");
             }
         }
     }

@@ -231,7 +231,7 @@ impl Custodian {
         };
         let Some(shown) = shown else { return Ok(0) };
         let Some(Checkpoint { size, root, .. }) = self.own_checkpoint(&shown) else {
-            return Err("it shows a checkpoint that this log's key did not sign".into());
+            return Err("it returned a checkpoint that this log's key did not sign".into());
         };
         if self.view(|kv| quorate_custody::has_checkpoint(kv, size, &root))? {
             return Ok(size);

@@ -277,7 +277,7 @@ impl RegistryApi for Custodian {
                     return Err(no("wrong_kind", what.into()));
                 }
                 Some(id) if place.chain != ChainId::Account(id) => {
-                    let what = "the statement is about another account than the path names";
+                    let what = "the statement and the path name different accounts";
                     return Err(no("other_account", what.into()));
                 }
                 _ => {}

@@ -20,7 +20,7 @@ pub(super) fn custodian_id(name: &str) -> CustodianId {
 #[derive(Default)]
 pub(super) struct World {
     pub(super) sites: RwLock<BTreeMap<CustodianId, Custodian>>,
-    /// Nobody reaches these.
+    /// Unreachable custodians.
     pub(super) cut: RwLock<BTreeSet<CustodianId>>,
     rotations: RwLock<Vec<Envelope>>,
 }
@@ -60,7 +60,7 @@ impl TrustDirectory for Around {
     }
 }
 
-/// One custodian; it ends with this.
+/// One custodian, stopped on drop.
 pub(super) struct Site {
     pub(super) bench: Bench,
     pub(super) c: Custodian,
@@ -139,7 +139,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let head = head.unwrap();
     assert_eq!((head.number, head.account), (0, account.to_string()));
     assert_eq!(head.hash, hex::encode(genesis.hash()));
-    // Said again, nothing changes and the answer is as good.
+    // A retry changes nothing and also succeeds.
     let again = ch.c.statement(by("bank"), None, genesis.clone()).await;
     assert_eq!(again.unwrap().entry, head.entry);
 
@@ -151,7 +151,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let other = ch.c.account_for(&by("post"), account).await;
     assert!(matches!(other, Err(RegistryError::NotFound(_))));
 
-    // The authority alone adds nothing; what nobody signed leaves no entry.
+    // An authority alone cannot add a device; unsigned statements leave no log entry.
     let add = AccountChange::AddDevice { public: public(7), expires_ms: T0 + 9 * DAY };
     let code = |r: Result<_, RegistryError>| match r {
         Err(RegistryError::Refused { code, .. }) => code,
@@ -172,7 +172,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let told = ch.c.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
     assert_eq!(code(told), "other_account");
     assert_eq!(ch.bench.log_size(), before);
-    // Control: with the device's signature it stands, through the home as well.
+    // Control: with the device's signature it is accepted, also through the home.
     let head = ch.tell("account", &elsewhere).await.unwrap();
     let chain = ChainId::Account(account);
     let verified =
@@ -217,8 +217,8 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
         site.tell("chat", &added(2)).await.unwrap();
     }
     let chat = chat_id(&chat_of(1));
-    // Two hours later, and only one of the two can be asked: one custodian's word is not enough
-    // for statements that old, and enough to release nothing.
+    // Two hours later only one peer is reachable. Its report is not enough to accept such old
+    // statements, but is enough to block releases.
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     // The first round of a new custodian runs before its officers have approved any peer.
@@ -265,7 +265,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     }
     let chat = chat_id(&chat_of(1));
     let chain = ChainId::Chat(chat);
-    // Here the signer's device was revoked before its statement came; one other took it before.
+    // This custodian saw the revocation before the statement; one peer saw the statement first.
     world.cut.write().unwrap().extend(["is", "br"].map(custodian_id));
     let device = device_id(&public(1));
     let s = AccountStatement {
@@ -285,7 +285,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     };
     ch.bench.until(refused).await;
     assert_eq!(ch.head(chain), Some((0, false)), "not taken here");
-    // Not proposed round after round, and not held back in between.
+    // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
     for _ in 0..3 {
         ch.c.exchange_round().await;
@@ -293,7 +293,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     }
     assert_eq!(ch.bench.log_size(), before);
 
-    // Two of three are a blocking set: now it counts, whatever was known here when it came.
+    // Two of three are a blocking set, so the statement is accepted despite the revocation.
     br.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().clear();
     ch.bench.until(|| ch.head(chain) == Some((1, false))).await;
@@ -327,7 +327,7 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
         let warned = site.c.status().unwrap().warnings;
         assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
     }
-    // Accounts are not touched by it.
+    // The fork does not affect accounts.
     assert_eq!(ch.head(ChainId::Account(account_id(&founded(1)))), Some((0, false)));
 }
 

@@ -78,8 +78,8 @@ async fn shares_come_back_and_restrictions_hold() {
     assert!(matches!(e, Err(OperatorProblem::Invalid(_))));
 }
 
-/// A home that waits for news hears of a freeze while the operator still waits
-/// for its confirmation; without news it is answered after a while.
+/// A long poll reports a freeze before the operator gets its confirmation. Without changes, it returns
+/// after a timeout.
 #[tokio::test]
 async fn feeds_are_held_back_until_there_is_news() {
     let bench = Bench::new(1).await;
@@ -109,7 +109,7 @@ async fn feeds_are_held_back_until_there_is_news() {
     assert_eq!(news.freezes.len(), 1);
     assert!(at - began < hold / 2, "told after {:?}", at - began);
     freezing.await.unwrap().unwrap();
-    // Asked with an older position, it is news; with this one, it is not.
+    // The poll returns immediately only for an older position.
     let began = std::time::Instant::now();
     let (_, at) = feed(c.clone(), same.position).await;
     assert!(at - began < hold / 2);
@@ -170,7 +170,7 @@ async fn followers_point_at_the_leader() {
     assert_eq!(e, Err(OperatorProblem::NotLeader { leader: Some(1) }));
 }
 
-/// Commands that wait travel together, and each leaves its own entry.
+/// Queued commands are batched, and each gets its own log entry.
 #[tokio::test]
 async fn a_crowd_shares_its_commits() {
     let bench = Bench::without_nodes(1, Duration::from_millis(5));
@@ -236,7 +236,7 @@ async fn a_removed_node_gets_no_key() {
     ));
 }
 
-/// Six seconds ahead of its peers a leader stamps nothing, but a freeze still works.
+/// A leader six seconds ahead of its peers refuses timed commands but can freeze.
 #[tokio::test]
 async fn a_leader_with_a_wrong_clock_proposes_no_timed_command() {
     let bench = Bench::new(3).await;
@@ -256,7 +256,7 @@ async fn a_leader_with_a_wrong_clock_proposes_no_timed_command() {
     assert_eq!(released(&c, &home, 1, &[1]).await, [Err(Refusal::Frozen)]);
 }
 
-/// Not even its first command after an election, whoever asks for it.
+/// The clock check also covers the first command after an election.
 #[tokio::test]
 async fn a_new_leader_compares_clocks_before_it_stamps_anything() {
     let bench = Bench::new(3).await;

@@ -14,7 +14,7 @@ use quorate_log::Entry;
 
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// Share 1 of the chat of device 1, 2 of it too, 3 of one that forked, 4 of one nobody was told of.
+/// Shares 1 and 2 belong to device 1's chat, 3 to a forked chat, 4 to an unknown one.
 const SHARE: u8 = 1;
 const SECOND: u8 = 2;
 const OF_FORKED: u8 = 3;
@@ -134,7 +134,7 @@ impl Stage {
     }
 }
 
-/// `compact` with another header or payload; nothing but form is looked at then.
+/// Modifies the header or payload of `compact`, to test syntax checks.
 fn bent(compact: &str, part: usize, from: &str, to: &str) -> String {
     let mut parts: Vec<String> = compact.split('.').map(str::to_owned).collect();
     let text = String::from_utf8(B64.decode(&parts[part]).unwrap()).unwrap();
@@ -203,7 +203,7 @@ async fn every_refusal_has_its_reason_its_entry_and_its_count() {
     chats(&mut s).await;
     ceiling(&mut s).await;
 
-    // Every reason that this page of the documentation has, but for a length that is never read.
+    // Every refusal must be covered, except for oversized grants, which are never parsed.
     let lacking: Vec<_> = GrantRefusal::ALL.iter().filter(|why| !s.seen.contains(why)).collect();
     assert_eq!(lacking, [&G::TooLong]);
     let before = s.bench.log_size();
@@ -260,7 +260,7 @@ fn token_of_a_service() -> String {
     token.compact().to_owned()
 }
 
-/// Devices that are no devices of whoever is a member, and people who are none.
+/// Checks refusals for invalid devices and for non-members.
 async fn people(s: &mut Stage) {
     use GrantRefusal as G;
     let alice = account_of(1);
@@ -273,7 +273,7 @@ async fn people(s: &mut Stage) {
     s.refuses_person("another's device", G::DeviceUnknown, alice, 2).await;
     s.refuses_person("another user's", G::NotMember, account_of(2), 2).await;
 
-    // In from the next epoch on, and out again.
+    // Add a member from the next epoch on, then remove it.
     let genesis = chat_of(1);
     let add = of_chat(&genesis, &genesis, 1, adds(3, EPOCH + 1));
     applied(&s.c, of_chat_chain(Source::Client, add.clone())).await;
@@ -312,7 +312,7 @@ async fn chats(s: &mut Stage) {
     let statement = signed_by_quorum(&s.c, kit::approve_custodians(&policy()));
     let approval = quorate_custody::Officers { operator: operator(), statement };
     applied(&s.c, quorate_custody::Command::Officers(approval)).await;
-    // Late statements are another custodian's word.
+    // Late statements must come from a peer custodian.
     for statement in [genesis.clone(), of_chat(&genesis, &genesis, 1, adds(2, 0))] {
         applied(&s.c, of_chat_chain(Source::Vouched, statement)).await;
     }
@@ -333,7 +333,7 @@ async fn ceiling(s: &mut Stage) {
     let narrow = Claims { ceiling: 1, ..s.good() };
     let grant = sign(1, narrow.clone());
     let first = s.request(&grant, chat(), &[SHARE]);
-    // Repeated, it is decided anew and not charged anew.
+    // A retry is evaluated again but not charged again.
     for _ in 0..3 {
         let reply = s.ask(first.clone()).await;
         assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
@@ -351,7 +351,7 @@ async fn ceiling(s: &mut Stage) {
     assert_eq!(s.count("request_mismatch"), 1);
 }
 
-/// A freeze holds whatever the grant says, also for a request that was answered before.
+/// A freeze overrides any grant, even for a request that succeeded before.
 #[tokio::test]
 async fn a_repeated_request_meets_the_freeze() {
     let mut s = Stage::set().await;
@@ -370,7 +370,7 @@ async fn a_repeated_request_meets_the_freeze() {
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
 }
 
-/// Whoever asks for everything with good grants runs dry, and is told when to come back.
+/// An account that exhausts its release budget gets a retry delay.
 #[tokio::test]
 async fn an_account_has_its_budget() {
     let mut s = Stage::set().await;
@@ -399,7 +399,7 @@ async fn an_account_has_its_budget() {
     s.control("a spent budget").await;
 }
 
-/// A home's clock says nothing: entry time does, and a leader that is far off proposes none.
+/// Grants are checked against entry time, not the home's clock.
 #[tokio::test]
 async fn grants_are_judged_by_entry_time() {
     let mut s = Stage::set().await;

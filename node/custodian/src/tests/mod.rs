@@ -44,14 +44,14 @@ use tokio_util::sync::CancellationToken;
 
 const T0: u64 = 1_700_000_000_000;
 const DAY: u64 = 24 * 60 * 60 * 1000;
-/// Few, so that a test sees a rotation go on.
+/// Kept small, so that tests can observe a rotation in progress.
 const REWRAPS_PER_TICK: usize = 8;
 /// Hash of the CA of home `ae`.
 const HOME_CA: [u8; 32] = [0xca; 32];
 /// The epoch of every share.
 const EPOCH: EpochNo = 5;
 
-/// One log, shared by all nodes: what consensus promises, without its work.
+/// One log shared by all nodes, in place of consensus.
 struct Shared {
     state: Mutex<(MemKv, u64)>,
     lead: RwLock<(Option<NodeId>, u64)>,
@@ -143,7 +143,7 @@ impl Peers for From {
     }
 }
 
-/// Nobody else is believed.
+/// Trusts no other entity.
 struct Nobody;
 
 impl TrustDirectory for Nobody {
@@ -201,7 +201,7 @@ fn signing() -> SigningKeys {
     }
 }
 
-/// Another custodian, of one node.
+/// Builds a single-node peer custodian.
 fn neighbour(id: CustodianId) -> PeerCustodian {
     let (deployment, keys) = (place().deployment, signing());
     let identity = policy().identities().get(&id).copied();
@@ -275,7 +275,7 @@ impl Bench {
         self.dir.path().join(node.to_string())
     }
 
-    /// The end of a node's process: its vault stays.
+    /// Kills a node and keeps its vault.
     fn kill(&self, node: NodeId) {
         self.wire.nodes.write().unwrap().remove(&node);
         if let Some(stop) = self.stops.lock().unwrap().remove(&node) {
@@ -291,7 +291,7 @@ impl Bench {
         self.start_with(node, vault);
     }
 
-    /// Restarted, and nothing opens its vault.
+    /// Restarts a node without unlocking its vault.
     fn start_locked(&self, node: NodeId) {
         self.kill(node);
         let vault = Vault::load(&self.vault_dir(node), &self.place, node).unwrap();
@@ -432,7 +432,7 @@ fn binding(chat: ChatId, key_id: KeyId, policy: PolicyId) -> ShareBinding {
     }
 }
 
-/// What device 1 grants home `ae` from a minute before `now_ms`: its chat, whole.
+/// Builds device 1's claims for its chat at home `ae`, from a minute before `now_ms`.
 fn claims(account: AccountId, chat: ChatId, now_ms: u64) -> Claims {
     let not_before_s = now_ms / 1000 - 60;
     Claims {
@@ -473,7 +473,7 @@ fn key(n: u8) -> KeyId {
 }
 
 impl Home {
-    /// With the people of `T0`, who are made known if they are not yet.
+    /// Creates a home, first registering the test accounts of `T0` if needed.
     async fn meet(c: &Custodian) -> Self {
         introduce(c, T0).await;
         Self::stranger(c).await
@@ -551,12 +551,12 @@ impl Home {
         }
     }
 
-    /// Opens what came back: `Ok(first byte)` per key.
+    /// Decrypts the reply and returns one result per key.
     fn open(&self, keys: &[u8], reply: &ReleaseReply) -> Vec<Result<bool, Refusal>> {
         self.open_under(&self.grant, keys, reply)
     }
 
-    /// What was released under `grant` opens under no other.
+    /// Decrypts shares under `grant`, which must be the one that released them.
     fn open_under(
         &self,
         grant: &str,

@@ -91,7 +91,7 @@ async fn once_there_are_officers_an_operator_alone_stops_everything_and_starts_n
     assert_eq!(released(&c, &home, 2, &[1]).await, [Ok(true)]);
 }
 
-/// It asked in every tick, and every refusal was a log entry.
+/// Guards against proposing the policy on every tick, which would log each refusal.
 #[tokio::test]
 async fn a_configured_policy_is_left_to_the_officers() {
     let bench = Bench::without_nodes(1, Duration::ZERO);

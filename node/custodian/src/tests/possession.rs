@@ -17,7 +17,7 @@ async fn a_share_that_rots_or_goes_on_a_nodes_disk_is_in_its_status() {
         let warnings = c.status().unwrap().warnings;
         warnings.into_iter().find(|w| w.contains("gone or do not open"))
     };
-    // Twice through all of them, and nothing is said.
+    // Two full scans report nothing.
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(said(&c), None);
     {
@@ -32,7 +32,7 @@ async fn a_share_that_rots_or_goes_on_a_nodes_disk_is_in_its_status() {
         said(&c).is_some_and(|w| w.starts_with("2 shares") && w.contains(&key(2).to_string()))
     })
     .await;
-    // What was destroyed in all form is not missed.
+    // Properly shredded shares are not reported as missing.
     let keys = [2, 3].map(|n| KeyRef { chat: chat(), key_id: key(n) });
     decide(&c, shred(&keys)).await.unwrap();
     b.until(|| said(&c).is_none()).await;

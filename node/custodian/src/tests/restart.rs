@@ -47,7 +47,7 @@ async fn a_restarted_node_is_given_its_keys_once_and_the_log_says_so_first() {
     let versions = |n| bench.node(n).status().unwrap();
     assert_eq!(versions(2).sealing_loaded, versions(1).sealing_loaded);
     assert_eq!(versions(2).wrapping_loaded, versions(1).wrapping_loaded);
-    // A second time within fifteen minutes its people must come.
+    // A second restart within 15 minutes requires operators to unlock the node.
     bench.start_locked(2);
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
@@ -77,12 +77,12 @@ async fn locking_drops_the_keys_at_once_and_closes_the_window() {
     let lock = KeysStep::Lock(LockRequest { reason: "a drill".into() });
     let done = node.keys_step(operator(), lock).await.unwrap();
     assert!(done.detail.contains("its keys are dropped"));
-    // Not in a while: with the answer.
+    // The lock takes effect before the reply.
     let status = node.status().unwrap();
     assert!(!node.unlocked() && !status.serves);
     assert!(status.wrapping_loaded.is_empty() && status.sealing_loaded.is_empty());
     assert_eq!(node.0.vault.lock().keys().count(), 0);
-    // Not after a restart either, and whoever takes the node's place gets nothing from its peers.
+    // The node stays locked after a restart, and peers send no keys to an impersonator.
     bench.start_locked(2);
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());

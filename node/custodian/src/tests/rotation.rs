@@ -92,15 +92,14 @@ async fn shares_move_at_the_set_rate_through_a_change_of_leaders() {
     assert_eq!(moved.iter().sum::<u32>(), 60, "each once: {moved:?}");
     assert!(!warned(&c, "re-wrapping") && !warned(&c, "are kept until"));
     assert_eq!(released(&c, &home, 1, &keys).await, vec![Ok(true); 60]);
-    // A home that comes with what it stored before is told so.
+    // A home that stores the same share again gets `AlreadyStored`.
     assert_eq!(stored(&c, home.store(&[1], None)).await, [StoreOutcome::AlreadyStored]);
 }
 
-/// The key of a version that came into use only on the dead leader would have taken every share
-/// wrapped under it along.
+/// If only the dead leader had the key in use, all shares wrapped under it would be lost.
 #[tokio::test]
 async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_no_share() {
-    // Cut off before it told anybody: attested by itself alone, or drawn and no more.
+    // The leader is isolated after generating the key, with or without attesting it.
     for attested in [true, false] {
         let bench = Bench::new(3).await;
         let c = bench.node(1);
@@ -124,7 +123,7 @@ async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_
         let c = bench.node(2);
         let all: Vec<u8> = (1..=21).collect();
         assert_eq!(released(&c, &home, 1, &all).await, vec![Ok(true); 21]);
-        // A number that somebody attested is never drawn again.
+        // An attested version number is never reused.
         let next = if attested { 3 } else { 2 };
         assert_eq!(c.rotate_key(KeyKind::Wrapping).await, Ok(next));
         let live = || bench.node(2).status().unwrap().overview.live;
@@ -146,7 +145,7 @@ async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_
     }
 }
 
-/// What was handed to one node before the leader died is used, not drawn a second time.
+/// A key that reached one node before the leader died is used, not regenerated.
 #[tokio::test]
 async fn a_version_that_was_handed_over_and_not_attested_is_gone_on_with() {
     let bench = Bench::new(3).await;
@@ -181,7 +180,7 @@ async fn a_month_later_the_next_version_comes_by_itself() {
     assert_eq!(c.status().unwrap().overview.live, [(2, 1)]);
 }
 
-/// Two nodes that cannot be reached keep a rotation from happening, and nothing else.
+/// Two unreachable nodes block only the rotation.
 #[tokio::test]
 async fn a_rotation_that_lacks_nodes_does_not_hold_up_the_sweep() {
     let bench = Bench::new(3).await;
@@ -192,7 +191,7 @@ async fn a_rotation_that_lacks_nodes_does_not_hold_up_the_sweep() {
     bench.set_clocks(T0 + 30 * DAY);
     bench.until(|| c.status().unwrap().overview.live.iter().all(|(_, n)| *n == 0)).await;
     assert_eq!(c.status().unwrap().overview.wrapping, Some(1));
-    // Once drawn it is the same version that is tried again.
+    // Retries use the version that was already generated.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(wrapping_on_disk(&bench, 1), [1, 2]);
     bench.wire.cut.store(false, Ordering::SeqCst);
@@ -232,7 +231,7 @@ async fn an_operator_who_asks_twice_rotates_once_and_stands_in_the_log() {
 fn opened(dir: &Path, outbox: &StoreRequest) -> usize {
     let ring = Ring::of(&open_vault(dir, 1));
     let key = ring.sealing(outbox.session.version);
-    // What the session says of its end keeps no thief from trying.
+    // An attacker can ignore the session's expiry time.
     let Ok(receiver) = quorate_custody::open_session(&place(), key, &outbox.session, T0) else {
         return 0;
     };
@@ -246,7 +245,7 @@ fn opened(dir: &Path, outbox: &StoreRequest) -> usize {
     }
 }
 
-/// A home's log and outbox of then hold shares sealed to the version of that day.
+/// A home's old log and outbox hold shares sealed to the key version of that day.
 #[tokio::test]
 async fn an_old_outbox_opens_with_an_image_of_its_sealing_key_only() {
     let bench = Bench::new(1).await;
@@ -257,7 +256,7 @@ async fn an_old_outbox_opens_with_an_image_of_its_sealing_key_only() {
     let image = tempfile::tempdir().unwrap();
     std::fs::copy(vault.join(VAULT_FILE), image.path().join(VAULT_FILE)).unwrap();
     assert_eq!(opened(&vault, &outbox), 2);
-    // Five days later it is drained still: a version lives six days.
+    // Five days later the outbox can still be delivered: a version lasts six days.
     bench.set_clocks(T0 + 5 * DAY);
     bench.until(|| c.status().unwrap().overview.sealing == Some(2)).await;
     assert_eq!(stored(&c, home.store(&[1], None)).await, [StoreOutcome::Stored]);

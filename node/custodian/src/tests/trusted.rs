@@ -1,5 +1,4 @@
-//! The trust directory of a custodian with officers: an operator puts descriptors there, and
-//! nothing follows until a quorum approved them.
+//! Descriptors in the trust directory take effect only after the officers approve them.
 
 use super::officers::{public_of, signed};
 use super::people::bank;
@@ -12,7 +11,7 @@ use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState};
 use quorate_protocol::peer::LookupRequest;
 
-/// What operators put there.
+/// The descriptors that operators installed.
 #[derive(Default)]
 struct Directory {
     homes: RwLock<BTreeMap<HomeId, TrustedHome>>,
@@ -61,7 +60,7 @@ fn refused(bench: &Bench) -> Vec<Entry> {
     all
 }
 
-/// What a home's node is told when it asks for somebody's standing.
+/// Sends a lookup as `home` and returns the reply.
 async fn looks_up(c: &Custodian, home: &str) -> CustodianReply {
     let from = PeerIdentity { cluster: home.into(), ..home_node() };
     let ask = LookupRequest {
@@ -140,7 +139,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
     c.submit_officer_statement(operator(), signed(&signed_statement, &[1, 2])).await.unwrap();
     assert_eq!(standing(&c, Home, "zz"), Some(TrustedState::InEffect));
     assert!(matches!(looks_up(&c, "zz").await, CustodianReply::Lookup(_)));
-    // The same name under another CA is somebody else.
+    // The same name under a different CA is a different home.
     dir.home("zz", [0xcc; 32]);
     assert!(matches!(looks_up(&c, "zz").await, CustodianReply::Invalid { .. }));
 }

@@ -9,7 +9,7 @@ use quorate_log::publish::{
 };
 use quorate_log::{Log, NodeRows, consistency_proof};
 
-/// What a site serves to everybody, and who cosigned it.
+/// Returns a site's public checkpoint and its number of cosignatures.
 async fn served(site: &Site) -> (Checkpoint, usize) {
     let note = AuditApi::checkpoint(&site.c).await.unwrap();
     let note = Note::parse(note.as_bytes()).unwrap();
@@ -34,7 +34,7 @@ async fn until_cosigned(site: &Site, by: usize) -> Checkpoint {
     panic!("not cosigned: {:?}", site.c.status().unwrap().witnesses);
 }
 
-/// A checkpoint that ch's key signs of a log that is none: as long as it likes.
+/// Fabricates a checkpoint of any size, signed with ch's key.
 fn made_up(size: u64) -> Note {
     let name = log_name(&place().deployment, &custodian_id("ch"));
     signed(&name, &Checkpoint::new(&name, size, [7; 32]))
@@ -56,7 +56,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     ch.tell("account", &founded(1)).await.unwrap();
     let head = until_cosigned(&ch, 2).await;
     assert!(head.size > first.size);
-    // Nothing grows by being witnessed, or it would go on for ever.
+    // Witnessing must add no log entries, or it would never end.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(size(&ch), head.size);
 
@@ -75,7 +75,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     let name = log_name(&place().deployment, &custodian_id("ch"));
     let told = submit(first.size, vec![], signed(&name, &first)).await;
     assert_eq!(told, Err(WitnessRefusal::OldSize { seen: n }));
-    // Of another's log, or signed by another's key: not at all.
+    // A checkpoint of another log, or signed by another key, is refused.
     let own = log_name(&place().deployment, &custodian_id("is"));
     let told = submit(0, vec![], signed(&own, &Checkpoint::new(&own, 1, [1; 32]))).await;
     assert_eq!(told, Err(WitnessRefusal::UnknownLog));
@@ -86,7 +86,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     let told = submit(n, vec![], forged).await;
     assert_eq!(told, Err(WitnessRefusal::Signature));
 
-    // Control: the honest log, said again and continued.
+    // Control: the honest log is accepted when resubmitted and when extended.
     let again = submit(n, vec![], signed(&name, &head)).await.unwrap();
     let is_name = witness_name(&place().deployment, &custodian_id("is"));
     assert!(again.starts_with(&format!("\u{2014} {is_name} ")), "{again}");
@@ -94,7 +94,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     until_cosigned(&ch, 2).await;
 }
 
-/// A neighbour that cosigns everything, with this key.
+/// A peer custodian that cosigns everything with this key.
 struct Cosigner(SigningKey);
 
 impl TrustDirectory for Cosigner {
@@ -167,7 +167,7 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
     ch.tell("account", &founded(1)).await.unwrap();
     let lost = until_cosigned(&ch, 2).await;
 
-    // Control: restarted with all that it had, it goes on.
+    // Control: after a restart without data loss, it keeps serving.
     let ch = restart(ch).await;
     assert_eq!(ch.c.status().unwrap().closed, None);
     ch.bench.kill(1);
@@ -181,7 +181,7 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
         panic!("a feed")
     };
     assert_eq!(feed.freezes[0].0, FreezeScope::All);
-    // It does not witness either: it forgot what it cosigned. Its checkpoint is there for everybody.
+    // It stops witnessing, having lost its record of cosignatures. Its checkpoint stays public.
     let own = log_name(&place().deployment, &custodian_id("is"));
     let note = signed(&own, &Checkpoint::new(&own, 1, [1; 32]));
     let (old, proof) = (0, vec![]);
@@ -197,7 +197,7 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
     let accepted = decide(&ch.c, Action::AcceptCheckpoint { head: head(&ch) }).await;
     assert!(accepted.unwrap().changed);
     assert_eq!(ch.c.status().unwrap().closed, None);
-    // The others cosign its new history when their people accepted it, too.
+    // Peers cosign the new history once their own officers have accepted it.
     let now = head(&ch);
     let accepted = decide(&is.c, Action::AcceptCheckpoint { head: now.clone() }).await;
     assert!(accepted.unwrap().changed);

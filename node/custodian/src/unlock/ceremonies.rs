@@ -420,7 +420,7 @@ impl Custodian {
             } else if c.rekey.as_ref().is_some_and(|k| *k.ceremony() == ceremony) {
                 c.rekey = None;
             } else {
-                return Err(refused("no such ceremony is under way here"));
+                return Err(refused("no such ceremony is in progress here"));
             }
         }
         let message = format!("ceremony {} was cancelled: {}", r.name, r.reason);

@@ -90,7 +90,7 @@ impl Custodian {
     /// Logs a handover to `node`, if this node saw its proof within the window.
     async fn handover(&self, node: NodeId) -> TaskResult {
         if !self.unlocked() {
-            return Err("this node is locked itself".into());
+            return Err("this node is also locked".into());
         }
         let at = self.0.restart.lock().proved.remove(&node);
         let at = at.filter(|at| at.elapsed() < self.0.options.handover_max);
@@ -105,7 +105,7 @@ impl Custodian {
         self.handover(node).await?;
         let vault = self.0.vault.lock();
         if !vault.is_open() {
-            return Err("this node is locked itself".into());
+            return Err("this node is also locked".into());
         }
         let keys = vault.keys().map(|(kind, version, key)| (kind, version, KeyBytes::of(key)));
         let slots = vault.slots().map(|s| serde_bytes::ByteBuf::from(s.encode()));

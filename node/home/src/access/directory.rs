@@ -406,7 +406,7 @@ mod tests {
         says(DeviceStanding::Live { public }, Some(MemberStanding::Member { role, from_epoch }))
     }
 
-    /// Every way in which the custodians of the test policy can agree with a liar or not.
+    /// Tries every combination of honest and false answers under the test policy.
     #[test]
     fn only_what_a_satisfying_set_says_alike_is_believed() {
         let policy = policy();

@@ -24,7 +24,7 @@ pub struct Description {
 
 impl Description {
     pub fn seal(&self, key: &BlobKey, of: &ObjectRef) -> Vec<u8> {
-        let mut text = serde_json::to_vec(self).expect("two optional texts are JSON");
+        let mut text = serde_json::to_vec(self).expect("two optional strings serialize to JSON");
         text.resize(text.len().next_multiple_of(PAD_BYTES), b' ');
         blob::seal_about(key, &of.blob, rand::random(), &text)
     }

@@ -66,7 +66,7 @@ fn every_flipped_bit_cut_and_move_is_damage_and_damage_is_missing() {
         assert_eq!(store.get(&c).unwrap(), None);
         assert!(!store.has(&c), "it is missing now");
     }
-    // Whole, under the name of another place.
+    // An intact chunk stored under another chunk's name.
     let (other, _) = chunk(1, 1);
     fs::write(store.path(&other), &good).unwrap();
     assert_eq!(store.get(&other).unwrap(), None);

@@ -148,7 +148,7 @@ async fn an_upload_goes_on_under_the_next_leader_and_its_key_leads_to_it() {
     let short = Bytes::from_static(b"short");
     let wrong = w.home().put_chunk(caller(), chat, blob, 0, short).await;
     assert!(matches!(wrong, Err(HomeError::Invalid { .. })), "{wrong:?}");
-    // Chunk 1 goes twice: another sealing of it counts then.
+    // Chunk 1 is uploaded twice; the second ciphertext replaces the first.
     for index in [0, 1, 2] {
         send(&w, 0, chat, blob, index, &all).await;
     }
@@ -182,12 +182,12 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
         paths.iter().map(|p| std::fs::read(p).unwrap()).collect()
     };
     let good = contents(1);
-    // The leader's own, found by a reader.
+    // A read detects corruption in the leader's copy.
     flip(&files(&w, 1)[0]);
     std::fs::remove_file(&files(&w, 1)[1]).unwrap();
     assert_eq!(read_back(&w, 0, chat, &object).await, all);
     assert_eq!(contents(1), good, "it is put right");
-    // The other's, found by nobody but its own search.
+    // Only the follower's own scan detects corruption in its copy.
     flip(&files(&w, 2)[2]);
     std::fs::remove_file(&files(&w, 2)[0]).unwrap();
     let cx = &w.homes[1].parts.objects;
@@ -195,7 +195,7 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
     repair(&w, 1, chat).await;
     assert_eq!(contents(2), good);
     assert!(!repair::lacks_any(cx, cx.shard(&chat)).await.unwrap());
-    // On both: never returned as data.
+    // If both copies are corrupt, no data is returned.
     flip(&files(&w, 1)[0]);
     flip(&files(&w, 2)[0]);
     let id = object.id.parse().unwrap();

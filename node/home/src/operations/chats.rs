@@ -128,7 +128,7 @@ fn check_genesis(
     }
     let by = (genesis.creator, genesis.device);
     if by != (who.account(), *who.grant.device()) {
-        return Err(invalid("the genesis is signed by another device than the grant"));
+        return Err(invalid("the genesis and the grant are signed by different devices"));
     }
     let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
     decide_key(&who.grant, creator, id, 0).map_err(access::denied)

@@ -41,7 +41,7 @@ impl LeaderOperation for SubmitDeletion {
             return Err(invalid(format!("the statement is about chat {}", d.chat)));
         }
         if (d.account, d.device) != (who.account(), *who.grant.device()) {
-            return Err(invalid("the statement is signed by another device than the grant"));
+            return Err(invalid("the statement and the grant are signed by different devices"));
         }
         let own = own_devices(leader, &mandate, who.device()).await?;
         let command = RecordDeletion {

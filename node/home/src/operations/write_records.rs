@@ -114,7 +114,9 @@ impl Writers {
             let busy = queues.contains_key(&chat);
             let queue = queues.entry(chat).or_default();
             if queue.len() >= WAITING_MAX {
-                return Err(not_done(format!("{WAITING_MAX} writes wait for this chat")));
+                return Err(not_done(format!(
+                    "{WAITING_MAX} writes are already queued for this chat"
+                )));
             }
             queue.push_back(job);
             if !busy {

@@ -104,7 +104,7 @@ impl Shard {
     pub fn view<T>(&self, mut read: impl FnMut(&dyn KvRead) -> Result<T, KvError>) -> Result<T> {
         let mut out = None;
         self.group.view(&mut |kv| out = Some(read(kv))).map_err(not_done)?;
-        out.ok_or_else(|| not_done("the store gave no view"))?.map_err(not_done)
+        out.ok_or_else(|| not_done("cannot open a read view of the store"))?.map_err(not_done)
     }
 
     /// The shard, if this node leads it.

@@ -28,22 +28,22 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-/// The people that custodians know; any other is a stranger.
+/// Number of accounts that the custodians know.
 pub const PEOPLE: u8 = 4;
 /// Names of chats that [`caller`]'s grant covers.
 const NAMES: &str = "abcdefghijklmnopqrstuvwxyz0123456789";
 
-/// When these tests began: a chat founded again is founded at the same time.
+/// Returns a fixed start time, so that recreating a chat gives the same genesis.
 fn began_ms() -> u64 {
     static BEGAN: OnceLock<u64> = OnceLock::new();
     *BEGAN.get_or_init(wall)
 }
 
-/// Somebody with one device.
+/// An account with one device.
 #[derive(Clone, Copy)]
 pub struct Person(pub u8);
 
-/// Who founds the chats of these tests, unless said otherwise.
+/// The default creator of test chats.
 pub const ANNA: Person = Person(1);
 pub const BORIS: Person = Person(2);
 
@@ -61,7 +61,7 @@ impl Person {
         device_id(&PublicKey(self.public()))
     }
 
-    /// Of this name always the same.
+    /// Builds a chat's genesis, deterministically from `name`.
     pub fn genesis(self, name: &str) -> Envelope {
         let hash = blake3::hash(name.as_bytes());
         self.signs(&ChatPayload::Genesis(ChatGenesis {
@@ -155,7 +155,7 @@ struct Chain {
     hashes: Vec<StatementHash>,
 }
 
-/// What a custodian in memory was told of people and chats.
+/// The accounts and chats that an in-memory custodian knows.
 pub struct Registry {
     /// When set, every later statement of a chat is refused.
     pub refuses: bool,
@@ -220,7 +220,7 @@ impl Registry {
         self.chats.get(chat).map(|c| c.head.head.number)
     }
 
-    /// Takes a statement in: the chain it ends now, with number and hash.
+    /// Applies a statement and returns its chain, number and hash.
     pub fn take(
         &mut self,
         statement: &Envelope,
@@ -286,7 +286,7 @@ impl Registry {
         Ok((chat, (delta.head.head.number, delta.head.head.hash.0)))
     }
 
-    /// Whether the mandate of a request lets a key of this epoch go.
+    /// Checks that the request's mandate covers this epoch.
     pub fn mandates(
         &self,
         request: &MandateReleaseRequest,
@@ -305,7 +305,7 @@ impl Registry {
         epoch.map_or(Ok(()), |epoch| mandate.decide_key(member, chat, epoch))
     }
 
-    /// Whether the grant of a request lets a key of this epoch go.
+    /// Checks that the request's grant covers this epoch.
     pub fn allows(
         &self,
         request: &ReleaseRequest,

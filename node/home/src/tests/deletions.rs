@@ -73,7 +73,7 @@ async fn a_statement_is_kept_and_its_mandate_opens_its_epochs_without_a_lease() 
     assert!(!told.repeated && told.checked.is_none());
     assert_eq!(releases(&w), 0, "keeping it asks for no key");
 
-    // Again, and now asked whether custodians honour it.
+    // Retry, this time checking that custodians honour the mandate.
     let again = tell(&w, caller(), &d, ANNA, true).await.unwrap();
     assert_eq!((&again.id, again.repeated), (&told.id, true));
     assert_eq!(again.recorded_ms, told.recorded_ms);
@@ -104,7 +104,7 @@ async fn a_lost_answer_is_asked_for_again_under_another_lease_key() {
     let told = tell(&w, caller(), &d, ANNA, true).await.unwrap();
     assert_eq!(told.checked.unwrap()[0].messages, 1);
 
-    // What they refuse is named, and the statement stands all the same.
+    // Refusals are reported, but the statement stays recorded.
     for custodian in policy().custodians() {
         let mut custodian = w.net.get(&custodian);
         custodian.freezes.insert(FreezeScope::Chat(chat), 1);
@@ -171,7 +171,7 @@ async fn what_does_not_fit_its_caller_or_the_records_is_not_kept() {
     assert_eq!(code(forged), "signature");
     let anothers = tell(&w, caller(), &by(BORIS, chat, &[1]), BORIS, false).await;
     let e = anothers.unwrap_err();
-    assert!(e.to_string().contains("another device"), "{e}");
+    assert!(e.to_string().contains("different devices"), "{e}");
     let stranger = by(BORIS, chat, &[1]);
     let e = tell(&w, BORIS.calls(&[chat]), &stranger, BORIS, false).await;
     assert!(matches!(e, Err(HomeError::Denied { .. })), "{e:?}");
@@ -181,7 +181,7 @@ async fn what_does_not_fit_its_caller_or_the_records_is_not_kept() {
     assert!(matches!(missing, Err(HomeError::NotFound { .. })), "{missing:?}");
     let old = Deletion { at_ms: wall() - MANDATE_LIFE_MS, ..by(ANNA, chat, &[1]) };
     assert_eq!(code(tell(&w, caller(), &old, ANNA, false).await), "horizon_over");
-    // A grant to read is none to delete.
+    // A read grant does not allow deletion.
     let mut claims = ANNA.claims(&[chat]);
     claims.actions = vec![GrantAction::Read];
     let reads = tell(&w, ANNA.shows(claims), &by(ANNA, chat, &[1]), ANNA, false).await;

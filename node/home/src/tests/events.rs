@@ -62,7 +62,7 @@ async fn another_node_goes_on_where_a_stream_stopped() {
     write(&["m2", "m3"]).await.unwrap();
     let (id, revision, first) = message(&mut follower).await;
     assert_eq!((id, revision), (2, 0), "what was there before is not told");
-    // The node dies: what it had told is known to the reader, and nothing else.
+    // The node dies; the reader keeps only the events that it received.
     drop(follower);
     edit(&w, chat, 1, 0).await;
     write(&["m4"]).await.unwrap();
@@ -111,7 +111,7 @@ async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
     };
     let mut stream = w.homes[1].events(brief(3), None).await.unwrap();
     let name = opened(&mut stream).await;
-    // Any node takes it, from the same device, for the same chats.
+    // Any node accepts a renewal from the same device for the same chats.
     let others = w.home().renew_events(BORIS.calls(&[chat]), name.clone());
     assert!(matches!(others.await, Err(HomeError::NotFound { .. })));
     let fewer = w.home().renew_events(ANNA.calls(&[]), name.clone()).await;

@@ -59,7 +59,7 @@ pub(crate) async fn say(
     said.await.map(|at| at.value)
 }
 
-/// Changes one thing about a grant that would do.
+/// Changes one claim of a valid grant.
 type Spoil = fn(&mut Claims);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -185,7 +185,7 @@ async fn a_revoked_device_and_a_removed_member_are_refused_under_a_lease_too() {
         let device = custodian.registry.devices.get_mut(&ANNA.device());
         device.unwrap().1 = DeviceStanding::Revoked;
     }
-    // Nothing passed through this home: as if the time of what it believes were over.
+    // The change bypassed this home, so simulate the expiry of its cache.
     w.home().parts.directory.clear();
     let refused = w.home().message(caller(), chat, 1).await;
     assert_eq!(why(refused), GrantRefusal::DeviceRevoked);
@@ -222,7 +222,7 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     let numbers: Vec<u64> = acks.acks.iter().map(|a| a.number).collect();
     assert_eq!(numbers, [3; 6]);
     assert_eq!(w.net.get(&id("sg")).registry.number(&chat), Some(3));
-    // Repeating is success, and another statement of a number is not passed on.
+    // A retry succeeds; a different statement with the same number is not forwarded.
     let again = say(&w, ANNA, chat, added).await.unwrap();
     assert_eq!(again.acks.len(), 6);
     let shard = w.home().parts.shard(&chat).clone();
@@ -261,13 +261,13 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     );
     let members = w.home().members(caller(), chat, None, 9).await.unwrap();
     assert_eq!((members.value.number, members.value.members.len()), (0, 1));
-    // Another takes its number.
+    // Another statement reuses the number.
     refuses(false);
     let other = next(&w, ANNA, chat, add(Person(3), 0));
     assert_eq!(say(&w, ANNA, chat, other).await.unwrap().acks.len(), 6);
     let late = say(&w, ANNA, chat, first).await.unwrap_err();
     assert!(matches!(&late, HomeError::Statement { code, .. } if code == "fork"), "{late:?}");
-    // While one custodian is silent, nobody knows: it stays, and nothing is built on it.
+    // While one custodian is unreachable, the statement stays pending and blocks later ones.
     refuses(true);
     w.net.set(&["sg"], Mode::Down);
     let unsettled = next(&w, ANNA, chat, add(BORIS, 0));
@@ -276,7 +276,7 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     let upon = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, upon.clone()).await.unwrap_err();
     assert!(matches!(refused, HomeError::Quorum { .. }), "{refused:?}");
-    // Back, it takes the statement: so it stands, and the next is built on it.
+    // The custodian returns and accepts the statement, so the chain continues from it.
     refuses(false);
     w.net.set(&["sg"], Mode::Honest);
     assert_eq!(say(&w, ANNA, chat, upon).await.unwrap().acks.len(), 6);
@@ -352,7 +352,7 @@ async fn many_callers_ask_custodians_once() {
     assert_asked_once(&w, &before);
 }
 
-/// Questions about devices and members that each custodian heard.
+/// Returns the number of lookups that each custodian received.
 fn lookups(w: &World) -> Vec<u64> {
     let custodians = policy().custodians();
     custodians.iter().map(|c| w.net.get(c).lookups).collect()
@@ -381,7 +381,7 @@ async fn chats_of_one_grant_are_asked_about_together() {
         assert_eq!(read.unwrap().value.content, content("x"));
     }
     assert_asked_once(&w, &before);
-    // What is known of one of them says nothing of another account.
+    // Cached results for one account do not apply to another.
     let boris = w.home().message(BORIS.calls(&chats), first, 1).await;
     assert_eq!(why(boris), GrantRefusal::NotMember);
 }
@@ -399,7 +399,7 @@ async fn cut_off_from_custodians_what_they_said_last_holds_for_a_while() {
     assert!(w.home().message(caller(), chat, 1).await.is_ok());
     let took = asked.elapsed();
     assert!(took < Duration::from_secs(3), "held up for {took:?}");
-    // Who was not known before is not let in, and a crowd of them does not queue for that.
+    // Callers that are not cached are refused without queueing behind each other.
     let asked = Instant::now();
     let crowd = (0..20).map(|_| w.home().message(BORIS.calls(&[chat]), chat, 1));
     for boris in futures::future::join_all(crowd).await {
@@ -425,7 +425,7 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
     assert_eq!(head(BORIS, Some(key)).await.unwrap().value, known);
     assert!(hidden(head(BORIS, None).await));
     assert!(hidden(head(BORIS, Some(PublicKey([8; 32]))).await));
-    // Somebody else came in meanwhile: the invite leads to where the chat stands now.
+    // Another account joined meanwhile; the invite resolves to the current tip.
     say(&w, ANNA, chat, next(&w, ANNA, chat, add(Person(3), 0))).await.unwrap();
     assert_eq!(head(BORIS, Some(key)).await.unwrap().value.number, 2);
     let revoked = ChatChange::RevokeInvite { key };
@@ -436,7 +436,7 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
     assert_eq!(head(BORIS, None).await.unwrap().value.number, 4);
 }
 
-/// A cold read waited for two answers one after the other: whether its reader may, then the key.
+/// A cold read runs the access check and the key request concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     let (w, chat) = ready().await;
@@ -453,7 +453,7 @@ async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     assert!(!in_turn, "the lookups were answered before any key was asked for");
     // Three suffice, and one more is asked where they are slow.
     assert!((3..6).contains(&asked), "asked twice: {asked}");
-    // Nothing is asked ahead for a device that this node does not know, nor for a forged grant.
+    // No key is prefetched for an unknown device or a forged grant.
     let (read, in_turn, asked) = cold(BORIS.calls(&[chat])).await;
     assert!(read.is_err() && in_turn && asked == 0, "{asked} {read:?}");
     let forger = SigningKey::from_seed(&Secret::from_slice(&[BORIS.0; 32]).unwrap());

@@ -34,7 +34,7 @@ impl RaftWorld {
     }
 }
 
-/// A custodian's node: leads, or says who does and where.
+/// A custodian node that either leads or redirects to the leader.
 struct Node(CustodianReply);
 
 #[async_trait]
@@ -45,7 +45,7 @@ impl Service for Node {
     }
 }
 
-/// A node of `ch` that shows this certificate and answers so; its address.
+/// Starts a node of `ch` with this certificate and reply; returns its address.
 async fn node(
     w: &RaftWorld,
     cert: &Issued,
@@ -62,8 +62,8 @@ async fn node(
     address
 }
 
-/// After `cluster add-node` a custodian's new node may lead before homes have its new
-/// descriptor. They follow the others' word to where it is, and believe its certificate only.
+/// After `cluster add-node`, a new node may lead before homes have the new descriptor. Homes follow the
+/// redirect and authenticate the node by its certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
     let w = RaftWorld::new();
@@ -96,7 +96,7 @@ async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
             assert_eq!(reply, Ok(feed.clone()));
             assert_eq!(custodians.state(&ch).leader, Some(9));
         }
-        // What the descriptor says goes before what a node says of another.
+        // An address in the descriptor takes precedence over a redirect.
         let named = home.target("ch", 1).unwrap();
         assert!(home.learn_address(&named, "127.0.0.1:1"));
         assert_ne!(home.address(&named).as_deref(), Some("127.0.0.1:1"));

@@ -68,7 +68,7 @@ async fn repeating_is_safe_and_other_content_is_refused() {
     for (a, b) in first.messages.iter().zip(&again.messages) {
         assert_eq!((a.id, a.at_ms, b.repeated), (b.id, b.at_ms, true));
     }
-    // Other batches, as a resumed import makes them: what is new is written.
+    // A resumed import batches differently; only new messages are written.
     let mixed = w.home().append(caller(), chat, append(&["y", "z"])).await.unwrap().value;
     assert_eq!(
         mixed.messages.iter().map(|m| (m.id, m.repeated)).collect::<Vec<_>>(),
@@ -80,7 +80,7 @@ async fn repeating_is_safe_and_other_content_is_refused() {
     assert!(matches!(forged, Err(HomeError::IdempotencyMismatch)));
     let twice = w.home().append(caller(), chat, append(&["q", "q"])).await;
     assert!(matches!(twice, Err(HomeError::Invalid { .. })));
-    // Replies that get lost: done once all the same.
+    // Writes apply exactly once even if replies are lost.
     for group in &w.groups {
         group.lose.store(3, Ordering::Relaxed);
     }

@@ -104,7 +104,7 @@ async fn next_epoch(w: &World, chat: ChatId) {
             w.net.get(&id(name)).exhausted = exhausted;
         }
     };
-    // Who cannot have the key opens the next epoch.
+    // A leader that cannot fetch the key creates the next epoch.
     w.drop_leases();
     spend(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
     let done = w.home().append(caller(), chat, append(&["m3"]));
@@ -125,7 +125,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     };
     let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(why.contains("must release"), "{why}");
-    // Germany and the Netherlands are one: approvals of both count once.
+    // Germany and the Netherlands are one failure domain, so their approvals count once.
     approve(&w, order, &["ch", "de", "nl"], None);
     let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(
@@ -148,7 +148,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
         let leased = home.parts.leases.get(&key_of(&w, chat, 0));
         assert!(leased.is_none(), "a key taken for an order is not leased");
     }
-    // A freeze stands above it.
+    // A freeze overrides the order.
     for name in ["ch", "br"] {
         w.net.get(&id(name)).freeze(FreezeScope::All);
     }
@@ -160,7 +160,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
 async fn what_is_not_disclosed_is_named() {
     let w = World::new();
     let (chat, sent) = written(&w).await;
-    // Behind every other: chats come in order of their ids.
+    // This chat sorts last: chats are ordered by id.
     let elsewhere = ChatId([0xff; 32]);
     let signed_order = signed_order(&[chat, elsewhere], 0, u64::MAX);
     let (order, ..) = read_order(&signed_order, &DEPLOYMENT).unwrap();
@@ -210,7 +210,7 @@ async fn a_chat_the_order_does_not_name_and_an_unsigned_order_are_not_even_asked
     assert_eq!(before, after);
 }
 
-/// A photo of the order's dates: its key for the recipient, its bytes as they lie at the home.
+/// The recipient gets the photo's key and the ciphertext that the home stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     let w = World::new();

@@ -73,7 +73,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     let done = w.homes[1].append(service.clone(), chat, append(&["s1", "s2"])).await;
     let ids: Vec<_> = done.unwrap().value.messages.iter().map(|m| m.id).collect();
     assert_eq!((ids, epochs().await), (vec![2, 3], 1));
-    // Repeating is safe, and what it repeats is compared.
+    // Retries are safe, and their content is compared with the original.
     let again = w.home().append(service.clone(), chat, append(&["s1", "s2"])).await;
     assert!(again.unwrap().value.messages.iter().all(|m| m.repeated));
 
@@ -82,7 +82,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     let done = w.home().append(service.clone(), chat, append(&["s3"])).await;
     assert_eq!(done.unwrap().value.messages[0].id, 4);
     assert_eq!((epochs().await, releases(&w)), (2, 0));
-    // A key that was released for somebody is not written under for a service.
+    // A service never writes under a key that was released for a user.
     w.drop_leases();
     w.home().append(caller(), chat, append(&["mine again"])).await.unwrap();
     assert_eq!(epochs().await, 2);
@@ -96,7 +96,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     assert!(again.unwrap().value.messages.iter().all(|m| m.repeated));
     assert_eq!(releases(&w), released);
 
-    // Members read it; it reads nothing, and changes nothing that is there.
+    // Members can read the service's messages; the service can neither read nor edit.
     let all = w.all(chat).await;
     let texts: Vec<_> = all.iter().map(|m| m.content.clone()).collect();
     let said = ["mine", "s1", "s2", "s3", "mine again", "s4"];
@@ -148,7 +148,7 @@ async fn it_writes_only_for_whom_and_where_it_may() {
     bent.grant.push('A');
     assert_eq!(refused(say(bent, chat).await), ServiceRefusal::Malformed);
 
-    // Listed at every node; ended at every shard.
+    // Every node lists the credential, and revocation reaches every shard.
     let all = w.homes[1].services().await.unwrap().value;
     assert_eq!(all.len(), 2);
     let end = |n| ServiceChange::End { service: id(n) };

@@ -84,11 +84,11 @@ pub struct FakeCustodian {
     pub exhausted: Option<Refusal>,
     /// Lookups answered.
     pub lookups: u64,
-    /// Orders its officers approved, and what it refuses under them all the same.
+    /// Approved orders, each with an optional refusal to return anyway.
     pub orders: BTreeMap<OrderId, Option<Refusal>>,
-    /// Lease keys that keys went out to under mandates.
+    /// Keys released under mandates, with the lease key of each release.
     served: BTreeSet<(KeyId, [u8; 32])>,
-    /// So many of the next releases under mandates are done and their answers lost.
+    /// Number of upcoming mandate releases that succeed but lose their reply.
     pub loses_mandates: u64,
 }
 
@@ -432,7 +432,7 @@ pub struct Group {
     pub kv: Mutex<(MemKv, u64)>,
     leader: watch::Sender<(Option<NodeId>, u64)>,
     pub proposals: AtomicU64,
-    /// So many of the next proposals are applied and their replies lost.
+    /// Number of upcoming proposals that are applied but lose their reply.
     pub lose: AtomicU64,
 }
 
@@ -498,7 +498,7 @@ pub struct World {
     pub net: Arc<Net>,
     pub groups: Vec<Arc<Group>>,
     pub homes: Vec<Arc<Home>>,
-    /// Each node's chunks lie in a directory of its number.
+    /// Holds one chunk directory per node, named by node id.
     pub dir: tempfile::TempDir,
 }
 

@@ -122,7 +122,7 @@ pub(super) async fn content<H: HomeApi>(
 fn content_headers(object: &Object, tag: &str, status: StatusCode, span: (u64, u64)) -> HeaderMap {
     let (from, to) = span;
     let mut headers = HeaderMap::new();
-    let text = |t: &str| HeaderValue::from_str(t).expect("printable ASCII is header text");
+    let text = |t: &str| HeaderValue::from_str(t).expect("printable ASCII is a valid header value");
     headers.insert(header::ETAG, text(tag));
     headers.insert(header::ACCEPT_RANGES, text("bytes"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, text("nosniff"));
@@ -171,7 +171,7 @@ fn unsatisfiable(length: u64) -> Failure {
     let range = HeaderValue::from_str(&format!("bytes */{length}"));
     problem::RANGE_UNSATISFIABLE
         .because(format!("the object has {length} bytes"))
-        .header(header::CONTENT_RANGE, range.expect("digits are header text"))
+        .header(header::CONTENT_RANGE, range.expect("digits are a valid header value"))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -37,7 +37,7 @@ pub(super) async fn open_session<H: HomeApi>(
             "{SESSION_COOKIE}={}; Path={path}; Max-Age={}; HttpOnly; Secure; SameSite=Strict",
             session.token, session.rest_s
         );
-        let cookie = HeaderValue::from_str(&cookie).expect("a token is header text");
+        let cookie = HeaderValue::from_str(&cookie).expect("a token is a valid header value");
         reply.headers_mut().append(header::SET_COOKIE, cookie);
     }
     Ok(uncached(reply))

@@ -364,7 +364,7 @@ async fn every_refusal_of_a_service_has_its_code() {
     }
 }
 
-/// Which of them a new grant helps against, and under which code.
+/// Checks each refusal's code, and whether a new grant would resolve it.
 #[tokio::test]
 async fn every_refusal_of_a_grant_has_its_code() {
     let bench = Bench::new().await;

@@ -31,13 +31,13 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-/// What callers show here; nothing reads it.
+/// A placeholder grant that is never verified.
 pub(super) const GRANT: (&str, &str) = ("authorization", "Bearer phone");
 /// The start of a body that creates a chat; the idempotency key and `}` follow.
 pub(super) const CREATE: &str =
     r#"{"genesis":{"payload":"{}","signatures":[]},"profile":{"title":"t"},"idempotency_key":"#;
 
-/// A home without shards, custodians or sealing: enough to be asked things.
+/// A stub home without shards, custodians or encryption.
 #[derive(Default)]
 pub(super) struct FakeHome {
     chats: Mutex<BTreeMap<ChatId, Vec<Message>>>,
@@ -372,7 +372,7 @@ impl HomeApi for FakeHome {
             id,
             event: Event::Unavailable { chat, unavailable: true },
         };
-        // Who asks and after what, shown as chats.
+        // Echo the caller and the cursor in the chat fields.
         let told = [unavailable(device, after), unavailable("second".into(), None)];
         Ok(futures::stream::iter(told).boxed())
     }

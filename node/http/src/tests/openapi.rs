@@ -85,7 +85,7 @@ async fn the_document_has_every_route_and_every_reference_resolves() {
             all.iter().filter(|p| p["in"] == "path" && p["required"] == true).count()
         });
         assert_eq!(named, wanted, "path parameters of {method} {path}");
-        // A grant in the header is all that a session or a stream takes, and an id all that some steps do.
+        // These routes have no body: they need only a grant header or an id.
         let bare = path == "/v1/session" || path.ends_with("/grant") || path.ends_with("/complete");
         let writes = !matches!(method, "get" | "delete") && !bare;
         assert_eq!(operation["requestBody"].is_object(), writes, "{method} {path}");

@@ -186,7 +186,7 @@ async fn nobody_else_gets_through_the_handshake() {
         (&plane.ae, CertRole::Authority, "id-ee"),
         (&plane.ch, CertRole::Authority, "id-ee"),
         (&plane.ae, CertRole::Authority, "ae"),
-        // The authority's own CA, for what it is not.
+        // A certificate from the authority's CA with the wrong role.
         (&plane.id, CertRole::Custodian, "id-ee"),
         (&plane.id, CertRole::Home, "ae"),
     ];
@@ -204,7 +204,7 @@ async fn nobody_else_gets_through_the_handshake() {
         assert!(!reached, "{role} {cluster} of {}", issuer.descriptor.id);
     }
     assert!(plane.api.seen.lock().unwrap().is_empty());
-    // Control; and the authority talks to no other custodian than it meant.
+    // Control. The authority also verifies that it reached the intended custodian.
     assert_eq!(plane.call("GET", "/v1/openapi.json", "").await.status, 200);
     let other = plane.connect(&plane.id, &plane.authority(), "is").await;
     assert!(other.is_err());

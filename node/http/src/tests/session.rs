@@ -20,7 +20,7 @@ async fn a_grant_is_traded_for_a_cookie_that_scripts_and_other_sites_cannot_use(
     assert_eq!(all.len(), 2);
     assert!(all[1].to_str().unwrap().contains("; Path=/v1/events; "));
     assert_eq!(made.header("cache-control"), "no-store");
-    // A cookie alone makes no other.
+    // A cookie alone cannot create a new session.
     let cookie = format!("{SESSION_COOKIE}=1.ab");
     let headers = [("cookie", cookie.as_str())];
     let again = bench.call_with("POST", "/v1/session", "", &headers).await;
@@ -43,7 +43,7 @@ async fn a_cookie_reads_messages_and_does_nothing_else() {
         assert_eq!(caller.grant, "phone", "the grant behind it decides");
         let by_grant = bench.call("GET", &path, "").await;
         assert_eq!(by_grant.header("cache-control"), "");
-        // The page's own origin, and nobody else's.
+        // Only the page's own origin is accepted.
         for (site, status) in [
             ("same-origin", 200),
             ("none", 200),
@@ -57,7 +57,7 @@ async fn a_cookie_reads_messages_and_does_nothing_else() {
             if status == 403 {
                 read.problem(403, "session_elsewhere");
             }
-            // A header is no page's of elsewhere.
+            // A cross-site page cannot set this header, so the origin does not matter.
             let headers = [GRANT, ("sec-fetch-site", site)];
             let read = bench.call_with("GET", &path, "", &headers).await;
             assert_eq!(read.status, 200);
@@ -100,7 +100,7 @@ async fn a_cookie_that_leads_nowhere_is_refused() {
         let refused = bench.call_with("GET", &path, "", &headers).await;
         refused.problem(401, code);
     }
-    // A grant in the header counts, whatever the cookie.
+    // A grant in the header takes precedence over the cookie.
     let cookie = format!("{SESSION_COOKIE}=1.cd");
     let headers = [GRANT, ("cookie", cookie.as_str())];
     let read = bench.call_with("GET", &path, "", &headers).await;

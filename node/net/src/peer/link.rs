@@ -233,7 +233,7 @@ async fn serve(
     let why = tokio::select! {
         () = hang_up.cancelled() => {
             read.abort();
-            "this node hung up".to_owned()
+            "this node closed the connection".to_owned()
         }
         why = write(writer, first, queue, &waiting, &heard, began) => {
             read.abort();

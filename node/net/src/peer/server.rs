@@ -268,7 +268,7 @@ impl PeerServer {
 fn enforce_deadline(result: Result<Answer, ServiceError>) -> Result<Answer, ServiceError> {
     result.and_then(|answer| match &answer.departing {
         Some(d) if d.until <= Instant::now() => {
-            Err(ServiceError::Failed("the answer was ready too late to be sent; ask again".into()))
+            Err(ServiceError::Failed("the reply was too late to be sent; retry the request".into()))
         }
         _ => Ok(answer),
     })

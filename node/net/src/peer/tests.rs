@@ -171,7 +171,7 @@ async fn outcomes_are_told_apart() {
         .count();
     assert_eq!(busy, 1);
 
-    // The server goes away under a request: unknown. Then nobody listens: certainly not sent.
+    // A request in flight at shutdown has an unknown outcome. Later ones are reported as not sent.
     let calls = server.echo.calls.load(Ordering::SeqCst);
     let pending = tokio::spawn(call(b"sleep", 5_000));
     while server.echo.calls.load(Ordering::SeqCst) == calls {
@@ -308,7 +308,7 @@ impl rustls::client::ResolvesClientCert for Shows {
     }
 }
 
-/// A TLS client with every choice open.
+/// Builds a TLS client configuration with arbitrary parameters.
 fn raw_config(
     w: &World,
     issued: Option<&crate::pki::Issued>,
@@ -424,12 +424,12 @@ async fn hostile_frames_end_their_connection_and_nothing_else() {
         assert!(closed.is_ok(), "{bytes:02x?} must end the connection");
         ask().await.unwrap();
     }
-    // A length within the limit whose body never comes holds no memory and no one up.
+    // A frame whose body never arrives neither reserves memory nor blocks other peers.
     let config = raw_config(&w, Some(&good), hybrid(), &rustls::version::TLS13);
     let mut tls = raw_connect(&server, config).await.unwrap();
     tls.write_all(&(16u32 << 20).to_le_bytes()).await.unwrap();
     ask().await.unwrap();
-    // Undecodable bodies are the service's matter: an error, and the connection lives.
+    // The service rejects undecodable bodies; the connection stays open.
     assert!(ask().await.is_ok());
 }
 
@@ -454,7 +454,7 @@ async fn rotation_under_traffic_and_an_expired_connection() {
     let fresh = w.client(&w.ae, home_certs, &server);
     ask(&fresh).await.expect("a new connection meets the new certificate");
 
-    // A certificate that ends while its connection is open ends the connection's requests.
+    // Requests on an open connection fail once its certificate expires.
     let who = certs(&w.ae, 1).identity();
     let life = Duration::from_millis(2_500);
     let short = w.ae.authority().danger_issue(&who, &[], SystemTime::now(), life).unwrap();

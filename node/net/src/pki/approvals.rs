@@ -6,7 +6,7 @@ use quorate_authz::officers::{Action, ApprovedCustodian, Dependence, KeyHash};
 use quorate_core::policy::{Facts, Policy, PolicyFile};
 use quorate_core::types::{CustodianId, HomeId};
 
-/// Signed statements that a custodian submits at its first start. It lies next to its descriptor.
+/// Signed statements that a custodian submits at its first start. Stored next to its descriptor.
 pub const FIRST_STATEMENTS_FILE: &str = "officers.json";
 /// The directory of a local deployment that has a file `NAME.key` for each of [`LOCAL_OFFICERS`].
 pub const LOCAL_OFFICERS_DIR: &str = "officers";

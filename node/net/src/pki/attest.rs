@@ -110,7 +110,7 @@ mod tests {
         ] {
             assert!(refused.is_err(), "{refused:?}");
         }
-        // Another CA's certificate that says it is this home's, and one of this home's for another role.
+        // Try a certificate for this home from another CA, and one from its CA with the wrong role.
         let forgery = forged(&other, CertRole::Home, "ae", 2);
         let forgery = source(dir.path(), "forged", &forgery).attest(b"said").unwrap();
         assert!(attested_by(&home.descriptor, now_ms(), b"said", &forgery).is_err());

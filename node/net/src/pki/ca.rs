@@ -81,7 +81,7 @@ impl Authority {
         cluster: &str,
     ) -> Result<(Self, Zeroizing<String>), PkiError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(cert_error("making a CA key"))?;
+            .map_err(cert_error("creating a CA key"))?;
         let key_pem = Zeroizing::new(key.serialize_pem());
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("Quorate CA {role} {cluster}"));
@@ -91,7 +91,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(random_serial());
         validity(&mut params, SystemTime::now(), Duration::from_secs(CA_DAYS * 86_400));
-        let cert = params.self_signed(&key).map_err(cert_error("making a CA certificate"))?;
+        let cert = params.self_signed(&key).map_err(cert_error("creating a CA certificate"))?;
         let authority = Self {
             deployment,
             role,
@@ -153,8 +153,8 @@ impl Authority {
         from: SystemTime,
         life: Duration,
     ) -> Result<Issued, PkiError> {
-        let key =
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cert_error("making a key"))?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map_err(cert_error("generating a key"))?;
         let mut params = CertificateParams::default();
         params
             .distinguished_name

@@ -74,7 +74,7 @@ fn an_authority_has_a_statement_key_and_a_client_certificate_and_no_node() {
     let json = id.descriptor.to_json();
     let again = Descriptor::from_json(json.as_bytes(), Path::new("d.json")).unwrap();
     assert_eq!(again, id.descriptor);
-    // The statement key is under the signature.
+    // The signature covers the statement key.
     let other = json.replace(&key.to_string(), &again.identity_key.to_string());
     assert!(matches!(
         Descriptor::from_json(other.as_bytes(), Path::new("d.json")),
@@ -97,18 +97,18 @@ fn an_authority_has_a_statement_key_and_a_client_certificate_and_no_node() {
     id.rotate_statement_key(false).unwrap();
     assert_eq!((public(&id), id.descriptor.revision), (second.0, 2));
     assert!(!id.dir.join("statement.key.next").exists());
-    // A custodian that knew the first key takes the second on the identity key's word.
+    // A custodian that knows the first key accepts the second, because the identity key signed it.
     let first = AuthorityRecord { keys: record.keys[..1].to_vec(), ..record.clone() };
     let rotated = first.rotate(&id.descriptor.rotations[0], &DEPLOYMENT);
     assert_eq!(rotated.unwrap(), record);
-    // A stolen key: the ones before count no longer.
+    // Rotation after a theft revokes all earlier keys.
     id.rotate_statement_key(true).unwrap();
     let keys = id.descriptor.authority().unwrap().keys;
     assert_eq!((keys.len(), keys[0].version), (1, 3));
     let rotated = record.rotate(&id.descriptor.rotations[1], &DEPLOYMENT);
     assert_eq!(rotated.unwrap().keys, keys);
 
-    // Nobody else has one, and an authority has nothing of a cluster's.
+    // Only authorities have statement keys, and they have no cluster fields.
     let ch = entity(dir.path(), ClusterRole::Custodian, "ch", 1);
     assert!(matches!(ch.statement_key(), Err(EntityError::NoAuthority(_))));
     let with_node = spec(ClusterRole::Authority, "id-jp", 1);
@@ -207,7 +207,7 @@ fn trust_refuses_impostors_older_revisions_and_other_deployments() {
         TrustStore::add(&trusted, &impostor.descriptor),
         Err(TrustError::Identity { .. })
     ));
-    // A home under a custodian's name, even by the same key owner, is somebody else.
+    // A home with a custodian's name is a different entity, even with the same key owner.
     let disguised = entity(other.path(), ClusterRole::Home, "is", 1);
     let mut foreign = spec(ClusterRole::Custodian, "br", 1);
     foreign.deployment = quorate_core::types::DeploymentId([9; 16]);

@@ -194,7 +194,7 @@ impl RaftService {
                 let mut incoming = member.incoming.lock().await;
                 match incoming.as_mut().filter(|i| i.id() == id) {
                     Some(i) => Answer::Offset(i.take(offset, data).await.map_err(failed)?),
-                    None => Answer::Failed("no such transfer; begin again".into()),
+                    None => Answer::Failed("no such transfer; restart it".into()),
                 }
             }
             Message::SnapshotInstall { group, id, len, hash, vote, meta } => {
@@ -202,7 +202,7 @@ impl RaftService {
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 let Some(i) = incoming.take().filter(|i| i.id() == id) else {
-                    return Ok(Answer::Failed("no such transfer; begin again".into()));
+                    return Ok(Answer::Failed("no such transfer; restart it".into()));
                 };
                 match i.finish(len, hash).await {
                     Err(why) => Answer::Failed(why),

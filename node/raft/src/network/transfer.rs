@@ -26,7 +26,7 @@ pub async fn blocking<T: Send + 'static>(
 ) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|e| e.to_string()),
-        Err(e) => Err(format!("file work stopped: {e}")),
+        Err(e) => Err(format!("the file task stopped: {e}")),
     }
 }
 

@@ -1,5 +1,4 @@
-//! Conformance: every store behaves like a `BTreeMap`, through transactions,
-//! views that stay still, replacement, and what each promises over a stop.
+//! Checks every store against a `BTreeMap`: transactions, stable views, replacement and durability.
 
 use super::crash::{CrashDisk, CrashStore};
 use super::memory::MemoryStore;
@@ -12,7 +11,7 @@ const CACHE_BYTES: usize = 1 << 20;
 /// How a store of one kind is opened again.
 trait Home {
     fn open(&self) -> Arc<dyn Store>;
-    /// What a killed process leaves, opened again.
+    /// Reopens the store as after a process kill.
     fn killed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
         drop(store);
         self.open()
@@ -25,8 +24,7 @@ impl Home for OnDisk {
         super::open(self.0, self.1.path(), CACHE_BYTES).unwrap()
     }
     fn killed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
-        // Dropping a redb database is a clean stop that keeps everything; a
-        // kill is what lies in the file before that.
+        // Dropping a redb database flushes it, so simulate a kill with a copy made before the drop.
         let (now, then) = (self.1.path().join("state.redb"), self.1.path().join("killed"));
         let copied = std::fs::copy(&now, &then);
         drop(store);
@@ -182,8 +180,8 @@ fn empty_keys_and_large_values_are_kept() {
     }
 }
 
-/// Changes that lie in memory go into the tree once there are enough of them; readers of before
-/// keep what they saw, and a kill loses all that no durable commit followed.
+/// Flushing buffered changes to the tree does not affect existing readers. A kill loses all changes
+/// since the last durable commit.
 #[test]
 fn recent_changes_move_into_the_tree_unseen() {
     let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
@@ -194,7 +192,7 @@ fn recent_changes_move_into_the_tree_unseen() {
     for round in 0..60u32 {
         let mut changes = Changes::default();
         for n in 0..20u32 {
-            // Some keys come again and again, some once; some go.
+            // Mix repeated keys, unique keys and deletions.
             let n = if n < 4 { n } else { round * 20 + n };
             let key = [&b"k"[..], &n.to_be_bytes()].concat();
             let gone = (round + n).is_multiple_of(7);

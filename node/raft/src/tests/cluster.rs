@@ -74,7 +74,7 @@ impl ClusterNode {
 }
 
 pub(super) struct World {
-    /// Whether nodes that start ask what they had acknowledged.
+    /// Whether nodes run the rollback check at startup.
     pub(super) asks: bool,
     dir: tempfile::TempDir,
     entity: Entity,
@@ -188,7 +188,7 @@ pub(super) async fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// The node that leads `group`, by its own word.
+/// Returns the node that reports itself as leader of `group`.
 pub(super) async fn leader(nodes: &[ClusterNode], group: GroupId) -> &ClusterNode {
     let mut found = None;
     until("a leader", || {
@@ -199,7 +199,7 @@ pub(super) async fn leader(nodes: &[ClusterNode], group: GroupId) -> &ClusterNod
     &nodes[found.unwrap()]
 }
 
-/// Proposes at whoever leads, as a caller would: again only where nothing was done.
+/// Proposes at the current leader; retries only attempts that had no effect.
 pub(super) async fn propose(nodes: &[ClusterNode], group: GroupId, command: &[u8]) -> u64 {
     let end = Instant::now() + WAIT;
     loop {
@@ -273,7 +273,7 @@ async fn eight_groups_elect_commit_lose_a_node_and_go_on() {
             nodes.iter().map(|n| n.group(g).state_hash().unwrap().1).collect();
         assert_eq!(hashes.len(), 1, "state of group {g} differs");
     }
-    // Two of three gone: nothing is confirmed any more, and nothing says it was.
+    // With two of three nodes down, no request succeeds.
     let last = nodes.pop().unwrap();
     nodes.pop().unwrap().kill().await;
     let proposal =
@@ -314,12 +314,12 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     until("it votes", || four.group(0).status().voters.len() == 4).await;
     tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
     for node in &nodes {
-        // Also by who never led anything: it may have to ask when the newcomer leads.
+        // Followers must reach the new node too, because it may become leader.
         let seen = node.cluster.0.router.status(4, 0).await;
         assert_eq!(seen.expect("it is reached").voters.len(), 4);
     }
     nodes.push(four);
-    // A change asked of a node that does not lead goes to the newcomer, if that leads.
+    // A follower forwards a membership change to the new node if that node leads.
     let at = leader(&nodes, 0).await;
     if at.id != 4 {
         let moved = at.group(0).raft().trigger().transfer_leader(4).await;
@@ -329,7 +329,7 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     let step = nodes[0].cluster.add_node(4, &nodes[3].address);
     let step = tokio::time::timeout(Duration::from_secs(10), step).await;
     step.expect("the newcomer is asked").unwrap();
-    // Nobody may take it in time where the machine is busy: it is offered again.
+    // A leadership transfer can time out on a busy machine, so retry it.
     let offered = Instant::now();
     while !nodes[3].cluster.hand_over(&nodes[3].group(0)).await {
         assert!(offered.elapsed() < WAIT, "somebody takes over");
@@ -350,7 +350,7 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     let address = nodes.remove(position).kill().await;
     assert_eq!(propose(&nodes, 0, b"after").await, 151);
 
-    // Its id never comes back: neither with its old data nor with none.
+    // A removed id cannot rejoin, with or without its old data.
     tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
     w.seed.insert(removed, address);
     for data in ["data", "other"] {
@@ -386,11 +386,11 @@ async fn restarts_wiped_nodes_shutdown_and_recovery() {
     leaving.cluster.shutdown().await;
     leaving.stop.cancel();
     assert_eq!(propose(&nodes, 0, b"x").await, 21);
-    // It comes back with its data, catches up and is welcome.
+    // The node rejoins with its data and catches up.
     drop(leaving);
     let back = w.start(at).await;
     until("it catches up", || count(&back.group(0)) == 21).await;
-    // It comes back without its data: refused by those who remember it, whatever its configuration says.
+    // Without its data, peers that know the node refuse it, regardless of its configuration.
     back.kill().await;
     let seed = w.seed.clone();
     let wiped = w.start_with(at, "wiped", seed).await;

@@ -40,7 +40,7 @@ async fn rolled_back(w: &mut World) -> (Vec<ClusterNode>, NodeId) {
     let old = w.data(id, "old");
     copy(&w.data(id, "data"), &old);
 
-    // It was merely away: it catches up, and what it acknowledges from now on counts.
+    // A node that was only offline catches up, and its new acknowledgements count.
     for n in 11..=20 {
         assert_eq!(propose(&nodes, 0, b"x").await, n);
     }
@@ -79,7 +79,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     })
     .await;
 
-    // It helps nobody to a majority: the one other node that is left has all, and leads nothing.
+    // The rolled-back node does not vote, so the one remaining healthy node cannot become leader.
     let leads = leader(&nodes, 0).await.id;
     let at = nodes.iter().position(|n| n.id == leads).unwrap();
     nodes.remove(at).kill().await;
@@ -89,7 +89,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     nodes.push(w.start(leads).await);
     assert_eq!(propose(&nodes, 0, b"x").await, 32);
 
-    // The way back is another id.
+    // It can rejoin only under a new id.
     let four = w.start_with(4, "data", Default::default()).await;
     nodes[0].cluster.remove_node(id).await.unwrap();
     nodes[0].cluster.add_node(4, &four.address).await.unwrap();

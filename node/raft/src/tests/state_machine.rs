@@ -158,7 +158,7 @@ fn a_state_behind_the_log_is_refused() {
             n.log.purge(id(30)).await.unwrap();
             n.write(31, 32).await;
             drop(n);
-            // Somebody removed state and snapshots, but not the log.
+            // Remove the state and snapshots, but keep the log.
             std::fs::remove_dir_all(dir.path().join("0")).unwrap();
             let e = open(dir.path(), kind, &CrashDisk::default()).err().unwrap();
             let behind = matches!(e, StateError::Behind { applied: None, purged: 30, .. });

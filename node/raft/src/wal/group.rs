@@ -25,7 +25,7 @@ pub struct Cell {
 
 #[derive(Clone, Debug, Default)]
 pub struct Place {
-    /// In which file, once written.
+    /// Location on disk, once written.
     pub loc: Option<Loc>,
     /// In memory, until evicted.
     pub data: Option<Bytes>,

@@ -70,7 +70,7 @@ pub enum WalError {
     MissingSegment { file: PathBuf },
     #[error("log: {file} is not a segment of this log; move it away")]
     Stray { file: PathBuf },
-    /// A record passes its checksum but makes no sense.
+    /// A record has a valid checksum but invalid content.
     #[error(
         "log: {file} at offset {offset}: {reason}; this is a bug or a forged file: keep a copy and replace the node"
     )]
@@ -291,7 +291,7 @@ impl Shared {
     /// An entry's payload, from memory or file.
     fn payload(&self, cell: &Cell) -> Result<Bytes, WalError> {
         let mut gone = None;
-        // Twice, because it may be moved to a newer segment in between.
+        // Try twice, because the entry may move to a newer segment during the read.
         for _ in 0..2 {
             let place = cell.place();
             if let Some(data) = place.data {

@@ -288,7 +288,7 @@ impl Scan<'_> {
             if !is_last || claimed >= seq {
                 return Err(damaged(offset, seq, claimed.max(seq)));
             }
-            tracing::warn!(file = %path.display(), offset, seq, cut = len - offset, "cutting an unfinished tail of the log");
+            tracing::warn!(file = %path.display(), offset, seq, cut = len - offset, "truncating an incomplete tail of the log");
             self.state.report.cut_bytes += len - offset;
             file.set_len(offset).map_err(|e| WalError::io("cut", path, e))?;
             len = offset;

@@ -72,7 +72,7 @@ impl TestDisk {
         self.0.lock().unwrap().ops_left = Some(n);
     }
 
-    /// Whether syncs wait until it is over.
+    /// Blocks or unblocks syncs.
     pub fn hang(&self, so: bool) {
         self.0.lock().unwrap().hangs = so;
     }
@@ -106,7 +106,7 @@ impl TestDisk {
         d
     }
 
-    /// What a power cut now leaves; `coin` decides what of the unsynced got through.
+    /// Simulates a power cut; `coin` decides which unsynced writes survive.
     pub fn cut(&self, mut coin: impl FnMut() -> bool) -> Self {
         let s = self.0.lock().unwrap();
         let mut files = BTreeMap::new();

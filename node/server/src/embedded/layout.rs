@@ -30,7 +30,7 @@ pub enum LayoutError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error(
-        "{0} exists and is not empty; choose another directory, or remove it if its data may go"
+        "{0} exists and is not empty; choose another directory, or remove it if you no longer need its data"
     )]
     Exists(PathBuf),
     #[error("topology options: {0}")]

@@ -197,7 +197,7 @@ fn open_part(
         }
         let (_, chunks) = decrypted.open().map_err(|why| of(&why))?;
         if (chunks.length(), chunks.chunk_bytes()) != (listed.length, listed.chunk_bytes) {
-            return Err(of("has another length than the manifest says"));
+            return Err(of("differs in length from the manifest"));
         }
         out.push(decrypted);
     }

@@ -9,7 +9,7 @@ use crate::checker::testing::{of, record};
 use crate::verdict::Verdict;
 use proptest::prelude::*;
 
-/// Whether any order at all fits, by trying them.
+/// Checks linearizability by trying every order.
 fn brute_force(entries: &[TimedCall], state: u32, done: &mut Vec<bool>) -> bool {
     let open = |i: usize| !done[i];
     if (0..entries.len()).all(|i| done[i] || entries[i].completed.is_none()) {
@@ -135,7 +135,7 @@ fn an_indeterminate_write_may_happen_late_or_never() {
         )
     };
     assert_eq!(verdict(Model::Register, &lines("")), Verdict::True);
-    // But not be taken back.
+    // Once observed, the write cannot be undone.
     let back = lines("2 invoke read [7 nil]\n2 ok read [7 1]");
     assert_eq!(verdict(Model::Register, &back), Verdict::False);
 }

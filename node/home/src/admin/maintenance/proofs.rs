@@ -75,7 +75,7 @@ async fn prove_some(
             match cx.custodians.ask(custodian, &request, ANSWER_MS).await.map_err(not_done)? {
                 CustodianReply::Proven(Some(proof)) => proof,
                 CustodianReply::Proven(None) => {
-                    return Err(not_done("nobody has cosigned its log"));
+                    return Err(not_done("its log has no cosignatures"));
                 }
                 _ => return Err(not_done("unexpected reply")),
             };

@@ -55,7 +55,7 @@ async fn an_answer_leaves_before_its_deadline_or_never() {
         matches!(&late, Err(CallError::Refused(ServiceError::Failed(why))) if why.contains("too late")),
         "{late:?}"
     );
-    // The connection lives on, and both answers were let go of.
+    // The connection stays open, and both answers were dropped.
     assert_eq!(ask(b"early").await, Ok(b"early".to_vec()));
     for _ in 0..100 {
         if ended.load(Ordering::SeqCst) == 3 {

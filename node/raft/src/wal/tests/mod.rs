@@ -157,7 +157,7 @@ fn with_the_ledger_any_damaged_byte_of_a_segment_is_refused() {
     }
 }
 
-/// The ledger as it was before the last batches: what a power cut may leave of it.
+/// Uses a stale ledger, as a power cut may leave it.
 #[test]
 fn above_what_is_known_durable_the_result_is_an_exact_prefix_or_a_refusal() {
     let disk = TestDisk::default();
@@ -192,7 +192,7 @@ fn above_what_is_known_durable_the_result_is_an_exact_prefix_or_a_refusal() {
     assert!(cuts > 0 && refusals > 0, "both must happen: {cuts} cuts, {refusals} refusals");
 }
 
-/// Only the last batch may be cut when every later header says what was durable.
+/// Only the last batch may be truncated: later headers prove the others durable.
 #[test]
 fn headers_behind_the_damage_are_believed() {
     let disk = TestDisk::default();
@@ -214,13 +214,13 @@ fn headers_behind_the_damage_are_believed() {
         let mut damaged = files.clone();
         damaged.get_mut(&segment).unwrap()[at] ^= 0x80;
         let number = (at - 64) / record + 1;
-        // Record 5 says 4 was durable; nothing says so of 5.
+        // Record 5 marks record 4 as durable; nothing marks record 5.
         let expected = (number == 5).then_some(4);
         assert_eq!(outcome(damaged, &states, "flip"), expected, "record {number}, byte {at}");
     }
 }
 
-/// Zeros ahead of the records, as every stop without warning leaves them.
+/// Every crash leaves preallocated zeros after the last record.
 #[test]
 fn zeros_behind_the_records_end_the_log_and_hide_no_loss() {
     let disk = TestDisk::default();
@@ -235,7 +235,7 @@ fn zeros_behind_the_records_end_the_log_and_hide_no_loss() {
         padded.get_mut(path).unwrap().extend([0; 500]);
         assert_eq!(outcome(padded, &states, "padded"), Some(last));
         all.get_mut(path).unwrap().extend([0; 500]);
-        // One byte among the zeros is no padding: cut at the end, refused before it.
+        // A nonzero byte in the padding is truncated in the last segment and refused in earlier ones.
         let mut marked = files.clone();
         marked.get_mut(path).unwrap().extend([0; 500]);
         *marked.get_mut(path).unwrap().last_mut().unwrap() = 1;
@@ -307,7 +307,7 @@ fn missing_moved_and_duplicated_segments_are_refused() {
         let next = recovery::segment_path(Path::new(DIR), segments.len() as u64 + 1);
         damaged.insert(next, files[path].clone());
         assert_eq!(outcome(damaged, &states, "appended"), None, "{i} once more at the end");
-        // The last record once more behind itself.
+        // Append a duplicate of the last record.
         let mut damaged = files.clone();
         let again = files[path][64..].to_vec();
         damaged.get_mut(path).unwrap().extend(again);
@@ -385,7 +385,7 @@ fn a_disk_that_hangs_is_reported_and_acknowledges_nothing() {
     let wal = Wal::open(Path::new(DIR), options).unwrap();
     let g = wal.group(0);
     append(&g, vec![entry(1, 1, b"a")]);
-    // Idle for longer: nobody waits, and nothing is wrong.
+    // A long idle period is not a stall, because no write is pending.
     assert!(why.recv_timeout(Duration::from_millis(600)).is_err());
     disk.hang(true);
     let (done, rx) = waiting();

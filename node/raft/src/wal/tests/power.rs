@@ -84,7 +84,7 @@ fn submit(wal: &Wal, steps: &[PowerStep], histories: &mut [History]) {
                     None => now.purged,
                 };
                 if keep == now.entries.len() {
-                    // Nothing to void: it says nothing about what is under way.
+                    // There is nothing to truncate, so this step implies nothing about pending writes.
                     continue;
                 }
                 let done = h.step(|s| s.entries.truncate(keep));
@@ -163,7 +163,7 @@ proptest! {
             let got = seen(&wal, g as u32);
             prop_assert!(is_prefix(h, &got), "group {} acked {:?}: {:?}\nof {:?}", g, h.acked, got, h.states);
         }
-        // And it goes on from there.
+        // The recovered log accepts new writes.
         let g = wal.group(0);
         let last = g.bounds().1.map_or(0, |p| p.index);
         append(&g, vec![entry(99, last + 1, b"after")]);

@@ -138,7 +138,7 @@ fn objects_open_whole_and_in_order_or_not_at_all() {
         "not listed as opened",
     );
     refused(&|p| rewritten(&mut p[1], "1999", "1998"), "another position than in the manifest");
-    refused(&|p| rewritten(&mut p[1], "\"length\":5", "\"length\":6"), "another length");
+    refused(&|p| rewritten(&mut p[1], "\"length\":5", "\"length\":6"), "differs in length");
     refused(&|p| rewritten(&mut p[0], "everybody", "accounts"), "in scope");
     refused(&|p| rewritten(&mut p[0], "\"home\":\"ae\"", "\"home\":\"af\""), "at home af");
     let e = open(&whole(), 2).unwrap_err().to_string();
