@@ -78,6 +78,12 @@ mod tests {
     }
 
     #[test]
+    fn exit_codes_tell_the_four_cases_apart() {
+        assert_eq!([True, False, Unknown].map(Verdict::exit_code), [0, 1, 2]);
+        assert_eq!(EXIT_HARNESS_FAILED, 3);
+    }
+
+    #[test]
     fn json_is_a_boolean_or_unknown() {
         for (verdict, text) in [(True, "true"), (False, "false"), (Unknown, "\"unknown\"")] {
             assert_eq!(serde_json::to_string(&verdict).unwrap(), text);

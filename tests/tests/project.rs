@@ -19,6 +19,13 @@ fn page(path: &str) -> String {
     read(Path::new(path))
 }
 
+fn cargo(args: &[&str]) -> String {
+    let output =
+        std::process::Command::new(env!("CARGO")).args(args).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[track_caller]
 fn none<T: std::fmt::Debug>(bad: impl IntoIterator<Item = T>) {
     let bad: Vec<_> = bad.into_iter().collect();
@@ -27,19 +34,17 @@ fn none<T: std::fmt::Debug>(bad: impl IntoIterator<Item = T>) {
 
 /// Lists each workspace crate's dependencies, excluding dev-dependencies.
 fn dependencies() -> Vec<(String, PathBuf, Vec<String>)> {
-    let output = std::process::Command::new(env!("CARGO"))
-        .args(["metadata", "--offline", "--no-deps", "--format-version", "1"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let metadata = cargo(&["metadata", "--offline", "--no-deps", "--format-version", "1"]);
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
     let text = |v: &Value| v.as_str().unwrap().to_owned();
     let packages = metadata["packages"].as_array().unwrap().iter();
     packages
         .map(|p| {
             let all = p["dependencies"].as_array().unwrap().iter();
-            let used = all.filter(|d| d["kind"] != "dev").map(|d| text(&d["name"])).collect();
+            let used = all
+                .filter(|d| d["kind"] != "dev" && d["target"] != "cfg(any())")
+                .map(|d| text(&d["name"]))
+                .collect();
             (text(&p["name"]), text(&p["manifest_path"]).into(), used)
         })
         .collect()
@@ -88,6 +93,32 @@ fn the_harness_links_no_node() {
         all.iter().filter(|(_, p, _)| p.starts_with(&node)).map(|(n, ..)| n).collect();
     let (_, _, used) = all.iter().find(|(name, ..)| name == "quorate-jepsen").unwrap();
     none(used.iter().filter(|d| nodes.contains(d)));
+}
+
+/// Lists the crates that cargo compiles for `selection`, each with its features.
+fn compiled_crates(selection: &[&str]) -> BTreeSet<String> {
+    let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
+    let output = cargo(&[&tree, selection].concat());
+    output.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// If this fails, add the new dependency to `tests/features/Cargo.toml`.
+#[test]
+fn a_package_alone_gets_the_same_features_as_in_the_workspace() {
+    let workspace = compiled_crates(&["--workspace"]);
+    for (package, ..) in dependencies() {
+        none(compiled_crates(&["-p", &package, "--edges", "no-dev"]).difference(&workspace));
+    }
+}
+
+#[test]
+fn quorate_links_raft_and_databases_only_with_the_feature_embedded() {
+    let servers = |features: &str| {
+        let crates = compiled_crates(&["-p", "quorate", "--edges", "no-dev", features]);
+        ["openraft ", "redb ", "sled "].map(|name| crates.iter().any(|c| c.starts_with(name)))
+    };
+    assert_eq!(servers("--features=embedded"), [true; 3]);
+    assert_eq!(servers("--no-default-features"), [false; 3]);
 }
 
 #[test]
