@@ -298,6 +298,16 @@ impl Custodian {
             let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, call).await else {
                 continue;
             };
+            // If the descriptor was replaced meanwhile, another entity may have answered.
+            if !self
+                .0
+                .trust_directory
+                .custodians()
+                .iter()
+                .any(|now| (&now.id, now.identity) == (&other.id, other.identity))
+            {
+                break;
+            }
             match codec::decode("answer of a custodian", FORMAT, &answer) {
                 Ok(ExchangeReply::NotLeader { leader: named }) => next.extend(named),
                 Ok(ExchangeReply::Busy(_)) | Err(_) => {}

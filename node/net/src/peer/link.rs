@@ -136,6 +136,11 @@ async fn run(
         let Some(strong) = dialer.upgrade() else {
             return;
         };
+        // Read before the handshake, so that a change during it closes the connection, too.
+        let Some(cluster) = strong.trust.entry(&target.cluster) else {
+            fail(first, format!("{target}: its cluster is not trusted here"));
+            continue;
+        };
         let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connect(&strong, &target)).await;
         drop(strong);
         let stream = match connected.unwrap_or_else(|_| Err("connecting timed out".into())) {
@@ -154,7 +159,7 @@ async fn run(
         metrics::counter!("quorate_peer_connects_total", "cluster" => target.cluster.clone())
             .increment(1);
         let began = Instant::now();
-        let why = serve(stream, first, &mut queue, &hang_up).await;
+        let why = serve(stream, first, &mut queue, &hang_up, &cluster.revoked).await;
         tracing::debug!(%target, "peer connection ended: {why}");
         if hang_up.is_cancelled() {
             return;
@@ -211,6 +216,7 @@ async fn serve(
     first: Outgoing,
     queue: &mut mpsc::Receiver<Outgoing>,
     hang_up: &CancellationToken,
+    revoked: &CancellationToken,
 ) -> String {
     let (mut reader, writer) = tokio::io::split(stream);
     let waiting: Waiting = Arc::default();
@@ -231,6 +237,11 @@ async fn serve(
         })
     };
     let why = tokio::select! {
+        biased;
+        () = revoked.cancelled() => {
+            read.abort();
+            "its descriptor was removed or replaced".to_owned()
+        }
         () = hang_up.cancelled() => {
             read.abort();
             "this node closed the connection".to_owned()

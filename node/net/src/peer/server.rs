@@ -60,7 +60,6 @@ pub struct PeerServer {
 struct Peer {
     who: PeerIdentity,
     cert_ends: SystemTime,
-    identity_key: crate::pki::descriptor::PublicKey,
     address: SocketAddr,
 }
 
@@ -133,6 +132,8 @@ impl PeerServer {
 
     async fn connection(&self, acceptor: TlsAcceptor, tcp: TcpStream, address: SocketAddr) {
         let _ = tcp.set_nodelay(true);
+        // Read before the handshake, so that a change during it closes the connection, too.
+        let trusted = self.trust.entries();
         let handshake = tokio::time::timeout(HANDSHAKE_WAIT_MAX, acceptor.accept(tcp)).await;
         let refused = |why: String| {
             metrics::counter!("quorate_peer_refused_total").increment(1);
@@ -143,23 +144,33 @@ impl PeerServer {
             Ok(Err(e)) => return refused(format!("TLS: {e}")),
             Err(_) => return refused("the TLS handshake timed out".into()),
         };
-        let peer = match self.identify(&stream, address) {
+        let peer = match Self::identify(&stream, address) {
             Ok(peer) => Arc::new(peer),
             Err(why) => return refused(why),
+        };
+        let Some(cluster) = trusted.get(&peer.who.cluster) else {
+            return refused("its cluster was not trusted when it connected".into());
         };
         tracing::debug!(peer = %peer.who, %address, "peer accepted");
         let (reader, writer) = tokio::io::split(stream);
         let (replies, queue) = mpsc::channel(REPLIES_MAX);
         // The greeting: after it the client knows that its certificate was accepted.
         let _ = replies.try_send(QueuedFrame::Pong);
+        let serving = async {
+            tokio::select! {
+                ended = self.read(reader, &peer, replies) => ended,
+                ended = write(writer, queue) => ended,
+            }
+        };
         let ended = tokio::select! {
-            ended = self.read(reader, &peer, replies) => ended,
-            ended = write(writer, queue) => ended,
+            biased;
+            () = cluster.revoked.cancelled() => "its descriptor was removed or replaced".into(),
+            ended = serving => ended,
         };
         tracing::debug!(peer = %peer.who, %address, "peer connection ended: {ended}");
     }
 
-    fn identify(&self, stream: &TlsStream<TcpStream>, address: SocketAddr) -> Result<Peer, String> {
+    fn identify(stream: &TlsStream<TcpStream>, address: SocketAddr) -> Result<Peer, String> {
         let tls = stream.get_ref().1;
         if tls.alpn_protocol() != Some(tls::PEER_ALPN) {
             return Err("unsupported peer protocol".into());
@@ -167,20 +178,8 @@ impl PeerServer {
         let cert = tls.peer_certificates().and_then(<[_]>::first).ok_or("no certificate")?;
         let identity = CertIdentity::of_certificate(cert).map_err(|e| e.to_string())?;
         let who = PeerIdentity::from_cert(&identity).ok_or("not a peer's certificate")?;
-        let descriptor = self.trust.get(&who.cluster).ok_or("its cluster is no longer trusted")?;
         let cert_ends = ca::not_after_der(cert).map_err(|e| e.to_string())?;
-        Ok(Peer { who, cert_ends, identity_key: descriptor.identity_key, address })
-    }
-
-    /// Checked for every frame, because a connection can outlive its certificate or our trust.
-    fn check_still_trusted(&self, peer: &Peer) -> Result<(), String> {
-        if SystemTime::now() > peer.cert_ends {
-            return Err("its certificate expired".into());
-        }
-        match self.trust.get(&peer.who.cluster) {
-            Some(d) if d.identity_key == peer.identity_key => Ok(()),
-            _ => Err("its cluster is no longer trusted".into()),
-        }
+        Ok(Peer { who, cert_ends, address })
     }
 
     async fn read(
@@ -201,7 +200,8 @@ impl PeerServer {
                 Ok(Err(e)) => return e.to_string(),
                 Err(_) => return "idle for too long".into(),
             };
-            if let Err(why) = self.check_still_trusted(peer) {
+            if SystemTime::now() > peer.cert_ends {
+                let why = "its certificate expired".to_owned();
                 tracing::warn!(peer = %peer.who, "peer plane: connection closed: {why}");
                 return why;
             }

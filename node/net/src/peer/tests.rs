@@ -463,3 +463,35 @@ async fn rotation_under_traffic_and_an_expired_connection() {
     tokio::time::sleep(Duration::from_millis(2_700)).await;
     ask(&client).await.expect_err("its certificate ended");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_of_an_impostor_end_when_the_real_descriptor_returns() {
+    let w = World::new();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let impostor = entity(elsewhere.path(), ClusterRole::Home, "ae", 1);
+    w.ch.trust(&impostor.descriptor).unwrap();
+    let dir = w.ch.node_dir(1).join("trust");
+    let store = TrustStore::load(&dir.with_file_name("descriptor.json"), &dir).unwrap();
+    let ch = start(&w.ch, store.clone(), certs(&w.ch, 1), "127.0.0.1:0").await;
+    let ae = start(&impostor, trust(&impostor, &[&w.ch]), certs(&impostor, 1), "127.0.0.1:0").await;
+    let incoming = w.client(&impostor, certs(&impostor, 1), &ch);
+    let outgoing = PeerClient::new(store.clone(), certs(&w.ch, 1), PeerClientOptions::default());
+    outgoing.set_address(ae.target.clone(), ae.address.clone());
+    let answers = async |client: &PeerClient, server: &Server| {
+        let reply = client.call(&server.target, services::CUSTODIAN, vec![], WAIT).await;
+        matches!(reply, Ok(_) | Err(CallError::Refused(_)))
+    };
+    assert!(answers(&incoming, &ch).await && answers(&outgoing, &ae).await);
+
+    // Control: a change of another cluster closes nothing.
+    w.ch.trust(&w.is.descriptor).unwrap();
+    assert!(store.reload().unwrap());
+    assert!(answers(&incoming, &ch).await && answers(&outgoing, &ae).await);
+
+    std::fs::remove_file(dir.join("ae.json")).unwrap();
+    assert!(store.reload().unwrap());
+    TrustStore::add(&dir, &w.ae.descriptor).unwrap();
+    assert!(store.reload().unwrap());
+    assert!(!answers(&incoming, &ch).await);
+    assert!(!answers(&outgoing, &ae).await);
+}

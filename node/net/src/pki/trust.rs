@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
+use tokio_util::sync::CancellationToken;
 
 pub const TRUST_ENTRIES_MAX: usize = 256;
 
@@ -47,6 +48,9 @@ pub struct Entry {
     pub roots: Arc<RootCertStore>,
     /// The [`ca_hash`], by which officers approve a home.
     pub ca: [u8; 32],
+    /// Cancelled when the cluster is removed or its CA changes. Its connections must then close,
+    /// or they would be credited to the next descriptor with this name.
+    pub revoked: CancellationToken,
 }
 
 type Entries = BTreeMap<String, Entry>;
@@ -88,7 +92,7 @@ pub fn ca_hash(descriptor: &Descriptor) -> Result<[u8; 32], TrustError> {
 fn entry(descriptor: Arc<Descriptor>) -> Result<Entry, TrustError> {
     let roots = Arc::new(roots_of(&descriptor)?);
     let ca = ca_hash(&descriptor)?;
-    Ok(Entry { descriptor, roots, ca })
+    Ok(Entry { descriptor, roots, ca, revoked: CancellationToken::new() })
 }
 
 fn insert(entries: &mut Entries, own: &Descriptor, d: Descriptor) -> Result<(), TrustError> {
@@ -191,10 +195,16 @@ impl TrustStore {
         let mut state = self.state.write();
         // Record the stamp even after an error, so that the error is reported only once.
         state.1 = stamp;
-        let entries = entries?;
+        let mut entries = entries?;
         for (id, old) in state.0.iter() {
             if let Some(new) = entries.get(id) {
                 supersedes(&old.descriptor, &new.descriptor)?;
+            }
+        }
+        for (id, old) in state.0.iter() {
+            match entries.get_mut(id) {
+                Some(new) if new.ca == old.ca => new.revoked = old.revoked.clone(),
+                _ => old.revoked.cancel(),
             }
         }
         state.0 = Arc::new(entries);
@@ -227,7 +237,7 @@ impl TrustStore {
         })
     }
 
-    fn entries(&self) -> Arc<Entries> {
+    pub(crate) fn entries(&self) -> Arc<Entries> {
         self.state.read().0.clone()
     }
 
