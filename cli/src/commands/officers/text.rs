@@ -82,12 +82,14 @@ fn bootstrap(b: &Bootstrap) -> String {
     let which = if b.recovery.is_some() { "New" } else { "First" };
     let mut lines =
         vec![format!("{which} officers of {}, of whom {} must agree:", b.custodian, b.quorum)];
-    lines.extend(b.officers.iter().map(|o| format!("{} {}", o.public.id(), o.name)));
+    lines.extend(
+        b.officers.iter().map(|o| format!("{} {}", o.public.id(), o.name.replace('\n', " "))),
+    );
     lines.extend(b.floor.iter().map(floor).chain(b.waits.iter().map(waits)));
     lines.extend(b.recovery.map(|r| {
-let (until, hash) = (time(r.expires_ms), hex::encode(b.hash()));
-format!("they replace the current officers WITHOUT their quorum; valid until {until}; hash {hash}")
-}));
+        let (until, hash) = (time(r.expires_ms), hex::encode(b.hash()));
+        format!("they replace the current officers WITHOUT their quorum; valid until {until}; hash {hash}")
+    }));
     lines.join("\n  ")
 }
 

@@ -139,7 +139,8 @@ impl<'a> Run<'a> {
         draft.entry.reason = Some(p.reason);
         draft.entry.acts.push(p.act.name().into());
         let open = view::proposals_open(self.kv, at.now_ms)?.len();
-        if open >= PROPOSALS_OPEN_MAX {
+        // A proposal with a quorum takes no place, so one officer cannot block the others.
+        if open >= PROPOSALS_OPEN_MAX && !state.stands(roster)? {
             return Err(OfficerRefusal::TooMany(open).into());
         }
         // Refuse an impossible action now, before more officers sign it.

@@ -56,7 +56,9 @@ fn names<'a>(all: impl IntoIterator<Item = &'a CustodianId>) -> Vec<String> {
 }
 
 impl Custodian {
-    fn queue_event(&self, by: Operator, what: KeyEventKind, reason: String) {
+    fn queue_event(&self, by: Operator, what: KeyEventKind, mut reason: String) {
+        // The log would refuse a longer one, and this event would block the queue for ever.
+        reason.truncate(reason.floor_char_boundary(quorate_custody::REASON_BYTES_MAX));
         let node = self.0.consensus.node();
         tracing::warn!(node, "keys: {reason}");
         let mut c = self.0.ceremonies.lock();
