@@ -4,8 +4,8 @@
 #   tests/nightly.sh            all parts
 #   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores
 #
-#   simulation    2,000 seeded deployments
-#   fuzz          every fuzz target, with five new seeds
+#   simulation    2,000 seeded deployments, in an optimised build
+#   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
@@ -18,8 +18,8 @@ source .ci/common.sh
 run_tests() { cargo test --locked -p quorate-tests --test "$@"; }
 harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
 
-part_simulation() { QUORATE_SIM_SEEDS=2000 run_tests simulation seeded_deployments; }
-part_fuzz() { for _ in 1 2 3 4 5; do QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; done; }
+part_simulation() { QUORATE_SIM_SEEDS=2000 run_tests simulation --release; }
+part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }

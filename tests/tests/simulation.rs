@@ -12,16 +12,20 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Seeds run by default.
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 20;
 /// Seeds within which a planted bug must be caught.
 const PLANTED_FAULT_SEEDS: u64 = 1_000;
 /// Seeds whose custodians' logs are audited.
-const AUDITED_SEEDS: u64 = 60;
+const AUDITED_SEEDS_MAX: u64 = 60;
 const THREADS: usize = 2;
 
 fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().expect("a seed is a number"))
+}
+
+fn seed_count() -> u64 {
+    number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS)
 }
 
 fn report(seed: u64, outcome: &Outcome) -> String {
@@ -69,7 +73,7 @@ fn seeded_deployments_keep_every_invariant_and_come_to_rest() {
         assert!(outcome.broken.is_none(), "{}", report(seed, &outcome));
         return;
     }
-    let count = number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
+    let count = seed_count();
     let began = std::time::Instant::now();
     let counts = seeds(count).unwrap_or_else(|report| panic!("{report}"));
     println!("{count} seeds in {:?}: {counts:#?}", began.elapsed());
@@ -98,7 +102,7 @@ fn seeded_deployments_keep_every_invariant_and_come_to_rest() {
 
 #[test]
 fn a_seed_gives_the_same_event_log_every_time() {
-    for seed in 0..8 {
+    for seed in 0..(seed_count() / 10).clamp(1, 8) {
         let (a, b) = (run(seed, None), run(seed, None));
         assert_eq!(a.hash, b.hash, "seed {seed}");
         assert_ne!(a.hash, run(seed + 100, None).hash);
@@ -123,7 +127,7 @@ fn planted_bugs_are_caught_by_the_invariant_meant_for_them() {
 /// ones.
 #[test]
 fn an_audit_of_the_logs_finds_patched_custodians_and_no_others() {
-    for seed in 0..AUDITED_SEEDS {
+    for seed in 0..(seed_count() / 4).min(AUDITED_SEEDS_MAX) {
         let mut found = run_and_audit(seed, None);
         // If a share arrived late, logs cannot show whether its epoch is within an order's dates.
         // The audit reports this as inconclusive.

@@ -383,7 +383,7 @@ pub(crate) fn release_command() -> Target {
         committed(at, &reply)
     };
     // Apply the commands before the first release, which store keys 0 to 3.
-    for (i, bytes) in script().iter().take(5).enumerate() {
+    for (i, bytes) in script().iter().take(6).enumerate() {
         apply(&mut held, i as u64 + 1, bytes).expect("committed");
     }
     let claims = serde_json::to_string(&member.claims()).expect("claims serialise");
