@@ -409,3 +409,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn one_officer_cannot_block_a_quorum_with_open_proposals() {
+    let mut b = Bench::ready();
+    let mut propose = |number: usize, by: &[u8]| {
+        let thaw = Action::Thaw { scope: ThawScope::All };
+        b.effect(submit_signed(signed_statement(number as u64, thaw, by)))
+    };
+    for number in 0..PROPOSALS_OPEN_MAX {
+        assert!(matches!(propose(number, &[1]), Effect::Decided { .. }));
+    }
+    assert!(matches!(propose(1_000, &[1]), Effect::Refused { .. }));
+    assert!(carried(&propose(1_001, &[1, 2])));
+}

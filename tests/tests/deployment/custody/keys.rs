@@ -388,3 +388,25 @@ fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
     let log = std::fs::read_to_string(config.parent().unwrap().join("process.log")).unwrap();
     assert!(!log.contains("123456"), "the PIN stands in the log");
 }
+
+#[test]
+fn a_long_reason_does_not_keep_changes_of_slots_out_of_the_log() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    crate::audits::log::admitted_auditor(&world, world.scratch());
+    for reason in ["€".repeat(400).as_str(), "the second change"] {
+        let replace = ["custodian", "keys", "replace-slot", "ch", "--reason", reason];
+        let ran = with_passphrase(&world, &replace, "six random words are good here");
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    }
+    let key = world.scratch().join("auditor.key");
+    let show = ["--json", "log", "show", "ch", "--key", key.to_str().unwrap(), "--count", "1000"];
+    let logged = eventually(WAIT, || {
+        let log = world.quorate(&show);
+        anyhow::ensure!(
+            log.out.contains("€€€") && log.out.contains("the second change"),
+            "{log:?}"
+        );
+        Ok(())
+    });
+    logged.unwrap();
+}
