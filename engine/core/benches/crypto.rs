@@ -9,7 +9,11 @@
 //! line, ours, is 5.5 times as fast. Without `--bench` (as under `cargo test --benches`) each
 //! implementation runs once as a smoke test.
 #![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
-#![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a benchmark needs a clock"
+)]
 
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::seal::{Receiver, RecipientKey, Sender, ShareBinding, deal_info};

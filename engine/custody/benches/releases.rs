@@ -8,7 +8,11 @@
 //! alternating rounds, and medians are printed. Without `--bench`, each runs once as a smoke test.
 #![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 #![allow(clippy::unwrap_used, reason = "the benchmark generates its own input")]
-#![allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a benchmark needs a clock"
+)]
 
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{

@@ -8,7 +8,7 @@ use quorate_authz::grant::GrantAction;
 use quorate_core::types::{AccountId, BlobId, ChatId, Revision};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 use utoipa::openapi::path::{Parameter, ParameterIn};
@@ -113,7 +113,7 @@ pub struct PathParameter {
 #[derive(Debug)]
 pub struct Parts<O: Operation> {
     /// Path parameters by name.
-    pub path: HashMap<String, String>,
+    pub path: BTreeMap<String, String>,
     pub query: O::Query,
     /// The revision in `If-Match`, or 0 if the operation replaces nothing.
     pub revision: Revision,

@@ -38,8 +38,8 @@ pub(super) fn unapproved(draft: &mut Draft<'_>, c: &Unapproved) -> Effect {
     }
     let ((role, id, command), entity) = (c.party.describe(), &c.entity);
     draft.refuse(format!(
-"{role}_not_approved: {role} {id} of {entity} waits for this custodian's officers; it needs their quorum (`quorate officer propose … {command}`)"
-))
+        "{role}_not_approved: {role} {id} of {entity} waits for this custodian's officers; it needs their quorum (`quorate officer propose … {command}`)"
+    ))
 }
 
 impl Run<'_> {

@@ -197,7 +197,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     let unlock =
         |path: &Path| world.quorate(&["custodian", "unlock", "ch", "--share", &text(path)]);
     let first = unlock(&file("anna"));
-    assert_eq!(first.out.matches("here are anna of 2 of").count(), 3, "{first:?}");
+    assert_eq!(first.out.matches("received anna of 2 of").count(), 3, "{first:?}");
     let twice = unlock(&file("anna"));
     assert!(!twice.out.contains("unlocked"), "one holder twice is one: {twice:?}");
     let mine = std::fs::read_to_string(file("anna")).unwrap();

@@ -177,7 +177,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     .unwrap();
     rotated(&world, &is);
     let status = world.quorate_ok(&["custodian", "status", "is"]);
-    let said = format!("wrapping version 2, sealing version 1; 0 of {held} shares under");
+    let said = format!("wrapping version 2, sealing version 1; 0 of {held} shares use older");
     assert!(status.contains(&said) && !status.contains("re-wrapping"), "{status}");
     let check = world.quorate_ok(&["custodian", "keys", "check", "is", "--own"]);
     assert!(check.contains("2 key versions"), "one wrapping, one sealing: {check}");
