@@ -71,7 +71,7 @@ pub struct Global {
     /// Directory with descriptors and policy.toml, to verify what custodians sign
     #[arg(long, global = true, value_name = "DIR")]
     pub trust: Option<PathBuf>,
-    /// Print JSON, one value a line; errors are JSON on standard error
+    /// Print JSON, one value per line; errors are JSON on standard error
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -137,7 +137,7 @@ pub enum Command {
     /// Set up and run an identity authority
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
-    /// Trust other entities
+    /// Manage trust in homes, custodians and identity authorities
     #[command(subcommand)]
     Trust(trust::TrustCommand),
     /// Manage a cluster's nodes and leaders

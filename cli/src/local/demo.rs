@@ -31,7 +31,7 @@ companies in Switzerland (ch), Iceland (is), Singapore (sg), Brazil (br), German
 Netherlands (nl). Nobody can read a chat unless enough of them agree.
 
 This demo starts them all on this machine, stores chats, and then attacks and breaks the system.
-It takes about a minute.";
+It takes one or two minutes.";
 
 struct Demo {
     embedded: Embedded,
@@ -110,7 +110,10 @@ impl Demo {
         self.embedded.wait_ready(READY_WAIT).await.map_err(failed)?;
         let spare = self.until(|s| s.policy.available.len() == 6).await?.policy.margin.unwrap_or(0);
         let nodes: usize = self.embedded.layout.clusters.iter().map(|c| c.nodes.len()).sum();
-        self.end(spare == 2, &format!("{nodes} servers run; any {spare} custodians may fail"))?;
+        self.end(
+            spare == 2,
+            &format!("{nodes} nodes are running; any {spare} custodians may fail"),
+        )?;
 
         let why = "The user's device makes its own key. An identity authority, such as a bank, confirms it to\n\
                    the custodians. The home has no part in this, so it cannot invent a device.";
@@ -169,10 +172,12 @@ impl Demo {
         let control = search::find(original, &needles).len();
         let found = search::search(&layout.dir, &needles).map_err(failed)?;
         let (hits, files, mb) = (found.hits, found.files, found.bytes / 1_000_000);
-        let seen = format!("{hits} messages in {files} files ({mb} MB), {control} in the original");
+        let seen = format!(
+            "{hits} sample texts in {files} files ({mb} MB), and all {control} in the unencrypted input"
+        );
         self.end(hits == 0 && control == needles.len() && files > 20, &format!("found {seen}"))?;
 
-        let why = "Each line says who tries what, and what they get. A control is an attempt that must succeed:\n\
+        let why = "The list says who tries what, and what they get. A control is an attempt that must succeed:\n\
                    it shows that the attacker's tools work.";
         self.begin("Attack the chats", why)?;
         self.embedded.stop_cluster(&layout.home().name).await;
@@ -180,9 +185,13 @@ impl Demo {
         restart_home(&mut self.embedded).await.map_err(failed)?;
         let (who, tried, held) = ("a member of the chat", "opens it", self.can_read().await?);
         rows.push(Attack { who, tried, got: "read the messages".into(), control: true, held });
+        let mut previous = "";
         for row @ Attack { who, tried, got, .. } in &rows {
             let (kind, mark) = (if row.control { "control" } else { "attack" }, mark(row.held));
-            self.output.show(row, || format!("   - {kind}: {who} {tried}\n     {mark}: {got}"))?;
+            let heading = if previous == *who { String::new() } else { format!("   {who}\n") };
+            previous = who;
+            self.output
+                .show(row, || format!("{heading}   - {kind}: {tried}\n     {mark}: {got}"))?;
         }
         let controls = rows.iter().filter(|row| row.control).count();
         let seen = format!("{} attacks failed, {controls} controls worked", rows.len() - controls);

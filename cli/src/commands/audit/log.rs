@@ -60,7 +60,7 @@ pub enum LogCommand {
 pub struct LogArgs {
     /// The custodian
     custodian: String,
-    /// Its audit plane, as https://HOST:PORT; repeat for each node [default: from client.toml]
+    /// Address of the custodian's audit listener, as https://HOST:PORT; repeat for each node [default: from client.toml]
     #[arg(long = "at", value_name = "URL")]
     at: Vec<String>,
     /// Log policy file: whose cosignatures are required [default: only the custodian's own signature]

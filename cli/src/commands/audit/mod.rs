@@ -35,7 +35,7 @@ pub enum AuditCommand {
     /// Ask custodians' officers to admit or dismiss auditors
     #[command(subcommand)]
     Credential(credential::CredentialCommand),
-    /// Fetch everything and check it
+    /// Download the custodians' logs and audit them
     Run(run::Run),
     /// Check that custodians still have their shares, and verify their answers with decoy chats
     Possession(possession::PossessionArgs),

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum LocalCommand {
-    /// Show what Quorate does, with 21 nodes on this machine (takes about a minute)
+    /// Show what Quorate does, with 21 nodes on this machine (takes one or two minutes)
     ///
     /// It stores chats, splits their keys among six custodians, tries to read the chats as different attackers,
     /// and loses custodians. It exits with 0 only if everything went as promised.
@@ -33,7 +33,7 @@ pub enum LocalCommand {
     /// Create a local deployment whose nodes you start yourself, for tests
     #[command(subcommand)]
     Deploy(deploy::DeployCommand),
-    /// Measure how fast a freeze takes effect
+    /// Run a freeze drill; for a real freeze, use `custodian freeze`
     #[command(subcommand)]
     Freeze(freeze::FreezeCommand),
 }

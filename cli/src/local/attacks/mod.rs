@@ -23,7 +23,7 @@ use quorate_protocol::peer::Reason;
 use std::collections::BTreeSet;
 
 const INTRUDER: &str = "an intruder with root access at the home";
-const AUTHORITY: &str = "an identity authority under duress";
+const AUTHORITY: &str = "a compromised identity authority";
 
 #[derive(serde::Serialize)]
 pub struct Attack {
@@ -155,7 +155,8 @@ impl Attacker<'_> {
             ("the group of ch, is and sg (counts as three)", vec![vec!["ch", "is", "sg"]], true),
         ] {
             let opened: usize = sets.iter().map(open).sum();
-            let (tried, got) = ("also has the home's disks", format!("read {opened} messages"));
+            let (tried, got) =
+                ("tries its shares on the home's disks", format!("read {opened} messages"));
             let held = !sets.is_empty() && (opened > 0) == control;
             self.rows.push(Attack { who, tried, got, control, held });
         }
