@@ -70,17 +70,19 @@ impl Cluster {
         let id = ids.map(|n| n.place.id).max().unwrap_or(0) + 1;
         let before = self.nodes[at].dir().to_owned();
         let entity = before.parent().context("the node's directory has no parent")?;
+        let table = |path: &Path| -> anyhow::Result<toml::Table> {
+            Ok(std::fs::read_to_string(path)?.parse()?)
+        };
+        let listen = table(&old.config)?.remove("listen");
+        // `new-node` writes to every node's directory, and this disk may have become read-only.
+        self.nodes[at].image.detach()?;
         let named = format!("{id}={}", old.peer);
         let new = ["home", "new-node", text(entity)?, "--node", &named];
         self.quorate.run(&new)?;
         let dir = entity.join(format!("node-{id}"));
         let config = dir.join("config.toml");
         // Reuse the old node's addresses.
-        let table = |path: &Path| -> anyhow::Result<toml::Table> {
-            Ok(std::fs::read_to_string(path)?.parse()?)
-        };
         let mut fresh = table(&config)?;
-        let listen = table(&old.config)?.remove("listen");
         fresh.insert("listen".into(), listen.context("no [listen]")?);
         std::fs::write(&config, toml::to_string(&fresh)?)?;
         let disks: Option<PathBuf> = self.dir.parent().map(|run| run.join("disks"));
@@ -89,7 +91,7 @@ impl Cluster {
         let thin = self.nodes[at].image.is_thin();
         let image = Image::over(&dir, &disks, &plain, IMAGE_MIB, thin)?;
         let node = &mut self.nodes[at];
-        std::mem::replace(&mut node.image, image).detach()?;
+        node.image = image;
         node.name = format!("{name}/{id}");
         node.place = NodePlace { id, config, ..old };
         (node.outdated, node.damaged) = (false, false);
