@@ -18,7 +18,7 @@ source .ci/common.sh
 run_tests() { cargo test --locked -p quorate-tests --test "$@"; }
 harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
 
-part_simulation() { QUORATE_SIM_SEEDS=2000 run_tests simulation --release; }
+part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --release -p quorate-simulation; }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }

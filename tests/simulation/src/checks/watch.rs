@@ -1,9 +1,9 @@
 //! Observes replicated state: turns row changes into facts, keeps a digest, and searches for
 //! secrets.
 
-use crate::simulation::checks::facts::{Fact, OrderEvent, Subject};
-use crate::simulation::checks::record::Recorder;
-use crate::simulation::world::DEPLOYMENT;
+use crate::checks::facts::{Fact, OrderEvent, Subject};
+use crate::checks::record::Recorder;
+use crate::world::DEPLOYMENT;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
 use quorate_authz::membership::{ChatChange, ChatPayload, chat_id};

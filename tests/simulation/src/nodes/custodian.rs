@@ -1,11 +1,11 @@
 //! A custodian: its cluster, its leader's volatile state, and how it misbehaves.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::checks::watch::Side;
-use crate::simulation::nodes::cluster::Cluster;
-use crate::simulation::nodes::releases::{Permission, ShareRequest};
-use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
+use crate::PlantedFault;
+use crate::checks::facts::Fact;
+use crate::checks::watch::Side;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::releases::{Permission, ShareRequest};
+use crate::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::grant::NoGrantCache;
 use quorate_authz::standing::DeviceStanding;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};

@@ -1,10 +1,10 @@
 //! Runs one seed: random actions and faults, then recovery, after which all work must finish.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::actors::clients::OpKind;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::nodes::custodian::{Custodian, Lie};
-use crate::simulation::world::World;
+use crate::PlantedFault;
+use crate::actors::clients::OpKind;
+use crate::checks::facts::Fact;
+use crate::nodes::custodian::{Custodian, Lie};
+use crate::world::World;
 use quorate_core::types::CustodianId;
 use quorate_custody::{Held, freezes, orders, share};
 use quorate_home::read;

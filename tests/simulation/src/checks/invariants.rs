@@ -4,7 +4,7 @@
 //! history for each, to show that it can fail. Invariants marked *no rollback* exempt rolled-back
 //! custodians, which may have lost shares, tombstones and freezes.
 
-use crate::simulation::checks::facts::{Fact, OrderEvent, Subject};
+use crate::checks::facts::{Fact, OrderEvent, Subject};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::orders::{COOL_OFF_MS_MIN, EPOCH_RUN_MS_MAX};

@@ -1,9 +1,9 @@
 //! Sends the shares of committed releases and records their permission.
 
-use crate::simulation::actors::accounts::{Accounts, window};
-use crate::simulation::checks::facts::{Fact, ObservedGrant, ObservedMandate};
-use crate::simulation::nodes::custodian::Lie;
-use crate::simulation::world::{DEPLOYMENT, World, home};
+use crate::actors::accounts::{Accounts, window};
+use crate::checks::facts::{Fact, ObservedGrant, ObservedMandate};
+use crate::nodes::custodian::Lie;
+use crate::world::{DEPLOYMENT, World, home};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;

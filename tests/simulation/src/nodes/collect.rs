@@ -1,9 +1,9 @@
 //! A home leader's collection of shares for keys that it has not leased.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::nodes::leader::{Call, Leader};
-use crate::simulation::world::{DEPLOYMENT, World, home};
+use crate::PlantedFault;
+use crate::checks::facts::Fact;
+use crate::nodes::leader::{Call, Leader};
+use crate::world::{DEPLOYMENT, World, home};
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{Receiver, ReleaseBinding, ShareBinding, release_info};
 use quorate_core::crypto::subkeys;

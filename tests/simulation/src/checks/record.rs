@@ -1,7 +1,7 @@
 //! Records the facts of a run, hashes them for reproducibility and checks the invariants.
 
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::checks::invariants::{self, Invariant};
+use crate::checks::facts::Fact;
+use crate::checks::invariants::{self, Invariant};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Facts kept for the report of a failure.

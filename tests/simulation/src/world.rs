@@ -1,14 +1,14 @@
 //! The simulated deployment: clusters, leaders, clients and the event queue.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::actors::accounts::Accounts;
-use crate::simulation::actors::clients::Op;
-use crate::simulation::actors::permissions::Permissions;
-use crate::simulation::checks::record::Recorder;
-use crate::simulation::checks::watch::Side;
-use crate::simulation::nodes::cluster::Cluster;
-use crate::simulation::nodes::custodian::{Custodian, Unconfirmed};
-use crate::simulation::nodes::leader::Leader;
+use crate::PlantedFault;
+use crate::actors::accounts::Accounts;
+use crate::actors::clients::Op;
+use crate::actors::permissions::Permissions;
+use crate::checks::record::Recorder;
+use crate::checks::watch::Side;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::custodian::{Custodian, Unconfirmed};
+use crate::nodes::leader::Leader;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::{Margins, Policy};

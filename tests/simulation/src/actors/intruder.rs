@@ -2,8 +2,8 @@
 //!
 //! They come from removed members or revoked devices, do not cover the key, or are exhausted.
 
-use crate::simulation::actors::accounts::USERS;
-use crate::simulation::world::{DEPLOYMENT, Event, World, home};
+use crate::actors::accounts::USERS;
+use crate::world::{DEPLOYMENT, Event, World, home};
 use quorate_core::types::{ChatId, RequestId};
 use quorate_home::read;
 use quorate_protocol::peer::{CustodianRequest, KeyRef, Reason, ReleaseRequest};

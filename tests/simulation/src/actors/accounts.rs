@@ -2,10 +2,10 @@
 //!
 //! Statements reach each custodian late, twice or never. Custodians also exchange them.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::nodes::custodian::CustodianTicket;
-use crate::simulation::world::{self, DEPLOYMENT, Event, T0_MS, World};
+use crate::PlantedFault;
+use crate::checks::facts::Fact;
+use crate::nodes::custodian::CustodianTicket;
+use crate::world::{self, DEPLOYMENT, Event, T0_MS, World};
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::deletion::Deletion;
 use quorate_authz::envelope::Envelope;

@@ -2,8 +2,8 @@
 
 mod permissions;
 
-use crate::simulation::checks::facts::{Fact, ObservedGrant, Subject};
-use crate::simulation::checks::invariants::all;
+use crate::checks::facts::{Fact, ObservedGrant, Subject};
+use crate::checks::invariants::all;
 use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, KeyId, RequestId};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;

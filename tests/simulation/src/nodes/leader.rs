@@ -1,8 +1,8 @@
 //! The volatile state of a home shard's leader, which keeps running until it notices a new term.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::world::{DEPLOYMENT, Event, World, home};
+use crate::PlantedFault;
+use crate::checks::facts::Fact;
+use crate::world::{DEPLOYMENT, Event, World, home};
 use quorate_core::crypto::seal::{Receiver, RecipientKey};
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
@@ -65,7 +65,7 @@ pub struct Leader {
     openings: BTreeMap<ChatId, PendingEpoch>,
     /// Chats with a session or intent proposed.
     splitting: BTreeSet<ChatId>,
-    pub(crate) collects: BTreeMap<u64, crate::simulation::nodes::collect::Collect>,
+    pub(crate) collects: BTreeMap<u64, crate::nodes::collect::Collect>,
     /// Operations it works on: id, turns taken, waiting for a proposal.
     pub ops: BTreeMap<u64, (u32, bool)>,
     pub(crate) tickets: BTreeMap<u64, LeaderTicket>,

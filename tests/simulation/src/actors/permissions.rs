@@ -2,9 +2,9 @@
 //!
 //! An attacker who controls the home tries to misuse both.
 
-use crate::simulation::actors::accounts::USERS;
-use crate::simulation::nodes::custodian::{Custodian, CustodianTicket, HOME_CA};
-use crate::simulation::world::{DEPLOYMENT, Event, T0_MS, World, home};
+use crate::actors::accounts::USERS;
+use crate::nodes::custodian::{Custodian, CustodianTicket, HOME_CA};
+use crate::world::{DEPLOYMENT, Event, T0_MS, World, home};
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;

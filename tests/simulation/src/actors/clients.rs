@@ -1,10 +1,10 @@
 //! Simulated clients, and how a leader serves their operations.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::actors::accounts::USERS;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::nodes::leader::{Leader, LeaderTicket};
-use crate::simulation::world::{DEPLOYMENT, Event, World};
+use crate::PlantedFault;
+use crate::actors::accounts::USERS;
+use crate::checks::facts::Fact;
+use crate::nodes::leader::{Leader, LeaderTicket};
+use crate::world::{DEPLOYMENT, Event, World};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::types::{ChatId, MessageId, Revision};

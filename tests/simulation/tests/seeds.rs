@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use quorate_review::{Code, Finding};
-use quorate_tests::simulation::{Outcome, PlantedFault, run, run_and_audit};
+use quorate_simulation::{Outcome, PlantedFault, run, run_and_audit};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ fn report(seed: u64, outcome: &Outcome) -> String {
     let (name, why) = outcome.broken.clone().unwrap_or(("nothing", String::new()));
     format!(
         "seed {seed}: {name} is broken: {why}\nlast events:\n{}\n\
-         REPRODUCE WITH: QUORATE_SIM_SEED={seed} cargo test -p quorate-tests --test simulation",
+         REPRODUCE WITH: QUORATE_SIM_SEED={seed} cargo test -p quorate-simulation",
         outcome.tail.join("\n")
     )
 }

@@ -1,7 +1,7 @@
 //! Histories that violate the invariants for orders and deletions.
 
 use super::{DEVICE, KEY, MEMBER, PHONE, WHO, and, id, stands};
-use crate::simulation::checks::facts::{Fact, ObservedMandate, OrderEvent, Subject};
+use crate::checks::facts::{Fact, ObservedMandate, OrderEvent, Subject};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::MANDATE_LIFE_MS;
 use quorate_authz::orders::COOL_OFF_MS_MIN;

@@ -1,8 +1,8 @@
 //! Plants faults in custodians by altering the rows or commands that `apply` sees on all replicas.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::watch::custody_table;
-use crate::simulation::world::DEPLOYMENT;
+use crate::PlantedFault;
+use crate::checks::watch::custody_table;
+use crate::world::DEPLOYMENT;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
 use quorate_authz::membership::Member;

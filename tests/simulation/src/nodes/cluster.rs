@@ -2,11 +2,11 @@
 //!
 //! Only the current leader's proposals commit.
 
-use crate::simulation::PlantedFault;
-use crate::simulation::checks::facts::Fact;
-use crate::simulation::checks::record::Recorder;
-use crate::simulation::checks::watch::{Side, Watched};
-use crate::simulation::nodes::overlay::{self, FaultyKv};
+use crate::PlantedFault;
+use crate::checks::facts::Fact;
+use crate::checks::record::Recorder;
+use crate::checks::watch::{Side, Watched};
+use crate::nodes::overlay::{self, FaultyKv};
 use quorate_core::types::kv::{Kv, KvRead, Machine, MemKv, Position};
 
 #[derive(Clone)]
@@ -142,7 +142,7 @@ fn forget(kv: &mut Watched<'_>, home: bool, fault: Option<PlantedFault>) {
     let table = match (fault, home) {
         (Some(PlantedFault::ForgetsIdempotency), true) => quorate_home::rows::table::IDEMPOTENCY,
         (Some(PlantedFault::ForgetsTombstones), false) => {
-            crate::simulation::checks::watch::custody_table("tombstone")
+            crate::checks::watch::custody_table("tombstone")
         }
         _ => return,
     };

@@ -1,7 +1,7 @@
 //! Cosigning between custodians, which permissions and confirmations wait for.
 
-use crate::simulation::nodes::custodian::CustodianTicket;
-use crate::simulation::world::{DEPLOYMENT, Event, World};
+use crate::nodes::custodian::CustodianTicket;
+use crate::world::{DEPLOYMENT, Event, World};
 use quorate_core::types::CustodianId;
 use quorate_custody::{Command, Cosigned, cosigned};
 use quorate_log::Log;
