@@ -28,6 +28,25 @@ fn seed_count() -> u64 {
     number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS)
 }
 
+/// Returns the seeds to search, starting with one that is known to catch `fault`.
+///
+/// The first seed only saves time. After a change of the simulation, `--nocapture` prints new ones.
+fn seeds_for(fault: PlantedFault) -> impl Iterator<Item = u64> {
+    let first = match fault {
+        PlantedFault::DoneTooEarly | PlantedFault::SkipsDates => 5,
+        PlantedFault::SkipsEpochs => 9,
+        PlantedFault::SkipsCeilings => 11,
+        PlantedFault::SkipsMandates => 12,
+        PlantedFault::HidesLiars => 16,
+        PlantedFault::ConfirmsAtCommit => 25,
+        PlantedFault::ReleasesLate => 28,
+        PlantedFault::SkipsApprovals => 30,
+        PlantedFault::SkipsCoolOff => 34,
+        _ => 0,
+    };
+    [first].into_iter().chain((0..PLANTED_FAULT_SEEDS).filter(move |seed| *seed != first))
+}
+
 fn report(seed: u64, outcome: &Outcome) -> String {
     let (name, why) = outcome.broken.clone().unwrap_or(("nothing", String::new()));
     format!(
@@ -112,7 +131,7 @@ fn a_seed_gives_the_same_event_log_every_time() {
 #[test]
 fn planted_bugs_are_caught_by_the_invariant_meant_for_them() {
     for (fault, invariant) in PlantedFault::ALL {
-        let caught = (0..PLANTED_FAULT_SEEDS).find_map(|seed| {
+        let caught = seeds_for(fault).find_map(|seed| {
             let (name, why) = run(seed, Some(fault)).broken?;
             (name == invariant).then_some((seed, why))
         });
@@ -142,8 +161,7 @@ fn an_audit_of_the_logs_finds_patched_custodians_and_no_others() {
         (PlantedFault::SkipsMandates, Code::MandateExceeded),
     ] {
         let has = |f: &Finding| f.code == code;
-        let caught =
-            (0..PLANTED_FAULT_SEEDS).find(|s| run_and_audit(*s, Some(fault)).iter().any(has));
+        let caught = seeds_for(fault).find(|s| run_and_audit(*s, Some(fault)).iter().any(has));
         println!("{fault:?}: {code} at seed {caught:?}");
         assert!(caught.is_some(), "{fault:?} was not found in {PLANTED_FAULT_SEEDS} seeds");
     }
