@@ -50,7 +50,7 @@ pub mod table {
     pub const RECEIPT: u8 = 0x0b;
     /// chat, epoch (4) of an under-replicated epoch → nothing.
     pub const UNDER_REPLICATED: u8 = 0x0c;
-    /// key id → [`KeySplitRow`](super::DealingRow), kept for ever.
+    /// key id → [`KeySplitRow`](super::KeySplitRow), kept for ever.
     pub const KEY_SPLIT: u8 = 0x0d;
     /// custodian, 0, key id → chat: abandonments it has not confirmed.
     pub const ABANDONED: u8 = 0x0e;
