@@ -5,10 +5,12 @@
 #   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores
 #
 #   simulation    2,000 seeded deployments, in an optimised build
+#   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
+#   smoke         five short runs with common faults
 #   chaos         nine runs of five minutes with mixed faults
 #   package       the release programs and their size limit
 set -euo pipefail
@@ -19,14 +21,19 @@ run_tests() { cargo test --locked -p quorate-tests --test "$@"; }
 harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
 
 part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --release -p quorate-simulation; }
+part_exhaustive() {
+    cargo test --locked -p quorate-home --lib -- --ignored
+    QUORATE_RANDOM_SECRETS=32 run_tests constant_time
+}
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
+part_smoke() { harness suite smoke; }
 part_chaos() { harness suite nightly; }
 part_package() { .ci/package; }
 
-[ $# -gt 0 ] || set -- simulation fuzz power-cuts planted sweep chaos package
+[ $# -gt 0 ] || set -- simulation exhaustive fuzz power-cuts planted sweep smoke chaos package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh

@@ -23,8 +23,8 @@ use single_step::{Trace, Traced};
 use std::cell::RefCell;
 use std::hint::black_box;
 
-/// Random secrets for each operation.
-const RANDOM_SECRETS: u64 = 32;
+/// Random secrets for each operation, unless `QUORATE_RANDOM_SECRETS` is set. Each takes about 7 s.
+const RANDOM_SECRETS: u64 = 2;
 
 /// A secret to measure, and a random generator for the coefficients.
 struct Case {
@@ -41,9 +41,11 @@ fn cases() -> Vec<Case> {
     let mut half = [0; 32];
     half[..16].fill(0xff);
     extremes.push(("half", half));
+    let count =
+        std::env::var("QUORATE_RANDOM_SECRETS").map_or(RANDOM_SECRETS, |n| n.parse().unwrap());
     // Use fresh generators: the position in a generator's buffer is not secret, but it would
     // change the trace.
-    let random = (0..RANDOM_SECRETS).map(|seed| {
+    let random = (0..count).map(|seed| {
         let mut key = [0; 32];
         ChaCha20Rng::seed_from_u64(seed).fill_bytes(&mut key);
         Case { name: format!("seed {seed}"), key, rng: ChaCha20Rng::seed_from_u64(2_000 + seed) }

@@ -149,7 +149,7 @@ impl Attacker<'_> {
             self.disk.open(self.target, &own)
         };
         for (who, sets, control) in [
-            ("any one custodian, or a court that orders it,", singles, false),
+            ("any one custodian, or a court that orders it", singles, false),
             ("any pair of custodians", pairs.filter(|pair| pair[0] < pair[1]).collect(), false),
             ("the group of ch, de and nl (counts as two)", vec![vec!["ch", "de", "nl"]], false),
             ("the group of ch, is and sg (counts as three)", vec![vec!["ch", "is", "sg"]], true),

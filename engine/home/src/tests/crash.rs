@@ -171,13 +171,28 @@ impl CrashWorld {
 
 #[test]
 fn a_leader_that_dies_at_any_step_is_completed_or_abandoned() {
+    crash_leaders(19);
+}
+
+#[test]
+#[ignore = "takes two minutes; run by `tests/nightly.sh exhaustive`"]
+fn every_schedule_of_two_leader_crashes_is_completed_or_abandoned() {
+    crash_leaders(1);
+}
+
+/// Runs every `stride`-th of 1,200 schedules.
+fn crash_leaders(stride: usize) {
     let situations: [(&[&str], &[&str]); 4] =
         [(&[], &[]), (&["ch", "sg"], &[]), (&[], &["ch", "is", "sg"]), (&["ch", "is", "sg"], &[])];
-    let mut abandoned = 0;
+    let (mut schedules, mut abandoned) = (0, 0);
     for (down, deaf) in situations {
         for first in 0..60 {
             // The second leader dies early, late or not at all.
             for second in [0, 1, 4, 9, usize::MAX] {
+                schedules += 1;
+                if schedules % stride != 0 {
+                    continue;
+                }
                 let schedule = format!("down {down:?}, deaf {deaf:?}, {first}, {second}");
                 let mut w = CrashWorld::new(first as u64, down, deaf);
                 for budget in [first, second] {
@@ -197,7 +212,7 @@ fn a_leader_that_dies_at_any_step_is_completed_or_abandoned() {
             }
         }
     }
-    assert!(abandoned > 20, "abandoning must have been reached: {abandoned}");
+    assert!(abandoned > 20 / stride, "abandoning must have been reached: {abandoned}");
 }
 
 #[test]
