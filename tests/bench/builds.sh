@@ -11,7 +11,7 @@ trap 'kill "${pids[@]}"; wait; rm -rf "$dir"' EXIT
 quorate() { "${builds[$1]}" --deployment "$dir/$1" --json "${@:2}"; }
 
 for n in 0 1; do
-    "${builds[n]}" dev --dir "$dir/$n" --topology "$(dirname "$0")/small.toml" >"$dir/$n.log" 2>&1 &
+    "${builds[n]}" --deployment "$dir/$n" dev --topology "$(dirname "$0")/small.toml" >"$dir/$n.log" 2>&1 &
     pids+=($!)
     for _ in $(seq 60); do
         sleep 2
