@@ -31,6 +31,8 @@ const BAD_MS: u64 = 5_000;
 const LIED_MS: u64 = 600_000;
 /// A custodian counts as unavailable if its leader has been silent for this long.
 const ANSWERS_MS: u64 = 3_500;
+/// Longer than a peer link's backoff after a refused connection.
+const FIRST_CONTACT_MS: u64 = 2_000;
 /// How long a sealing key statement is cached.
 const STATEMENT_MS_MAX: u64 = 600_000;
 /// Delay after a failed fetch of a sealing key statement.
@@ -181,6 +183,14 @@ impl Custodians {
     pub fn answers(&self, id: &CustodianId) -> bool {
         let at = self.descriptor(id).ok().and_then(|_| self.state(id).answered_at);
         at.is_some_and(|at| self.clock.mono().saturating_sub(at) < ANSWERS_MS)
+    }
+
+    /// Asks a custodian that has not answered since this node started: it may just have come up.
+    pub async fn make_first_contact(&self, id: &CustodianId) {
+        if self.state(id).answered_at.is_none() {
+            // `ask` records the outcome.
+            let _ = self.ask(id, &CustodianRequest::Feed { since: 0 }, FIRST_CONTACT_MS).await;
+        }
     }
 
     /// Reports a custodian that sent a false share, and asks it last for a while.

@@ -22,6 +22,7 @@ pub async fn status(home: &Home) -> Status {
     let mut warnings = Vec::new();
     let mut clusters = vec![home_cluster(home, &mut warnings).await];
     let descriptors = cx.transport.custodians();
+    join_all(descriptors.keys().map(|id| cx.custodians.make_first_contact(id))).await;
     for custodian in descriptors.keys() {
         clusters.extend(custodian_cluster(cx, custodian, &mut warnings));
     }
