@@ -255,9 +255,12 @@ impl ProposalState {
 
     /// Returns whether the proposal is open and a quorum of current officers has approved it.
     pub fn stands(&self, roster: &Roster) -> Result<bool, OfficerRefusal> {
-        let p = self.proposal()?;
-        let for_it = roster.count(&self.approvals, p.act.concerned());
-        Ok(self.outcome == ProposalOutcome::Open && for_it >= roster.quorum())
+        Ok(self.has_quorum(roster)? && self.outcome == ProposalOutcome::Open)
+    }
+
+    /// Returns whether those who approved are a quorum of `roster`.
+    pub fn has_quorum(&self, roster: &Roster) -> Result<bool, OfficerRefusal> {
+        Ok(roster.count(&self.approvals, self.proposal()?.act.concerned()) >= roster.quorum())
     }
 
     pub fn open(&self, now_ms: WallMs) -> bool {

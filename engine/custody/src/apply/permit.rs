@@ -123,6 +123,7 @@ impl Run<'_> {
             // This draft is never appended: the deciding entry already records the action.
             let mut draft = self.draft(blinds, entry, time_ms, EntryKind::OfficerDecision);
             let result = self.current_roster().and_then(|roster| {
+                self.check_approvals(&row.proposal, &roster)?;
                 self.check_action(&mut draft, &roster, &act)?;
                 self.perform(&mut draft, &roster, &act)
             });
@@ -133,6 +134,14 @@ impl Run<'_> {
             self.end_waiting(entry, row.proposal, outcome)?;
         }
         Ok(())
+    }
+
+    /// Counts the approvals again: officers may have left, or the quorum may have risen.
+    fn check_approvals(&self, id: &ProposalId, roster: &Roster) -> ActionResult<()> {
+        match view::proposal(self.kv, id)? {
+            Some(state) if state.has_quorum(roster)? => Ok(()),
+            _ => Err(impossible("the officers who approved it are no longer a quorum")),
+        }
     }
 
     fn end_waiting(

@@ -14,7 +14,8 @@
 //! There is no deadlock. Cosigning needs only a descriptor, not an approval. A new set of custodians
 //! is cosigned by the old set, or else approved a second time after [`REPLACE_WITNESSES_MS`].
 //!
-//! A restriction cancels the waiting permissions that it contradicts.
+//! A restriction cancels the waiting permissions that it contradicts. The others are checked again
+//! when they take effect, against the officers, quorum and floor of that moment.
 
 use crate::state::chains::custodians;
 use crate::state::rows::{self, CHAT_EPOCH, WAITING, get};
@@ -202,6 +203,10 @@ pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
         }
         (Action::DismissAuditor { auditor: id }, Action::AdmitAuditor { auditor }) => {
             *id == auditor.id()
+        }
+        (Action::SetQuorum { .. }, Action::SetQuorum { .. }) => true,
+        (Action::SetWaits { waits: new }, Action::SetWaits { waits: old }) => {
+            new.cool_off_ms.and(old.cool_off_ms).or(new.recovery_ms.and(old.recovery_ms)).is_some()
         }
         _ => false,
     }

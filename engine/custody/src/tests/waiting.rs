@@ -212,6 +212,57 @@ fn a_decision_that_waits_can_be_taken_back() {
     assert_eq!(state.outcome, ProposalOutcome::Withdrawn);
 }
 
+/// Returns a frozen custodian with five officers, three of whom must agree.
+fn five_officers() -> Bench {
+    let mut b = Bench::ready();
+    for n in [4, 5] {
+        let joins = Action::AddOfficer { officer: kit::officer(n) };
+        assert!(carried(&b.effect(submit_signed(signed_statement(1, joins, &[1, 2, n])))));
+    }
+    for action in [cool_off(3), Action::SetQuorum { quorum: 3 }] {
+        assert!(carried(&b.effect(submit_signed(signed_statement(2, action, &[1, 2])))));
+    }
+    let mut b = watched(b);
+    b.effect(freeze(FreezeScope::All));
+    b
+}
+
+fn cool_off(days: u64) -> Action {
+    Action::SetWaits { waits: Waits { cool_off_ms: Some(days * DAY), recovery_ms: None } }
+}
+
+#[test]
+fn a_waiting_permission_is_checked_again_when_it_takes_effect() {
+    use ProposalOutcome::{Carried, Failed};
+    let thaw = || Action::Thaw { scope: ThawScope::All };
+    let quorum = |quorum| Action::SetQuorum { quorum };
+    let remove = |n| Action::RemoveOfficer { officer: kit::id(n) };
+    // The permission, who signs it, the later restriction, and the outcome.
+    let cases: [(Action, &[_], Action, ProposalOutcome); 8] = [
+        (thaw(), &[1, 2, 3], remove(1), Failed),
+        (thaw(), &[1, 2, 3, 4], remove(1), Carried),
+        (thaw(), &[1, 2, 3], quorum(4), Failed),
+        (thaw(), &[1, 2, 3, 4], quorum(4), Carried),
+        (Action::AddOfficer { officer: kit::officer(6) }, &[1, 2, 3, 6], remove(1), Failed),
+        (quorum(2), &[1, 2, 3, 4], quorum(4), Failed),
+        (cool_off(1), &[1, 2, 3], cool_off(7), Failed),
+        (cool_off(1), &[2, 3, 4], remove(1), Carried),
+    ];
+    for (permission, signers, restriction, outcome) in cases {
+        let case = format!("{permission:?} by {signers:?}, then {restriction:?}");
+        let mut b = five_officers();
+        let signed = signed_statement(3, permission, signers);
+        let id = ProposalId(signed.hash());
+        waits(&b.effect(submit_signed(signed)));
+        assert!(carried(&b.effect(submit_signed(signed_statement(4, restriction, &[3, 4, 5])))));
+        let rules = |b: &Bench| (roster(&b.kv).unwrap(), freezes(&b.kv).unwrap().len());
+        let before = rules(&b);
+        cosign(&mut b, &["br", "is"]);
+        assert_eq!(proposal(&b.kv, &id).unwrap().unwrap().outcome, outcome, "{case}");
+        assert_eq!(rules(&b) == before, outcome == Failed, "{case}");
+    }
+}
+
 #[test]
 fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
     let mut b = watched(Bench::ready());

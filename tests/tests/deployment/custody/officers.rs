@@ -1,9 +1,10 @@
 //! Officer workflows through the CLI: appointing the first officers, thawing, approving an order.
 
-use crate::world::{Ran, World, topology};
+use crate::world::{Ran, World, eventually, node, topology};
 use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
 use serde_json::Value;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const CH: &str = "ch";
 
@@ -214,4 +215,33 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let audit =
         world.quorate(&["--json", "audit", "run", &keep, "--key", auditor.to_str().unwrap()]);
     assert!(audit.out.contains("officers_replaced"), "{audit:?}");
+}
+
+#[test]
+fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let (attacked, control) = (world.chat("attacked"), world.chat("control"));
+    // Without the cosignature of `sg`, permissions wait.
+    world.d.kill(&node("sg", 1));
+    let o = Officers::new(&world);
+    let decide = |first, second, action: &[&str]| {
+        world.decide(CH, &[&["--key", o.file(first), "--also", o.file(second)], action].concat())
+    };
+    std::thread::scope(|threads| {
+        for (chat, officer) in [(&attacked, "anna"), (&control, "cy")] {
+            world.quorate_ok(&["custodian", "freeze", CH, "--chat", chat, "--reason", "raid"]);
+            threads.spawn(move || decide(officer, "bo", &["thaw", "--chat", chat]));
+        }
+    });
+    decide("bo", "cy", &["remove-officer", "anna"]);
+
+    world.d.start_all().unwrap();
+    let status = eventually(Duration::from_secs(60), || {
+        let waiting = world.quorate_ok(&["officer", "list", CH]);
+        anyhow::ensure!(!waiting.contains("cosign"), "{waiting}");
+        let status = world.quorate_ok(&["--json", "custodian", "status", CH]);
+        anyhow::ensure!(!status.contains(&control), "{status}");
+        Ok(status)
+    });
+    assert!(status.unwrap().contains(&attacked));
 }
