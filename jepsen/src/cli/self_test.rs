@@ -36,8 +36,8 @@ const PLANTED: &[Planted] = &[
     planted("key-splits-mixed", "append", "none", (20, 20)),
     planted("outbox-kept", "append", "none", (20, 20)),
     planted("share-before-entry", "append", "none", (25, 40)),
-    planted("lease-outlives-freeze", "append", "dark", (40, 40)),
-    planted("freeze-unchecked", "append", "dark", (40, 40)),
+    planted("lease-outlives-freeze", "append", "freeze-all", (40, 40)),
+    planted("freeze-unchecked", "append", "freeze-all", (40, 40)),
     planted("share-unchecked", "append", "liar", (45, 40)),
     planted("idempotency-forgotten", "append", "kill,rolling", (70, 40)),
     // After a graceful stop, no log replay restores the tombstones.

@@ -25,8 +25,8 @@ const NIGHTLY: &[Line] = &[
     ("set", &["power", "disk-full", "kill"], "small", 300),
     ("set", &["fsync", "partition", "bitflip"], "small", 300),
     ("append", &["freeze", "partition-custodians", "partition-jurisdiction"], "wide", 300),
-    ("append", &["dark", "policy", "rolling", "rotate", "theft", "liar"], "small", 300),
-    ("log", &["twin", "kill", "rollback-custodian", "partition-authorities"], "tiny", 300),
+    ("append", &["freeze-all", "policy", "rolling", "rotate", "theft", "liar"], "small", 300),
+    ("log", &["split-view", "kill", "rollback-custodian", "partition-authorities"], "tiny", 300),
 ];
 
 /// A run at each durable step of a workload's path: workload, prefixes of its failpoints, topology.

@@ -52,11 +52,11 @@ nemeses! {
         "a custodian gives altered shares; debug builds only";
     "freeze" [] operators::Freeze::default(),
         "a custodian's operator freezes everything, and thaws it";
-    "dark" [] operators::Freeze::all(),
+    "freeze-all" [] operators::Freeze::all(),
         "all custodians freeze everything, so that no key is available, and thaw later";
     "policy" [] operators::Policy::default(),
         "new keys are split under another policy; needs four custodians";
-    "twin" ["loop", "fsfreeze", "tun"] fork::Split::default(),
+    "split-view" ["loop", "fsfreeze", "tun"] fork::Split::default(),
         "a custodian is forked, and one auditor is shown the fork's log";
     "rotate" [] operators::Rotate::default(),
         "a custodian rotates its wrapping key and destroys the old one";

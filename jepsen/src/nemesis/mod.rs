@@ -165,7 +165,7 @@ const WITH_EXPECTATION: &[&str] = &[
     "power-home",
     "power-all",
     "minority",
-    "dark",
+    "freeze-all",
 ];
 const GAP_MS: std::ops::Range<u64> = 2_000..6_000;
 

@@ -255,7 +255,7 @@ async fn in_cluster(
         seed: spec.seed,
         distances: common.distances,
         thin: spec.injects("fsync"),
-        fork: spec.injects("twin"),
+        fork: spec.injects("split-view"),
         capture: spec.injects("theft") || common.capture,
         clocks: spec.nemesis.iter().any(|n| n.starts_with("clock"))
             || workload::later_s(&spec.workload).is_some(),

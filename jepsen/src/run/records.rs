@@ -25,9 +25,9 @@ const SOME_RUNS: [(&str, &str); 10] = [
     ("grants", "ceilings"),
     ("eio", "fsync-discipline"),
     ("freeze", "frozen-releases"),
-    ("dark", "frozen-releases"),
+    ("freeze-all", "frozen-releases"),
     ("liar", "liars-caught"),
-    ("twin", "split-view"),
+    ("split-view", "split-view"),
     ("minority", "no-release-below-quorum"),
     ("rollback-custodian", "rollback-detected"),
 ];

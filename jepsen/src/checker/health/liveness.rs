@@ -103,7 +103,7 @@ fn judge(test: &TestRecord) -> Judgement {
         let Some(window) = window(&fault)? else {
             continue;
         };
-        if window.start.f == "dark" && !limits.opens {
+        if window.start.f == "freeze-all" && !limits.opens {
             continue;
         }
         let to = window.end.map_or(end_of_run, |op| op.time);
@@ -197,11 +197,12 @@ mod tests {
     fn without_a_quorum_operations_fail_and_do_so_soon() {
         assert_eq!(check("stop", "fail", 0).verdict, Verdict::True);
         assert_eq!(check("stop", "ok", 0).verdict, Verdict::False);
-        let mut dark =
-            record("n info dark {:expect :stop}\n0 invoke read 1\n0 ok read 1\nn info dark nil");
+        let mut frozen = record(
+            "n info freeze-all {:expect :stop}\n0 invoke read 1\n0 ok read 1\nn info freeze-all nil",
+        );
         for (opens, verdict) in [(true, Verdict::False), (false, Verdict::True)] {
-            dark.spec = json!({"liveness": {"settle_ms": 0, "opens": opens}});
-            assert_eq!(CHECKER.check(&dark).verdict, verdict, "opens: {opens}");
+            frozen.spec = json!({"liveness": {"settle_ms": 0, "opens": opens}});
+            assert_eq!(CHECKER.check(&frozen).verdict, verdict, "opens: {opens}");
         }
         let slow = check("stop", "info", 6);
         assert_eq!(slow.verdict, Verdict::False);
