@@ -6,12 +6,13 @@
 #
 #   simulation    2,000 seeded deployments, in an optimised build
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
+#   attacks       the long attacks on real processes
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
 #   smoke         five short runs with common faults
-#   chaos         nine runs of five minutes with mixed faults
+#   chaos         ten runs of five minutes with mixed faults
 #   package       the release programs and their size limit
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -25,6 +26,7 @@ part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
+part_attacks() { run_tests deployment -- --ignored; }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
@@ -33,7 +35,7 @@ part_smoke() { harness suite smoke; }
 part_chaos() { harness suite nightly; }
 part_package() { .ci/package; }
 
-[ $# -gt 0 ] || set -- simulation exhaustive fuzz power-cuts planted sweep smoke chaos package
+[ $# -gt 0 ] || set -- simulation exhaustive attacks fuzz power-cuts planted sweep smoke chaos package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh

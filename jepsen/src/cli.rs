@@ -1,9 +1,10 @@
 //! The command line.
 
+mod runs;
 mod self_test;
 mod suites;
 
-use crate::analyze::{Analysis, analyze};
+use crate::analyze::{Analysis, Summary, analyze};
 use crate::machine::inside;
 use crate::run::{Common, Spec, run, say};
 use crate::verdict::{EXIT_HARNESS_FAILED, Verdict};
@@ -17,7 +18,7 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     0  every checker says true\n  \
     1  at least one says false\n  \
     2  none says false, at least one cannot tell\n  \
-    3  the harness failed, or this machine cannot inject a fault that was asked for";
+    3  wrong usage, a failure of the harness, or a fault that this machine cannot inject";
 
 /// Inject faults into a deployment of real processes, and check what its clients saw
 #[derive(Debug, Parser)]
@@ -41,6 +42,24 @@ enum Command {
     Soak(Soak),
     /// Check that planted faults are found; needs a debug build of quorate-node
     SelfTest(SelfTest),
+    /// List past runs with verdict, seed, build and throughput
+    Runs {
+        /// Directory with the results of runs
+        #[arg(long, default_value = "store")]
+        store: PathBuf,
+        /// Print JSON, one run per line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show past runs and their plots in a browser
+    Serve {
+        /// Directory with the results of runs
+        #[arg(long, default_value = "store")]
+        store: PathBuf,
+        /// Address to listen on; whoever reaches it sees the results
+        #[arg(long, default_value = "127.0.0.1:8080")]
+        listen: std::net::SocketAddr,
+    },
     /// Check a recorded run again; needs no cluster
     Analyze {
         /// The run's directory, such as store/latest
@@ -89,9 +108,9 @@ struct Suite {
 struct Soak {
     #[command(flatten)]
     run: Run,
-    /// Stop after this many runs
-    #[arg(long, default_value_t = u64::MAX)]
-    runs: u64,
+    /// Stop after this many runs [default: no limit]
+    #[arg(long)]
+    runs: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -128,7 +147,11 @@ impl Run {
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::try_parse().unwrap_or_else(|e| {
+        let _ = e.print();
+        // The usual code for wrong usage, 2, means "cannot tell" here.
+        std::process::exit(if e.use_stderr() { EXIT_HARNESS_FAILED.into() } else { 0 })
+    });
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let code = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         let code = runtime.block_on(command(cli.command));
@@ -148,15 +171,19 @@ async fn command(command: Command) -> anyhow::Result<u8> {
             list();
             Ok(0)
         }
+        Command::Runs { store, json } => runs::list(&store, json).map(|()| 0),
+        Command::Serve { store, listen } => runs::serve(store, listen).await.map(|()| 0),
         Command::Analyze { dir, json } => {
-            let results = analyze(&dir)?;
-            if json {
-                print(std::fs::read_to_string(dir.join(store::RESULTS))?.trim_end());
+            let (results, summary) = analyze(&dir)?;
+            match json {
+                true => print(std::fs::read_to_string(dir.join(store::RESULTS))?.trim_end()),
+                false => show(&results, &summary, &dir),
             }
-            show(&results, &dir);
             Ok(results.verdict.exit_code())
         }
         Command::Run(args) => {
+            let spec = args.spec(args.first_seed(), 0);
+            spec.check_names()?;
             // An attached deployment runs outside the harness's namespaces.
             if args.spec.attach.is_none() {
                 if !inside::is_inside() {
@@ -164,9 +191,8 @@ async fn command(command: Command) -> anyhow::Result<u8> {
                 }
                 inside::settle()?;
             }
-            let spec = args.spec(args.first_seed(), 0);
             let finished = run(&spec, &doctor::probe(&std::env::temp_dir())?).await?;
-            show(&finished.results, &finished.dir);
+            show(&finished.results, &finished.summary, &finished.dir);
             if finished.results.verdict != Verdict::True {
                 let again = spec.command();
                 say(&format!(
@@ -198,7 +224,7 @@ async fn child(command: &str, common: &Common) -> anyhow::Result<u8> {
 async fn soak(args: &Soak) -> anyhow::Result<u8> {
     let first = args.run.first_seed();
     let mut worst = 0;
-    for n in 0..args.runs {
+    for n in 0..args.runs.unwrap_or(u64::MAX) {
         let spec = args.run.spec(first, n);
         let code = child(&spec.command(), &spec.common).await?;
         say(&format!("run {} with seed {}: exit code {code}", n + 1, spec.seed));
@@ -227,9 +253,10 @@ fn probe(args: &Doctor) -> anyhow::Result<u8> {
 fn list() {
     let faults = nemesis::NEMESES.iter().map(|known| (known.name, known.what));
     let script = ("script:PATH", "your own program, run with `inject` and with `recover`");
+    let pair = ("A+B", "two faults at once, such as kill+partition or clock+lossy");
     let sections: [(&str, Vec<(&str, &str)>); 3] = [
         ("workloads", workload::WORKLOADS.to_vec()),
-        ("faults", faults.chain([script]).collect()),
+        ("faults", faults.chain([pair, script]).collect()),
         ("topologies", cluster::topology::BUILT_IN.to_vec()),
     ];
     for (title, lines) in sections {
@@ -240,7 +267,7 @@ fn list() {
 }
 
 /// Prints the shortest evidence first, then one line for each other checker that is not satisfied.
-fn show(results: &Analysis, dir: &Path) {
+fn show(results: &Analysis, summary: &Summary, dir: &Path) {
     if let Some((checker, evidence)) = results.shortest() {
         let lines: Vec<String> = evidence.ops.iter().map(u64::to_string).collect();
         let at = match lines.is_empty() {
@@ -254,7 +281,7 @@ fn show(results: &Analysis, dir: &Path) {
         say(&format!("{} {name}: {why}", result.verdict));
     }
     let at = dir.join(store::RESULTS);
-    print(&format!("valid? {}  {}", results.verdict, at.display()));
+    print(&format!("valid? {}  {summary}  {}", results.verdict, at.display()));
 }
 
 fn print(text: &str) {

@@ -8,6 +8,10 @@
 //! | `logs/`, `records/`, `attack.json` | additional input for some checkers |
 
 mod report;
+mod summary;
+
+pub(crate) use report::{PLOTS, escape};
+pub(crate) use summary::Summary;
 
 pub(crate) use crate::checker::Analysis;
 use crate::checker::{self, CheckResult, Checker, Evidence, TestRecord};
@@ -44,7 +48,7 @@ pub(crate) struct OwnFinding {
 }
 
 /// Runs the checkers that the spec selects, and writes the reports into `dir`.
-pub(crate) fn analyze(dir: &Path) -> anyhow::Result<Analysis> {
+pub(crate) fn analyze(dir: &Path) -> anyhow::Result<(Analysis, Summary)> {
     let test = load(dir)?;
     let workload = test.spec.get("workload").and_then(|w| w.as_str());
     let workload = workload.context("spec.json names no workload")?;
@@ -67,7 +71,7 @@ pub(crate) fn analyze(dir: &Path) -> anyhow::Result<Analysis> {
     let analysis = Analysis::of(results);
     report::write(&test, &analysis)
         .with_context(|| format!("write results to {}", dir.display()))?;
-    Ok(analysis)
+    Ok((analysis, Summary::of(&test.history)))
 }
 
 #[cfg(test)]
@@ -92,11 +96,11 @@ mod tests {
         let dir = Directory::new("analyze");
         let history = SHAPE.history();
         run_of(&dir, r#"{"workload": "register"}"#, &history);
-        let good = analyze(&dir.0).unwrap();
+        let good = analyze(&dir.0).unwrap().0;
         assert_eq!(good.verdict, Verdict::True, "{:?}", good.shortest());
         assert_eq!(good.shortest(), None);
         run_of(&dir, r#"{"workload": "register"}"#, &plant_stale_read(&history, 300).unwrap());
-        let bad = analyze(&dir.0).unwrap();
+        let bad = analyze(&dir.0).unwrap().0;
         assert_eq!(bad.verdict, Verdict::False);
         let (checker, evidence) = bad.shortest().unwrap();
         assert_eq!(checker, "linearizable-register");
@@ -119,7 +123,7 @@ mod tests {
         run_of(&dir, r#"{"workload": "register"}"#, &SHAPE.history());
         std::fs::remove_file(dir.0.join("history.jsonl")).unwrap();
         edn::write(&SHAPE.history(), File::create(dir.0.join("history.edn")).unwrap()).unwrap();
-        assert_eq!(analyze(&dir.0).unwrap().verdict, Verdict::True);
+        assert_eq!(analyze(&dir.0).unwrap().0.verdict, Verdict::True);
     }
 
     #[test]

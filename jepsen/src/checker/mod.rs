@@ -23,7 +23,7 @@ pub(crate) mod testing;
 use crate::history::History;
 use crate::verdict::Verdict;
 use consistency::{convergence, imports, linearizable, list_append, no_cross_chat, set_full};
-use health::{fsync_discipline, liveness, node_logs, responses, stats};
+use health::{fsync_discipline, liveness, node_logs, outages, refusals, responses, stats};
 use serde::Serialize;
 use serde_json::Value as Json;
 use std::path::PathBuf;
@@ -124,10 +124,12 @@ pub(crate) fn for_workload(name: &str) -> Vec<Checker> {
         "set" => &[set_full::CHECKER],
         _ => return Vec::new(),
     };
-    let every = [stats::CHECKER, responses::CHECKER, node_logs::CHECKER];
+    let every = [stats::CHECKER, responses::CHECKER, refusals::CHECKER, node_logs::CHECKER];
     // An import outlasts a fault, so it cannot show progress during one.
     let live = (name != "import").then_some(liveness::CHECKER);
-    own.iter().copied().chain(every).chain(live).collect()
+    // The clients of other workloads also pause while they wait for external programs.
+    let timed = ["append", "register", "set"].contains(&name).then_some(outages::CHECKER);
+    own.iter().copied().chain(every).chain(live).chain(timed).collect()
 }
 
 /// Returns the additional checkers that the spec names: `"checks": ["theft", …]`.

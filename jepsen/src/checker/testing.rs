@@ -6,6 +6,11 @@ use crate::history::{History, edn};
 /// A record of EDN lines without `:index` and `:time`: `process type f value [error]`.
 /// Lines are one millisecond apart.
 pub(crate) fn record(lines: &str) -> TestRecord {
+    record_every(1_000_000, lines)
+}
+
+/// Like [`record`], with lines that are `step_ns` apart.
+pub(crate) fn record_every(step_ns: u64, lines: &str) -> TestRecord {
     let lines = lines.lines().map(str::trim).filter(|l| !l.is_empty());
     let text: String = lines
         .enumerate()
@@ -19,7 +24,7 @@ pub(crate) fn record(lines: &str) -> TestRecord {
             });
             format!(
                 "{{:index {i} :time {} :process {process} :type :{kind} :f :{f} :value {value}{error}}}\n",
-                i * 1_000_000
+                i as u64 * step_ns
             )
         })
         .collect();

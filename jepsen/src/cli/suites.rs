@@ -27,6 +27,12 @@ const NIGHTLY: &[Line] = &[
     ("append", &["freeze", "partition-custodians", "partition-jurisdiction"], "wide", 300),
     ("append", &["freeze-all", "policy", "rolling", "rotate", "theft", "liar"], "small", 300),
     ("log", &["split-view", "kill", "rollback-custodian", "partition-authorities"], "tiny", 300),
+    (
+        "append",
+        &["clone", "clock-days", "kill+partition", "power+lossy", "clock+pause"],
+        "tiny",
+        300,
+    ),
 ];
 
 /// A run at each durable step of a workload's path: workload, prefixes of its failpoints, topology.

@@ -304,7 +304,7 @@ impl Cluster {
                     if node.damaged {
                         break;
                     }
-                    bail!("{} exited with {code:?}:\n{}", node.name, tail(&node.log, 30));
+                    bail!("{} ended ({code}):\n{}", node.name, tail(&node.log, 30));
                 }
                 match health::ready(node.place.health) {
                     Ok(()) => break,

@@ -15,6 +15,8 @@ pub(crate) use pairs::Fault;
 pub use pairs::{History, Operation};
 pub use value::Value;
 
+/// In the unit of [`Op::time`].
+pub(crate) const SECOND: u64 = 1_000_000_000;
 const OPS_MAX: usize = 10_000_000;
 const LINE_BYTES_MAX: usize = 1 << 20;
 const DEPTH_MAX: usize = 32;

@@ -1,6 +1,6 @@
 //! Validates a history and pairs invocations with completions. Checkers rely on this validation.
 
-use super::{DEPTH_MAX, Kind, OPS_MAX, Op, Process, is_name};
+use super::{DEPTH_MAX, Kind, OPS_MAX, Op, Process, Value, is_name};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,21 @@ pub(crate) struct Fault<'a> {
     pub(crate) recovering: Option<&'a Op>,
     /// `None` if the fault lasts until the end of the history.
     pub(crate) ended: Option<&'a Op>,
+}
+
+impl<'a> Fault<'a> {
+    /// Returns when its injection began and its recovery ended.
+    pub(crate) fn span(&self) -> (u64, u64) {
+        (self.begun.time, self.ended.map_or(u64::MAX, |op| op.time))
+    }
+
+    /// Looks up a field of the map that describes the fault.
+    pub(crate) fn field(&self, name: &str) -> Option<&'a Value> {
+        [Some(self.begun), self.injected].into_iter().flatten().find_map(|op| match &op.value {
+            Value::Map(map) => map.get(name),
+            _ => None,
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +137,10 @@ impl History {
             (other.is_none_or(|o| o > place))
                 .then(|| Operation { invoked: op, completed: other.map(|o| &self.ops[o]) })
         })
+    }
+
+    pub(crate) fn client_operations(&self) -> impl Iterator<Item = Operation<'_>> {
+        self.operations().filter(|op| op.invoked.process != Process::Nemesis)
     }
 
     /// Invocation and completion of each `f` that succeeded.

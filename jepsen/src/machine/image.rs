@@ -95,18 +95,18 @@ impl Image {
     }
 
     fn unmount(&mut self) -> anyhow::Result<()> {
-        let mut why = None;
+        let mut why = String::new();
         for _ in 0..UMOUNT_TRIES_MAX {
             match run("umount", &[text(&self.mount)?]) {
                 Ok(_) => {
                     self.mounted = false;
                     return Ok(());
                 }
-                Err(e) => why = Some(e),
+                Err(e) => why = format!("{e:#}"),
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        bail!("{} stays busy: {why:?}", self.mount.display())
+        bail!("{} stays busy: {why}", self.mount.display())
     }
 
     /// Simulates a power cut, which loses all unsynced data.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -47,11 +47,13 @@ impl NodeProcess {
         }
     }
 
-    /// If the process has exited, returns its exit code, which is `None` after a signal.
-    pub fn ended(&mut self) -> Option<Option<i32>> {
+    /// If the process has exited, returns its status. That of an attached process is not known, and reads as 0.
+    pub fn ended(&mut self) -> Option<ExitStatus> {
         match self {
-            Self::Child(child) => child.try_wait().ok().flatten().map(|s| s.code()),
-            Self::Other(pid) => (!Path::new(&format!("/proc/{pid}")).exists()).then_some(None),
+            Self::Child(child) => child.try_wait().ok().flatten(),
+            Self::Other(pid) => {
+                (!Path::new(&format!("/proc/{pid}")).exists()).then(ExitStatus::default)
+            }
         }
     }
 
@@ -61,7 +63,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    pub fn wait(&mut self, limit: Duration) -> anyhow::Result<Option<i32>> {
+    pub fn wait(&mut self, limit: Duration) -> anyhow::Result<ExitStatus> {
         super::poll(limit, 20, || self.ended().is_some());
         self.ended()
             .with_context(|| format!("process {} is still running after {limit:?}", self.pid()))

@@ -1,8 +1,8 @@
 //! The table of built-in faults.
 
 use super::{
-    Nemesis, Victims, custodians, disk, fork, images, limits, links, nodes, operators, points,
-    script, sync,
+    Nemesis, Victims, custodians, disk, fork, images, limits, links, nodes, operators, pair,
+    points, script, sync,
 };
 
 pub struct FaultSpec {
@@ -32,8 +32,12 @@ nemeses! {
         "kill -9 of every home node at once";
     "pause" [] nodes::Pause,
         "SIGSTOP of nodes, a leader first; SIGCONT later";
+    "clone" ["loop", "fsfreeze", "tun"] nodes::StartedTwice::default(),
+        "a home node is stopped, its disk is copied to another machine, and both are started";
     "clock" ["faketime"] nodes::Clock::new(nodes::ClockError::Jump),
         "the wall clock of one node of a cluster jumps by seconds to an hour";
+    "clock-days" ["faketime"] nodes::Clock::new(nodes::ClockError::Days),
+        "the wall clock of one node of a cluster jumps by 1 to 30 days";
     "clock-strobe" ["faketime"] nodes::Clock::new(nodes::ClockError::Strobe),
         "the wall clock of one node jumps back and forth several times a second";
     "clock-drift" ["faketime"] nodes::Clock::new(nodes::ClockError::Drift),
@@ -131,6 +135,13 @@ pub fn find(name: &str) -> anyhow::Result<Box<dyn Nemesis>> {
     if let Some(point) = name.strip_prefix("crash:") {
         return Ok(Box::new(points::Crash::at(point)?));
     }
+    match name.split_once('+') {
+        Some((a, b)) => Ok(Box::new(pair::Pair::new([(a, built_in(a)?), (b, built_in(b)?)])?)),
+        None => built_in(name),
+    }
+}
+
+fn built_in(name: &str) -> anyhow::Result<Box<dyn Nemesis>> {
     let known = NEMESES.iter().find(|n| n.name == name);
     known.map(|n| (n.make)()).ok_or_else(|| {
         let names: Vec<_> = NEMESES.iter().map(|n| n.name).collect();
@@ -140,8 +151,9 @@ pub fn find(name: &str) -> anyhow::Result<Box<dyn Nemesis>> {
 
 /// Returns the `doctor` probes that these faults require.
 pub fn needs(names: &[String]) -> Vec<&'static str> {
-    let of = |n: &String| NEMESES.iter().find(|k| k.name == n).map(|k| k.needs);
-    let mut all: Vec<_> = names.iter().filter_map(of).flatten().copied().collect();
+    let of = |n: &str| NEMESES.iter().find(|k| k.name == n).map(|k| k.needs);
+    let mut all: Vec<_> =
+        names.iter().flat_map(|n| n.split('+')).filter_map(of).flatten().copied().collect();
     all.sort_unstable();
     all.dedup();
     all

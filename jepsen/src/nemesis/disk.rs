@@ -78,7 +78,7 @@ impl Nemesis for DiskFailure {
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
         let process = cluster.nodes[nodes[0]].process.as_mut();
         let code = process.and_then(|p| p.ended()).ok_or("the node never hit the disk fault")?;
-        Ok(format!("the node stopped with {code:?}"))
+        Ok(format!("the node stopped ({code})"))
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {

@@ -299,7 +299,7 @@ impl Nemesis for Links {
         // The reverse direction. Links within the set were already changed.
         outside.retain(|port| !ports.contains(port));
         cluster.switch.change(&outside, &ports, change);
-        Ok(format!("{rule:?}").into())
+        Ok(rule.to_string().into())
     }
 
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {

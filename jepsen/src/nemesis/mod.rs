@@ -14,6 +14,7 @@ pub mod limits;
 mod links;
 mod nodes;
 mod operators;
+mod pair;
 pub mod points;
 mod script;
 mod sync;
@@ -22,6 +23,7 @@ mod trace;
 pub use catalog::{NEMESES, find, needs};
 
 use crate::cluster::Cluster;
+use crate::machine::poll;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -115,13 +117,23 @@ pub trait Nemesis: Send {
 pub fn inject(
     nemesis: &mut dyn Nemesis,
     cluster: &mut Cluster,
-    seed: u64,
+    step: &Step,
 ) -> (Vec<usize>, Outcome) {
-    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(step.seed);
     let nodes = match nemesis.choose(cluster, &mut rng) {
         Ok(nodes) => nodes,
         Err(why) => return (Vec::new(), Outcome::Skipped { why }),
     };
+    if step.first && !nodes.is_empty() {
+        // Moving the leader to the target, not the target to the leader, keeps a seed's meaning.
+        poll(HAND_OVER_MAX, 300, || {
+            let leads = !led(&nodes, cluster).is_empty();
+            if !leads {
+                cluster.hand_leadership_to(nodes[0]);
+            }
+            leads
+        });
+    }
     let mut led = led(&nodes, cluster);
     let outcome = match nemesis.inject(cluster, &nodes, &mut rng) {
         Err(e) => Outcome::Indeterminate { why: format!("{e:#}") },
@@ -145,8 +157,15 @@ pub struct Step {
     pub at_ms: u64,
     pub hold_ms: u64,
     pub nemesis: String,
+    /// Whether this is the first of its kind in the run. Its target is made a leader.
+    pub first: bool,
+    /// Follows from the run's seed.
+    #[serde(skip)]
     pub seed: u64,
 }
+
+/// Time for the target of a fault to become a leader.
+const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 
 /// Delay before the first fault.
 const QUIET_MS: u64 = 3_000;
@@ -167,7 +186,7 @@ const WITH_EXPECTATION: &[&str] = &[
     "minority",
     "freeze-all",
 ];
-const GAP_MS: std::ops::Range<u64> = 2_000..6_000;
+pub const GAP_MS: std::ops::Range<u64> = 2_000..6_000;
 
 pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -185,13 +204,13 @@ pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
         let (gap_ms, seed) = (rng.random_range(GAP_MS), rng.next_u64());
         let Some(name) = round.pop() else { break };
         let first = steps.iter().all(|s: &Step| s.nemesis != *name);
-        if first && WITH_EXPECTATION.contains(&name.as_str()) {
+        if first && name.split('+').any(|part| WITH_EXPECTATION.contains(&part)) {
             hold_ms = hold_ms.max(HOLD_JUDGED_MS);
         }
         if at_ms + hold_ms > end_ms && !steps.is_empty() {
             break;
         }
-        steps.push(Step { at_ms, hold_ms, nemesis: name.clone(), seed });
+        steps.push(Step { at_ms, hold_ms, nemesis: name.clone(), first, seed });
         at_ms += hold_ms + gap_ms;
     }
     steps
@@ -337,7 +356,11 @@ mod tests {
         }
         let Err(e) = find("earthquake") else { panic!("found") };
         assert!(e.to_string().contains("partition-ring"), "{e}");
-        assert!(find("script:/nowhere").is_err());
+        for wrong in ["script:/nowhere", "kill+pause", "kill+rotate", "kill+slow+clock", "kill+"] {
+            assert!(find(wrong).is_err(), "{wrong}");
+        }
+        assert!(find("kill+partition-one").is_ok());
+        assert_eq!(needs(&names(&["lossy+clock"])), ["faketime", "tun"]);
         assert_eq!(needs(&names(&["power", "kill", "disk-full"])), ["ext4-shutdown", "loop"]);
     }
 }

@@ -1,6 +1,7 @@
-//! Process faults: kills, pauses and clock errors.
+//! Process faults: kills, pauses, clones and clock errors.
 
 use super::{Expect, Injection, Nemesis, Random, Victims, expectation, one_cluster};
+use crate::cluster::fork::NodeClone;
 use crate::cluster::{ClockControl, Cluster};
 use crate::machine::Ticker;
 use rand::RngExt;
@@ -57,9 +58,36 @@ impl Nemesis for Pause {
     }
 }
 
+/// Two live processes with one node id, as after cloning a machine.
+#[derive(Default)]
+pub struct StartedTwice(Option<NodeClone>);
+
+impl Nemesis for StartedTwice {
+    fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
+        self.0 = Some(cluster.start_twice(nodes[0])?);
+        Ok("stopped, copied and started twice".into())
+    }
+
+    fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
+        match self.0.as_ref().map_or(0, |clone| clone.packets_sent(cluster)) {
+            0 => Err("the copy never contacted a home node".into()),
+            n => Ok(format!("the copy sent {n} packets to home nodes")),
+        }
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
+        match self.0.take() {
+            // The original is not restarted: if it has ended, that is a finding.
+            Some(clone) => clone.remove(),
+            None => cluster.start_ended(nodes),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockError {
     Jump,
+    Days,
     /// Jumps back and forth several times a second.
     Strobe,
     Drift,
@@ -104,6 +132,11 @@ impl Nemesis for Clock {
             ClockError::Jump => {
                 clock_control.set(offset)?;
                 format!("wall clock {offset:+} s").into()
+            }
+            ClockError::Days => {
+                let days = offset.signum() * f64::from(rng.random_range(1..=30));
+                clock_control.set(days * 86_400.0)?;
+                format!("wall clock {days:+} days").into()
             }
             ClockError::Strobe => {
                 self.tick(clock_control, move |n| if n % 2 == 0 { offset } else { 0.0 });

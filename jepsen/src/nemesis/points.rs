@@ -83,8 +83,10 @@ impl Nemesis for Crash {
         let node = &mut cluster.nodes[nodes[0]];
         poll(LATE_MAX, 100, || !node.running());
         match node.process.as_mut().and_then(|p| p.ended()) {
-            Some(Some(EXIT_FAILPOINT)) => Ok("the node crashed at the failpoint".into()),
-            Some(code) => Err(format!("the node exited with {code:?}")),
+            Some(status) if status.code() == Some(EXIT_FAILPOINT) => {
+                Ok("the node crashed at the failpoint".into())
+            }
+            Some(status) => Err(format!("the node ended ({status})")),
             None => Err("the node never reached the failpoint; is it a debug build?".into()),
         }
     }

@@ -14,7 +14,7 @@ use std::process::Command;
 /// line per node: name, network namespace, process id (0 if stopped) and directory.
 pub struct Script {
     path: PathBuf,
-    seed: u64,
+    seed: u32,
 }
 
 impl Script {
@@ -44,7 +44,7 @@ impl Nemesis for Script {
     }
 
     fn inject(&mut self, cluster: &mut Cluster, _: &[usize], rng: &mut Random) -> Injection {
-        self.seed = rng.next_u64();
+        self.seed = rng.next_u32();
         Ok(self.run("inject", cluster)?.into())
     }
 

@@ -90,7 +90,7 @@ impl Clients {
                             _ => {}
                         }
                         if Instant::now() > until {
-                            missing.push(format!("{} {:?} through {node}", of.f, of.value));
+                            missing.push(format!("{} {} through {node}", of.f, of.value));
                             break;
                         }
                         tokio::time::sleep(AGAIN).await;

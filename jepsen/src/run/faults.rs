@@ -36,7 +36,9 @@ pub fn follow(
 ) -> anyhow::Result<FaultReport> {
     let mut report = FaultReport::default();
     for step in steps {
-        wait(recorder, step.at_ms, stop);
+        // Keep a gap even if the previous fault took longer than planned.
+        let now_ms = recorder.start().elapsed().as_millis() as u64;
+        wait(recorder, step.at_ms.max(now_ms + nemesis::GAP_MS.start), stop);
         if stop.load(Ordering::Relaxed) {
             break;
         }
@@ -54,12 +56,13 @@ fn inject(
     stop: &AtomicBool,
 ) -> anyhow::Result<StepReport> {
     let name = step.nemesis.split(':').next().unwrap_or("script");
+    let name = &name.replace('+', "-and-");
     let recover = format!("recover-{name}");
     let record =
         |f: &str, value: Value| recorder.push(Process::Nemesis, Kind::Info, f, value, None);
     let mut nemesis = nemesis::find(&step.nemesis)?;
     record(name, Value::Nil);
-    let (nodes, outcome) = nemesis::inject(&mut *nemesis, cluster, step.seed);
+    let (nodes, outcome) = nemesis::inject(&mut *nemesis, cluster, step);
     record(name, value(&outcome));
     let words = match &outcome {
         Outcome::Installed { what, nodes, .. } => format!("{what}: {}", nodes.join(", ")),
@@ -109,7 +112,7 @@ fn restart_ended(cluster: &mut Cluster, report: &mut FaultReport) -> anyhow::Res
             continue;
         }
         let end = crate::machine::process::tail(&node.log, 15);
-        report.ended.push(format!("{} exited with {code:?}:\n{end}", node.name));
+        report.ended.push(format!("{} ended ({code}):\n{end}", node.name));
         cluster.kill_node(at);
         cluster.start_node(at)?;
     }

@@ -25,7 +25,7 @@ pub struct Observations {
     pub successes_min: BTreeMap<String, usize>,
 }
 
-pub fn own_findings(seen: &Observations, steps: usize, history: &History) -> Vec<OwnFinding> {
+pub fn own_findings(seen: &Observations, history: &History) -> Vec<OwnFinding> {
     let injected = &seen.faults.injected;
     let mut coverage = Vec::new();
     let names: BTreeSet<&str> = injected.iter().map(|i| i.step.nemesis.as_str()).collect();
@@ -38,7 +38,9 @@ pub fn own_findings(seen: &Observations, steps: usize, history: &History) -> Vec
     }
     let met_leader =
         |i: &StepReport| matches!(&i.outcome, Outcome::Installed { led, .. } if !led.is_empty());
-    if steps > 0 && !injected.iter().any(met_leader) {
+    // The harness does not know which nodes a script affects.
+    let aimed = injected.iter().any(|i| !i.step.nemesis.starts_with("script:"));
+    if aimed && !injected.iter().any(met_leader) {
         coverage.push("no fault hit a leader".into());
     }
     let longest = seen.stalls.longest_ms;
@@ -82,7 +84,7 @@ mod tests {
 
     fn step_report(name: &str, hit: bool, led: bool) -> StepReport {
         StepReport {
-            step: Step { at_ms: 0, hold_ms: 0, nemesis: name.into(), seed: 0 },
+            step: Step { at_ms: 0, hold_ms: 0, nemesis: name.into(), first: true, seed: 0 },
             outcome: Outcome::Installed {
                 what: String::new(),
                 nodes: Vec::new(),
@@ -96,7 +98,7 @@ mod tests {
 
     fn verdict_of(seen: &Observations, name: &str) -> Verdict {
         let history = History::new(Vec::new()).unwrap();
-        let findings = own_findings(seen, seen.faults.injected.len(), &history);
+        let findings = own_findings(seen, &history);
         findings.iter().find(|o| o.name == name).unwrap().verdict
     }
 

@@ -15,7 +15,7 @@ mod recorder;
 mod records;
 mod stalls;
 
-use crate::analyze::{Analysis, analyze};
+use crate::analyze::{Analysis, Summary, analyze};
 use crate::cluster::attach::NEMESES;
 use crate::cluster::notes::Notes;
 use crate::cluster::quorum::Quorum;
@@ -24,6 +24,7 @@ use crate::cluster::{Cluster, Options, READY_MAX, topology};
 use crate::doctor;
 use crate::history::History;
 pub use crate::machine::say;
+use crate::machine::{done, process::binary};
 use crate::verdict::Verdict;
 use crate::workload::Environment;
 use crate::workload::client::log::LogReader;
@@ -34,6 +35,7 @@ use checkpoints::CheckpointPoller;
 use clap::Args;
 use clients::Clients;
 use judge::Observations;
+use quorate_core::planted::PLANTED_FAULTS;
 use recorder::Recorder;
 use records::Records;
 use serde::Serialize;
@@ -119,6 +121,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 pub struct Finished {
     pub dir: PathBuf,
     pub results: Analysis,
+    pub summary: Summary,
 }
 
 /// Runs blocking `work` on another thread, and returns the cluster with the result.
@@ -137,7 +140,7 @@ impl Spec {
     fn test(&self) -> String {
         let faults = match self.nemesis.as_slice() {
             [] => "none".to_owned(),
-            few if few.len() <= 3 => few.join("+"),
+            few if few.len() <= 3 => few.join("_"),
             many => format!("{}-faults", many.len()),
         };
         let plain = |c: char| if c.is_ascii_alphanumeric() || "+-_".contains(c) { c } else { '_' };
@@ -167,6 +170,24 @@ impl Spec {
             out.push_str(&words);
         }
         out
+    }
+
+    /// Checks that the workload, faults, topology and planted faults exist.
+    pub fn check_names(&self) -> anyhow::Result<()> {
+        let known = |what: &str, name: &str, all: &[&str]| {
+            ensure!(all.contains(&name), "no {what} {name:?}: choose from {}", all.join(", "));
+            Ok(())
+        };
+        known(
+            "workload",
+            &self.workload,
+            &Vec::from_iter(workload::WORKLOADS.iter().map(|w| w.0)),
+        )?;
+        self.nemesis.iter().try_for_each(|name| nemesis::find(name).map(drop))?;
+        topology::with_addresses(&topology::find(&self.common.topology)?)?;
+        let planted = self.common.env.iter().filter(|(name, _)| name == "QUORATE_PLANTED");
+        let mut planted = planted.flat_map(|(_, names)| names.split_terminator(','));
+        planted.try_for_each(|name| known("planted fault", name, PLANTED_FAULTS))
     }
 
     fn injects(&self, name: &str) -> bool {
@@ -203,7 +224,6 @@ fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
 pub async fn run(spec: &Spec, doctor: &doctor::Report) -> anyhow::Result<Finished> {
     let missing = missing(spec, doctor);
     ensure!(missing.is_empty(), "cannot run (see quorate-jepsen doctor): {}", missing.join("; "));
-    spec.nemesis.iter().try_for_each(|name| nemesis::find(name).map(drop))?;
     let dir =
         store::new_run(&spec.common.store, &spec.test()).context("make the run's directory")?;
     say(&format!("run in {}", dir.display()));
@@ -213,16 +233,25 @@ pub async fn run(spec: &Spec, doctor: &doctor::Report) -> anyhow::Result<Finishe
         .await
         .with_context(|| format!("run (images and logs are in {})", dir.display()))?;
     store::write_json(&dir.join(store::SEEN), &seen)?;
-    let own = judge::own_findings(&seen, steps.len(), &history);
+    let own = judge::own_findings(&seen, &history);
     store::write_json(&dir.join(store::OWN), &own)?;
-    let results = analyze(&dir)?;
+    let (results, summary) = analyze(&dir)?;
     if results.verdict != Verdict::False && !spec.common.keep {
         // Images are needed only to investigate a failure.
         for images in ["disks", STOLEN] {
             let _ = std::fs::remove_dir_all(dir.join(images));
         }
     }
-    Ok(Finished { dir, results })
+    Ok(Finished { dir, results, summary })
+}
+
+/// Identifies the node program by its version and the start of its BLAKE3 hash.
+fn build() -> anyhow::Result<String> {
+    let program = binary("quorate-node")?;
+    let version = done(std::process::Command::new(&program).arg("--version"))?.stdout;
+    let version = String::from_utf8_lossy(&version);
+    let hash = blake3::hash(&std::fs::read(program)?).to_hex();
+    Ok(format!("{}+{}", version.trim().trim_start_matches("quorate-node "), &hash[..8]))
 }
 
 fn write_spec(
@@ -233,6 +262,7 @@ fn write_spec(
 ) -> anyhow::Result<()> {
     let mut value = serde_json::to_value(spec)?;
     value["command"] = json!(spec.command());
+    value["build"] = json!(if spec.attach.is_some() { "attached".into() } else { build()? });
     value["schedule"] = json!(steps);
     value["checks"] = json!(records::checks(spec));
     value["liveness"] = records::liveness(&spec.workload);
@@ -255,9 +285,9 @@ async fn in_cluster(
         seed: spec.seed,
         distances: common.distances,
         thin: spec.injects("fsync"),
-        fork: spec.injects("split-view"),
+        fork: spec.injects("split-view") || spec.injects("clone"),
         capture: spec.injects("theft") || common.capture,
-        clocks: spec.nemesis.iter().any(|n| n.starts_with("clock"))
+        clocks: nemesis::needs(&spec.nemesis).contains(&"faketime")
             || workload::later_s(&spec.workload).is_some(),
         env: common.env.clone(),
     };

@@ -59,7 +59,7 @@ impl Custody {
     async fn shred(&self, chat: &str, of: &Invocation) -> Completion {
         let keys = self.log.keys_of(chat).await.map_err(Failure::without_effect)?;
         if keys.is_empty() {
-            return Err(Failure::certain("nothing was stored for it"));
+            return Err(Failure::precondition("nothing was stored for it"));
         }
         let named: Vec<String> = keys.iter().map(|key| format!("{chat}:{key}")).collect();
         let quorate = self.env.quorate.clone();
@@ -115,9 +115,9 @@ impl Workload for Custody {
         let key = self.key_of(chat).ok_or_else(malformed)?;
         match of.f {
             "store" if self.keys.begin(key, client).await? => Ok(of.value.clone()),
-            "store" => Err(Failure::certain("it was stored before")),
+            "store" => Err(Failure::precondition("it was stored before")),
             // A message stored after the shred would use a different key.
-            "shred" if !self.keys.begun(key).await => Err(Failure::certain("not stored yet")),
+            "shred" if !self.keys.begun(key) => Err(Failure::precondition("not stored yet")),
             "shred" => self.shred(chat, of).await,
             _ => self.released(of, client.message(&self.keys.planned(key), 1).await.map(drop)),
         }

@@ -65,7 +65,7 @@ impl Import {
     async fn export_matches(&self, n: i64) -> anyhow::Result<bool> {
         let file = self.file(n);
         let state = file.lock().await;
-        let archive = state.as_deref().context("not imported yet")?;
+        let archive = state.as_deref().ok_or_else(|| Failure::precondition("not imported yet"))?;
         let out = ["export", "telegram", archive, "--out", "-", "--quiet"];
         let printed = self.env.program(n as usize, &out, PROGRAM_MAX).await?.success()?;
         let back: serde_json::Value = serde_json::from_str(&printed)?;

@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 
 /// The requests that set up a chat. Each is cleared when it has succeeded.
+#[derive(Clone)]
 struct Plan {
     create: Option<AddChat>,
     first: Option<NewMessage>,
 }
 
 struct ChatEntry {
-    plan: tokio::sync::Mutex<Plan>,
+    plan: Mutex<Plan>,
     access: ChatAccess,
     used: AtomicU32,
 }
@@ -83,21 +84,22 @@ impl Keys {
     /// Sets up a key's chat, and returns whether this call wrote its first message.
     pub async fn begin(&self, key: i64, client: &mut Client) -> Result<bool, Failure> {
         let entry = self.entry(key);
-        let mut plan = entry.plan.lock().await;
+        // Hold no lock during requests, or the client of a stopped node would block all others.
+        let plan = entry.plan.lock().clone();
         // Retries reuse the idempotency keys, so they are safe after an unknown outcome.
         if let Some(create) = &plan.create {
             client.call(&entry.access, create).await?;
-            plan.create = None;
+            entry.plan.lock().create = None;
         }
-        let Some(first) = plan.first.clone() else { return Ok(false) };
+        let Some(first) = plan.first else { return Ok(false) };
         let written = client.append(&entry.access, vec![first]).await?;
-        plan.first = None;
+        entry.plan.lock().first = None;
         Ok(written.messages.iter().all(|m| !m.repeated))
     }
 
     /// Whether a key's first message has been acknowledged.
-    pub async fn begun(&self, key: i64) -> bool {
-        self.entry(key).plan.lock().await.first.is_none()
+    pub fn begun(&self, key: i64) -> bool {
+        self.entry(key).plan.lock().first.is_none()
     }
 
     /// Returns a key's chat without creating it.

@@ -113,7 +113,11 @@ impl Workload for Log {
             [Value::Text(custodian)] => self.receipt(custodian).await,
             _ => return Err(malformed()),
         };
-        Ok(Value::List([request.to_vec(), result.map_err(Failure::certain)?].concat()))
+        let failure = |e: anyhow::Error| match e.to_string().contains("has no such receipt") {
+            true => Failure::precondition("this custodian has released nothing yet"),
+            false => Failure::certain(e),
+        };
+        Ok(Value::List([request.to_vec(), result.map_err(failure)?].concat()))
     }
 
     fn last_reads(&self) -> Vec<Invocation> {

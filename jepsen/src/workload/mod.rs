@@ -147,10 +147,7 @@ pub fn find(name: &str, env: Environment) -> anyhow::Result<Box<dyn Workload>> {
         "grants" => Box::new(grants::Grants::new(env)),
         "orders" => Box::new(orders::Orders::new(env)),
         "log" => Box::new(log::Log::new(env)),
-        other => {
-            let names: Vec<_> = WORKLOADS.iter().map(|(n, _)| *n).collect();
-            anyhow::bail!("no workload {other:?}: choose one of {}", names.join(", "))
-        }
+        other => anyhow::bail!("no workload {other:?}"),
     })
 }
 

@@ -62,7 +62,7 @@ impl Workload for Register {
             }
             ("write", Value::Int(new), _) => *new,
             ("cas", _, Some([Value::Int(old), Value::Int(new)])) if *old == current => *new,
-            ("cas", ..) => return Err(Failure::certain(format!("the value is {current}"))),
+            ("cas", ..) => return Err(Failure::precondition(format!("the value is {current}"))),
             _ => return Err(malformed()),
         };
         tokio::time::sleep(Duration::from_millis(rand::random_range(THINK_MS))).await;

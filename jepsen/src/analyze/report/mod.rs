@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `results.json`, `results.edn` | verdict, evidence and details of every checker |
 //! | `junit.xml` | CI systems |
-//! | `latency.svg`, `rate.svg` | performance over time, with a band for each fault |
+//! | `latency.svg`, `quantiles.svg`, `rate.svg` | performance over time, with a band for each fault |
 //! | `timeline.html` | every operation by process; the evidence first |
 //!
 //! The files load no external scripts or styles.
@@ -12,27 +12,37 @@
 mod plots;
 mod timeline;
 
+use super::summary::Summary;
 use crate::checker::Analysis;
 use crate::checker::{Evidence, TestRecord};
-use crate::history::Op;
+use crate::history::{History, Op};
 use crate::verdict::Verdict;
 use serde_json::{Map, Value as Json, json};
 use std::fmt::Write as _;
 
+type Draw = fn(&History) -> String;
+
+pub const PLOTS: [(&str, Draw); 3] = [
+    ("quantiles.svg", plots::quantiles),
+    ("rate.svg", plots::rate),
+    ("latency.svg", plots::latency),
+];
+
 pub fn write(test: &TestRecord, analysis: &Analysis) -> std::io::Result<()> {
-    let results = results(analysis);
+    let mut results = results(analysis);
+    results["summary"] = json!(Summary::of(&test.history));
     let text = serde_json::to_string_pretty(&results)? + "\n";
     for (name, text) in [
         ("results.json", text),
         ("results.edn", as_edn(&results) + "\n"),
         ("junit.xml", junit(test, analysis)),
-        ("latency.svg", plots::latency(&test.history)),
-        ("rate.svg", plots::rate(&test.history)),
         ("timeline.html", timeline::page(test, analysis)),
     ] {
         std::fs::write(test.dir.join(name), text)?;
     }
-    Ok(())
+    PLOTS
+        .iter()
+        .try_for_each(|(name, draw)| std::fs::write(test.dir.join(name), draw(&test.history)))
 }
 
 /// Uses Jepsen's format, with `valid?` at every level.
@@ -122,7 +132,7 @@ fn line(op: &Op) -> String {
 }
 
 /// Escapes XML or HTML text and attributes. Control characters become U+FFFD.
-fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let invalid = |c: char| c.is_control() && !"\n\t".contains(c);
     text.replace('"', "&quot;").replace('\'', "&#39;").replace(invalid, "\u{fffd}")

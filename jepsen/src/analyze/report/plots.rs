@@ -1,7 +1,8 @@
 //! Latency and rate over time as SVG, with a band for each fault.
 
 use super::escape;
-use crate::history::{Fault, History, Kind, Operation, Process};
+use crate::checker::health::stats::quantile;
+use crate::history::{Fault, History, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -35,11 +36,6 @@ pub(super) fn bands<'a>(history: &'a History) -> Vec<Band<'a>> {
     history.faults().iter().map(band).collect()
 }
 
-fn clients(history: &History) -> impl Iterator<Item = Operation<'_>> {
-    let all = history.operations();
-    all.filter(|op| op.invoked.process != Process::Nemesis)
-}
-
 /// A plot with time on the x axis.
 struct Plot {
     out: String,
@@ -70,7 +66,7 @@ impl Plot {
         }
         let mut x = LEFT;
         for (name, place) in &colours {
-            plot.legend(&mut x, 15.0 + 25.0, BANDS[place % BANDS.len()], name);
+            plot.legend(&mut x, 38.0, BANDS[place % BANDS.len()], name);
         }
         for tick in 0..=10 {
             let at = LEFT + WIDTH * f64::from(tick) / 10.0;
@@ -114,33 +110,67 @@ impl Plot {
             y + 4.0
         );
     }
+    /// Connects points, each given as x and relative height.
+    fn line(&mut self, colour: &str, points: Vec<(f64, f64)>) {
+        let point = |(x, up): (f64, f64)| format!("{x:.1},{:.1}", TOP + HEIGHT * (1.0 - up));
+        let _ = writeln!(
+            self.out,
+            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.5\"/>",
+            Vec::from_iter(points.into_iter().map(point)).join(" ")
+        );
+    }
     fn end(mut self) -> String {
         self.out.push_str("</svg>\n");
         self.out
     }
 }
 
+/// Returns the relative height of a latency on a logarithmic axis from 0.1 ms to 100 s.
+fn height(latency_ns: u64) -> f64 {
+    (((latency_ns as f64).log10() - 5.0) / 6.0).clamp(0.0, 1.0)
+}
+
+fn latency_plot(history: &History, title: &str) -> Plot {
+    let mut plot = Plot::new(history, title, "ms, logarithmic");
+    for ns in (5..=11).map(|power| 10_u64.pow(power)) {
+        plot.level(height(ns), &(ns as f64 / 1e6).to_string());
+    }
+    plot
+}
+
+/// Plots the latency quantiles of all completed operations, in 50 slices of the run.
+pub(super) fn quantiles(history: &History) -> String {
+    let mut plot = latency_plot(history, "Latency quantiles by start time");
+    let width = (plot.seconds * 1e9 / 50.0) as u64 + 1;
+    let mut slices: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    for op in history.client_operations() {
+        let latency = op.completed.map(|end| end.time - op.invoked.time);
+        slices.entry(op.invoked.time / width * width + width / 2).or_default().extend(latency);
+    }
+    slices.values_mut().for_each(|slice| slice.sort_unstable());
+    let mut x = LEFT;
+    let lines = [("median", 500), ("p95", 950), ("p99", 990), ("maximum", 1000)];
+    for ((name, per_mille), colour) in lines.into_iter().zip(LINES) {
+        plot.legend(&mut x, 56.0, colour, name);
+        let point =
+            |(at, all): (&u64, &Vec<u64>)| Some((plot.x(*at), height(quantile(all, per_mille)?)));
+        plot.line(colour, slices.iter().filter_map(point).collect());
+    }
+    plot.end()
+}
+
 /// Plots one point per operation. Points within two pixels are drawn once.
 pub(super) fn latency(history: &History) -> String {
-    let mut plot = Plot::new(history, "Latency by start time", "ms, logarithmic");
-    // 0.1 ms to 100 s.
-    let (low, high) = (-1.0, 5.0);
-    for power in -1_i32..=5 {
-        let up = (f64::from(power) - low) / (high - low);
-        let text =
-            if power < 0 { "0.1".into() } else { 10_u64.pow(power.unsigned_abs()).to_string() };
-        plot.level(up, &text);
-    }
-    let mut x = LEFT + 500.0;
+    let mut plot = latency_plot(history, "Latency by start time");
+    let mut x = LEFT;
     for (kind, colour) in OUTCOMES {
-        plot.legend(&mut x, 40.0, colour, kind.name());
+        plot.legend(&mut x, 56.0, colour, kind.name());
         let mut drawn = BTreeSet::new();
-        for op in clients(history) {
+        for op in history.client_operations() {
             let Some(end) = op.completed.filter(|_| op.outcome() == kind) else {
                 continue;
             };
-            let ms = (end.time - op.invoked.time) as f64 / 1e6;
-            let up = ((ms.max(0.1).log10() - low) / (high - low)).min(1.0);
+            let up = height(end.time - op.invoked.time);
             let at = (plot.x(op.invoked.time), TOP + HEIGHT * (1.0 - up));
             if drawn.insert((at.0 as i64 / 2, at.1 as i64 / 2)) {
                 let _ = writeln!(
@@ -160,7 +190,7 @@ pub(super) fn rate(history: &History) -> String {
     let buckets = (plot.seconds.ceil() as usize).clamp(1, 1000);
     let width = plot.seconds / buckets as f64;
     let mut series: BTreeMap<String, Vec<f64>> = BTreeMap::new();
-    for op in clients(history) {
+    for op in history.client_operations() {
         let Some(end) = op.completed else {
             continue;
         };
@@ -176,23 +206,13 @@ pub(super) fn rate(history: &History) -> String {
         let up = f64::from(part) / 4.0;
         plot.level(up, &format!("{:.0}", most * up));
     }
-    let mut x = LEFT + 400.0;
+    let mut x = LEFT;
     for (place, (name, all)) in series.iter().enumerate() {
         let colour = if name.starts_with('(') { "#c43d3d" } else { LINES[place % LINES.len()] };
-        plot.legend(&mut x, 40.0, colour, name);
-        let points: Vec<String> = all
-            .iter()
-            .enumerate()
-            .map(|(i, n)| {
-                let x = LEFT + WIDTH * (i as f64 + 0.5) / buckets as f64;
-                format!("{x:.1},{:.1}", TOP + HEIGHT * (1.0 - n / most))
-            })
-            .collect();
-        let _ = writeln!(
-            plot.out,
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.5\"/>",
-            points.join(" ")
-        );
+        plot.legend(&mut x, 56.0, colour, name);
+        let point =
+            |(i, n): (usize, &f64)| (LEFT + WIDTH * (i as f64 + 0.5) / buckets as f64, n / most);
+        plot.line(colour, all.iter().enumerate().map(point).collect());
     }
     plot.end()
 }

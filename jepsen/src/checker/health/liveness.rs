@@ -11,6 +11,7 @@
 //! harness itself stalls, the machine is overloaded and the settling time restarts. A fault with
 //! too little time or too few operations is skipped. If all are, the verdict is `unknown`.
 
+use super::stalls;
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord};
 use crate::history::{Fault, Kind, Op, Operation, Process, Value};
 use serde::Deserialize;
@@ -55,12 +56,7 @@ struct Window<'a> {
 }
 
 fn window<'a>(fault: &Fault<'a>) -> Result<Option<Window<'a>>, String> {
-    let lines = [Some(fault.begun), fault.injected];
-    let promise = lines.into_iter().flatten().find_map(|op| match &op.value {
-        Value::Map(map) => Some((map.get("expect")?, map)),
-        _ => None,
-    });
-    let Some((expect, map)) = promise else {
+    let Some(expect) = fault.field("expect") else {
         return Ok(None);
     };
     let stop = expect.is_keyword("stop");
@@ -73,20 +69,8 @@ fn window<'a>(fault: &Fault<'a>) -> Result<Option<Window<'a>>, String> {
         start: fault.injected.filter(|_| recovers).unwrap_or(fault.begun),
         end: fault.recovering,
         stop,
-        fs: map.get("fs").and_then(Value::as_list),
+        fs: fault.field("fs").and_then(Value::as_list),
     }))
-}
-
-/// A harness stall of this length restarts the settling time.
-const STALL_MS: u64 = 1_000;
-
-/// Returns the intervals in which the harness stalled, in nanoseconds since the start.
-fn stalls(test: &TestRecord) -> Vec<(u64, u64)> {
-    let text = std::fs::read(test.dir.join("seen.json")).unwrap_or_default();
-    let seen: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-    let stalls = Vec::<(u64, u64)>::deserialize(&seen["stalls"]["stalls"]).unwrap_or_default();
-    let long = stalls.into_iter().filter(|(_, ms)| *ms >= STALL_MS);
-    long.map(|(at, ms)| (at.saturating_sub(ms) * 1_000_000, at * 1_000_000)).collect()
 }
 
 fn judge(test: &TestRecord) -> Judgement {

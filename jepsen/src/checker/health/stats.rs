@@ -1,7 +1,7 @@
 //! Reports counts and latencies by function. If one never succeeded, the verdict is `unknown`.
 
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord};
-use crate::history::{Kind, Process};
+use crate::history::Kind;
 use crate::verdict::Verdict;
 use serde_json::{Map, json};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub(crate) fn quantile(sorted: &[u64], per_mille: usize) -> Option<u64> {
 
 fn judge(test: &TestRecord) -> Judgement {
     let mut counts: BTreeMap<&str, FunctionStats> = BTreeMap::new();
-    for op in test.history.operations().filter(|op| op.invoked.process != Process::Nemesis) {
+    for op in test.history.client_operations() {
         let count = counts.entry(&op.invoked.f).or_default();
         match op.outcome() {
             Kind::Ok => {

@@ -27,6 +27,21 @@ pub struct Rule {
     pub instead: Option<usize>,
 }
 
+impl std::fmt::Display for Rule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let parts = [
+            (f64::from(self.delay_us) / 1e3, "ms delay"),
+            (f64::from(self.jitter_us) / 1e3, "ms jitter"),
+            (f64::from(self.loss_ppm) / 1e4, "% lost"),
+            (f64::from(self.dup_ppm) / 1e4, "% duplicated"),
+            (f64::from(self.reorder_ppm) / 1e4, "% reordered"),
+            (self.rate_bps as f64 / 1e3, "kB/s"),
+        ];
+        let set = parts.iter().filter(|(n, _)| *n > 0.0).map(|(n, unit)| format!("{n:.1} {unit}"));
+        f.write_str(&Vec::from_iter(set).join(", "))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Dropped,

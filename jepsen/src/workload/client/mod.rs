@@ -9,6 +9,7 @@ pub use members::Change;
 pub use quorate_client::Signer;
 pub use quorate_core::types::{ChatId, Outcome};
 
+use crate::checker::health::refusals::PRECONDITION;
 use crate::checker::health::responses::UNEXPECTED;
 use bytes::Bytes;
 use quorate_client::client::transport::tls_config;
@@ -39,6 +40,10 @@ impl Failure {
     /// The request certainly had no effect.
     pub fn certain(why: impl std::fmt::Display) -> Self {
         Self { outcome: Outcome::NotDone, code: None, why: format!("{why:#}"), quorum: None }
+    }
+    /// The operation did not apply, which the workload expects now and then.
+    pub fn precondition(why: impl std::fmt::Display) -> Self {
+        Self::certain(format!("{PRECONDITION} {why}"))
     }
     /// The request may have taken effect.
     pub fn unknown(why: impl std::fmt::Display) -> Self {

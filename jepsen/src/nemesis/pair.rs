@@ -1,0 +1,61 @@
+//! Two faults at once, written `kill+partition`.
+
+use super::{Expect, Injection, Nemesis, Random, expectation};
+use crate::cluster::Cluster;
+
+/// Prefixes of the faults that can be combined. Two of one group would undo each other.
+const GROUPS: [&[&str]; 3] =
+    [&["kill", "pause", "power"], &["partition", "slow", "lossy"], &["clock"]];
+
+/// Each fault with its own target nodes.
+pub struct Pair([(Box<dyn Nemesis>, Vec<usize>); 2]);
+
+impl Pair {
+    pub fn new(faults: [(&str, Box<dyn Nemesis>); 2]) -> anyhow::Result<Self> {
+        let group = |name: &str| GROUPS.iter().position(|g| g.iter().any(|p| name.starts_with(p)));
+        let (a, b) = (faults[0].0, faults[1].0);
+        anyhow::ensure!(
+            group(a).zip(group(b)).is_some_and(|(a, b)| a != b) && ![a, b].contains(&"slow-disk"),
+            "{a} and {b} cannot be combined: take faults from two of these groups: {}",
+            GROUPS.map(|group| group.join(", ")).join("; ")
+        );
+        Ok(Self(faults.map(|(_, fault)| (fault, Vec::new()))))
+    }
+}
+
+impl Nemesis for Pair {
+    fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
+        let mut all = std::collections::BTreeSet::new();
+        for (fault, nodes) in &mut self.0 {
+            *nodes = fault.choose(cluster, rng)?;
+            all.extend(nodes.iter().copied());
+        }
+        Ok(all.into_iter().collect())
+    }
+
+    fn inject(&mut self, cluster: &mut Cluster, _: &[usize], rng: &mut Random) -> Injection {
+        let [a, b] = self.0.each_mut().map(|(fault, nodes)| {
+            let what = fault.inject(cluster, nodes, rng)?.what;
+            let names: Vec<&str> = nodes.iter().map(|at| &*cluster.nodes[*at].name).collect();
+            anyhow::Ok(format!("{what} ({})", names.join(", ")))
+        });
+        Ok(format!("{} and {}", a?, b?).into())
+    }
+
+    fn expectation(&self, cluster: &Cluster, all: &[usize]) -> Option<Expect> {
+        match self.0.each_ref().map(|(fault, nodes)| fault.expectation(cluster, nodes)) {
+            [Some(Expect::Stop), _] | [_, Some(Expect::Stop)] => Some(Expect::Stop),
+            [Some(_), Some(_)] => expectation(all, cluster),
+            _ => None,
+        }
+    }
+
+    fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
+        let [a, b] = self.0.each_mut().map(|(fault, nodes)| fault.observe(cluster, nodes));
+        Ok(format!("{}; {}", a?, b?))
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster, _: &[usize]) -> anyhow::Result<()> {
+        self.0.iter_mut().try_for_each(|(fault, nodes)| fault.recover(cluster, nodes))
+    }
+}
