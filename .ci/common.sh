@@ -24,7 +24,7 @@ install_tools() {
     local -A packages=(
         [gcc]=build-essential [strace]=strace [nft]=nftables [ip]=iproute2 [softhsm2-util]=softhsm2
         [mkfs.ext4]=e2fsprogs [openssl]=openssl [git]=git [mount]=mount [losetup]=util-linux
-        [chromium]=chromium [go]=golang-go [faketime]=faketime
+        [chromium]=chromium [go]=golang-go [faketime]=faketime [curl]=curl
     )
     local missing=() tool
     for tool in "${!packages[@]}"; do

@@ -96,8 +96,9 @@ pub fn peer_client(
     mutual_client(verifier(trust, Accept::Exactly(target)), source, PEER_ALPN)
 }
 
+/// Also allows classical key exchange, because `curl` before OpenSSL 3.5 has no other.
 pub fn operator_server(trust: &Arc<TrustStore>, source: &Arc<CertSource>) -> Arc<ServerConfig> {
-    server(hybrid_provider(), verifier(trust, Accept::OwnOperator), source, HTTP_ALPN)
+    server(public_provider(), verifier(trust, Accept::OwnOperator), source, HTTP_ALPN)
 }
 
 /// Connects to the cluster `trust.own()` with the operator's certificate in `source`.
