@@ -419,8 +419,7 @@ fn without_a_wallet_the_next_step_is_said() {
     let error: Value = serde_json::from_str(&err).unwrap();
     assert_eq!(error["error"]["code"], "no_keystore");
     assert_eq!(s.home.shared.requests.load(Ordering::SeqCst), 0);
-    // Operator queries need no grant.
-    s.ok(&["status"]);
+    assert_eq!(s.ok(&["status"]), "The service is available.");
 }
 
 #[test]

@@ -247,7 +247,7 @@ impl Deployment {
         Ok(self.client(None)?.with_service(Arc::new(file.for_account(account))))
     }
 
-    /// Connects to the home. Without a `signer` the client can only ask for the status.
+    /// Connects to the home. Without a `signer` the client can only check availability.
     pub fn client(&self, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
         let ca = self.read("the CA file", &self.file.ca)?;
         let client = Client::new(&self.file.endpoints, &ca, signer, ClientOptions::default());

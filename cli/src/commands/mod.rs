@@ -110,6 +110,8 @@ pub enum Command {
     #[command(subcommand)]
     Export(export::ExportCommand),
     /// Show the deployment's clusters, fault tolerance and warnings
+    ///
+    /// This needs the home's operator certificate or a login. Without either, it shows only whether the service is available.
     Status(status::StatusArgs),
     /// Set up and operate a custodian
     #[command(subcommand)]

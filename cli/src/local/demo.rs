@@ -245,7 +245,7 @@ impl Demo {
             self.embedded.start_cluster(custodian).await.map_err(failed)?;
         }
         self.embedded.stop_cluster("br").await;
-        let policy = self.client.status().await?.policy.id;
+        let policy = self.status().await?.policy.id;
         self.embedded.start_false_shares("br", policy).await.map_err(failed)?;
         let (mut warning, mut tries) = (None, 0..LIAR_TRIES_MAX);
         while warning.is_none() && tries.next().is_some() {
@@ -284,11 +284,18 @@ impl Demo {
         restart_home(&mut self.embedded).await.map_err(failed)
     }
 
+    /// Asks a home node directly: without custodians, a restarted home cannot verify a grant.
+    async fn status(&self) -> Result<Status, Failure> {
+        let home = self.embedded.layout.home();
+        let node = home.nodes.iter().find_map(|n| self.embedded.node(&home.name, n.id)?.home());
+        Ok(node.ok_or_else(|| failed("no home node is running"))?.status().await)
+    }
+
     /// Returns the first status that meets `condition`, or the last one before the timeout.
     async fn until(&self, condition: impl Fn(&Status) -> bool) -> Result<Status, Failure> {
         let deadline = Instant::now() + STATUS_WAIT;
         loop {
-            let status = self.client.status().await?;
+            let status = self.status().await?;
             if condition(&status) || Instant::now() > deadline {
                 return Ok(status);
             }

@@ -284,9 +284,12 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
     };
     if let ["status"] = path.as_slice() {
         assert!(!parts.headers.contains_key("authorization"));
-        return Ok(Ok(json!(status())));
+        return Ok(Ok(json!({ "available": true })));
     }
     let device = device(shared, &parts, path.get(1).copied());
+    if let ["deployment"] = path.as_slice() {
+        return Ok(Ok(json!(status())));
+    }
     if shared.faults.no_quorum.load(Ordering::SeqCst) {
         return Ok(Err(no_quorum()));
     }

@@ -1,13 +1,14 @@
 //! Implements the client API: forwards operations to shard leaders, and serves the rest locally.
 
 use crate::access::sessions::parse_token;
-use crate::access::{AuthorizedCaller, admit};
-use crate::admin::status::status;
+use crate::access::{self, AuthorizedCaller, admit};
+use crate::admin::status::{Audience, is_available, status};
 use crate::error::{invalid, not_found, unavailable};
 use crate::events;
 use crate::forward::{Home, Request};
 use crate::objects::service::Chunks;
 use crate::operations::chats::ListShardChats;
+use crate::operations::identify::{Identified, Identify};
 use crate::operations::leader::LeaderOperation;
 use crate::operations::{AnyOperation, statements};
 use crate::shard::shard_of;
@@ -23,8 +24,8 @@ use quorate_http::home_api::{
 };
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
 use quorate_protocol::api::{
-    AccountChain, ChatList, ChatsQuery, GetAccountChain, GetStatus, ListChats, StatementAcks,
-    Status, SubmitAccountStatement,
+    AccountChain, Availability, ChatList, ChatsQuery, GetAccountChain, GetDeployment, GetStatus,
+    ListChats, StatementAcks, Status, SubmitAccountStatement,
 };
 use quorate_protocol::operation::{Operation, PageLimit};
 use quorate_protocol::peer::ChainId;
@@ -60,13 +61,27 @@ impl Home {
 
     /// The deployment as seen from this node.
     pub async fn status(&self) -> Status {
-        status(self).await
+        status(self, Audience::Operator).await
     }
 }
 
 impl Perform<GetStatus> for Home {
-    async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Status> {
-        Ok(without_position(self.status().await))
+    async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Availability> {
+        Ok(without_position(Availability { available: is_available(&self.parts) }))
+    }
+}
+
+impl Perform<GetDeployment> for Home {
+    async fn perform(&self, caller: Caller, _: GetDeployment) -> HomeResult<Status> {
+        let known =
+            access::has_known_signer(&self.parts, &access::parse_grant(&self.parts, &caller)?);
+        match self.admitted(&caller).await {
+            Ok(_) => {}
+            // Users need the status most while custodians do not answer.
+            Err(HomeError::Quorum { .. }) if known => {}
+            Err(e) => return Err(e),
+        }
+        Ok(without_position(status(self, Audience::User).await))
     }
 }
 
@@ -155,6 +170,36 @@ impl Perform<RenewStream> for Home {
 }
 
 impl HomeApi for Home {
+    /// Asks the shard leader before it refuses, because this node's state or clock may be behind.
+    async fn identify(&self, caller: &Caller, chat: Option<ChatId>) -> Result<[u8; 32], HomeError> {
+        let cx = &self.parts;
+        let grant = match (access::parse_grant(cx, caller).map_err(HomeError::from), chat) {
+            (Err(HomeError::Denied { why: GrantRefusal::ServiceCredential, .. }), Some(chat)) => {
+                return match access::identify_service(cx, cx.shard(&chat), caller) {
+                    Ok(service) => Ok(service.0),
+                    Err(_) => Ok(self.run(caller.clone(), Identify(chat)).await?.value.id),
+                };
+            }
+            (grant, _) => grant?,
+        };
+        let account = grant.claims().account;
+        if access::check_claims(cx, &grant, GrantAction::Read).is_ok() {
+            if access::has_known_signer(cx, &grant) {
+                return Ok(account.0);
+            }
+            // Some requests without a chat must work while no shard has a leader.
+            if chat.is_none() {
+                return self.admitted(caller).await.map(|_| account.0);
+            }
+        }
+        let at_leader = Identify(chat.unwrap_or(ChatId(account.0)));
+        let Identified { id, public } = self.run(caller.clone(), at_leader).await?.value;
+        if let Some(public) = public {
+            cx.directory.remember(account, *grant.device(), public.0);
+        }
+        Ok(id)
+    }
+
     async fn open_session(&self, caller: Caller) -> Result<Session, HomeError> {
         let (who, parts) = (self.admitted(&caller).await?, &self.parts);
         let made = self.browsers.open(parts.config.node, &who.grant, parts.clock.wall());

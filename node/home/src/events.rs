@@ -20,9 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Streams on one node: half of its connection limit.
-pub const STREAMS_MAX: usize = 512;
-/// Streams of one account on one node.
+/// Streams of one account on one node. `quorate_http` limits the total.
 pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 /// A stream is closed if its events stay unread for this long.
 pub const UNREAD_MS_MAX: u64 = 30_000;
@@ -103,9 +101,6 @@ impl Events {
     fn add(&self, subscription: &Arc<Subscription>) -> Result<(), String> {
         let mut table = self.table.lock();
         let of_account = table.by_id.values().filter(|l| l.account == subscription.account);
-        if table.by_id.len() >= STREAMS_MAX {
-            return Err(format!("{STREAMS_MAX} event streams are open at this node"));
-        }
         if of_account.count() >= STREAMS_OF_ACCOUNT_MAX {
             return Err(format!("the account has {STREAMS_OF_ACCOUNT_MAX} event streams here"));
         }

@@ -6,6 +6,7 @@
 
 use crate::input::{self, JsonBody};
 use crate::middleware::{Limits, wrap};
+use crate::places::Places;
 use crate::problem::{self, Failure, HttpResult};
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Path, State};
@@ -16,6 +17,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
+use quorate_core::types::AuditorId;
 use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
@@ -57,7 +59,7 @@ pub trait AuditApi: Send + Sync + 'static {
         body: Bytes,
     ) -> BoxFuture<'_, AuditResult<Result<String, WitnessRefusal>>>;
     /// Verifies an auditor's token.
-    fn admits(&self, token: &str) -> AuditResult<Result<(), AuditorRefusal>>;
+    fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>>;
     /// Returns a tile of hashes or a bundle of entries under the newest checkpoint.
     fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>>;
     /// Returns the disclosed fields that are still stored for a bundle.
@@ -121,7 +123,8 @@ impl FromRequestParts<Arc<dyn AuditApi>> for Auditor {
         let token = input::header_text(&parts.headers, header::AUTHORIZATION)
             .and_then(|text| text.strip_prefix("Bearer "))
             .ok_or_else(|| problem::AUDITOR_REQUIRED.because("the request has no auditor token"))?;
-        api.admits(token)??;
+        let auditor = api.admits(token)??;
+        Places::of(&parts.extensions).verified(auditor.0).await?;
         Ok(Self(token.to_owned()))
     }
 }

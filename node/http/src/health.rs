@@ -61,7 +61,14 @@ async fn metrics_page(State(node): Node) -> impl IntoResponse {
 }
 
 async fn state_hash(State(node): Node) -> HttpResult<Json<Vec<GroupHash>>> {
-    let hashes = tokio::task::spawn_blocking(move || node.state_hash()).await;
+    // Hashing goes on after a request is cancelled, so callers could occupy all blocking threads.
+    static HASHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let guard = HASHING.lock().await;
+    let hash = move || {
+        let _guard = guard;
+        node.state_hash()
+    };
+    let hashes = tokio::task::spawn_blocking(hash).await;
     let hashes = hashes.unwrap_or_else(|e| Err(e.to_string()));
     hashes.map(Json).map_err(|why| problem::NO_STATE_HASH.because(why).retry(RETRY_MS))
 }

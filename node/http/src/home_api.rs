@@ -113,6 +113,14 @@ pub trait Perform<O: Operation>: Send + Sync + 'static {
 
 /// The requests that are not an [`Operation`]: sessions, events and object content.
 pub trait HomeApi: Perform<GetObject> {
+    /// Verifies a grant or service token, and returns the id of its account or service.
+    ///
+    /// `chat` is the chat that the request is about. No permission for it is checked.
+    fn identify(
+        &self,
+        caller: &Caller,
+        chat: Option<ChatId>,
+    ) -> impl Future<Output = Result<[u8; 32], HomeError>> + Send;
     /// Exchanges a grant for a browser session.
     fn open_session(
         &self,

@@ -1,7 +1,8 @@
 //! Parses bodies, paths, queries and preconditions, and reports errors as problem documents.
 
+use crate::places::{Places, Pool, SMALL_BYTES_MAX};
 use crate::problem::{self, Failure, HttpResult};
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
 use bytes::{Bytes, BytesMut};
@@ -29,20 +30,24 @@ impl<S: Sync, T: DeserializeOwned, const MAX: usize> FromRequest<S> for JsonBody
     type Rejection = Failure;
     async fn from_request(request: Request, _: &S) -> HttpResult<Self> {
         let (parts, body) = request.into_parts();
-        Ok(Self(json(&parts.headers, body, MAX).await?.0))
+        Ok(Self(json(&parts, body, MAX).await?.0))
     }
 }
 
 /// Parses a JSON body of at most `max` bytes. Also returns its length.
 pub(crate) async fn json<T: DeserializeOwned>(
-    headers: &HeaderMap,
+    parts: &Parts,
     body: Body,
     max: usize,
 ) -> HttpResult<(T, usize)> {
+    let headers = &parts.headers;
     let kind = header_text(headers, header::CONTENT_TYPE).unwrap_or("");
     let essence = kind.split(';').next().unwrap_or("").trim();
     if !essence.eq_ignore_ascii_case("application/json") {
         return Err(problem::NOT_JSON.because(format!("content-type is {kind:?}")));
+    }
+    if body.size_hint().upper().unwrap_or(u64::MAX).min(max as u64) > SMALL_BYTES_MAX {
+        Places::of(&parts.extensions).acquire(Pool::LargeBodies).await?;
     }
     let bytes = bytes(headers, body, max).await?;
     match serde_json::from_slice(&bytes) {

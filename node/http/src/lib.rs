@@ -3,8 +3,8 @@
 //! Each plane has its own listener and router, so a caller of one plane cannot reach another.
 //!
 //! ```text
-//!  socket ─▶ serve (connection limit, handshake and header deadlines, TLS 1.3)
-//!              ─▶ middleware (request id, concurrency limit, deadline, problem documents)
+//!  socket ─▶ serve (connection limit, deadlines, progress clock, TLS 1.3)
+//!              ─▶ middleware (request id, places in pools, deadline, problem documents)
 //!                   ─▶ client   ─▶ Perform, HomeApi       needs a grant
 //!                   ─▶ operator ─▶ routes in node/server  needs an operator's certificate
 //!                   ─▶ registry ─▶ RegistryApi            needs an authority's certificate
@@ -15,12 +15,14 @@
 //! Handlers only parse the request, call the node and format the reply. [`problem`] lists all errors.
 pub mod audit;
 pub mod client;
+mod connection;
 mod console;
 pub mod health;
 pub mod home_api;
 pub mod input;
 pub mod middleware;
 pub mod operator;
+mod places;
 pub mod problem;
 pub mod registry;
 pub mod serve;

@@ -1,7 +1,10 @@
-//! Middleware of all planes: request id, concurrency limit, deadline, panics, errors, metrics.
+//! Middleware of all planes: request id, places in pools, deadline, panics, errors, metrics.
 
+use crate::connection::Connection;
+use crate::places::{Places, Pool, Pools, SMALL_BYTES_MAX};
 use crate::problem::{self, Failure, HttpResult, RETRY_MS};
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Extensions, HeaderValue, Method, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -12,11 +15,10 @@ use quorate_protocol::api::REQUEST_HEADER;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 
 /// Longest time from the arrival of a request's headers to its reply.
 const REQUEST_MS_MAX: u64 = 30_000;
-/// Most concurrent requests on one plane of one node.
+/// Most concurrent requests on one plane of one node, before and after verification each.
 const REQUESTS_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug)]
@@ -34,12 +36,12 @@ impl Default for Limits {
 struct PlaneState {
     name: &'static str,
     limits: Limits,
-    permits: Semaphore,
+    pools: Arc<Pools>,
 }
 
 /// Adds the middleware to `router`, and replies for unknown routes and methods.
 pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
-    let state = Arc::new(PlaneState { name, limits, permits: Semaphore::new(limits.requests_max) });
+    let state = Arc::new(PlaneState { name, limits, pools: Pools::new(name, limits.requests_max) });
     router
         .fallback(unknown_route)
         .method_not_allowed_fallback(wrong_method)
@@ -62,6 +64,9 @@ async fn wrong_method(request: Request) -> Failure {
 
 async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Next) -> Response {
     let started = Instant::now();
+    let connection = request.extensions().get::<Arc<Connection>>().cloned();
+    let exchange = connection.clone().map(Connection::begin);
+    let places = Places::new(plane.pools.clone(), connection, request.headers());
     let method = method_label(request.method());
     let route = request.extensions().get().map_or("unmatched", MatchedPath::as_str).to_owned();
     let given = request.headers().get(REQUEST_HEADER).map(|id| id.to_str().ok()?.parse().ok());
@@ -70,7 +75,7 @@ async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Ne
         let detail = format!("the header {REQUEST_HEADER} must be 32 hex characters");
         Err(problem::REQUEST_ID_INVALID.because(detail))
     } else {
-        run_within_limits(&plane, id, request, next).await
+        run_within_limits(&plane, id, &places, request, next).await
     };
     let reply = finish(reply.into_response(), id);
     let labels = [
@@ -82,7 +87,10 @@ async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Ne
     metrics::counter!("quorate_http_requests_total", &labels).increment(1);
     metrics::histogram!("quorate_http_request_seconds", &labels)
         .record(started.elapsed().as_secs_f64());
-    reply
+    match exchange {
+        Some(exchange) => reply.map(|body| exchange.reply(body, places.take())),
+        None => reply,
+    }
 }
 
 /// Callers can send any method, but the set of metric labels must be bounded.
@@ -94,20 +102,32 @@ fn method_label(method: &Method) -> &'static str {
 async fn run_within_limits(
     plane: &PlaneState,
     id: RequestId,
+    places: &Arc<Places>,
     mut request: Request,
     next: Next,
 ) -> HttpResult<Response> {
-    let Limits { request_ms_max, requests_max } = plane.limits;
-    let Ok(_permit) = plane.permits.try_acquire() else {
-        let detail = format!("the limit of {requests_max} concurrent requests is reached");
-        return Err(problem::OVERLOADED.because(detail).retry(RETRY_MS));
-    };
+    let request_ms_max = plane.limits.request_ms_max;
+    places.acquire(Pool::Anonymous).await?;
     // An interrupted read has no effect, but an interrupted write may have been proposed.
     let outcome = if request.method().is_safe() { Outcome::NotDone } else { Outcome::Unknown };
     request.extensions_mut().insert(id);
-    let work = AssertUnwindSafe(next.run(request)).catch_unwind();
+    request.extensions_mut().insert(places.clone());
+    let work = async {
+        let reply = next.run(request).await;
+        if reply.body().size_hint().lower() > SMALL_BYTES_MAX {
+            places.acquire(Pool::LargeBodies).await.map_err(|full| full.outcome(outcome))?;
+        }
+        Ok(reply)
+    };
+    let work = AssertUnwindSafe(places.revoked.run_until_cancelled(work)).catch_unwind();
     match tokio::time::timeout(Duration::from_millis(request_ms_max), work).await {
-        Ok(Ok(reply)) => Ok(reply),
+        Ok(Ok(Some(reply))) => reply,
+        Ok(Ok(None)) => {
+            // A reply that holds a revoked place would close the connection.
+            drop(places.take());
+            let detail = "this address or account has too many requests running while others wait";
+            Err(problem::OVERLOADED.because(detail).outcome(outcome).retry(RETRY_MS))
+        }
         Ok(Err(_panic)) => {
             // The panic hook has printed the location. This line ties it to the request.
             tracing::error!(request = %id, plane = plane.name, "a request handler panicked");

@@ -4,6 +4,7 @@
 //! shutdown deadline. ALPN selects HTTP/1.1 or HTTP/2: sniffing the first bytes would wait for ever
 //! for a client that sends nothing.
 
+use crate::connection::{Connection, Expiry, PIECE_BYTES};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Extensions;
@@ -11,42 +12,47 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_core::types::DeploymentId;
+use quorate_net::limits::{self, Acceptor, count_dropped};
 use quorate_net::pki::{CertIdentity, CertRole};
 use rustls_pki_types::CertificateDer;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
 
 const HANDSHAKE_MS_MAX: u64 = 5_000;
-/// Longest wait for a request's headers. Also the idle timeout of a connection.
+/// Longest wait for a request's headers.
 const HEAD_MS_MAX: u64 = 30_000;
+/// Longest time without a request, or with a reply that does not move.
+const IDLE_MS_MAX: u64 = 30_000;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
-/// Most connections of one listener. Further ones wait in the kernel's queue.
+/// Most connections of one listener.
 const CONNECTIONS_MAX: usize = 1_024;
 /// Most concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 /// How long a shutdown waits for running requests.
 const DRAIN_MS_MAX: u64 = 10_000;
-/// Wait after `accept` failed, for example for lack of file descriptors.
-const ACCEPT_RETRY_MS: u64 = 100;
+/// How long input is discarded before a socket is closed.
+const LINGER_MAX: Duration = Duration::from_secs(2);
 
 /// The TLS configuration of a listener. Each handshake uses the newest value.
 pub type TlsSource = tokio::sync::watch::Receiver<Arc<rustls::ServerConfig>>;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ServeLimits {
     pub handshake_ms_max: u64,
     pub head_ms_max: u64,
     pub connections_max: usize,
     pub drain_ms_max: u64,
+    pub idle_ms_max: u64,
+    /// Addresses whose connections belong to many callers.
+    pub proxies: Vec<IpAddr>,
 }
 
 impl Default for ServeLimits {
@@ -56,6 +62,8 @@ impl Default for ServeLimits {
             head_ms_max: HEAD_MS_MAX,
             connections_max: CONNECTIONS_MAX,
             drain_ms_max: DRAIN_MS_MAX,
+            idle_ms_max: IDLE_MS_MAX,
+            proxies: Vec::new(),
         }
     }
 }
@@ -76,6 +84,7 @@ pub(crate) fn client_certificate(
 
 /// State that all connections of a listener share.
 struct Server {
+    plane: &'static str,
     tls: Option<TlsSource>,
     router: Router,
     limits: ServeLimits,
@@ -85,22 +94,16 @@ struct Server {
 /// Accepts connections until the server is stopped, then drains them.
 async fn serve(listener: TcpListener, server: Arc<Server>) {
     let Server { limits, stop, .. } = &*server;
-    let slots = Arc::new(Semaphore::new(limits.connections_max));
+    let listener = Acceptor::new(server.plane, listener, limits.connections_max, &limits.proxies);
     let mut tasks = JoinSet::new();
     loop {
-        let (stream, address, slot) = tokio::select! {
+        let incoming = tokio::select! {
             () = stop.cancelled() => break,
-            accepted = accept(&listener, &slots) => accepted,
+            accepted = listener.accept() => accepted,
             // Reap finished tasks, so that the set does not grow until shutdown.
             Some(_ended) = tasks.join_next() => continue,
         };
-        let server = server.clone();
-        tasks.spawn(async move {
-            if let Err(error) = serve_connection(stream, &server).await {
-                tracing::debug!(%address, %error, "connection ended with an error");
-            }
-            drop(slot);
-        });
+        tasks.spawn(supervise(incoming, server.clone()));
     }
     drop(listener);
     let drain = Duration::from_millis(limits.drain_ms_max);
@@ -111,27 +114,45 @@ async fn serve(listener: TcpListener, server: Arc<Server>) {
     }
 }
 
-async fn accept(
-    listener: &TcpListener,
-    slots: &Arc<Semaphore>,
-) -> (TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit) {
-    let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-    loop {
-        match listener.accept().await {
-            Ok((stream, address)) => return (stream, address, slot),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
-            }
+/// Serves a connection until it ends, makes no progress, or loses its place.
+async fn supervise(incoming: limits::Incoming, server: Arc<Server>) {
+    let Server { plane, limits, stop, .. } = &*server;
+    let admitted = incoming.admit(Duration::from_millis(limits.handshake_ms_max));
+    let Some(Some((mut stream, admission))) = stop.run_until_cancelled(admitted).await else {
+        return;
+    };
+    let connection = Connection::new(admission);
+    let serving = async {
+        if let Err(error) = serve_connection(&mut stream, &connection, &server).await {
+            let address = connection.admission.address;
+            return tracing::debug!(%address, %error, "connection ended with an error");
         }
-    }
+        // Closing with an unread body resets the connection, and the client may lose the refusal
+        // that was just sent (RFC 9112 section 9.6).
+        let mut sink = tokio::io::sink();
+        let discard = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut sink));
+        stop.run_until_cancelled(discard).await;
+    };
+    let reason = tokio::select! {
+        () = serving => return,
+        () = connection.admission.revoked.cancelled() => "revoked",
+        expiry = connection.expired(Duration::from_millis(limits.idle_ms_max)) => match expiry {
+            Expiry::Idle => return count_dropped(plane, "idle"),
+            Expiry::Stalled => "stalled",
+        },
+    };
+    count_dropped(plane, reason);
+    // Otherwise the kernel keeps the unsent part of a reply.
+    let _ = stream.set_zero_linger();
 }
 
-async fn serve_connection(stream: TcpStream, server: &Server) -> Result<(), axum::BoxError> {
-    // Otherwise the last packet of a reply waits for an acknowledgement.
-    let _ = stream.set_nodelay(true);
+async fn serve_connection(
+    stream: &mut TcpStream,
+    connection: &Arc<Connection>,
+    server: &Server,
+) -> Result<(), axum::BoxError> {
     let Some(tls) = &server.tls else {
-        return Ok(serve_http(stream, false, None, server).await?);
+        return Ok(serve_http(stream, false, None, connection.clone(), server).await?);
     };
     let config = tls.borrow().clone();
     let handshake = tokio_rustls::TlsAcceptor::from(config).accept(stream);
@@ -144,18 +165,20 @@ async fn serve_connection(stream: TcpStream, server: &Server) -> Result<(), axum
     let session = stream.get_ref().1;
     let leaf = session.peer_certificates().and_then(|chain| chain.first().cloned()).map(Arc::new);
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
-    Ok(serve_http(stream, http2, leaf, server).await?)
+    Ok(serve_http(stream, http2, leaf, connection.clone(), server).await?)
 }
 
-async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
     stream: S,
     http2: bool,
     leaf: Leaf,
+    connection: Arc<Connection>,
     server: &Server,
 ) -> hyper::Result<()> {
     let router = server.router.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(leaf.clone());
+        request.extensions_mut().insert(connection.clone());
         router.clone().call(request)
     });
     let io = TokioIo::new(stream);
@@ -166,7 +189,8 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
-            // Close the connection to a silent peer, as with HTTP/1.1.
+            .max_send_buf_size(PIECE_BYTES)
+            // Notice a vanished client during an event stream.
             .keep_alive_interval(head)
             .keep_alive_timeout(head);
         let mut connection = pin!(builder.serve_connection(io, service));
@@ -210,6 +234,7 @@ impl Listener {
 
 /// Binds `address` and serves `router` in a new task. Without `tls` it serves plain HTTP.
 pub async fn spawn(
+    plane: &'static str,
     address: SocketAddr,
     tls: Option<TlsSource>,
     router: Router,
@@ -218,7 +243,7 @@ pub async fn spawn(
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
     let stop = CancellationToken::new();
-    let server = Server { tls, router, limits, stop: stop.clone() };
+    let server = Server { plane, tls, router, limits, stop: stop.clone() };
     let task = tokio::spawn(serve(listener, Arc::new(server)));
     Ok(Listener { address, stop, task })
 }

@@ -8,6 +8,7 @@ pub mod config;
 pub mod failpoints;
 pub mod grants;
 pub mod layout;
+pub mod limits;
 pub mod locked;
 pub mod metrics;
 pub mod peer;

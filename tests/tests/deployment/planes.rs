@@ -212,7 +212,7 @@ async fn ask(at: SocketAddr, credential: &Credential, method: &str, path: &str) 
     }
 }
 
-/// Returns a well-formed body, because parsing precedes authorisation.
+/// Returns a well-formed body, because permissions for a chat are checked after parsing.
 fn body(path: &str) -> &'static str {
     const STATEMENT: &str = r#"{"statement":{"payload":"{}","signatures":[]}}"#;
     match path.rsplit('/').next() {

@@ -99,7 +99,7 @@ impl Request {
 
 impl Client {
     /// Makes a client of the home nodes at `endpoints` (`https://HOST:PORT`), whose certificates the CA in
-    /// `ca_pem` signed. Without a `signer` it can only ask for the status.
+    /// `ca_pem` signed. Without a `signer` it can only check availability.
     pub fn new(
         endpoints: &[String],
         ca_pem: &[u8],

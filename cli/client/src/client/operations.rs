@@ -8,9 +8,10 @@ use quorate_protocol::api::objects::{
     BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
 };
 use quorate_protocol::api::{
-    AddChat, Append, AppendMessages, Appended, Chat, ChatList, ChatQuery, ChatsQuery, Content,
-    CreateChat, Edit, EditMessage, GetChat, GetMessage, GetStatus, ListChats, ListMembers,
-    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
+    AddChat, Append, AppendMessages, Appended, Availability, Chat, ChatList, ChatQuery, ChatsQuery,
+    Content, CreateChat, Edit, EditMessage, GetChat, GetDeployment, GetMessage, GetStatus,
+    ListChats, ListMembers, ListMessages, Members, MembersQuery, Message, NewMessage, Page,
+    PageQuery, Status, Written,
 };
 use quorate_protocol::operation::{Access, PageLimit};
 
@@ -147,8 +148,13 @@ impl Client {
         self.call(&DrillChat { chat: id(chat)?, body: asked.clone() }).await
     }
 
-    /// Gets the deployment's status from the preferred node. Needs no grant.
+    /// Gets the deployment's status from the preferred node.
     pub async fn status(&self) -> Result<Status, ClientError> {
+        self.call(&GetDeployment {}).await
+    }
+
+    /// Checks whether the service is available. Needs no grant.
+    pub async fn availability(&self) -> Result<Availability, ClientError> {
         self.call(&GetStatus {}).await
     }
 

@@ -2,9 +2,10 @@
 
 use crate::commands::Context;
 use crate::output::{remark, table};
-use quorate_client::exit::{CommandResult, Exit};
+use quorate_client::client::{Client, ClientError};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_protocol::api::{ClusterStatus, NodeStatus, Status};
+use quorate_protocol::api::{Availability, ClusterStatus, NodeStatus, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,19 +22,75 @@ pub struct StatusArgs {
     interval: u64,
 }
 
+/// A client of the home with the best credential that the user has.
+enum Source {
+    Operator(Client),
+    User(Client),
+    Anonymous(Client),
+}
+
+impl Source {
+    fn choose(context: &Context) -> Result<Self, Failure> {
+        let deployment = context.deployment()?;
+        if deployment.file.operator.contains_key(&deployment.file.home) {
+            return deployment.operator(&deployment.file.home).map(Self::Operator);
+        }
+        context.client().map(Self::User).or_else(|why| {
+            if !context.output.json {
+                remark(format!(
+                    "Details need a login or the home's operator certificate: {}",
+                    why.what
+                ));
+            }
+            deployment.client(None).map(Self::Anonymous)
+        })
+    }
+
+    async fn fetch(&self) -> Result<Report, ClientError> {
+        Ok(match self {
+            Self::Operator(client) => Report::Full(client.get("/v1/deployment").await?),
+            Self::User(client) => Report::Full(Box::new(client.status().await?)),
+            Self::Anonymous(client) => Report::Public(client.availability().await?),
+        })
+    }
+}
+
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum Report {
+    Full(Box<Status>),
+    Public(Availability),
+}
+
+impl Report {
+    fn is_available(&self) -> bool {
+        match self {
+            Self::Full(status) => status.policy.margin.is_some(),
+            Self::Public(public) => public.available,
+        }
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Self::Full(status) => text(status, now_ms()),
+            Self::Public(public) if public.available => "The service is available.".into(),
+            Self::Public(_) => "The service is not available.".into(),
+        }
+    }
+}
+
 /// While watching, a home that does not answer is shown and does not end the command.
 pub async fn run(args: StatusArgs, context: &Context) -> CommandResult {
-    let client = context.deployment()?.client(None)?;
+    let source = Source::choose(context)?;
     loop {
-        match client.status().await {
+        match source.fetch().await {
             Ok(status) => {
                 if args.watch && !context.output.json {
                     context.output.line(&"\x1b[2J\x1b[H")?;
                 }
-                context.show(&status, || text(&status, now_ms()))?;
+                context.show(&status, || status.text())?;
                 if !args.watch {
-                    let open = status.policy.margin.is_some();
-                    return Ok(if open { Exit::Ok } else { Exit::NoQuorum });
+                    return Ok(if status.is_available() { Exit::Ok } else { Exit::NoQuorum });
                 }
             }
             Err(e) if !args.watch => return Err(e.into()),

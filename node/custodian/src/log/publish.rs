@@ -10,6 +10,7 @@ use crate::task_state::SignedCheckpoint;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
+use quorate_core::types::AuditorId;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
@@ -156,7 +157,7 @@ impl AuditApi for Custodian {
         })
     }
 
-    fn admits(&self, token: &str) -> AuditResult<Result<(), AuditorRefusal>> {
+    fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
         let token = match AuditorToken::parse(token) {
             Ok(token) => token,
             Err(why) => return Ok(Err(why)),
@@ -173,7 +174,7 @@ impl AuditApi for Custodian {
             admitted: admitted.as_ref(),
             now_ms,
         };
-        Ok(decide_auditor(&token, &shown))
+        Ok(decide_auditor(&token, &shown).map(|()| *token.auditor()))
     }
 
     fn possession(

@@ -108,7 +108,7 @@ impl Custodian {
             CustodianReply::Busy { .. } => "busy",
             CustodianReply::Unknown { .. } => "unknown",
             CustodianReply::Invalid { reason } => {
-                tracing::warn!(%from, kind, "invalid request: {reason}");
+                quorate_net::warn_throttled!(%from, kind, "invalid request: {reason}");
                 "invalid"
             }
             _ => "answered",

@@ -121,19 +121,25 @@ pub struct Directory {
 }
 
 impl Directory {
-    fn remember(&self, who: &Subject, standing: &Standing) {
+    /// Records the key of a device that custodians confirmed, to this node or to another.
+    pub fn remember(&self, account: AccountId, device: DeviceId, public: [u8; 32]) {
         let mut devices = self.devices.lock();
         if devices.len() >= CACHE_ENTRIES_MAX {
             devices.clear();
         }
-        devices.insert((who.account, who.device), standing.public);
+        devices.insert((account, device), public);
+    }
+
+    /// Returns the key of a previously confirmed device, which may no longer be live.
+    pub fn device_key(&self, account: AccountId, device: DeviceId) -> Option<[u8; 32]> {
+        self.devices.lock().get(&(account, device)).copied()
     }
 
     /// Returns the key of a previously confirmed device that now needs a new lookup.
     ///
     /// The key can verify a signature, but does not prove that the device is still live.
     pub fn known_key(&self, cx: &Context, who: &Subject) -> Option<[u8; 32]> {
-        let public = *self.devices.lock().get(&(who.account, who.device))?;
+        let public = self.device_key(who.account, who.device)?;
         let slot = self.slots.get(*who);
         // A locked entry means a lookup in progress, perhaps for another chat of the same grant.
         let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(cx.clock.mono()));
@@ -222,7 +228,7 @@ impl Directory {
             }
         }
         if let Ok(standing) = &result {
-            self.remember(&who, standing);
+            self.remember(who.account, who.device, standing.public);
         }
         entry.settle(result, now, answered).map_err(OperationError::Home)
     }

@@ -106,9 +106,28 @@ pub async fn admit_reader(
 }
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
-fn parse_grant(cx: &Access, caller: &Caller) -> Result<Arc<Grant>> {
+pub fn parse_grant(cx: &Access, caller: &Caller) -> Result<Arc<Grant>> {
     let hash = GrantHash::of(&caller.grant);
     cx.grants.read(&caller.grant, &hash).map_err(denied)
+}
+
+/// Checks all of a grant except its device and signature.
+pub fn check_claims(cx: &Access, grant: &Grant, action: GrantAction) -> Result<()> {
+    let assuming_live_device = GrantContext {
+        deployment: &cx.config.deployment,
+        home: &cx.config.home,
+        device: DeviceStanding::Live { public: [0; 32] },
+        signature_holds: true,
+        action,
+        now_ms: cx.clock.wall(),
+    };
+    decide_grant(grant, &assuming_live_device).map_err(denied)
+}
+
+/// Whether a previously confirmed device signed the grant. Asks no custodian.
+pub fn has_known_signer(cx: &Access, grant: &Arc<Grant>) -> bool {
+    let public = cx.directory.device_key(grant.claims().account, *grant.device());
+    public.is_some_and(|public| cx.grants.verify(grant, &public).is_ok())
 }
 
 async fn admit_under(
@@ -120,15 +139,7 @@ async fn admit_under(
 ) -> Result<AuthorizedCaller> {
     let claims = grant.claims();
     // Run the local checks first, so that an expired grant causes no load on custodians.
-    let assuming_live_device = GrantContext {
-        deployment: &cx.config.deployment,
-        home: &cx.config.home,
-        device: DeviceStanding::Live { public: [0; 32] },
-        signature_holds: true,
-        action,
-        now_ms: cx.clock.wall(),
-    };
-    decide_grant(&grant, &assuming_live_device).map_err(denied)?;
+    check_claims(cx, &grant, action)?;
     if let Some(chat) = &chat {
         require_chat(&grant, chat)?;
     }
@@ -210,15 +221,33 @@ async fn admit_service(
     caller: &Caller,
     chat: &ChatId,
 ) -> Result<ServiceId> {
-    let refused = |why: ServiceRefusal| HomeError::Service { why, detail: why.to_string() };
-    let token = ServiceToken::parse(&caller.grant).map_err(refused)?;
+    let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
     // A revocation must take effect as soon as it is confirmed.
     shard.read_index().await?;
-    let (service, account) = (*token.service(), token.claims().account);
-    let (row, member) = shard.view(|kv| {
-        let row = read::service(kv, &service)?;
-        Ok((row, read::member(kv, chat, &account)?.is_some()))
-    })?;
+    let member = shard.view(|kv| read::member(kv, chat, &token.claims().account))?.is_some();
+    check_service(cx, shard, &token, chat, member)
+}
+
+/// Verifies a service token against this node's state, without regard to membership.
+pub fn identify_service(cx: &Access, shard: &Shard, caller: &Caller) -> Result<ServiceId> {
+    let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
+    let any_chat = token.claims().chats.first().copied().unwrap_or(ChatId([0; 32]));
+    check_service(cx, shard, &token, &any_chat, true)
+}
+
+fn service_refused(why: ServiceRefusal) -> HomeError {
+    HomeError::Service { why, detail: why.to_string() }
+}
+
+fn check_service(
+    cx: &Access,
+    shard: &Shard,
+    token: &ServiceToken,
+    chat: &ChatId,
+    member: bool,
+) -> Result<ServiceId> {
+    let service = *token.service();
+    let row = shard.view(|kv| read::service(kv, &service))?;
     let shown = ServiceContext {
         deployment: &cx.config.deployment,
         home: &cx.config.home,
@@ -227,6 +256,6 @@ async fn admit_service(
         member,
         now_ms: cx.clock.wall(),
     };
-    decide_service(&token, &shown).map_err(refused)?;
+    decide_service(token, &shown).map_err(service_refused)?;
     Ok(service)
 }

@@ -17,14 +17,27 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long the status warns about a false share.
 const LIED_MS: u64 = 3_600_000;
 
-pub async fn status(home: &Home) -> Status {
+/// Who reads a status. Only operators learn which chats are frozen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    Operator,
+    User,
+}
+
+/// Whether the service works. Asks no other node, because anybody can call it.
+pub fn is_available(cx: &Context) -> bool {
+    cx.shards.iter().all(|shard| shard.leading().leader.is_some())
+        && cx.config.policy.satisfied_by(&available_custodians(cx))
+}
+
+pub async fn status(home: &Home, audience: Audience) -> Status {
     let cx = &home.parts;
     let mut warnings = Vec::new();
     let mut clusters = vec![home_cluster(home, &mut warnings).await];
     let descriptors = cx.transport.custodians();
     join_all(descriptors.keys().map(|id| cx.custodians.make_first_contact(id))).await;
     for custodian in descriptors.keys() {
-        clusters.extend(custodian_cluster(cx, custodian, &mut warnings));
+        clusters.extend(custodian_cluster(cx, custodian, audience, &mut warnings));
     }
     let Meta { under_replicated, outbox, lost, .. } = cx.totals(&mut warnings);
     if under_replicated > 0 {
@@ -108,6 +121,7 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
 fn custodian_cluster(
     cx: &Context,
     id: &CustodianId,
+    audience: Audience,
     warnings: &mut Vec<String>,
 ) -> Option<ClusterStatus> {
     let descriptor = cx.custodians.descriptor(id).ok()?;
@@ -123,6 +137,7 @@ fn custodian_cluster(
     }
     let freezes = cx.leases.freezes(id).into_iter().map(|scope| match scope {
         FreezeScope::All => "everything".to_owned(),
+        FreezeScope::Chat(_) if audience == Audience::User => "one chat".to_owned(),
         FreezeScope::Chat(chat) => format!("chat {chat}"),
     });
     let nodes = descriptor.endpoints.keys().map(|node| {
@@ -149,11 +164,15 @@ fn custodian_cluster(
     })
 }
 
-fn policy(cx: &Context) -> PolicyStatus {
-    let policy = &cx.config.policy;
+fn available_custodians(cx: &Context) -> BTreeSet<CustodianId> {
     let frozen_all = |c: &CustodianId| cx.leases.freezes(c).contains(&FreezeScope::All);
-    let mut available = policy.custodians();
+    let mut available = cx.config.policy.custodians();
     available.retain(|c| cx.custodians.answers(c) && !frozen_all(c));
+    available
+}
+
+fn policy(cx: &Context) -> PolicyStatus {
+    let (policy, available) = (&cx.config.policy, available_custodians(cx));
     let margin = policy.margin_of(&available);
     let sets = policy.what_would_suffice(&available, &BTreeSet::new());
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();

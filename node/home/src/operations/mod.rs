@@ -8,6 +8,7 @@ pub mod chats;
 pub mod deletions;
 pub mod disclosure;
 pub mod drills;
+pub mod identify;
 pub mod leader;
 pub mod members;
 pub mod messages;
@@ -20,6 +21,7 @@ use admin::{ChangeService, ListServices, ReadJournal};
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
 use disclosure::register::{EnterDisclosure, ListDisclosures};
+use identify::Identify;
 use leader::{LeaderOperation, Parts, perform};
 use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{Caller, HomeApi, Perform};
@@ -29,9 +31,9 @@ use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, StartUpload,
 };
 use quorate_protocol::api::{
-    AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetMessage,
-    GetStatus, ListChats, ListMembers, ListMessages, SubmitAccountStatement, SubmitChatStatement,
-    SubmitDeletion,
+    AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeployment,
+    GetMessage, GetStatus, ListChats, ListMembers, ListMessages, SubmitAccountStatement,
+    SubmitChatStatement, SubmitDeletion,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -83,11 +85,11 @@ operations! {
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion, DrillChat,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).
-    node: ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus;
+    node: ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
     // Operations without a client route.
     internal:
         ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
-        EnterDisclosure, ListDisclosures;
+        EnterDisclosure, ListDisclosures, Identify;
 }
 
 async fn answer<O: LeaderOperation>(

@@ -2,6 +2,7 @@
 
 use super::session::{Authentication, Credential};
 use crate::home_api::{HomeApi, Notification};
+use crate::places::{Places, Pool};
 use crate::problem::{self, HttpResult, responses::ReadProblems};
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -35,6 +36,7 @@ pub(super) async fn events<H: HomeApi>(
     // Some browsers send an empty id before the first event.
     let after = after.filter(|id| !id.is_empty()).map(str::to_owned);
     let notifications = home.events(reader.caller.clone(), after).await?;
+    Places::of(&parts.extensions).move_to(Pool::EventStreams).await?;
     let lines = notifications.map(|n| Ok::<_, Infallible>(line(&n)));
     let beat = KeepAlive::new().interval(HEARTBEAT).text("still here");
     let reply = Sse::new(lines).keep_alive(beat).into_response();

@@ -57,8 +57,10 @@ impl<H: HomeApi> ClientPlane<H> {
     }
 
     pub fn router(self, home: Arc<H>, limits: Limits) -> Router {
-        let document = Arc::new(self.document);
-        let serve = get(move || std::future::ready(Json(document.clone())));
+        // All replies share one copy, because anybody may ask for it.
+        let document = serde_json::to_vec(&self.document).expect("the document is plain JSON");
+        let reply = ([(header::CONTENT_TYPE, "application/json")], bytes::Bytes::from(document));
+        let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
         wrap("client", limits, routes.with_state(home))
     }
@@ -81,7 +83,7 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
     let body = match O::Body::BYTES_MAX {
         0 => serde_json::from_str("null").expect("an empty body type parses from null"),
         max => {
-            let (body, bytes): (O::Body, _) = input::json(&parts.headers, body, max).await?;
+            let (body, bytes): (O::Body, _) = input::json(&parts, body, max).await?;
             body.check(bytes)?;
             body
         }

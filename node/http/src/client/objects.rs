@@ -6,8 +6,9 @@
 use super::session::{Authentication, Credential};
 use crate::home_api::{Caller, HomeApi};
 use crate::input::{self, Segments};
+use crate::places::{Places, Pool};
 use crate::problem::responses::{ChunkProblems, ReadProblems};
-use crate::problem::{self, Failure, HttpResult, RETRY_MS};
+use crate::problem::{self, Failure, HttpResult};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
@@ -22,32 +23,12 @@ use quorate_protocol::api::objects::{GetObject, Object, is_media_type};
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
-
-/// Concurrent chunk uploads. Each holds one chunk in memory.
-const CHUNKS_MAX: usize = 16;
-/// Concurrent downloads. Each holds a few chunks in memory.
-const READS_MAX: usize = 32;
-const PERMIT_WAIT_MAX: Duration = Duration::from_secs(5);
-/// A download is aborted if the client reads nothing for this long.
-const STALL_MAX: Duration = Duration::from_secs(60);
-
-// These are static, because they limit the memory of the whole process.
-static CHUNKS: Semaphore = Semaphore::const_new(CHUNKS_MAX);
-static READS: Semaphore = Semaphore::const_new(READS_MAX);
+use tokio::sync::mpsc;
 
 pub(super) fn routes<H: HomeApi>() -> Router<Arc<H>> {
     Router::new()
         .route("/v1/chats/{chat}/uploads/{object}/chunks/{chunk}", put(put_chunk::<H>))
         .route("/v1/chats/{chat}/objects/{object}/content", get(content::<H>))
-}
-
-async fn acquire(permits: &'static Semaphore) -> HttpResult<SemaphorePermit<'static>> {
-    match tokio::time::timeout(PERMIT_WAIT_MAX, permits.acquire()).await {
-        Ok(Ok(permit)) => Ok(permit),
-        _ => Err(problem::OVERLOADED.because("too many transfers are running").retry(RETRY_MS)),
-    }
 }
 
 /// Store the raw bytes of one chunk. Sending a chunk again replaces it.
@@ -65,7 +46,7 @@ pub(super) async fn put_chunk<H: HomeApi>(
     let (mut parts, body) = request.into_parts();
     let writer = Credential::of(&parts, &*home, Authentication::Grant).await?;
     let Segments((chat, id, index)) = Segments::from_request_parts(&mut parts, &()).await?;
-    let _permit = acquire(&CHUNKS).await?;
+    Places::of(&parts.extensions).acquire(Pool::Uploads).await?;
     let bytes = input::bytes(&parts.headers, body, CHUNK_BYTES_MAX).await?;
     let done = home.put_chunk(writer.caller, chat, id, index, bytes).await?;
     Ok((StatusCode::NO_CONTENT, done.position_header(), ()).into_response())
@@ -91,7 +72,7 @@ pub(super) async fn content<H: HomeApi>(
 ) -> HttpResult<Response> {
     let reader = Credential::of(&parts, &*home, Authentication::GrantOrCookie).await?;
     let Segments((chat, id)) = Segments::from_request_parts(&mut parts, &()).await?;
-    let Parts { method, headers, .. } = parts;
+    let Parts { method, headers, extensions, .. } = parts;
     let found = home.perform(reader.caller.clone(), GetObject { chat, object: id }).await?;
     let object = &found.value;
     let tag = format!("\"{id}\"");
@@ -111,8 +92,8 @@ pub(super) async fn content<H: HomeApi>(
     let body = match status == StatusCode::NOT_MODIFIED || method == Method::HEAD {
         true => Body::empty(),
         false => {
-            let permit = acquire(&READS).await?;
-            stream(home, reader.caller.clone(), (chat, id, object.chunk_bytes), span, permit)
+            Places::of(&extensions).acquire(Pool::Downloads).await?;
+            stream(home, reader.caller.clone(), (chat, id, object.chunk_bytes), span)
         }
     };
     let headers = content_headers(object, &tag, status, span);
@@ -216,11 +197,9 @@ fn stream<H: HomeApi>(
     caller: Caller,
     (chat, id, chunk_bytes): (ChatId, BlobId, u32),
     (from, to): (u64, u64),
-    permit: SemaphorePermit<'static>,
 ) -> Body {
     let (ready, mut pieces) = mpsc::channel::<io::Result<Bytes>>(1);
     tokio::spawn(async move {
-        let _permit = permit;
         let mut next = from;
         while next < to {
             let (index, start) = (next / u64::from(chunk_bytes), next % u64::from(chunk_bytes));
@@ -232,11 +211,10 @@ fn stream<H: HomeApi>(
             };
             next += piece.as_ref().map_or(0, |p| p.len() as u64);
             if let Err(e) = &piece {
-                tracing::warn!(blob = %id, "download aborted: {e}");
+                quorate_net::warn_throttled!(blob = %id, "download aborted: {e}");
             }
             let failed = piece.is_err();
-            let taken = tokio::time::timeout(STALL_MAX, ready.send(piece)).await;
-            if failed || !matches!(taken, Ok(Ok(()))) {
+            if ready.send(piece).await.is_err() || failed {
                 return;
             }
         }

@@ -6,11 +6,13 @@
 
 use crate::home_api::{Caller, HomeApi};
 use crate::middleware::request_id;
+use crate::places::Places;
 use crate::problem::{self, HttpResult, responses::ReadProblems};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
 use axum::response::{IntoResponse, Response};
 use quorate_authz::grant::GRANT_BYTES_MAX;
+use quorate_core::types::ChatId;
 use std::sync::Arc;
 
 /// Browsers accept a cookie with the prefix `__Secure-` only over TLS.
@@ -53,14 +55,16 @@ pub(super) enum Authentication {
     GrantOrCookie,
 }
 
-/// The caller of a request. The node that runs the operation verifies the grant.
+/// The verified caller of a request. The operation decides what the caller may do.
 pub(super) struct Credential {
     pub(super) caller: Caller,
     by_cookie: bool,
 }
 
 impl Credential {
-    /// Fails with 401 if the credential is missing or malformed, 403 for a cross-site cookie.
+    /// Verifies the credential, and counts the request for its account.
+    ///
+    /// Call it before reading the body. Fails with 401 or 403 if the credential is not valid.
     pub(super) async fn of<H: HomeApi>(
         parts: &Parts,
         home: &H,
@@ -79,13 +83,22 @@ impl Credential {
                 home.session(token).await.ok_or_else(|| problem::SESSION_UNKNOWN.because(detail))?
             }
         };
-        Ok(Self { caller: Caller { grant, request: request_id(&parts.extensions) }, by_cookie })
+        let caller = Caller { grant, request: request_id(&parts.extensions) };
+        if accepted != Authentication::None {
+            let id = home.identify(&caller, chat_in(parts.uri.path())).await?;
+            Places::of(&parts.extensions).verified(id).await?;
+        }
+        Ok(Self { caller, by_cookie })
     }
 
     /// Keeps the reply to a browser out of caches and other sites.
     pub(super) fn protect(&self, reply: Response) -> Response {
         if self.by_cookie { uncached(reply) } else { reply }
     }
+}
+
+fn chat_in(path: &str) -> Option<ChatId> {
+    path.strip_prefix("/v1/chats/")?.split('/').next()?.parse().ok()
 }
 
 fn grant(headers: &HeaderMap) -> HttpResult<String> {

@@ -5,6 +5,7 @@ use crate::audit::{AuditApi, AuditResult, router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
+use quorate_core::types::AuditorId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
 use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
@@ -17,8 +18,8 @@ type Answer<'a, T> = BoxFuture<'a, AuditResult<T>>;
 struct FakeLog;
 
 impl AuditApi for FakeLog {
-    fn admits(&self, _: &str) -> AuditResult<Result<(), AuditorRefusal>> {
-        Ok(Ok(()))
+    fn admits(&self, _: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
+        Ok(Ok(AuditorId([1; 32])))
     }
     fn tile(&self, _: Tile) -> Answer<'_, Bytes> {
         Box::pin(async { Ok(Bytes::new()) })

@@ -76,6 +76,9 @@ async fn messages_are_appended_paged_edited_and_cached() {
 async fn status_and_head_need_no_grant() {
     let bench = Bench::new().await;
     let reply = bench.call_with("GET", "/v1/status", "", &[]).await;
+    assert_eq!(reply.json(), serde_json::json!({ "available": true }));
+    bench.call_with("GET", "/v1/deployment", "", &[]).await.problem(401, "grant_missing");
+    let reply = bench.call("GET", "/v1/deployment", "").await;
     let status: Status = serde_json::from_slice(&reply.body).unwrap();
     assert_eq!(status.release_authority, "peer certificate");
     let head = bench.call_with("HEAD", "/v1/status", "", &[]).await;

@@ -323,7 +323,13 @@ impl Perform<GetChatHead> for FakeHome {
 }
 
 impl Perform<GetStatus> for FakeHome {
-    async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Status> {
+    async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Availability> {
+        Ok(At { shard: 0, index: 0, value: Availability { available: true } })
+    }
+}
+
+impl Perform<GetDeployment> for FakeHome {
+    async fn perform(&self, _: Caller, _: GetDeployment) -> HomeResult<Status> {
         let value = Status {
             deployment: "d".into(),
             node: "ae/1".into(),
@@ -355,6 +361,9 @@ impl Perform<RenewStream> for FakeHome {
 }
 
 impl HomeApi for FakeHome {
+    async fn identify(&self, caller: &Caller, _: Option<ChatId>) -> Result<[u8; 32], HomeError> {
+        Ok(blake3::hash(caller.grant.as_bytes()).into())
+    }
     async fn open_session(&self, caller: Caller) -> Result<Session, HomeError> {
         self.run(caller, |_, _| Ok(())).await?;
         Ok(Session { token: "1.ab".into(), rest_s: 7 })
@@ -416,6 +425,7 @@ pub(super) fn plane() -> ClientPlane<FakeHome> {
         .with::<GetObject>()
         .with::<RenewStream>()
         .with::<GetStatus>()
+        .with::<GetDeployment>()
 }
 
 /// A certificate authority for one test.
@@ -558,7 +568,7 @@ pub(super) async fn start(
     tls: Option<tls::TlsSource>,
     limits: ServeLimits,
 ) -> Listener {
-    spawn("127.0.0.1:0".parse().unwrap(), tls, router, limits).await.unwrap()
+    spawn("test", "127.0.0.1:0".parse().unwrap(), tls, router, limits).await.unwrap()
 }
 
 pub(super) fn request(

@@ -126,7 +126,13 @@ async fn slow_handshakes_and_slow_heads_are_closed() {
 async fn connections_above_the_cap_wait_until_one_ends() {
     let one = ServeLimits { connections_max: 1, head_ms_max: 20_000, ..ServeLimits::default() };
     let bench = Bench::with(Limits::default(), one).await;
-    let first = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
+    *bench.home.delay_ms.lock().unwrap() = 60_000;
+    let mut first = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
+    let busy = b"GET /v1/chats HTTP/1.1\r\nhost: l\r\nauthorization: Bearer phone\r\n\r\n";
+    first.write_all(busy).await.unwrap();
+    while bench.home.callers.lock().unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     let second = connect(bench.running.address, bench.ca.connector(None));
     let mut second = std::pin::pin!(second);
     let waits = tokio::time::timeout(Duration::from_millis(300), second.as_mut()).await;
@@ -135,6 +141,24 @@ async fn connections_above_the_cap_wait_until_one_ends() {
     let second = tokio::time::timeout(Duration::from_secs(5), second).await;
     let second = second.expect("the slot came back").unwrap();
     assert_eq!(send(second, request("GET", "/v1/status", "", &[])).await.status, 200);
+}
+
+#[tokio::test]
+async fn the_progress_clock_stops_while_the_node_prepares_a_reply() {
+    let pause = || tokio::time::sleep(Duration::from_millis(2_500));
+    let slow = move || async move {
+        pause().await;
+        axum::body::Body::from_stream(futures::stream::once(async move {
+            pause().await;
+            Ok::<_, std::io::Error>("late")
+        }))
+    };
+    let routes = axum::Router::new().route("/", axum::routing::get(slow));
+    let router = crate::middleware::wrap("test", Limits::default(), routes);
+    let quick = ServeLimits { idle_ms_max: 2_000, ..ServeLimits::default() };
+    let running = super::fixture::start(router, None, quick).await;
+    let stream = TcpStream::connect(running.address).await.unwrap();
+    assert_eq!(send(stream, request("GET", "/", "", &[])).await.body, b"late");
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ async fn the_document_has_every_route_and_every_reference_resolves() {
         ("/v1/events/{stream}/grant", "post"),
         ("/v1/session", "post"),
         ("/v1/status", "get"),
+        ("/v1/deployment", "get"),
         ("/v1/openapi.json", "get"),
     ];
     let documented: usize =

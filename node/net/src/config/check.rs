@@ -194,4 +194,5 @@ fn check_ranges(c: &Config, out: &mut Problems) {
     out.range("limits.client_in_flight_max", l.client_in_flight_max as u64, 1, 1 << 16);
     out.range("limits.peer_in_flight_max", l.peer_in_flight_max as u64, 16, 1 << 16);
     out.range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
+    out.range("limits.idle_s_max", l.idle_s_max, 1, 3_600);
 }

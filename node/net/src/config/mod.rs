@@ -12,7 +12,7 @@ use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use quorate_protocol::program::FileHash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use strum::{Display, EnumString, IntoStaticStr};
@@ -371,11 +371,21 @@ pub struct Limits {
     pub peer_in_flight_max: usize,
     /// Days before a certificate expires at which warnings start.
     pub cert_warn_days: u64,
+    /// An HTTP connection is closed after this long without a request, or with an unread reply.
+    pub idle_s_max: u64,
+    /// Reverse proxies whose `X-Forwarded-For` names the caller's address.
+    pub proxies: Vec<IpAddr>,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { client_in_flight_max: 1_024, peer_in_flight_max: 1_024, cert_warn_days: 14 }
+        Self {
+            client_in_flight_max: 1_024,
+            peer_in_flight_max: 1_024,
+            cert_warn_days: 14,
+            idle_s_max: 30,
+            proxies: Vec::new(),
+        }
     }
 }
 

@@ -3,7 +3,11 @@
 use super::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use super::link::{WRITE_BATCH_MAX, WRITE_WAIT_MAX, flush};
 use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
+use crate::limits::{
+    Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
+};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use crate::warn_throttled;
 use bytes::BytesMut;
 use futures::FutureExt;
 use parking_lot::RwLock;
@@ -25,12 +29,10 @@ const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Replies queued for one connection.
 const REPLIES_MAX: usize = 1_024;
-/// Pause after a failed accept (file descriptors used up), so that it does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServerOptions {
-    /// Connections at once, handshakes included.
+    /// Connections at once. A quarter is for handshakes, the rest for authenticated peers.
     pub connections_max: usize,
 }
 
@@ -52,7 +54,9 @@ pub struct PeerServer {
     own: PeerIdentity,
     trust: Arc<TrustStore>,
     certs: Arc<CertSource>,
-    options: ServerOptions,
+    handshakes_max: usize,
+    /// Separate from handshakes, so that callers without a certificate cannot displace a peer.
+    authenticated: Arc<FairPool>,
     services: RwLock<HashMap<ServiceId, Registration>>,
 }
 
@@ -77,7 +81,17 @@ impl PeerServer {
         let own = trust.own();
         let own =
             PeerIdentity { role: own.role, cluster: own.id.clone(), node: certs.identity().node };
-        Arc::new(Self { own, trust, certs, options, services: RwLock::default() })
+        let handshakes_max = options.connections_max.div_ceil(4);
+        let limits = PoolLimits::without_queue(options.connections_max - handshakes_max);
+        let authenticated = FairPool::new("peer", "peers", limits);
+        Arc::new(Self {
+            own,
+            trust,
+            certs,
+            handshakes_max,
+            authenticated,
+            services: RwLock::default(),
+        })
     }
 
     /// Registers a service. `in_flight_max` applies to each connection separately.
@@ -100,44 +114,35 @@ impl PeerServer {
     ) -> tokio::task::JoinHandle<()> {
         let server = self.clone();
         tokio::spawn(async move {
-            let slots = Arc::new(Semaphore::new(server.options.connections_max));
+            let listener = Acceptor::new("peer", listener, server.handshakes_max, &[]);
             let acceptor = TlsAcceptor::from(tls::peer_server(&server.trust, &server.certs));
             loop {
-                let (tcp, address) = tokio::select! {
-                    () = stop.cancelled() => return,
-                    accepted = listener.accept() => match accepted {
-                        Ok(accepted) => accepted,
-                        Err(e) => {
-                            tracing::warn!("peer plane: accept failed: {e}");
-                            tokio::time::sleep(ACCEPT_PAUSE).await;
-                            continue;
-                        }
-                    },
-                };
-                let Ok(slot) = slots.clone().try_acquire_owned() else {
-                    tracing::warn!(%address, "peer plane: too many connections, this one is dropped");
-                    continue;
+                let Some(incoming) = stop.run_until_cancelled(listener.accept()).await else {
+                    return;
                 };
                 let (server, acceptor, stop) = (server.clone(), acceptor.clone(), stop.clone());
                 tokio::spawn(async move {
-                    let _slot = slot;
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        () = server.connection(acceptor, tcp, address) => {}
+                        () = server.connection(acceptor, incoming) => {}
                     }
                 });
             }
         })
     }
 
-    async fn connection(&self, acceptor: TlsAcceptor, tcp: TcpStream, address: SocketAddr) {
-        let _ = tcp.set_nodelay(true);
+    async fn connection(&self, acceptor: TlsAcceptor, incoming: Incoming) {
+        let Some((tcp, admission)) = incoming.admit(HANDSHAKE_WAIT_MAX).await else { return };
+        let address = admission.address;
         // Read before the handshake, so that a change during it closes the connection, too.
         let trusted = self.trust.entries();
-        let handshake = tokio::time::timeout(HANDSHAKE_WAIT_MAX, acceptor.accept(tcp)).await;
+        let handshake = tokio::time::timeout(HANDSHAKE_WAIT_MAX, acceptor.accept(tcp));
+        let Some(handshake) = admission.revoked.run_until_cancelled(handshake).await else {
+            return count_dropped("peer", "revoked");
+        };
         let refused = |why: String| {
             metrics::counter!("quorate_peer_refused_total").increment(1);
-            tracing::warn!(%address, "peer plane: connection refused: {why}");
+            warn_throttled!(%address, "peer plane: connection refused: {why}");
         };
         let stream = match handshake {
             Ok(Ok(stream)) => stream,
@@ -151,6 +156,14 @@ impl PeerServer {
         let Some(cluster) = trusted.get(&peer.who.cluster) else {
             return refused("its cluster was not trusted when it connected".into());
         };
+        let principal = Principal::Verified(blake3::hash(peer.who.cluster.as_bytes()).into());
+        let owner = Owner { origin: admission.origin, principal };
+        let displaced = CancellationToken::new();
+        let place = self.authenticated.acquire(owner, Activity::Busy, displaced.clone()).await;
+        let Some(_place) = place else {
+            return refused(format!("no connection is free for {}", peer.who));
+        };
+        drop(admission);
         tracing::debug!(peer = %peer.who, %address, "peer accepted");
         let (reader, writer) = tokio::io::split(stream);
         let (replies, queue) = mpsc::channel(REPLIES_MAX);
@@ -165,6 +178,7 @@ impl PeerServer {
         let ended = tokio::select! {
             biased;
             () = cluster.revoked.cancelled() => "its descriptor was removed or replaced".into(),
+            () = displaced.cancelled() => "another cluster needs its place".into(),
             ended = serving => ended,
         };
         tracing::debug!(peer = %peer.who, %address, "peer connection ended: {ended}");
@@ -194,7 +208,7 @@ impl PeerServer {
                 Ok(Ok(frame)) => frame,
                 Ok(Err(e @ (FrameError::Length(_) | FrameError::Header { .. }))) => {
                     metrics::counter!("quorate_peer_bad_frames_total").increment(1);
-                    tracing::error!(peer = %peer.who, address = %peer.address, "peer plane: connection closed: {e}");
+                    warn_throttled!(peer = %peer.who, address = %peer.address, "peer plane: connection closed: {e}");
                     return e.to_string();
                 }
                 Ok(Err(e)) => return e.to_string(),
@@ -202,14 +216,14 @@ impl PeerServer {
             };
             if SystemTime::now() > peer.cert_ends {
                 let why = "its certificate expired".to_owned();
-                tracing::warn!(peer = %peer.who, "peer plane: connection closed: {why}");
+                warn_throttled!(peer = %peer.who, "peer plane: connection closed: {why}");
                 return why;
             }
             let sent = match frame.kind {
                 Kind::Ping => replies.send(QueuedFrame::Pong).await,
                 Kind::Request => self.dispatch(frame, peer, &mut slots, &replies).await,
                 Kind::Reply | Kind::Error | Kind::Pong => {
-                    tracing::error!(peer = %peer.who, "peer plane: connection closed: a client sent a {:?}", frame.kind);
+                    warn_throttled!(peer = %peer.who, "peer plane: connection closed: a client sent a {:?}", frame.kind);
                     return "a client sent a server's frame".into();
                 }
             };
@@ -234,7 +248,7 @@ impl PeerServer {
         };
         if !registered.allow.permits(&self.own, &peer.who) {
             metrics::counter!("quorate_peer_forbidden_total").increment(1);
-            tracing::warn!(peer = %peer.who, service = frame.service, "peer plane: service not allowed to this peer");
+            warn_throttled!(peer = %peer.who, service = frame.service, "peer plane: service not allowed to this peer");
             let why = format!("service {} is not allowed for {}", frame.service, peer.who);
             return refuse(ServiceError::Forbidden(why)).await;
         }

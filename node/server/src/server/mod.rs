@@ -24,6 +24,7 @@ use quorate_http::operator::OwnCluster;
 use quorate_http::serve::{self, Listener, ServeLimits};
 use quorate_http::{audit, registry};
 use quorate_net::config::{ClusterRole, Config};
+use quorate_net::limits::{ConnectionLimits, TooFewFiles, raise_open_files};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
@@ -58,6 +59,8 @@ pub enum StartError {
     Recover(#[from] RecoverError),
     #[error(transparent)]
     Policies(#[from] PoliciesError),
+    #[error(transparent)]
+    OpenFiles(#[from] TooFewFiles),
     #[error(
         "cannot listen on {address} ({plane} plane): {source}; free the port, or change listen.{plane}"
     )]
@@ -84,11 +87,13 @@ impl Node {
     /// Starts a node. On return it listens, but may not be [ready](Self::not_ready) yet.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         quorate_net::metrics::handle();
+        let connections = ConnectionLimits::for_open_files(raise_open_files())?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
         check_names(&config, &trust, &certs)?;
         let storage = open_storage(&config)?;
-        let server = PeerServer::new(trust.clone(), certs.clone(), ServerOptions::default());
+        let options = ServerOptions { connections_max: connections.peer };
+        let server = PeerServer::new(trust.clone(), certs.clone(), options);
         let options = PeerClientOptions { in_flight_max: config.limits.peer_in_flight_max };
         let client = PeerClient::new(trust.clone(), certs.clone(), options);
         let listener = TcpListener::bind(config.listen.peer).await.map_err(|source| {
@@ -119,7 +124,7 @@ impl Node {
         let peer_task = server.serve(listener, stop.clone());
         let mut tasks = vec![certs.watch(config.limits.cert_warn_days), trust.watch()];
         let state = Arc::new(NodeState { config, cluster, certs, role });
-        let planes = start_planes(&state, &trust, &mut tasks).await?;
+        let planes = start_planes(&state, &trust, connections, &mut tasks).await?;
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
         Ok(Self { state, peers: client, planes, peer_stop: stop, peer_task, tasks, storage })
@@ -278,6 +283,7 @@ fn start_home(
 async fn start_planes(
     node: &Arc<NodeState>,
     trust: &Arc<TrustStore>,
+    connections: ConnectionLimits,
     tasks: &mut Vec<tokio::task::JoinHandle<()>>,
 ) -> Result<Vec<Listener>, StartError> {
     let NodeState { config, certs, .. } = &**node;
@@ -313,7 +319,14 @@ async fn start_planes(
     for (plane, address, tls, router) in planes {
         // The configuration never changes: `CertSource` reloads certificates by itself.
         let tls = tls.map(|config| tokio::sync::watch::channel(config).1);
-        let started = serve::spawn(address, tls, router, ServeLimits::default()).await;
+        let public = matches!(plane, "client" | "audit");
+        let limits = ServeLimits {
+            connections_max: if public { connections.public } else { connections.management },
+            idle_ms_max: config.limits.idle_s_max * 1_000,
+            proxies: config.limits.proxies.clone(),
+            ..ServeLimits::default()
+        };
+        let started = serve::spawn(plane, address, tls, router, limits).await;
         listeners.push(started.map_err(|source| StartError::Listen { address, plane, source })?);
     }
     Ok(listeners)

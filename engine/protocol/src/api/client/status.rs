@@ -108,9 +108,24 @@ pub struct LeaseStatus {
     pub memory_locked: bool,
 }
 
+/// The part of the status that anybody may see.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Availability {
+    /// Every shard has a leader, and enough custodians answer to open keys.
+    pub available: bool,
+}
+
 operation! {
-    /// Get the state of the deployment, as this node sees it.
+    /// Check whether the service is available.
     GetStatus "status" GET "/v1/status" {}
     tag: "status",
+    reply: 200 Availability, "Whether the service is available",
+}
+
+operation! {
+    /// Get the state of the deployment, as this node sees it. Frozen chats are not named.
+    GetDeployment "deployment" GET "/v1/deployment" {}
+    tag: "status",
+    grant: Read, |_| Vec::new(),
     reply: 200 Status, "The state of the deployment",
 }

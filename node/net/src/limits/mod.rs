@@ -1,0 +1,15 @@
+//! Keeps one caller from using up a node's connections, memory, open files or log.
+
+mod accept;
+mod open_files;
+mod owner;
+mod pool;
+#[cfg(test)]
+mod tests;
+mod throttle;
+
+pub use accept::{Acceptor, Admission, Incoming, count_dropped};
+pub use open_files::{ConnectionLimits, TooFewFiles, raise_open_files};
+pub use owner::{Origin, Owner, Principal};
+pub use pool::{Activity, FairPool, Place, PoolLimits};
+pub use throttle::LogThrottle;
