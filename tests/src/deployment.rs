@@ -89,6 +89,8 @@ pub struct Deployment {
     pub logs: Option<PathBuf>,
     /// If set, new processes run in this directory with core dumps enabled.
     pub cores: Option<PathBuf>,
+    /// If set, the soft and the hard limit of open files for new processes.
+    pub open_files: Option<(u64, u64)>,
 }
 
 /// Finds a workspace binary in the running test's target directory.
@@ -122,6 +124,7 @@ impl Deployment {
             env: Vec::new(),
             logs: None,
             cores: None,
+            open_files: None,
         })
     }
 
@@ -205,6 +208,9 @@ impl Deployment {
             command = Command::new("prlimit");
             command.arg("--core=unlimited").current_dir(dir);
             command.arg(binary("quorate-node")?);
+        } else if let Some((soft, hard)) = self.open_files {
+            command = Command::new("prlimit");
+            command.arg(format!("--nofile={soft}:{hard}")).arg(binary("quorate-node")?);
         }
         let child = command
             .arg("--config")

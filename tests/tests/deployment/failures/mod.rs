@@ -4,4 +4,5 @@ pub(crate) mod bad_disks;
 pub(crate) mod crashes;
 pub(crate) mod failpoints;
 pub(crate) mod faults;
+pub(crate) mod greedy;
 pub(crate) mod old_disks;

@@ -3,3 +3,4 @@
 pub(crate) mod console;
 pub(crate) mod entities;
 pub(crate) mod operations;
+pub(crate) mod runbooks;
