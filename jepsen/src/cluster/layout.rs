@@ -41,8 +41,15 @@ impl Layout {
         let path = dir.join("layout.toml");
         let text =
             std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let layout: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
+        let mut layout: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         anyhow::ensure!(!layout.clusters.is_empty(), "{}: no cluster", path.display());
+        // The file's paths are relative to its directory.
+        let dir = dir.canonicalize()?;
+        for cluster in &mut layout.clusters {
+            for path in cluster.nodes.iter_mut().map(|n| &mut n.config).chain([&mut cluster.ca]) {
+                *path = dir.join(&*path).components().collect();
+            }
+        }
         Ok(layout)
     }
 }

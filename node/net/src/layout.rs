@@ -55,15 +55,37 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Reads `DIR/layout.toml`, which must list at least one cluster.
+    /// Reads `DIR/layout.toml`, which must list at least one cluster. All paths become absolute.
     pub fn load(dir: &Path) -> Result<Self, FileError> {
         let path = dir.join("layout.toml");
         let text = String::from_utf8_lossy(&files::read(&path)?).into_owned();
         match toml::from_str::<Self>(&text) {
-            Ok(layout) if !layout.clusters.is_empty() => Ok(layout),
+            Ok(layout) if !layout.clusters.is_empty() => {
+                let dir = dir.canonicalize().map_err(|source| FileError::Io { path, source })?;
+                Ok(layout.moved_to(&dir))
+            }
             Ok(_) => Err(FileError::Content { path, what: "it names no cluster".into() }),
             Err(e) => Err(FileError::Content { path, what: e.to_string() }),
         }
+    }
+
+    /// Writes `layout.toml` with relative paths, so that the directory can be moved or copied.
+    pub fn create_file(&self) -> Result<(), FileError> {
+        let relative = self.clone().moved_to(Path::new("."));
+        let text = toml::to_string(&relative).expect("a layout is plain strings and numbers");
+        files::create(&self.dir.join("layout.toml"), text.as_bytes(), files::Access::Public)
+    }
+
+    fn moved_to(mut self, dir: &Path) -> Self {
+        let old = std::mem::replace(&mut self.dir, dir.to_owned());
+        let clusters = self.clusters.iter_mut().flat_map(|c| {
+            let own = [&mut c.dir, &mut c.ca, &mut c.operator_cert, &mut c.operator_key];
+            own.into_iter().chain(c.nodes.iter_mut().map(|node| &mut node.config))
+        });
+        for path in clusters.chain(self.authorities.iter_mut().map(|a| &mut a.dir)) {
+            *path = dir.join(path.strip_prefix(&old).unwrap_or(path));
+        }
+        self
     }
 
     pub fn home(&self) -> &ClusterLayout {

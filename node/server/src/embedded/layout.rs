@@ -110,12 +110,11 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
             }
         }
     }
-    let layout = Layout { deployment, dir: dir.clone(), clusters, authorities };
+    let layout = Layout { deployment, dir, clusters, authorities };
     let descriptors: Vec<_> = entities.into_iter().map(|entity| entity.descriptor).collect();
     super::officers::appoint(&layout, &descriptors, &topology.policy_toml)
         .map_err(|e| LayoutError::Approvals(e.to_string()))?;
-    let text = toml::to_string(&layout).expect("a layout is plain strings and numbers");
-    files::create(&dir.join("layout.toml"), text.as_bytes(), Access::Public)?;
+    layout.create_file()?;
     Ok(layout)
 }
 
