@@ -1,12 +1,18 @@
 //! Standard output: readable text, or one JSON value per line. Also dates and tables.
 
-use quorate_client::exit::{Exit, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use serde::Serialize;
 use std::fmt::Display;
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::{format_description, time};
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
+
+/// Most items of a list in text output.
+const LISTED_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
@@ -28,20 +34,64 @@ impl Output {
 
     /// Prints a line unchanged. A closed pipe is not an error.
     pub fn line(&self, text: &dyn Display) -> Result<(), Failure> {
-        let mut out = std::io::stdout().lock();
-        match writeln!(out, "{text}").and_then(|()| out.flush()) {
-            Err(e) if e.kind() != ErrorKind::BrokenPipe => {
-                let what = format!("cannot write to standard output: {e}");
-                Err(Failure::new(
-                    Exit::Failed,
-                    "stdout",
-                    what,
-                    "check the pipe or file that it is redirected to",
-                ))
-            }
-            _ => Ok(()),
+        StdoutWriter.write_all(format!("{text}\n").as_bytes()).map_err(|e| {
+            let what = format!("cannot write to standard output: {e}");
+            let next = "check the pipe or file that it is redirected to";
+            Failure::new(Exit::Failed, "stdout", what, next)
+        })
+    }
+}
+
+/// Unbuffered standard output that discards data once its reader is gone.
+pub struct StdoutWriter;
+
+impl Write for StdoutWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut out = io::stdout().lock();
+        match out.write_all(bytes).and_then(|()| out.flush()) {
+            Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(e),
+            _ => Ok(bytes.len()),
         }
     }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Cancels `command` with success when the reader of standard output is gone, also while it is idle.
+///
+/// Do not use it for commands that change something: their exit code must tell what happened.
+pub async fn until_reader_leaves(command: impl Future<Output = CommandResult>) -> CommandResult {
+    tokio::select! {
+        biased;
+        result = command => result,
+        // Regular files cannot be polled, which disables this branch.
+        Ok(()) = stdout_closed() => Ok(Exit::Ok),
+    }
+}
+
+async fn stdout_closed() -> io::Result<()> {
+    // The checked constructor would make standard output non-blocking. Nothing is written here.
+    let stdout = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
+    while !stdout.ready(Interest::WRITABLE).await?.is_write_closed() {
+        // Forget that it is writable, to wait for the next change.
+        let _ = stdout.try_io::<()>(|| Err(ErrorKind::WouldBlock.into()));
+    }
+    Ok(())
+}
+
+/// Formats a heading and the first items, each on a new line. Without items the text is empty.
+pub fn list(heading: &str, items: impl ExactSizeIterator<Item: Display>) -> String {
+    let count = items.len();
+    let mut text = if count == 0 { String::new() } else { format!("\n{heading} ({count}):") };
+    text.extend(
+        items.take(LISTED_MAX).map(|i| format!("\n  {}", i.to_string().replace('\n', " "))),
+    );
+    if count > LISTED_MAX {
+        text += &format!("\n  and {} more; --json lists all", count - LISTED_MAX);
+    }
+    text
 }
 
 /// Prints a remark to standard error.

@@ -102,7 +102,12 @@ async fn run(cli: Cli) -> Result<(), Exit> {
     match (cli.command, cli.config) {
         (Some(Command::Dump { dir, records, names, json }), _) => {
             let show = dump::DumpOptions { records, names, json };
-            dump::write(&dir, show, &mut std::io::stdout().lock()).map_err(failed)
+            match dump::write(&dir, show, &mut std::io::stdout().lock()) {
+                Err(dump::DumpError::Output(e)) if e.kind() == std::io::ErrorKind::BrokenPipe => {
+                    Ok(())
+                }
+                written => written.map_err(failed),
+            }
         }
         (Some(Command::Recover { config, i_accept_losing_acknowledged_writes: accepted }), _) => {
             recover(&load(&config)?, accepted).await

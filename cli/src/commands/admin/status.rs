@@ -1,7 +1,7 @@
 //! `quorate status [--watch]`.
 
 use crate::commands::Context;
-use crate::output::{remark, table};
+use crate::output::{remark, table, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
@@ -81,6 +81,11 @@ impl Report {
 
 /// While watching, a home that does not answer is shown and does not end the command.
 pub async fn run(args: StatusArgs, context: &Context) -> CommandResult {
+    let (watch, print) = (args.watch, print(args, context));
+    if watch { until_reader_leaves(print).await } else { print.await }
+}
+
+async fn print(args: StatusArgs, context: &Context) -> CommandResult {
     let source = Source::choose(context)?;
     loop {
         match source.fetch().await {

@@ -2,7 +2,7 @@
 
 use super::line;
 use crate::commands::Context;
-use crate::output::remark;
+use crate::output::{remark, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
@@ -13,8 +13,12 @@ use std::time::Duration;
 /// Wait before reading messages again that could not be read.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Prints new messages of `chat` until it is interrupted.
+/// Prints new messages of `chat` until it is interrupted or nobody reads them.
 pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
+    until_reader_leaves(print_messages(chat, context)).await
+}
+
+async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
     let (client, id) = (context.client()?, chat.to_string());
     let shown = client.chat(&id, false).await?.messages;
     let mut events = client.watch(vec![chat]);
