@@ -24,6 +24,7 @@ harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
 part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --release -p quorate-simulation; }
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
+    cargo test --locked -p quorate --test telegram -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
 part_attacks() { run_tests deployment -- --ignored; }

@@ -65,7 +65,7 @@ fn message(chat: usize, n: usize) -> Value {
         3 => m["reply_to_message_id"] = json!(n - 1),
         5 => m["forwarded_from"] = json!("Notices"),
         7 => {
-            m["photo"] = json!(format!("photos/photo_{n}@09-10-2025_08-53-20.jpg"));
+            m["photo"] = json!("(File not included. Change data exporting settings to download.)");
             m["photo_file_size"] = json!(81_234 + n);
             m["width"] = json!(1280);
             m["height"] = json!(720);

@@ -35,6 +35,7 @@
 pub mod accounts;
 pub mod client;
 pub mod deployment;
+pub mod directory;
 pub mod exit;
 pub mod objects;
 pub mod private_file;

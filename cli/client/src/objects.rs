@@ -4,17 +4,17 @@
 //! when it is complete.
 
 use crate::client::Client;
+use crate::directory::{self, Directory, PartialFile, escape};
 use crate::exit::{Exit, Failure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_core::types::Secret;
-use quorate_protocol::api::objects::{BeginUpload, Object};
-use std::fs::File;
+use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, NAME_CHARS_MAX, Object};
+use std::fs::{File, Metadata};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 const CHUNKS_AT_ONCE: usize = 4;
 const RANGES_AT_ONCE: usize = 3;
@@ -42,19 +42,48 @@ pub struct Source {
 impl Source {
     /// Uploads a file under its own name. The idempotency key changes when the file does.
     pub fn of(path: &Path, secret: &Secret<32>) -> Result<Self, Failure> {
-        let seen = || -> io::Result<(PathBuf, u64, u128)> {
-            let (full, about) = (path.canonicalize()?, path.metadata()?);
-            let changed = about.modified()?.duration_since(UNIX_EPOCH);
-            Ok((full, about.len(), changed.unwrap_or_default().as_nanos()))
-        };
-        let (full, length, changed) = seen().map_err(|e| Failure::file("read", path, &e))?;
-        Ok(Self::with_key(path, key(secret, &format!("{length} {changed} {}", full.display()))))
+        let unreadable = |e| Failure::file("read", path, &e);
+        let full = escape(path.canonicalize().map_err(unreadable)?.as_os_str().as_encoded_bytes());
+        let version = version(&path.metadata().map_err(unreadable)?);
+        Ok(Self::with_key(path, key(secret, &format!("{version} {full}"))))
     }
 
     /// Uploads a file under its own name, with the given idempotency key.
     pub fn with_key(path: &Path, key: String) -> Self {
-        let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
+        let name = path.file_name().map(|n| escape(n.as_encoded_bytes()));
+        let name = name.map(|name| name.chars().take(NAME_CHARS_MAX).collect());
         Self { path: path.to_owned(), key, name, media_type: media_type(path).map(str::to_owned) }
+    }
+}
+
+/// Describes a file's state. Unlike the modification time, programs cannot set `ctime` back.
+fn version(about: &Metadata) -> String {
+    format!("{} {}.{:09}", about.len(), about.ctime(), about.ctime_nsec())
+}
+
+/// An open file whose reads fail once it has changed, so that no object mixes two versions.
+#[derive(Debug)]
+pub struct OpenFile {
+    file: File,
+    about: Metadata,
+}
+
+impl OpenFile {
+    /// Remembers the file's present state.
+    pub fn new(file: File) -> io::Result<Self> {
+        Ok(Self { about: file.metadata()?, file })
+    }
+
+    /// Hashes the content. Blocks the thread.
+    pub fn hash(&self) -> io::Result<blake3::Hash> {
+        self.if_unchanged(directory::hash(&self.file))
+    }
+
+    fn if_unchanged<T>(&self, read: io::Result<T>) -> io::Result<T> {
+        if version(&self.file.metadata()?) != version(&self.about) {
+            return Err(io::Error::other("the file changed while it was read"));
+        }
+        read
     }
 }
 
@@ -94,9 +123,21 @@ pub async fn put(
     source: &Source,
     progress: Progress<'_>,
 ) -> Result<Object, Failure> {
+    let file = File::open(&source.path).and_then(OpenFile::new);
+    let file = file.map_err(|e| Failure::file("read", &source.path, &e))?;
+    put_open(client, chat, source, file, progress).await
+}
+
+/// Like [`put`], but reads `file` and uses the source's path only in errors.
+pub async fn put_open(
+    client: &Client,
+    chat: &str,
+    source: &Source,
+    file: OpenFile,
+    progress: Progress<'_>,
+) -> Result<Object, Failure> {
     let unreadable = |e: io::Error| Failure::file("read", &source.path, &e);
-    let file = File::open(&source.path).map_err(unreadable)?;
-    let about = file.metadata().map_err(unreadable)?;
+    let about = &file.about;
     if !about.is_file() {
         let what = format!("{} is not a regular file", source.path.display());
         return Err(Failure::usage(what, "give a file; a directory or pipe has no length"));
@@ -122,23 +163,31 @@ pub async fn put(
             Ok::<_, Failure>(())
         };
         let sends: Vec<_> = (0..upload.chunks).filter(|i| !there(i)).map(send).collect();
-        stream::iter(sends).buffer_unordered(CHUNKS_AT_ONCE).try_collect::<()>().await?;
+        let sent = stream::iter(sends).buffer_unordered(CHUNKS_AT_ONCE).try_collect::<()>().await;
+        // A changed file gets another key, and the home limits the number of unfinished uploads.
+        if sent.is_err()
+            && file.if_unchanged(Ok(())).is_err()
+            && let (Ok(chat), Ok(object)) = (chat.parse(), id.parse())
+        {
+            let _ = client.call(&AbandonUpload { chat, object }).await;
+        }
+        sent?;
     }
     Ok(client.complete_upload(chat, &upload.id).await?)
 }
 
-async fn read_at(file: Arc<File>, at: u64, length: u64) -> io::Result<Bytes> {
+async fn read_at(file: Arc<OpenFile>, at: u64, length: u64) -> io::Result<Bytes> {
     let read = move || {
         let length = usize::try_from(length).map_err(io::Error::other)?;
         let mut bytes = vec![0; length];
-        file.read_exact_at(&mut bytes, at)?;
+        file.if_unchanged(file.file.read_exact_at(&mut bytes, at))?;
         Ok(Bytes::from(bytes))
     };
     tokio::task::spawn_blocking(read).await?
 }
 
 /// Downloads an object to `out`, and continues an earlier download. Replaces a different file only with `force`.
-/// The file `out` is always complete.
+/// The file `out` is always complete, and has mode 0600.
 pub async fn get(
     client: &Client,
     chat: &str,
@@ -147,27 +196,40 @@ pub async fn get(
     force: bool,
     progress: Progress<'_>,
 ) -> Result<(), Failure> {
-    let name = out.file_name().unwrap_or_default().display();
-    let part = out.with_file_name(format!("{name}.{}.partial", object.id));
-    let unwritable = |e: io::Error| Failure::file("write", &part, &e);
-    let mut file = File::options().create(true).append(true).open(&part).map_err(unwritable)?;
-    let mut have = file.metadata().map_err(unwritable)?.len();
+    let (dir, name) = Directory::containing(out)?;
+    let partial = download(client, chat, object, &dir, progress).await?;
+    partial.finish(name, force).map_err(|e| {
+        partial.discard();
+        if e.kind() != io::ErrorKind::AlreadyExists {
+            return Failure::file("create", out, &e);
+        }
+        let what = format!("{} exists already, with other content", out.display());
+        let next = "give another name with --out FILE, or replace it with --out FILE --force";
+        Failure::new(Exit::Conflict, "file_exists", what, next)
+    })
+}
+
+/// Downloads an object into `dir`, and continues an earlier download. The caller names the file.
+pub async fn download<'d>(
+    client: &Client,
+    chat: &str,
+    object: &Object,
+    dir: &'d Directory,
+    progress: Progress<'_>,
+) -> Result<PartialFile<'d>, Failure> {
+    let partial = dir.partial(format!("object {chat} {}", object.id).as_bytes())?;
+    let mut file = &partial.file;
+    let mut have = file.metadata().map_err(|e| partial.unwritable(&e))?.len();
     if have > object.length {
-        file.set_len(0).map_err(unwritable)?;
+        file.set_len(0).map_err(|e| partial.unwritable(&e))?;
         have = 0;
     }
     progress(have);
-    write_rest(client, chat, object, have, &mut file, progress).await?;
-    file.sync_all().map_err(unwritable)?;
-    drop(file);
-    if out.exists() && !force {
-        let same = equal(out, &part).map_err(|e| Failure::file("read", out, &e))?;
-        std::fs::remove_file(&part).map_err(unwritable)?;
-        let what = format!("{} exists already, with other content", out.display());
-        let next = "give another name, or --force to replace it";
-        return same.then_some(()).ok_or(Failure::new(Exit::Conflict, "file_exists", what, next));
+    let written = write_rest(client, chat, object, have, &mut file, progress).await;
+    if written.is_err() && file.metadata().is_ok_and(|about| about.len() == 0) {
+        partial.discard();
     }
-    std::fs::rename(&part, out).map_err(|e| Failure::file("create", out, &e))
+    written.map(|()| partial)
 }
 
 /// Downloads an object's bytes from offset `from` on, in order.
@@ -199,11 +261,6 @@ pub async fn write_rest(
     Ok(())
 }
 
-fn equal(a: &Path, b: &Path) -> io::Result<bool> {
-    let hash = |path| blake3::Hasher::new().update_reader(File::open(path)?).map(|h| h.finalize());
-    Ok(a.metadata()?.len() == b.metadata()?.len() && hash(a)? == hash(b)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,19 +281,11 @@ mod tests {
     }
 
     #[test]
-    fn files_are_compared_to_their_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = |name: &str, bytes: &[u8]| {
-            let path = dir.path().join(name);
-            std::fs::write(&path, bytes).unwrap();
-            path
-        };
-        let long = vec![7; 200_000];
-        let a = file("a", &long);
-        assert!(equal(&a, &file("b", &long)).unwrap());
-        let mut other = long.clone();
-        other[199_999] = 8;
-        assert!(!equal(&a, &file("c", &other)).unwrap());
-        assert!(!equal(&a, &file("d", &long[1..])).unwrap());
+    fn a_file_that_changes_after_opening_is_not_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let open = OpenFile::new(file.try_clone().unwrap()).unwrap();
+        assert_eq!(open.hash().unwrap(), blake3::hash(b""));
+        file.write_all(b"more").unwrap();
+        assert!(open.hash().is_err());
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! The export fetches a few pages ahead and holds nothing larger in memory.
 
-use super::files;
+use super::files::download::{MediaWriter, Renamed};
+use super::files::{FILES, Skipped};
 use super::import::{ARCHIVE, CHAT, COMPLETE, MAPPING_VERSION};
-use super::records::Joiner;
+use super::records::{Joiner, PART};
 use super::survey::CHATS;
 use super::value::{JsonWriter, VALUE};
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
-use quorate_client::client::Client;
+use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_protocol::api::{Content, Message};
 use serde::Serialize;
@@ -29,6 +30,8 @@ pub struct ExportSummary {
     pub files: u64,
     /// Whether the import of this archive was finished.
     pub complete: bool,
+    pub renamed: Vec<Renamed>,
+    pub skipped: Vec<Skipped>,
 }
 
 /// Writes the JSON of an archive or a chat to `out`. Calls `progress` with numbers of written messages.
@@ -37,7 +40,7 @@ pub async fn export(
     chat: &str,
     partial: bool,
     out: &mut dyn Write,
-    files: Option<files::MediaWriter>,
+    files: Option<MediaWriter<'_>>,
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
     let profile = client.message(chat, 0).await?.content;
@@ -47,12 +50,13 @@ pub async fn export(
         exporter.archive(chat, profile, partial).await?;
     } else {
         exporter.summary.complete = true;
-        exporter.chat(chat).await?;
+        exporter.chat(chat, profile).await?;
     }
     exporter.json.text.push(b'\n');
     exporter.flush_above(0)?;
     Ok(ExportSummary {
-        files: exporter.files.map_or(0, |f| f.written.len() as u64),
+        files: exporter.files.as_ref().map_or(0, MediaWriter::files_written),
+        renamed: exporter.files.map_or_else(Vec::new, |files| files.renamed),
         ..exporter.summary
     })
 }
@@ -62,7 +66,7 @@ struct Exporter<'a> {
     out: &'a mut dyn Write,
     json: JsonWriter,
     summary: ExportSummary,
-    files: Option<files::MediaWriter>,
+    files: Option<MediaWriter<'a>>,
     progress: &'a dyn Fn(u64),
 }
 
@@ -82,17 +86,59 @@ impl Exporter<'_> {
         Ok(())
     }
 
+    fn skip(&mut self, chat: &str, reason: impl Into<String>) {
+        self.summary.skipped.push(Skipped::new(format!("chat {chat}"), reason));
+    }
+
+    /// Returns the next page's readable messages, and reports the others.
+    async fn next_page(&mut self, pages: &mut Pages<'_>) -> Result<Option<Vec<Message>>, Failure> {
+        let (messages, skipped) = pages.try_next().await?.unzip();
+        self.summary.skipped.extend(skipped.unwrap_or_default());
+        Ok(messages)
+    }
+
+    async fn write_files(
+        &mut self,
+        chat: &str,
+        value: &mut Value,
+        ids: Option<Value>,
+    ) -> Result<(), Failure> {
+        if let (Some(ids), Some(files)) = (ids, &mut self.files) {
+            self.summary.skipped.extend(files.write(self.client, chat, value, &ids).await?);
+        }
+        Ok(())
+    }
+
+    /// Restores a profile's fields and writes their files. Also returns how many records held them.
+    async fn fields(
+        &mut self,
+        chat: &str,
+        mark: &Value,
+        inline: Content,
+        ids: Option<Value>,
+    ) -> Result<(Content, u64), Failure> {
+        let (mut fields, used) = self.overflow(chat, mark).await?.unwrap_or((inline.into(), 0));
+        self.write_files(chat, &mut fields, ids).await?;
+        Ok((fields.as_object_mut().map(std::mem::take).unwrap_or_default(), used))
+    }
+
     /// Reads fields that were too long for the profile. Returns them and the number of their records.
-    async fn overflow(&self, chat: &str, mark: &Value) -> Result<Option<(Content, u64)>, Failure> {
+    async fn overflow(
+        &mut self,
+        chat: &str,
+        mark: &Value,
+    ) -> Result<Option<(Value, u64)>, Failure> {
         let Some(records) = mark["profile_records"].as_u64() else { return Ok(None) };
         let mut joiner = Joiner::default();
-        for m in range(self.client, chat, 1, records).await? {
-            let joined = joiner.push(m.id, m.content).map_err(|e| damaged(chat, e))?;
-            if let Some(Value::Object(fields)) = joined {
-                return Ok(Some((fields, records)));
+        for id in 1..=records.min(self.client.chat(chat, false).await?.messages) {
+            match joiner.push(id, self.client.message(chat, id).await?.content) {
+                Ok(None) => {}
+                Ok(Some(fields)) if id == records => return Ok(Some((fields, records))),
+                _ => break,
             }
         }
-        Err(damaged(chat, "the records of its profile are missing"))
+        self.skip(chat, "the records of its profile are missing or damaged");
+        Ok(None)
     }
 
     async fn archive(&mut self, id: &str, profile: Content, partial: bool) -> Result<(), Failure> {
@@ -101,19 +147,22 @@ impl Exporter<'_> {
             return Err(damaged(id, format!("this release cannot read mapping version {version}")));
         }
         let inline = profile.get("root").and_then(Value::as_object).cloned().unwrap_or_default();
-        let (root, used) = self.overflow(id, mark).await?.unwrap_or((inline, 0));
+        let used = mark["profile_records"].as_u64().unwrap_or(0);
         let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let mut pages = pages(self.client, id, used + 1).await?;
-        while let Some(page) = pages.try_next().await? {
+        let mut pages = pages(self.client, id, used.saturating_add(1)).await?;
+        while let Some(page) = self.next_page(&mut pages).await? {
             self.summary.complete |= page.iter().any(|m| m.content.contains_key(COMPLETE));
             for (record, entry) in page.iter().filter_map(|m| Some((m.id, m.content.get(CHAT)?))) {
-                let invalid = || damaged(id, format!("record {record} is invalid or out of order"));
-                let field = |key| entry[key].as_str().map(str::to_owned).ok_or_else(invalid);
-                let list = lists.entry(field("list")?).or_default();
-                if entry["index"] != list.len() {
-                    return Err(invalid());
+                let list = entry["list"].as_str().map(|list| lists.entry(list.into()).or_default());
+                match (list, entry["chat"].as_str(), entry["index"].as_u64()) {
+                    (Some(list), Some(chat), Some(index)) if index >= list.len() as u64 => {
+                        if index > list.len() as u64 {
+                            self.skip(id, format!("a chat before record {record} is missing"));
+                        }
+                        list.push(chat.to_owned());
+                    }
+                    _ => self.skip(id, format!("record {record} is invalid or out of order")),
                 }
-                list.push(field("chat")?);
             }
         }
         if !self.summary.complete && !partial {
@@ -123,8 +172,10 @@ impl Exporter<'_> {
         }
         if mark["layout"] == "single" {
             let chat = lists.get("root").and_then(|list| list.first());
-            return self.chat(chat.ok_or_else(|| damaged(id, "its chat is missing"))?).await;
+            let chat = chat.ok_or_else(|| damaged(id, "its chat is missing"))?;
+            return self.chat(chat, self.client.message(chat, 0).await?.content).await;
         }
+        let (root, _) = self.fields(id, mark, inline, profile.get(FILES).cloned()).await?;
         self.json.open(b'{');
         for (key, value) in &root {
             match value.as_object().filter(|_| value["list"].get(CHATS).is_some()) {
@@ -145,8 +196,16 @@ impl Exporter<'_> {
             }
             self.json.key(key).open(b'[');
             for chat in chats {
-                self.json.item();
-                self.chat(chat).await?;
+                match self.client.message(chat, 0).await.map_err(Failure::from) {
+                    Ok(profile) => {
+                        self.json.item();
+                        self.chat(chat, profile.content).await?;
+                    }
+                    Err(e) if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum) => {
+                        return Err(e);
+                    }
+                    Err(e) => self.skip(chat, e.what),
+                }
             }
             self.json.close(b']');
         }
@@ -154,11 +213,11 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    async fn chat(&mut self, chat: &str) -> Result<(), Failure> {
-        let mut profile = self.client.message(chat, 0).await?.content;
+    async fn chat(&mut self, chat: &str, mut profile: Content) -> Result<(), Failure> {
+        let ids = profile.shift_remove(FILES);
         // In a chat that was not imported, the messages follow all other fields.
         let mark = profile.shift_remove(CHAT).unwrap_or(json!({"messages_at": u32::MAX}));
-        let (fields, used) = self.overflow(chat, &mark).await?.unwrap_or((profile, 0));
+        let (fields, used) = self.fields(chat, &mark, profile, ids).await?;
         self.summary.chats += 1;
         if let (1, Some(bare)) = (fields.len(), fields.get(VALUE)) {
             self.json.value(bare);
@@ -180,14 +239,14 @@ impl Exporter<'_> {
         self.json.key("messages").open(b'[');
         let mut joiner = Joiner::default();
         let mut pages = pages(self.client, chat, from).await?;
-        while let Some(page) = pages.try_next().await? {
+        while let Some(page) = self.next_page(&mut pages).await? {
             let before = self.summary.messages;
-            for m in page {
-                let joined = joiner.push(m.id, m.content).map_err(|e| damaged(chat, e))?;
-                let Some(mut message) = joined else { continue };
-                if let (Some(ids), Some(files)) = (files::take(&mut message), &mut self.files) {
-                    files.write(self.client, chat, &message, &ids).await?;
-                }
+            for mut m in page {
+                let ids = m.content.shift_remove(FILES);
+                let Some(mut message) = self.join(chat, &mut joiner, m.id, m.content) else {
+                    continue;
+                };
+                self.write_files(chat, &mut message, ids).await?;
                 self.json.item().value(&message);
                 self.summary.messages += 1;
                 self.flush_above(BUFFER_BYTES)?;
@@ -195,14 +254,33 @@ impl Exporter<'_> {
             (self.progress)(self.summary.messages - before);
         }
         if joiner.is_open() {
-            return Err(damaged(chat, "the end of a long message is missing; finish the import"));
+            self.skip(chat, "the end of a long message is missing");
         }
         self.json.close(b']');
         Ok(())
     }
+
+    /// Returns the message that a record completes. Any member can send an invalid part.
+    fn join(&mut self, chat: &str, joiner: &mut Joiner, id: u64, record: Content) -> Option<Value> {
+        let Some(part) = record.get(PART).filter(|_| record.len() == 1) else {
+            // Members can write between the parts of a long message.
+            return Joiner::default().push(id, record).ok().flatten();
+        };
+        if part["part"] == 0 && std::mem::take(joiner).is_open() {
+            self.skip(chat, format!("the long message before record {id} is incomplete"));
+        }
+        joiner.push(id, record).unwrap_or_else(|reason| {
+            // Continuing could mix another member's part into the message.
+            *joiner = Joiner::default();
+            self.skip(chat, reason);
+            None
+        })
+    }
 }
 
-type Pages<'a> = LocalBoxStream<'a, Result<Vec<Message>, Failure>>;
+/// Readable and damaged messages.
+type FetchedPage = (Vec<Message>, Vec<Skipped>);
+type Pages<'a> = LocalBoxStream<'a, Result<FetchedPage, Failure>>;
 
 /// Streams a chat's messages from number `from` on, in order.
 async fn pages<'a>(client: &'a Client, chat: &'a str, from: u64) -> Result<Pages<'a>, Failure> {
@@ -213,11 +291,20 @@ async fn pages<'a>(client: &'a Client, chat: &'a str, from: u64) -> Result<Pages
 }
 
 /// Fetches messages `from..=to`, also if the home answers with shorter pages.
-async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Vec<Message>, Failure> {
-    let (mut out, mut next) = (Vec::new(), from);
+async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<FetchedPage, Failure> {
+    let (mut out, mut skipped, mut next, mut limit) = (Vec::new(), Vec::new(), from, PAGE_MESSAGES);
     while next <= to {
-        let limit = PAGE_MESSAGES.min(to - next + 1) as usize;
-        let page = client.page(chat, next, limit).await?.messages;
+        let page = match client.page(chat, next, limit.min(to - next + 1) as usize).await {
+            // One damaged record fails its whole page, so continue one by one.
+            Err(ClientError::Problem(p)) if p.code == "corrupt" => {
+                if std::mem::replace(&mut limit, 1) == 1 {
+                    skipped.push(Skipped::new(format!("message {next} of chat {chat}"), p.detail));
+                    next += 1;
+                }
+                continue;
+            }
+            page => page?.messages,
+        };
         if page.is_empty() || page.iter().zip(next..).any(|(message, id)| message.id != id) {
             let what = format!("messages {next} to {to} of {chat} are missing or out of order");
             return Err(Failure::bad_answer(what));
@@ -225,5 +312,5 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Vec<Me
         next += page.len() as u64;
         out.extend(page);
     }
-    Ok(out)
+    Ok((out, skipped))
 }

@@ -2,29 +2,29 @@
 //!
 //! The import creates all chats first. Then it sends several chats at once, each one batch after
 //! another. Idempotency keys depend only on the import, the chat and the record's number, so repeating
-//! an interrupted import stores nothing twice.
+//! an interrupted import stores nothing twice. Records of earlier runs are edited if their files changed.
 
 use super::batch::{Batch, Batcher};
-use super::files;
+use super::files::upload::{MediaMode, MediaSummary, MediaUploader};
+use super::files::{self, FILES};
 use super::identify::survey_file;
-use super::journal::{self, ChatProgress, ImportJournal};
+use super::journal::{self, ImportJournal};
 use super::records::{self, Messages, records};
-use super::survey::{Ending, NAMED_MAX, SourceChat, Survey, Unread};
+use super::survey::{Ending, Item, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
 use crate::progress::Progress;
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
-use quorate_client::objects::{self, Source};
 use quorate_core::types::Secret;
-use quorate_protocol::api::Content;
+use quorate_protocol::api::{Append, Content, Written};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -70,10 +70,8 @@ pub struct ImportSummary {
     pub already: u64,
     pub complete: bool,
     pub notes: Notes,
-    /// Media files that messages name: stored or missing.
-    pub media_files: u64,
-    pub files_stored: u64,
-    pub files_missing: u64,
+    #[serde(flatten)]
+    pub media: MediaSummary,
     /// The first 1,000 parts that could not be read.
     pub unread: Vec<Unread>,
     pub unread_total: u64,
@@ -92,7 +90,11 @@ pub async fn import(
     let result = importer.run().await;
     importer.progress.end();
     result.and(importer.journal.lock().save(true))?;
-    Ok(importer.summary.lock().clone())
+    let mut summary = importer.summary.lock().clone();
+    if importer.plan.part != Phase::Chats {
+        summary.media = importer.blocking(|this| Ok(this.media.summary())).await?;
+    }
+    Ok(summary)
 }
 
 /// Makes the summary of the first pass.
@@ -160,7 +162,7 @@ fn not_resumable(code: &str, what: &str) -> Failure {
 /// A running import. In its methods, `index` is a chat's position in the file; `None` is the archive.
 struct Importer {
     client: Client,
-    secret: Secret<32>,
+    media: MediaUploader,
     plan: ImportPlan,
     progress: Arc<Progress>,
     id: String,
@@ -181,11 +183,6 @@ impl Importer {
         let (survey, id, bytes) = survey_file(&plan.file, plan.copy, &secret, &cut, &progress)?;
         let journal = ImportJournal::open(&plan.journals, &id, bytes)?;
         let state = &journal.state;
-        if let (true, Some(ChatProgress { chat, .. })) = (state.complete, &state.archive) {
-            let what = format!("this file is imported already, as archive {chat}");
-            let next = format!("use that archive, or import a copy with --copy {}", plan.copy + 1);
-            return Err(Failure::new(Exit::Conflict, "already_imported", what, next));
-        }
         let prepared = state.archive.is_some() && state.chats.len() == survey.chats.len();
         if plan.part == Phase::Messages && !prepared {
             let what = "this file's chats do not exist yet, and a service cannot create them";
@@ -193,7 +190,23 @@ impl Importer {
             return Err(Failure::new(Exit::Conflict, "import_not_prepared", what, next));
         }
         let (journal, summary) = (Mutex::new(journal), Mutex::new(summarise(&survey, &id)));
-        Ok(Self { client, secret, plan, progress, id, survey, journal, summary })
+        let mode = match (plan.files, plan.part) {
+            (false, _) => MediaMode::Ignore,
+            (true, Phase::Messages) => MediaMode::Service,
+            (true, _) => MediaMode::Upload,
+        };
+        let media = MediaUploader::new(client.clone(), secret, &plan.file, mode)?;
+        Ok(Self { client, media, plan, progress, id, survey, journal, summary })
+    }
+
+    /// Starts `work` at once, on a thread that may block.
+    fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, Failure> + Send + 'static,
+    ) -> impl Future<Output = Result<T, Failure>> {
+        let this = self.clone();
+        let task = spawn_blocking(move || work(&this));
+        async { task.await.map_err(Failure::internal)? }
     }
 
     /// The prefix of a chat's idempotency keys.
@@ -236,6 +249,8 @@ impl Importer {
         self.send_archive(&archive, &records).await?;
         let send = |(index, chat, pieces)| self.send_chat(index, chat, pieces);
         stream::iter(transfers).map(Ok).try_for_each_concurrent(CHATS_AT_ONCE, send).await?;
+        let id = archive.clone();
+        self.blocking(move |this| this.update_profile(&id, &this.survey.root)).await?;
         if survey.ending != Ending::Whole {
             journal.lock().state.cut = true;
             return Ok(());
@@ -260,15 +275,17 @@ impl Importer {
             let new = NewChat { keep: true, ..NewChat::new(format!("{prefix}-new"), profile) };
             return Ok((self.client.create_chat(&new).await.map_err(stopped)?.id, pieces));
         };
-        if !self.journal.lock().state.cut {
+        let complete = self.journal.lock().state.complete;
+        if complete || !self.journal.lock().state.cut {
             return Ok((chat, pieces));
         }
         // The chat was created from a truncated file, so its profile may lack later fields.
         let count = self.client.chat(&chat, false).await.map_err(stopped)?.messages;
         let parsed = pieces.iter().map(|piece| serde_json::from_str(piece));
         for (id, content) in (0..=count).zip(std::iter::once(Ok(profile)).chain(parsed)) {
-            let content = content.map_err(Failure::internal)?;
+            let mut content = content.map_err(Failure::internal)?;
             let old = self.client.message(&chat, id).await.map_err(stopped)?;
+            content.extend(old.content.get(FILES).map(|ids| (FILES.to_owned(), ids.clone())));
             if old.content == content {
                 continue;
             }
@@ -300,7 +317,8 @@ impl Importer {
         pieces: Vec<String>,
     ) -> Result<(), Failure> {
         // Once the home has forgotten the idempotency keys, unacknowledged records must not be sent again.
-        if !self.journal.lock().repeatable() {
+        let complete = self.journal.lock().state.complete;
+        if !complete && !self.journal.lock().repeatable() {
             let there = self.client.chat(&chat, false).await.map_err(|e| self.stopped(e))?.messages;
             if there != self.batcher(Some(index)).skip {
                 let what = format!(
@@ -310,26 +328,23 @@ impl Importer {
             }
         }
         let (sender, mut batches) = mpsc::channel(BATCHES_AHEAD);
-        let (this, id) = (self.clone(), chat.clone());
-        let reading = spawn_blocking(move || this.read_chat(index, &id, &pieces, &sender));
+        let (id, first) = (chat.clone(), pieces.len() as u64);
+        let mut earlier = self.batcher(Some(index)).skip;
+        let reading = self.blocking(move |this| this.read_chat(index, &id, &pieces, &sender));
         while let Some(batch) = batches.recv().await {
-            self.send(&chat, Some(index), batch).await?;
+            earlier += self.send(&chat, Some(index), batch).await?;
         }
-        reading.await.map_err(Failure::internal)?
+        let earlier = if reading.await? { first..earlier } else { 0..0 };
+        self.blocking(move |this| this.update_files(index, &chat, earlier)).await
     }
 
-    /// Reads one chat into batches and uploads its files. Blocks until the end, or until the channel closes.
-    fn read_chat(
+    /// Passes a chat's messages to `visit`. Blocks the thread.
+    fn each_message(
         &self,
         index: usize,
-        chat: &str,
-        pieces: &[String],
-        to: &mpsc::Sender<Batch>,
-    ) -> Result<(), Failure> {
+        mut visit: impl FnMut(Item) -> Result<(), Failure>,
+    ) -> Result<Notes, Failure> {
         let (file, source) = (&self.plan.file, &self.survey.chats[index]);
-        let send = |batch| to.blocking_send(batch).map_err(Failure::internal);
-        let mut batcher = self.batcher(Some(index));
-        pieces.iter().filter_map(|piece| batcher.push(piece)).try_for_each(send)?;
         let path = match source.list {
             "root" => "messages".to_owned(),
             list => format!("{list}.list[{}].messages", source.index),
@@ -340,74 +355,115 @@ impl Importer {
             let what = format!("{} changed during the import: {e}", file.display());
             Failure::new(Exit::Failed, "file_changed", what, "stop writing to it, and try again")
         };
-        // Stickers occur in many messages, and are uploaded once.
-        let mut uploaded = BTreeMap::new();
         while let Some(item) = messages.next_item().map_err(changed)? {
-            let media = self.inspect(&item.message, item.unread);
-            if batcher.skip > 0 {
-                // Only the number of records matters here, so any id of the right length works.
-                let stored = files::attach(item.message.clone(), &media, |_| Ok("0".repeat(32)))?;
-                if let Some(left) = batcher.skip.checked_sub(records(stored).len() as u64) {
-                    batcher.skip = left;
-                    self.summary.lock().already += 1;
-                    self.summary.lock().messages += 1;
-                    continue;
-                }
+            visit(item)?;
+        }
+        Ok(messages.notes)
+    }
+
+    /// Reads one chat into batches and uploads its files. Blocks until the end, or until the channel closes.
+    ///
+    /// Returns whether any message names a file.
+    fn read_chat(
+        &self,
+        index: usize,
+        chat: &str,
+        pieces: &[String],
+        to: &mpsc::Sender<Batch>,
+    ) -> Result<bool, Failure> {
+        let send = |batch| to.blocking_send(batch).map_err(Failure::internal);
+        let (mut batcher, mut has_files) = (self.batcher(Some(index)), false);
+        pieces.iter().filter_map(|piece| batcher.push(piece)).try_for_each(send)?;
+        let notes = self.each_message(index, |item| {
+            if let Some(unread) = item.unread {
+                let summary = &mut *self.summary.lock();
+                summary.unread_total += 1;
+                summary.unread.extend((summary.unread_total <= NAMED_MAX as u64).then_some(unread));
             }
-            let message = files::attach(item.message, &media, |path| {
-                let id = uploaded.get(path).cloned().map_or_else(|| self.upload(chat, path), Ok)?;
-                Ok(uploaded.entry(path.to_owned()).or_insert(id).clone())
-            })?;
-            records(message).iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
+            let (files, mut records) = (files::named(&item.message), records(item.message));
+            has_files |= !files.is_empty();
+            if let Some(left) = batcher.skip.checked_sub(records.len() as u64) {
+                batcher.skip = left;
+                self.summary.lock().already += 1;
+                self.summary.lock().messages += 1;
+                return Ok(());
+            }
+            // Ids are added after splitting, so that files never change the number of records.
+            let last = records.last_mut().expect("a message has at least one record");
+            self.media.attach(chat, &files, last).map_err(|e| self.stopped(e))?;
+            records.iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
             batcher.open.messages += 1;
             batcher.open.bytes += item.bytes;
+            Ok(())
+        })?;
+        self.summary.lock().notes.add(notes);
+        batcher.flush().map_or(Ok(()), send).map(|()| has_files)
+    }
+
+    /// Stores the files that are named outside of messages, such as stories. Blocks the thread.
+    fn update_profile(&self, chat: &str, fields: &Content) -> Result<(), Failure> {
+        let files = files::named(&fields.clone().into());
+        self.media.update(chat, 0, &files).map_err(|e| self.stopped(e))
+    }
+
+    /// Updates the files of a chat's profile, and of the records of `earlier` runs. Blocks the thread.
+    fn update_files(&self, index: usize, chat: &str, earlier: Range<u64>) -> Result<(), Failure> {
+        self.update_profile(chat, &self.survey.chats[index].fields)?;
+        if earlier.is_empty() {
+            return Ok(());
         }
-        self.summary.lock().notes.add(messages.notes);
-        batcher.flush().map_or(Ok(()), send)
+        let mut next = earlier.start;
+        let update = |item: Item| {
+            let files = files::named(&item.message);
+            next += records(item.message).len() as u64;
+            let id = self.journal.lock().state.chats[index].message_id(next - 1);
+            if next <= earlier.end {
+                self.media.update(chat, id, &files).map_err(|e| self.stopped(e))?;
+            }
+            Ok(())
+        };
+        self.each_message(index, update).map(drop)
     }
 
-    /// Adds a message's problems and media files to the summary. Returns the files to upload.
-    fn inspect(&self, message: &Value, unread: Option<Unread>) -> Vec<(&'static str, PathBuf)> {
-        let wanted = self.plan.files && self.plan.part == Phase::All;
-        let mut media = message.as_object().filter(|_| wanted).map_or(Vec::new(), files::named);
-        let named = media.len() as u64;
-        media.retain(|(_, path)| self.plan.file.with_file_name(path).is_file());
-        let summary = &mut *self.summary.lock();
-        summary.media_files += named;
-        summary.files_stored += media.len() as u64;
-        summary.files_missing = summary.media_files - summary.files_stored;
-        summary.unread_total += u64::from(unread.is_some());
-        summary.unread.extend(unread.filter(|_| summary.unread_total <= NAMED_MAX as u64));
-        media
+    /// Appends records. `None` stands for one that an earlier run stored with other files.
+    async fn append(&self, chat: &str, body: Bytes) -> Result<Vec<Option<Written>>, Failure> {
+        let differs = |e: &ClientError| matches!(e, ClientError::Problem(p) if p.code == "idempotency_mismatch");
+        match self.client.append_raw(chat, body.clone()).await {
+            Err(e) if differs(&e) => {}
+            answer => return Ok(answer?.messages.into_iter().map(Some).collect()),
+        }
+        // The home refuses the whole batch, and does not say which record differs.
+        let mut written = Vec::new();
+        for record in serde_json::from_slice::<Append>(&body).map_err(Failure::internal)?.messages {
+            match self.client.append(chat, vec![record]).await {
+                Err(e) if differs(&e) => written.push(None),
+                answer => written.extend(answer?.messages.into_iter().map(Some)),
+            }
+        }
+        Ok(written)
     }
 
-    /// Uploads a media file, or finds the object of an earlier run. Blocks the thread.
-    fn upload(&self, chat: &str, path: &Path) -> Result<String, Failure> {
-        let key = objects::key(&self.secret, &format!("{} {}", self.id, path.display()));
-        let source = Source::with_key(&self.plan.file.with_file_name(path), key);
-        let object = Handle::current().block_on(objects::put(&self.client, chat, &source, &|_| {}));
-        let named = |e: Failure| Failure { what: format!("{}: {}", path.display(), e.what), ..e };
-        Ok(object.map_err(|e| self.stopped(named(e)))?.id)
-    }
-
-    async fn send(&self, chat: &str, index: Option<usize>, batch: Batch) -> Result<(), Failure> {
-        let answer = self.client.append_raw(chat, batch.body.into()).await;
-        let written = answer.map_err(|e| self.stopped(e))?.messages;
+    /// Sends a batch. Returns how many of its records the home had already.
+    async fn send(&self, chat: &str, index: Option<usize>, batch: Batch) -> Result<u64, Failure> {
+        let written = self.append(chat, batch.body.into()).await.map_err(|e| self.stopped(e))?;
         if written.len() as u64 != batch.records {
             let count = format!("{} of {} records", written.len(), batch.records);
             return Err(Failure::bad_answer(format!("chat {chat}: the home acknowledged {count}")));
         }
-        let before = self.journal.lock().acknowledged(index, batch.records)?;
+        let ids = written.iter().map(|record| record.as_ref().map(|w| w.id));
+        let interleaved = self.journal.lock().acknowledged(index, ids)?;
         self.progress.advance(batch.messages, batch.bytes);
         let mut summary = self.summary.lock();
-        if written[0].id != before + 1 {
+        if interleaved {
             let warning = "has messages that are not from this file; an export includes them";
             summary.warnings.push(format!("chat {chat} {warning}"));
         }
-        if written.iter().all(|m| m.repeated) {
+        let repeated =
+            batch.records - written.iter().flatten().filter(|w| !w.repeated).count() as u64;
+        if repeated == batch.records {
             summary.already += batch.messages;
         }
         summary.messages += batch.messages;
-        Ok(())
+        Ok(repeated)
     }
 }

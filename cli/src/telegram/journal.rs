@@ -7,6 +7,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
 use quorate_net::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,17 @@ pub struct ChatProgress {
     pub chat: String,
     /// Records that the home has acknowledged.
     pub records: u64,
+    /// Number and message id of each record that follows messages from outside the import.
+    #[serde(default)]
+    jumps: BTreeMap<u64, u64>,
+}
+
+impl ChatProgress {
+    /// The message id of a record. Records are numbered from 0.
+    pub fn message_id(&self, record: u64) -> u64 {
+        let (first, id) = self.jumps.range(..=record).next_back().unwrap_or((&0, &1));
+        id.saturating_add(record - first)
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -78,7 +90,7 @@ impl ImportJournal {
 
     /// Records that a chat exists. Call it in the file's order.
     pub fn created(&mut self, index: Option<usize>, chat: &str) -> Result<(), Failure> {
-        let new = ChatProgress { chat: chat.to_owned(), records: 0 };
+        let new = ChatProgress { chat: chat.to_owned(), records: 0, jumps: BTreeMap::new() };
         match (self.chat(index), index) {
             (Some(_), _) => {}
             (None, Some(_)) => self.state.chats.push(new),
@@ -87,12 +99,24 @@ impl ImportJournal {
         self.save(index.is_none())
     }
 
-    /// Adds acknowledged records to a chat's count, and returns the previous count.
-    pub fn acknowledged(&mut self, index: Option<usize>, records: u64) -> Result<u64, Failure> {
+    /// Adds acknowledged records, with their message ids if the home told them.
+    ///
+    /// Returns whether other messages came in between.
+    pub fn acknowledged(
+        &mut self,
+        index: Option<usize>,
+        ids: impl Iterator<Item = Option<u64>>,
+    ) -> Result<bool, Failure> {
         let chat = self.chat(index).expect("a chat is created before its records are sent");
-        let before = chat.records;
-        chat.records += records;
-        self.save(false).map(|()| before)
+        let mut jumped = false;
+        for id in ids {
+            if let Some(id) = id.filter(|id| *id != chat.message_id(chat.records)) {
+                chat.jumps.insert(chat.records, id);
+                jumped = true;
+            }
+            chat.records += 1;
+        }
+        self.save(false).map(|()| jumped)
     }
 
     /// Writes the journal atomically. Without `force`, it does so at most twice a second.
@@ -142,6 +166,16 @@ mod tests {
         journal.created(None, "archive").unwrap();
         drop(journal);
         assert!(!ImportJournal::open(dir.path(), "ab", 9).unwrap().repeatable());
+    }
+
+    #[test]
+    fn records_are_found_behind_other_messages() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut journal = ImportJournal::open(dir.path(), "ab", 9).unwrap();
+        journal.created(None, "archive").unwrap();
+        assert!(!journal.acknowledged(None, [Some(1), None].into_iter()).unwrap());
+        assert!(journal.acknowledged(None, [Some(7), Some(8)].into_iter()).unwrap());
+        assert_eq!([0, 1, 2, 3].map(|n| journal.chat(None).unwrap().message_id(n)), [1, 2, 7, 8]);
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub const PART: &str = "quorate:part";
 pub const RECORD_BYTES_MAX: usize = CONTENT_BYTES_MAX - (64 << 10);
 /// Longest piece in bytes of JSON text; escaping it may double it.
 pub const PART_BYTES_MAX: usize = 256 << 10;
+/// Longest reassembled message: the longest value of an import, with every byte escaped.
+const JOINED_BYTES_MAX: usize = 96 << 20;
 
 const _: () = assert!(2 * PART_BYTES_MAX < RECORD_BYTES_MAX);
 
@@ -77,6 +79,9 @@ impl Joiner {
         }
         if part != self.next || parts != self.parts {
             return fail("a part of a long message is missing or out of order");
+        }
+        if self.text.len() + text.len() > JOINED_BYTES_MAX {
+            return fail("the long message is over the limit");
         }
         self.text.push_str(text);
         self.next += 1;

@@ -10,11 +10,13 @@
 //! | a key that begins with `quorate:` | the same behind `quorate:key:` |
 //! | a value that is no JSON at all | `{"quorate:unreadable": {reason, offset, base64}}` |
 //!
-//! `\xNN` in a string becomes the character itself. [`JsonWriter`] undoes the first three rows.
+//! `\xNN` in a string becomes the character itself, a byte that is not UTF-8 is escaped, and text without
+//! quotes becomes a string. [`JsonWriter`] undoes the first three rows.
 
 use super::number;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use quorate_client::directory::escape;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -37,6 +39,9 @@ pub struct Notes {
     pub control_bytes: u64,
     pub long_numbers: u64,
     pub duplicate_keys: u64,
+    pub unquoted_values: u64,
+    /// Bytes that are not UTF-8.
+    pub invalid_bytes: u64,
 }
 
 impl Notes {
@@ -44,6 +49,8 @@ impl Notes {
         self.control_bytes += other.control_bytes;
         self.long_numbers += other.long_numbers;
         self.duplicate_keys += other.duplicate_keys;
+        self.unquoted_values += other.unquoted_values;
+        self.invalid_bytes += other.invalid_bytes;
     }
 }
 
@@ -51,7 +58,14 @@ impl Notes {
 pub fn parse(text: &[u8], notes: &mut Notes) -> Result<Value, serde_json::Error> {
     let mut found = Notes::default();
     let text = standard(text, &mut found);
-    let value = keep(serde_json::from_slice(&text)?, 0, &mut found)?;
+    let value = match serde_json::from_slice(&text) {
+        Ok(raw) => keep(raw, 0, &mut found)?,
+        Err(_) => {
+            found.invalid_bytes = text.utf8_chunks().map(|c| c.invalid().len() as u64).sum();
+            let text = add_quotes(&escape(&text), &mut found);
+            keep(serde_json::from_str(&text)?, 0, &mut found)?
+        }
+    };
     notes.add(found);
     Ok(value)
 }
@@ -87,6 +101,32 @@ fn standard<'a>(text: &'a [u8], notes: &mut Notes) -> Cow<'a, [u8]> {
     }
     out.extend_from_slice(&text[copied..]);
     Cow::Owned(out)
+}
+
+/// Quotes bare text after a key. Telegram Desktop 4.1 writes `"document_id": stickers/a (2).webp`.
+fn add_quotes(mut rest: &str, notes: &mut Notes) -> String {
+    let (mut out, mut string, mut escaped) = (String::new(), false, false);
+    while let Some(c) = rest.chars().next() {
+        out.push(c);
+        rest = &rest[c.len_utf8()..];
+        match c {
+            _ if escaped => escaped = false,
+            '"' => string = !string,
+            '\\' => escaped = string,
+            ':' if !string && !rest.trim_ascii_start().starts_with(['"', '{', '[']) => {
+                rest = rest.trim_ascii_start();
+                let line = rest.split(['\n', '"', '}']).next().unwrap_or_default().trim_ascii_end();
+                let bare = line.strip_suffix(',').unwrap_or(line);
+                if serde_json::from_str::<&RawValue>(bare).is_err() {
+                    notes.unquoted_values += 1;
+                    out += &Value::from(bare).to_string();
+                    rest = &rest[bare.len()..];
+                }
+            }
+            _ => {}
+        }
+    }
+    out
 }
 
 /// Collects an object's members in order, with repeated keys.
@@ -291,9 +331,17 @@ mod tests {
         ] {
             assert!(parse(text.as_bytes(), &mut Notes::default()).is_err(), "{text}");
         }
-        assert!(parse(b"\"\xff\"", &mut Notes::default()).is_err());
         let deep = "[".repeat(200_000);
         assert!(parse(deep.as_bytes(), &mut Notes::default()).is_err());
+    }
+
+    #[test]
+    fn unquoted_text_and_invalid_bytes_leave_the_message_readable() {
+        let text = b"{\"a\": x/s (2).webm\r\n, \"b\": (Gone, sorry),\n\"c\": 1, \"d\": \"\\\": \xff\", \"e\":[{\"f\":2x}]}";
+        let mut notes = Notes::default();
+        let expected = json!({"a": "x/s (2).webm", "b": "(Gone, sorry)", "c": 1, "d": "\": \u{fffd}FF", "e": [{"f": "2x"}]});
+        assert_eq!(parse(text, &mut notes).unwrap(), expected);
+        assert_eq!((notes.unquoted_values, notes.invalid_bytes), (3, 1));
     }
 
     fn any_json() -> impl Strategy<Value = Value> {

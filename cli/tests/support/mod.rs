@@ -29,6 +29,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
 
 #[derive(Default)]
@@ -50,6 +51,10 @@ pub struct Faults {
     pub no_quorum: AtomicBool,
     /// At most so many messages in a page. 0: as asked.
     pub page_max: AtomicU64,
+    /// Pages with this message fail, as if it were damaged. 0: none.
+    pub corrupt: AtomicU64,
+    /// The first large append waits for a second one.
+    pub pair_appends: AtomicBool,
 }
 
 #[derive(Default)]
@@ -66,8 +71,9 @@ pub struct Shared {
     /// The distinct grants received.
     pub grants: Mutex<BTreeSet<String>>,
     pub requests: AtomicU64,
-    pub in_flight_max: AtomicU64,
-    in_flight: AtomicU64,
+    /// Whether the second append of `pair_appends` came while the first one waited.
+    pub paired: AtomicBool,
+    next_append: tokio::sync::Notify,
 }
 
 pub struct FakeHome {
@@ -254,11 +260,7 @@ async fn handle(
     shared: Arc<Shared>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
-    let now = shared.in_flight.fetch_add(1, Ordering::SeqCst) + 1;
-    shared.in_flight_max.fetch_max(now, Ordering::SeqCst);
-    let answer = route(&shared, request).await;
-    shared.in_flight.fetch_sub(1, Ordering::SeqCst);
-    let (status, body) = match answer? {
+    let (status, body) = match route(&shared, request).await? {
         Ok(value) => match value.get(RAW).and_then(Value::as_str) {
             Some(raw) => (206, hex::decode(raw).unwrap()),
             None => (200, value.to_string().into_bytes()),
@@ -313,6 +315,16 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
             Ok(json!(chat_of(id, room, query("profile").as_deref() == Some("true"))))
         }),
         (&Method::POST, ["chats", chat, "messages"]) => {
+            if body.len() > 10_000 {
+                if shared.faults.pair_appends.swap(false, Ordering::SeqCst) {
+                    let second = tokio::time::timeout(
+                        Duration::from_secs(20),
+                        shared.next_append.notified(),
+                    );
+                    shared.paired.store(second.await.is_ok(), Ordering::SeqCst);
+                }
+                shared.next_append.notify_one();
+            }
             return append(shared, &device, chat, serde_json::from_slice(&body).unwrap());
         }
         (&Method::GET, ["chats", chat, "messages"]) => {
@@ -321,6 +333,9 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
             let most = shared.faults.page_max.load(Ordering::SeqCst);
             if most > 0 {
                 limit = limit.min(most);
+            }
+            if (from.max(1)..from + limit).contains(&shared.faults.corrupt.load(Ordering::SeqCst)) {
+                return Ok(Err(problem(500, "corrupt", "cannot decrypt a message", None)));
             }
             with_room(shared, chat, |_, room| Ok(json!(page(room, from, limit))))
         }

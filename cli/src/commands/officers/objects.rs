@@ -13,6 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::orders::Order;
 use quorate_client::client::Client;
+use quorate_client::directory::safe_name;
 use quorate_client::exit::Failure;
 use quorate_client::private_file;
 use quorate_core::crypto::blob::{Layout, sealed_chunk_len};
@@ -31,8 +32,6 @@ use std::path::{Path, PathBuf};
 
 /// Chunks requested at once.
 const CHUNKS_AT_ONCE: usize = 3;
-/// Longest part of an object's name that is kept in its file name.
-const NAME_BYTES_MAX: usize = 100;
 
 /// The home's endpoint that executes an order.
 pub(crate) struct Source<'a> {
@@ -179,7 +178,7 @@ pub(crate) fn open(
 
 fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {
     let (key, chunks) = object.open().map_err(altered)?;
-    let file = file_name(&object.object, object.name.as_deref());
+    let file = safe_name(&object.object, object.name.as_deref().unwrap_or_default());
     let path = to.join(&file);
     let unwritable = |e| Failure::file("write", &path, &e);
     let mut options = std::fs::OpenOptions::new();
@@ -211,39 +210,4 @@ fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<Obj
         bytes: chunks.length(),
         file,
     })
-}
-
-/// Joins the object's id with a sanitised form of its name.
-fn file_name(object: &BlobId, name: Option<&str>) -> String {
-    let harmless = |c: char| match c {
-        c if c.is_alphanumeric() || matches!(c, '.' | '-' | '_') => c,
-        _ => '_',
-    };
-    let name: String = name.unwrap_or_default().chars().map(harmless).collect();
-    // Keep the end, which has the file extension.
-    let mut from = name.len().saturating_sub(NAME_BYTES_MAX);
-    while !name.is_char_boundary(from) {
-        from += 1;
-    }
-    match &name[from..] {
-        "" => object.to_string(),
-        name => format!("{object}-{name}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_files_name_leads_nowhere_else() {
-        let id = BlobId([1; 16]);
-        let named = |name| file_name(&id, Some(name));
-        assert_eq!(named("a cat.jpg"), format!("{id}-a_cat.jpg"));
-        assert_eq!(named("../../etc/passwd"), format!("{id}-.._.._etc_passwd"));
-        assert_eq!(named("a\0b\n"), format!("{id}-a_b_"));
-        let long = named(&format!("{}.mp4", "ü".repeat(300)));
-        assert!(long.len() <= 33 + NAME_BYTES_MAX && long.ends_with("ü.mp4"), "{long}");
-        assert_eq!(file_name(&id, None), id.to_string());
-    }
 }

@@ -1,13 +1,14 @@
 //! `quorate export telegram ARCHIVE|CHAT --out FILE`.
 
 use crate::commands::Context;
+use crate::output::{StdoutWriter, list, remark, until_reader_leaves};
 use crate::progress::Progress;
 use crate::telegram::export::{ExportSummary, export};
-use crate::telegram::files::MediaWriter;
+use crate::telegram::files::download::MediaWriter;
 use quorate_client::client::ClientOptions;
+use quorate_client::directory::Directory;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
-use std::fs::File;
 use std::path::PathBuf;
 
 /// Attempts for each request of an export.
@@ -26,7 +27,7 @@ pub struct TelegramExport {
     /// File to write, or - for standard output
     #[arg(long, short)]
     out: PathBuf,
-    /// Replace existing files
+    /// Replace the file that --out names; media files never replace anything
     #[arg(long)]
     force: bool,
     /// Export an unfinished import, too
@@ -49,26 +50,32 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let progress = Progress::new("export", context.output, args.quiet || to_stdout);
     let report = |messages: u64| progress.advance(messages, 0);
     if to_stdout {
-        export(&client, &chat, args.partial, &mut std::io::stdout().lock(), None, &report).await?;
-        return Ok(Exit::Ok);
+        let stream = async {
+            let summary =
+                export(&client, &chat, args.partial, &mut StdoutWriter, None, &report).await?;
+            for skipped in &summary.skipped {
+                remark(format!("Skipped {skipped}"));
+            }
+            Ok(exit_code(&summary))
+        };
+        return until_reader_leaves(stream).await;
     }
-    if args.out.exists() && !args.force {
+    if args.out.symlink_metadata().is_ok() && !args.force {
         let what = format!("{} exists", args.out.display());
         let next = "choose another name, or replace it with --force";
         return Err(Failure::new(Exit::Conflict, "file_exists", what, next));
     }
-    // The file is renamed only when it is complete.
-    let partial = args.out.with_added_extension("partial");
-    let unwritable = |e| Failure::file("write", &partial, &e);
-    let file = File::create(&partial).map_err(unwritable)?;
-    let dir = partial.parent().map_or_else(PathBuf::new, PathBuf::from);
-    let files =
-        (!args.no_files).then(|| MediaWriter { dir, force: args.force, written: [].into() });
-    let written = export(&client, &chat, args.partial, &mut &file, files, &report).await;
-    let written = written.and_then(|summary| file.sync_all().map(|()| summary).map_err(unwritable));
+    let (dir, name) = Directory::containing(&args.out)?;
+    let partial = dir.partial(name.as_os_str().as_encoded_bytes())?;
+    partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
+    let files = (!args.no_files).then(|| MediaWriter::new(&dir, name));
+    let written = export(&client, &chat, args.partial, &mut &partial.file, files, &report).await;
     progress.end();
-    let summary = written.inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
-    std::fs::rename(&partial, &args.out).map_err(|e| Failure::file("create", &args.out, &e))?;
+    let finish = |summary| {
+        partial.finish(name, args.force).map_err(|e| Failure::file("create", &args.out, &e))?;
+        Ok(summary)
+    };
+    let summary = written.and_then(finish).inspect_err(|_| partial.discard())?;
     context.show(&summary, || {
         let ExportSummary { messages, chats, bytes, .. } = summary;
         let files = match summary.files {
@@ -76,7 +83,16 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
             n => format!(", and {n} media files next to it"),
         };
         let out = args.out.display();
+        let renamed =
+            summary.renamed.iter().map(|r| format!("{:.300} to {}: {}", r.from, r.to, r.reason));
         format!("Exported {messages} messages of {chats} chats to {out} ({bytes} bytes){files}")
+            + &list("Renamed", renamed)
+            + &list("Skipped", summary.skipped.iter())
     })?;
-    Ok(if summary.complete { Exit::Ok } else { Exit::Partial })
+    Ok(exit_code(&summary))
+}
+
+fn exit_code(summary: &ExportSummary) -> Exit {
+    let exact = summary.complete && summary.renamed.is_empty() && summary.skipped.is_empty();
+    if exact { Exit::Ok } else { Exit::Partial }
 }

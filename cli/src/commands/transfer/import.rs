@@ -1,6 +1,7 @@
 //! `quorate import telegram FILE`.
 
 use crate::commands::Context;
+use crate::output::list;
 use crate::progress::Progress;
 use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
 use quorate_client::accounts::service::ServiceFile;
@@ -17,7 +18,7 @@ const SHOWN_MAX: usize = 20;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ImportCommand {
-    /// Import Telegram Desktop's JSON export; run it again to continue an interrupted import
+    /// Import Telegram Desktop's JSON export; run it again to continue, or to store changed files
     Telegram(TelegramImport),
 }
 
@@ -82,7 +83,8 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
         });
     }
     context.show(&value, || text(&summary))?;
-    Ok(if summary.complete && summary.unread_total == 0 { Exit::Ok } else { Exit::Partial })
+    let all_read = summary.unread_total == 0 && summary.media.files_failed.is_empty();
+    Ok(if summary.complete && all_read { Exit::Ok } else { Exit::Partial })
 }
 
 fn text(s: &ImportSummary) -> String {
@@ -93,13 +95,20 @@ fn text(s: &ImportSummary) -> String {
         (s.notes.control_bytes, "control bytes, written as \\xNN or bare, were read as characters"),
         (s.notes.long_numbers, "numbers are too long for 64 bits and were kept digit for digit"),
         (s.notes.duplicate_keys, "keys were twice in one object; both values were kept"),
-        (s.files_stored, "media files were stored"),
-        (s.files_missing, "media files were missing; only their descriptions were stored"),
+        (s.notes.unquoted_values, "values had no quotes and were read as text"),
+        (s.notes.invalid_bytes, "bytes are not UTF-8 and were kept as U+FFFD with two hex digits"),
+        (s.media.files_stored, "media files were stored"),
+        (s.media.files_repaired, "of them were missing or different in an earlier run"),
     ] {
         if count > 0 {
             out += &format!("\n{count} {what}");
         }
     }
+    out += &list("Files that could not be stored", s.media.files_failed.iter());
+    if !s.media.files_failed.is_empty() {
+        out += "\nTo add them, correct the cause and run the same import again.";
+    }
+    out += &list("Also in the directory, and not imported", s.media.files_ignored.iter());
     for warning in &s.warnings {
         out += &format!("\nwarning: {warning}");
     }

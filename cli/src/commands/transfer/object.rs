@@ -1,8 +1,9 @@
 //! `quorate object`: photos, videos and documents of a chat.
 
 use crate::commands::Context;
-use crate::output::{more, plain, table, time};
+use crate::output::{StdoutWriter, more, table, time, until_reader_leaves};
 use crate::progress::Progress;
+use quorate_client::directory::{is_plain, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_core::types::{BlobId, ChatId};
@@ -10,7 +11,7 @@ use quorate_protocol::api::objects::{
     AbandonUpload, ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,
 };
 use quorate_protocol::operation::PageLimit;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectCommand {
@@ -42,8 +43,8 @@ pub enum ObjectCommand {
         /// File to write, or - for standard output [default: the object's name]
         #[arg(long, short)]
         out: Option<PathBuf>,
-        /// Replace an existing file
-        #[arg(long)]
+        /// Replace the file that --out names
+        #[arg(long, requires = "out")]
         force: bool,
         /// Show no progress
         #[arg(long)]
@@ -83,19 +84,24 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             let (client, chat) = (context.client()?, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
             if out.as_ref().is_some_and(|o| o.as_os_str() == "-") {
-                let mut stdout = std::io::stdout();
-                objects::write_rest(&client, &chat, &object, 0, &mut stdout, &|_| {}).await?;
-                return Ok(Exit::Ok);
+                let stream = async {
+                    objects::write_rest(&client, &chat, &object, 0, &mut StdoutWriter, &|_| {})
+                        .await?;
+                    Ok(Exit::Ok)
+                };
+                return until_reader_leaves(stream).await;
             }
-            let out = out.unwrap_or_else(|| file_name(&object));
+            let out = out.unwrap_or_else(|| file_name(&id, &object));
             let progress = Progress::of_bytes("download", context.output, quiet);
             progress.begin(0, object.length);
             let report = |bytes| progress.advance(0, bytes);
             let downloaded = objects::get(&client, &chat, &object, &out, force, &report).await;
             progress.end();
             downloaded?;
+            let mut value = serde_json::json!(object);
+            value["file"] = out.to_string_lossy().into();
             context
-                .done(&object, || format!("Downloaded {} ({} bytes)", out.display(), object.length))
+                .done(&value, || format!("Downloaded {} ({} bytes)", out.display(), object.length))
         }
         ObjectCommand::List { chat, limit, after } => list(chat, limit, after, context).await,
         ObjectCommand::Abandon { chat, id } => {
@@ -122,11 +128,9 @@ pub(crate) async fn put(
 }
 
 /// Makes a safe local file name from the object's name, which another user may have chosen.
-fn file_name(object: &Object) -> PathBuf {
-    let name = object.name.as_deref().and_then(|n| Path::new(n).file_name());
-    let name = name.map(|n| plain(&n.to_string_lossy()));
-    let usable = name.filter(|n| !n.starts_with('.') && !n.contains(['\n', '\t']));
-    PathBuf::from(usable.unwrap_or_else(|| object.id.clone()))
+fn file_name(id: &BlobId, object: &Object) -> PathBuf {
+    let name = object.name.as_deref().unwrap_or_default();
+    if is_plain(name) && !name.contains('/') { name.into() } else { safe_name(id, name).into() }
 }
 
 async fn list(

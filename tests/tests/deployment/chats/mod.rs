@@ -5,5 +5,6 @@ pub(crate) mod browser;
 pub(crate) mod deletions;
 pub(crate) mod devices;
 pub(crate) mod events;
+pub(crate) mod files;
 pub(crate) mod objects;
 pub(crate) mod services;
