@@ -54,7 +54,7 @@ impl Slot {
         Self(eventually(Duration::from_secs(1_800), free).unwrap())
     }
 
-    fn base_port(&self) -> u16 {
+    pub fn base_port(&self) -> u16 {
         self.0.local_addr().unwrap().port() + 1
     }
 }

@@ -77,7 +77,7 @@ pub fn find(choice: &KeystoreChoice, deployment: Option<&Deployment>) -> Result<
 }
 
 /// The names of the users with a keystore in `all`.
-fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
+pub fn logged_in(all: &Path) -> Result<Vec<String>, Failure> {
     let entries = match std::fs::read_dir(all) {
         Ok(entries) => entries,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),

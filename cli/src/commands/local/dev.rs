@@ -1,14 +1,19 @@
 //! `quorate dev`: a local deployment in the foreground.
 
 use super::deploy::TESTS_ONLY;
+use super::renew;
 use crate::commands::Context;
 use crate::local::{READY_WAIT, create};
+use crate::output::until_reader_leaves;
 use quorate_client::deployment::default_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_node::embedded::Embedded;
 use quorate_node::embedded::layout::Layout;
 use std::path::PathBuf;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+
+const RENEW_EVERY: Duration = Duration::from_secs(3_600);
 
 fn failed(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "dev", e, "correct it and start again; the data is kept")
@@ -31,9 +36,11 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
         true => Layout::load(&dir).map_err(failed)?,
         false => create(topology.as_deref(), &dir)?,
     };
+    renew::entities(&layout).map_err(failed)?;
     let nodes: usize = layout.clusters.iter().map(|c| c.nodes.len()).sum();
     let clusters = layout.clusters.len();
-    let event = serde_json::json!({"event": "ready", "deployment": dir, "nodes": nodes});
+    let event =
+        serde_json::json!({"event": "ready", "deployment": dir.to_string_lossy(), "nodes": nodes});
     let dir = dir.display();
     let text = format!(
         "{clusters} clusters with {nodes} nodes run in {dir}\n{TESTS_ONLY}\n\
@@ -42,12 +49,18 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
     );
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let embedded = Embedded::start(layout).await.map_err(failed)?;
-    let announce = async {
+    let serve = async {
         embedded.wait_ready(READY_WAIT).await.map_err(failed)?;
-        context.show(&event, || text)
+        renew::devices(context).await?;
+        context.show(&event, || text)?;
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            renew::entities(&embedded.layout).map_err(failed)?;
+            renew::devices(context).await?;
+        }
     };
     let result = tokio::select! {
-        Err(e) = announce => Err(e),
+        result = until_reader_leaves(serve) => result,
         _ = terminate.recv() => Ok(Exit::Ok),
         _ = tokio::signal::ctrl_c() => Ok(Exit::Ok),
     };

@@ -4,6 +4,7 @@
 mod deploy;
 mod dev;
 mod freeze;
+mod renew;
 
 use super::{Context, temporary_dir};
 use crate::local::demo;
@@ -25,6 +26,8 @@ pub enum LocalCommand {
         dir: Option<PathBuf>,
     },
     /// Run a local deployment in the foreground; other commands in another terminal find it
+    ///
+    /// It renews certificates, statement keys and devices that have expired or will soon.
     Dev {
         /// Topology of a new deployment [default: a home and six custodians]
         #[arg(long, value_name = "FILE")]

@@ -1,6 +1,7 @@
 //! Setting up and running clusters.
 
 pub(crate) mod console;
+pub(crate) mod dev;
 pub(crate) mod entities;
 pub(crate) mod operations;
 pub(crate) mod runbooks;

@@ -1,0 +1,107 @@
+//! Renews certificates, statement keys and devices of `quorate dev`, which has all private keys.
+
+use crate::commands::Context;
+use crate::commands::accounts::session::Session;
+use crate::output::remark;
+use quorate_authz::identity::AccountChange;
+use quorate_client::accounts::enrolment::device_expiry_ms;
+use quorate_client::{Failure, Keystore, location, now_ms};
+use quorate_net::layout::Layout;
+use quorate_net::pki::entity::{Entity, EntityError};
+use quorate_net::pki::{ca, files};
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+/// Everything that expires sooner is renewed. This comes before the warnings of `quorate status`.
+const RENEW_BEFORE_MS: u64 = 15 * 24 * 3600 * 1000;
+/// How long custodians may take to learn of a new statement key.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+fn is_due(expires_ms: u64) -> bool {
+    expires_ms < now_ms() + RENEW_BEFORE_MS
+}
+
+fn certificate_is_due(path: &Path) -> Result<bool, EntityError> {
+    let expires = ca::not_after(&String::from_utf8_lossy(&files::read(path)?))?;
+    Ok(expires < SystemTime::now() + Duration::from_millis(RENEW_BEFORE_MS))
+}
+
+/// Renews the certificates and statement keys that are due. Nodes need not run.
+pub fn entities(layout: &Layout) -> Result<(), EntityError> {
+    let mut renewed = Vec::new();
+    for cluster in &layout.clusters {
+        let mut due = certificate_is_due(&cluster.operator_cert)?;
+        for node in &cluster.nodes {
+            due |= certificate_is_due(&node.config.with_file_name("node.crt"))?;
+        }
+        if due {
+            let entity = Entity::open(&cluster.dir)?;
+            for node in &cluster.nodes {
+                entity.renew(node.id, &[node.peer.ip().to_string(), "localhost".into()])?;
+            }
+            entity.issue_operator(1, "operator")?;
+            renewed.push(cluster.name.as_str());
+        }
+    }
+    for authority in &layout.authorities {
+        let mut entity = Entity::open(&authority.dir)?;
+        let key_is_due = entity.descriptor.statement_keys.iter().all(|k| is_due(k.not_after_ms));
+        if key_is_due {
+            entity.rotate_statement_key(false)?;
+            remark(format!("Renewed the statement key of {}.", authority.name));
+        }
+        if key_is_due || certificate_is_due(&authority.dir.join("authority.crt"))? {
+            for cluster in &layout.clusters {
+                Entity::open(&cluster.dir)?.trust(&entity.descriptor)?;
+            }
+            entity.issue_authority()?;
+            renewed.push(&authority.name);
+        }
+    }
+    if !renewed.is_empty() {
+        remark(format!("Renewed the certificates of {}.", renewed.join(", ")));
+    }
+    Ok(())
+}
+
+/// Renews the devices that are due, and names those that it cannot renew. Nodes must run.
+pub async fn devices(context: &Context) -> Result<(), Failure> {
+    let Some(all) = location::keystores(&context.deployment()?) else { return Ok(()) };
+    let until = Instant::now() + RETRY_FOR;
+    for name in location::logged_in(&all)? {
+        match device(&all.join(&name), until, context).await {
+            Ok(false) => {}
+            Ok(true) => remark(format!("Renewed the device of {name}.")),
+            Err(e) => remark(format!(
+                "Could not renew the device of {name}: {}. Run `quorate --identity {name} device renew`.",
+                e.what
+            )),
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the device was due.
+async fn device(dir: &Path, until: Instant, context: &Context) -> Result<bool, Failure> {
+    let mut session = Session::of(context, context.deployment()?, Keystore::load(dir)?)?;
+    let keystore = &session.keystore;
+    let Some(local) = session.authorities.as_ref().filter(|_| keystore.enrolled) else {
+        return Ok(false);
+    };
+    // An encrypted keystore does not tell which of the account's devices it is.
+    let own = keystore.device().ok().map(|device| device.to_string());
+    let mut devices = local.registry.account(&keystore.account).await?.devices;
+    devices.retain(|d| d.revoked_ms.is_none() && own.as_ref().is_none_or(|own| *own == d.id));
+    if !devices.iter().any(|d| is_due(d.expires_ms)) {
+        return Ok(false);
+    }
+    let change =
+        AccountChange::Renew { device: keystore.device()?, expires_ms: device_expiry_ms() };
+    loop {
+        match session.send(change.clone(), &[]).await {
+            Err(_) if Instant::now() < until => tokio::time::sleep(RETRY_AFTER).await,
+            sent => return sent.map(|_| true),
+        }
+    }
+}
