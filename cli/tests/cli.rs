@@ -141,14 +141,13 @@ fn chats_and_messages_from_the_beginning() {
     s.ok(&["message", "send", &chat, "black", "--reply-to", "1"]);
     s.ok(&["message", "edit", &chat, "3", "green"]);
     let sent = s.json(&["message", "get", &chat, "1"]);
-    let device = sent["device"].as_str().unwrap();
-    assert_eq!(device.len(), 64);
+    let account = sent["account"].as_str().unwrap();
     assert_eq!(
         s.ok(&["message", "history", &chat]),
-        "     1  2023-11-14 22:13:20Z  device DEVICE: green or black?
-     2  2023-11-14 22:13:20Z  Mo: [grew_wings]
-     3  2023-11-14 22:13:20Z  device DEVICE: green (edited, revision 1)"
-            .replace("DEVICE", &device[..12])
+        "     1  2023-11-14 22:13:20Z  account ID: green or black?
+     2  2023-11-14 22:13:20Z  Mo, imported by account ID: [grew_wings]
+     3  2023-11-14 22:13:20Z  account ID: green (edited, revision 1)"
+            .replace("ID", &account[..20])
     );
     assert_eq!(s.ok(&["message", "history", &chat, "--limit", "1"]).lines().count(), 1);
     let edited = s.json(&["message", "get", &chat, "3"]);
@@ -165,7 +164,7 @@ fn chats_and_messages_from_the_beginning() {
     assert_eq!(
         s.ok(&["chat", "show", &chat]),
         format!(
-            "chat:     {chat}\ncreated:  2023-11-14 22:13:20Z\nmessages: 3\nepochs:   1\nprofile:  {{\n            \"name\": \"tea\"\n          }}"
+            "chat:     {chat}\nkind:     group\ncreated:  2023-11-14 22:13:20Z\nmessages: 3\nepochs:   1\nprofile:  {{\n            \"name\": \"tea\"\n          }}"
         )
     );
     let list = s.ok(&["chat", "list", "--profile"]);

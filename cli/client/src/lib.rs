@@ -46,6 +46,7 @@ pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat};
 pub use deployment::Deployment;
 pub use exit::Failure;
+pub use quorate_authz::membership::ChatKind;
 pub use quorate_net::layout;
 pub use quorate_protocol::{api, operation};
 

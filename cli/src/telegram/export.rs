@@ -6,6 +6,7 @@ use super::files::download::{MediaWriter, Renamed};
 use super::files::{FILES, Skipped};
 use super::import::{ARCHIVE, CHAT, COMPLETE, MAPPING_VERSION};
 use super::records::{Joiner, PART};
+use super::senders::{self, read_profile};
 use super::survey::CHATS;
 use super::value::{JsonWriter, VALUE};
 use futures::stream::{self, LocalBoxStream};
@@ -43,7 +44,7 @@ pub async fn export(
     files: Option<MediaWriter<'_>>,
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
-    let profile = client.message(chat, 0).await?.content;
+    let profile = read_profile(client, chat).await?;
     let (json, summary) = Default::default();
     let mut exporter = Exporter { client, out, json, summary, files, progress };
     if profile.contains_key(ARCHIVE) {
@@ -173,7 +174,7 @@ impl Exporter<'_> {
         if mark["layout"] == "single" {
             let chat = lists.get("root").and_then(|list| list.first());
             let chat = chat.ok_or_else(|| damaged(id, "its chat is missing"))?;
-            return self.chat(chat, self.client.message(chat, 0).await?.content).await;
+            return self.chat(chat, read_profile(self.client, chat).await?).await;
         }
         let (root, _) = self.fields(id, mark, inline, profile.get(FILES).cloned()).await?;
         self.json.open(b'{');
@@ -196,10 +197,10 @@ impl Exporter<'_> {
             }
             self.json.key(key).open(b'[');
             for chat in chats {
-                match self.client.message(chat, 0).await.map_err(Failure::from) {
+                match read_profile(self.client, chat).await {
                     Ok(profile) => {
                         self.json.item();
-                        self.chat(chat, profile.content).await?;
+                        self.chat(chat, profile).await?;
                     }
                     Err(e) if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum) => {
                         return Err(e);
@@ -215,6 +216,7 @@ impl Exporter<'_> {
 
     async fn chat(&mut self, chat: &str, mut profile: Content) -> Result<(), Failure> {
         let ids = profile.shift_remove(FILES);
+        let imported = profile.contains_key(CHAT);
         // In a chat that was not imported, the messages follow all other fields.
         let mark = profile.shift_remove(CHAT).unwrap_or(json!({"messages_at": u32::MAX}));
         let (fields, used) = self.fields(chat, &mark, profile, ids).await?;
@@ -228,32 +230,38 @@ impl Exporter<'_> {
         if let Some(position) = mark["messages_at"].as_u64() {
             let before = members.by_ref().take(position as usize);
             before.for_each(|(key, value)| self.json.member(&fields, key, value));
-            self.messages(chat, used + 1).await?;
+            self.messages(chat, used + 1, imported).await?;
         }
         members.for_each(|(key, value)| self.json.member(&fields, key, value));
         self.json.close(b'}');
         self.flush_above(BUFFER_BYTES)
     }
 
-    async fn messages(&mut self, chat: &str, from: u64) -> Result<(), Failure> {
+    async fn messages(&mut self, chat: &str, from: u64, imported: bool) -> Result<(), Failure> {
         self.json.key("messages").open(b'[');
-        let mut joiner = Joiner::default();
+        // One for each account, so that nobody can add a part to another's message.
+        let mut joiners = BTreeMap::<_, Joiner>::new();
         let mut pages = pages(self.client, chat, from).await?;
         while let Some(page) = self.next_page(&mut pages).await? {
             let before = self.summary.messages;
             for mut m in page {
+                let verbatim = imported && senders::is_own(self.client, &m);
+                let joiner = joiners.entry(m.account).or_default();
                 let ids = m.content.shift_remove(FILES);
-                let Some(mut message) = self.join(chat, &mut joiner, m.id, m.content) else {
+                let Some(mut message) = self.join(chat, joiner, m.id, m.content) else {
                     continue;
                 };
                 self.write_files(chat, &mut message, ids).await?;
+                if !verbatim {
+                    senders::attribute(&mut message, &m.account.to_string());
+                }
                 self.json.item().value(&message);
                 self.summary.messages += 1;
                 self.flush_above(BUFFER_BYTES)?;
             }
             (self.progress)(self.summary.messages - before);
         }
-        if joiner.is_open() {
+        if joiners.values().any(Joiner::is_open) {
             self.skip(chat, "the end of a long message is missing");
         }
         self.json.close(b']');
@@ -263,14 +271,14 @@ impl Exporter<'_> {
     /// Returns the message that a record completes. Any member can send an invalid part.
     fn join(&mut self, chat: &str, joiner: &mut Joiner, id: u64, record: Content) -> Option<Value> {
         let Some(part) = record.get(PART).filter(|_| record.len() == 1) else {
-            // Members can write between the parts of a long message.
+            // The account's other devices can write between the parts of a long message.
             return Joiner::default().push(id, record).ok().flatten();
         };
         if part["part"] == 0 && std::mem::take(joiner).is_open() {
             self.skip(chat, format!("the long message before record {id} is incomplete"));
         }
         joiner.push(id, record).unwrap_or_else(|reason| {
-            // Continuing could mix another member's part into the message.
+            // Continuing could mix an unrelated part into the message.
             *joiner = Joiner::default();
             self.skip(chat, reason);
             None
@@ -303,14 +311,16 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
                 }
                 continue;
             }
-            page => page?.messages,
+            page => page?,
         };
-        if page.is_empty() || page.iter().zip(next..).any(|(message, id)| message.id != id) {
+        let end = next.saturating_add(page.skipped).saturating_add(page.messages.len() as u64);
+        let ascending = page.messages.is_sorted_by(|a, b| a.id < b.id);
+        if end == next || !ascending || page.messages.iter().any(|m| !(next..end).contains(&m.id)) {
             let what = format!("messages {next} to {to} of {chat} are missing or out of order");
             return Err(Failure::bad_answer(what));
         }
-        next += page.len() as u64;
-        out.extend(page);
+        next = end;
+        out.extend(page.messages);
     }
     Ok((out, skipped))
 }

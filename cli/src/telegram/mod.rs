@@ -19,5 +19,6 @@ pub mod journal;
 pub mod number;
 pub mod records;
 pub mod scan;
+mod senders;
 pub mod survey;
 pub mod value;

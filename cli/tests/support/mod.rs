@@ -15,13 +15,13 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorate_authz::grant::{Grant, GrantAction};
-use quorate_authz::membership::chat_id;
+use quorate_authz::membership::{ChatPayload, chat_id};
 use quorate_client::accounts::keystore::Keystore;
 use quorate_client::accounts::{enrolment, now_ms};
 use quorate_client::deployment::ClientFile;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AuthorityId, DeploymentId, Outcome, Secret};
+use quorate_core::types::{AccountId, AuthorityId, DeploymentId, Outcome, Secret};
 use quorate_protocol::api::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -376,13 +376,15 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         id: id.to_owned(),
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
+        kind: "group".into(),
+        public: false,
         epochs: 1,
         under_replicated: false,
         profile: profile.then(|| room.messages[0].content.clone()),
     }
 }
 
-fn message(id: u64, device: &str, content: Content) -> Message {
+fn message(id: u64, account: AccountId, device: &str, content: Content) -> Message {
     let size = serde_json::to_vec(&content).unwrap().len();
     assert!(size <= CONTENT_BYTES_MAX, "a content of {size} bytes");
     Message {
@@ -390,6 +392,7 @@ fn message(id: u64, device: &str, content: Content) -> Message {
         revision: 0,
         sent_ms: 1_700_000_000_000,
         edited_ms: None,
+        account,
         device: device.to_owned(),
         epoch: 0,
         content,
@@ -409,10 +412,13 @@ fn create(shared: &Shared, device: &str, request: CreateChat) -> Answer {
     let genesis = quorate_authz::envelope::Envelope::from(&request.genesis);
     let signers = genesis.signers(SIGN_MEMBERSHIP, &DeploymentId([0; 16]));
     assert_eq!(signers.unwrap(), [key().public()].into());
+    let Ok(ChatPayload::Genesis(founding)) = genesis.read("genesis") else {
+        panic!("not a genesis")
+    };
     // Like a real home, derive the chat id from the genesis alone.
     let id = chat_id(&genesis).to_string();
     let room = store.rooms.entry(id.clone()).or_insert_with(|| Room {
-        messages: vec![message(0, device, request.profile)],
+        messages: vec![message(0, founding.creator, device, request.profile)],
         keys: BTreeMap::new(),
     });
     Ok(json!(chat_of(&id, room, false)))
@@ -459,7 +465,7 @@ fn append(
                 continue;
             }
             let id = room.messages.len() as u64;
-            room.messages.push(message(id, device, new.content));
+            room.messages.push(message(id, room.messages[0].account, device, new.content));
             let written = Written { id, revision: 0, at_ms: 1_700_000_000_000, repeated: false };
             room.keys.insert(key, written.clone());
             messages.push(written);
@@ -503,7 +509,7 @@ fn page(room: &Room, from: u64, limit: u64) -> Page {
     let messages: Vec<_> =
         room.messages.iter().skip(from.max(1) as usize).take(limit as usize).cloned().collect();
     let next = messages.last().map(|m| m.id + 1).filter(|n| *n < room.messages.len() as u64);
-    Page { messages, next }
+    Page { messages, skipped: 0, next }
 }
 
 fn status() -> Status {

@@ -31,9 +31,9 @@ impl DeviceStanding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Can read, write and leave.
+    /// Can read and leave, and write except in a channel.
     Member,
-    /// Can also add, remove and invite members, and make the chat public.
+    /// Can also add, remove and invite members, change the profile, and make the chat public.
     Admin,
     /// Can also demote and remove admins.
     Creator,

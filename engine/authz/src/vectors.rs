@@ -5,7 +5,9 @@ use super::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityKeys,
     account_id, device_id,
 };
-use super::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, chat_id};
+use super::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, Invite, chat_id,
+};
 use super::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
@@ -75,10 +77,14 @@ fn expected() -> String {
         deployment: D,
         creator: account,
         device: device_id(&public(1)),
+        kind: ChatKind::Group,
         public: false,
         created_ms: T,
         nonce: Nonce([0x33; 16]),
     };
+    let kind = ChatKind::Dialogue { with: AccountId([0x44; 32]) };
+    let dialogue = ChatPayload::Genesis(ChatGenesis { kind, ..genesis.clone() });
+    show(&mut out, "dialogue genesis", SIGN_MEMBERSHIP, &dialogue);
     let payload = ChatPayload::Genesis(genesis);
     let e = show(&mut out, "chat genesis", SIGN_MEMBERSHIP, &payload);
     let chat = chat_id(&e);

@@ -21,7 +21,7 @@ use quorate_authz::grant::{
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
-use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
+use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_authz::officers::{Action, testkit};
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
@@ -155,6 +155,7 @@ impl World {
             deployment: DEPLOYMENT,
             creator: founder,
             device: device_id(&public(1)),
+            kind: ChatKind::Group,
             public: false,
             created_ms: T0,
             nonce: Nonce([2; 16]),

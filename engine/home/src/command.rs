@@ -5,7 +5,7 @@
 
 use crate::objects::{UploadReply, UploadStep};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership;
+use quorate_authz::membership::{self, ChatRefusal};
 use quorate_authz::service::ServiceKey;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::policy::Margins;
@@ -21,7 +21,6 @@ use quorate_protocol::peer::{
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use std::collections::BTreeSet;
 
 /// Format version of commands and replies.
 pub const COMMAND_VERSION: u8 = 1;
@@ -68,6 +67,7 @@ pub enum Command {
     /// Appends records atomically.
     WriteMessages(WriteMessages),
     EditMessage(EditMessage),
+    ResealProfile(ResealProfile),
     /// Stores a signed deletion statement. Idempotent.
     RecordDeletion(RecordDeletion),
     /// Adds custodians' receipts to the journal.
@@ -128,8 +128,6 @@ pub struct RecordDeletion {
     pub account: AccountId,
     /// The key of the account's live device. `apply` treats every other device as unknown.
     pub device: PublicKey,
-    /// Current and former devices of the account, in the form used by records.
-    pub own: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -211,6 +209,8 @@ pub struct WriteMessages {
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRecord {
+    /// The account that `device` belongs to, or that a service writes for.
+    pub account: AccountId,
     pub device: String,
     /// Unique per device and chat.
     pub idempotency: String,
@@ -241,6 +241,19 @@ pub struct EditMessage {
     pub record: NewRecord,
 }
 
+/// The unchanged profile, encrypted under the chat's open epoch.
+///
+/// Unlike an edit, it does not make `admin` the author of what somebody else wrote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResealProfile {
+    pub key: KeyRef,
+    pub admin: AccountId,
+    /// The expected current revision, which stays.
+    pub revision: Revision,
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
 /// The result of a command. `repeated` means that an identical command was applied before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
@@ -263,6 +276,8 @@ pub enum Reply {
     },
     /// The signer lacks permission, or the statement does not extend the chain's tip.
     Refused(StatementRefused),
+    /// An account may not write its record. Nothing was written.
+    Forbidden(ChatRefusal),
     /// The intent is committed, now or by an earlier identical command.
     Intent(KeyRef),
     /// One state for each item of `EpochAcks`, in order.

@@ -324,7 +324,8 @@ mod tests {
         ChatHead {
             chat: CHAT,
             head: Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
-            public: false,
+            kind: Default::default(),
+            public_from: None,
             creator: true,
             members: 1,
             admins: 0,

@@ -22,6 +22,8 @@ pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
 pub const BATCH_ITEMS_MAX: usize = 1024;
 /// Service credentials of one home, including revoked ones.
 pub const SERVICES_MAX: usize = 1024;
+/// How long statements of lower ranks are refused after a removal lost the race for a number.
+pub const PRECEDENCE_MS: u64 = 10_000;
 /// Pending deletion statements of one chat.
 pub const DELETIONS_MAX: u32 = 1024;
 pub const POLICY_BYTES_MAX: usize = 64 << 10;

@@ -10,7 +10,7 @@ use crate::rows::{
     OutboxRow, PolicyRow, RecordRow, ServiceRow, missing, table, tail,
 };
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{Invite, Member};
+use quorate_authz::membership::{INVITES_MAX, IssuedInvite, Member};
 use quorate_core::planted::forgotten;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -90,8 +90,16 @@ pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<O
 }
 
 /// Returns an invite that is neither revoked nor used up. It may have expired.
-pub fn invite(kv: &dyn KvRead, chat: &ChatId, key: &PublicKey) -> KvResult<Option<Invite>> {
+pub fn invite(kv: &dyn KvRead, chat: &ChatId, key: &PublicKey) -> KvResult<Option<IssuedInvite>> {
     rows::get(kv, &rows::invite_key(chat, key))
+}
+
+/// All invites of a chat in order of key, including expired ones.
+pub fn invites(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Vec<(PublicKey, IssuedInvite)>> {
+    let prefix = rows::key(table::INVITE, &[&chat.0]);
+    rows::scan(kv, &prefix, None, INVITES_MAX as usize, |key, value| {
+        Ok((PublicKey(tail(key, prefix.len())?), rows::decode(key, value)?))
+    })
 }
 
 /// Returns a service credential, which may be revoked.

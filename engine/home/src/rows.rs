@@ -6,8 +6,9 @@
 
 use crate::objects::ObjectRef;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatHead, Invite, Member};
+use quorate_authz::membership::ChatHead;
 use quorate_authz::service::ServiceKey;
+use quorate_authz::standing::Role;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -60,12 +61,14 @@ pub mod table {
     pub const MEMBER: u8 = 0x10;
     /// account, chat it is a member of → nothing.
     pub const ACCOUNT: u8 = 0x11;
-    /// chat, key of an invite → `Invite`.
+    /// chat, key of an invite → `IssuedInvite`.
     pub const INVITE: u8 = 0x12;
     /// chat, number (8) → `Envelope`: the chat's chain; the genesis is 0.
     pub const STATEMENT: u8 = 0x13;
-    /// chat → [`UndoRow`](super::UndoRow).
+    /// chat → the `MembershipDelta` that reverts its newest statement.
     pub const UNDO: u8 = 0x14;
+    /// chat → [`PrecedenceRow`](super::PrecedenceRow).
+    pub const PRECEDENCE: u8 = 0x4c;
     /// chat, hash of a deletion statement → [`DeletionRow`](super::DeletionRow).
     pub const DELETION: u8 = 0x15;
     /// chat → number of pending deletions.
@@ -140,12 +143,12 @@ pub struct ChatRow {
     pub intent: Option<(EpochNo, KeyId)>,
 }
 
-/// The previous values of the rows that a chat's newest statement changed.
+/// A removal or demotion that lost the race for a number, and that its signer will sign again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UndoRow {
-    pub head: ChatHead,
-    pub member: Option<(AccountId, Option<Member>)>,
-    pub invite: Option<(PublicKey, Option<Invite>)>,
+pub struct PrecedenceRow {
+    /// The signer's role.
+    pub role: Role,
+    pub at_ms: WallMs,
 }
 
 /// A pending deletion.
@@ -185,7 +188,9 @@ pub struct RecordRow {
     pub revision: Revision,
     pub sent_ms: WallMs,
     pub edited_ms: Option<WallMs>,
-    /// Device that wrote it first.
+    /// The account that wrote this revision. It can change only for the profile.
+    pub account: AccountId,
+    /// The device or service that wrote this revision.
     pub device: String,
     pub epoch: EpochNo,
     pub key_id: KeyId,

@@ -101,6 +101,7 @@ pub fn not_done(why: impl ToString) -> OperationError {
 pub fn rejected(what: &str, reply: Reply) -> OperationError {
     match reply {
         Reply::Refused(why) => why.into(),
+        Reply::Forbidden(why) => HomeError::Forbidden { why }.into(),
         Reply::Invalid { reason } => not_done(format!("the shard refused the {what}: {reason}")),
         other => not_done(format!("the shard refused the {what}: {other:?}")),
     }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::grant::GrantRefusal;
+use quorate_authz::membership::ChatRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{BlobId, ChatId, MessageId, Outcome, RequestId, Revision};
 use quorate_protocol::api::events::Event;
@@ -52,6 +53,9 @@ pub enum HomeError {
     /// The grant does not allow the operation.
     #[error("{detail}")]
     Denied { why: GrantRefusal, detail: String },
+    /// The account's role in the chat does not allow the operation.
+    #[error("{why}")]
+    Forbidden { why: ChatRefusal },
     /// The service credential does not allow the operation.
     #[error("{detail}")]
     Service { why: ServiceRefusal, detail: String },

@@ -4,7 +4,9 @@ use super::mutate::Kind;
 use super::run::Target;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::*;
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, Invite,
+};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
@@ -75,6 +77,7 @@ fn chats() -> Vec<Vec<u8>> {
         deployment: DeploymentId([1; 16]),
         creator: account,
         device,
+        kind: ChatKind::Dialogue { with: AccountId([4; 32]) },
         public: true,
         created_ms: T,
         nonce: Nonce([3; 16]),

@@ -6,7 +6,7 @@ use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::{self, ChatChange, ChatGenesis, ChatPayload};
+use quorate_authz::membership::{self, ChatChange, ChatGenesis, ChatKind, ChatPayload};
 use quorate_authz::service::{ServiceKey, service_id};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -226,6 +226,7 @@ pub(crate) fn custodian_reply() -> Target {
 
 fn record(rng: &mut FuzzRng, n: u8) -> NewRecord {
     NewRecord {
+        account: AccountId([6; 32]),
         device: "phone".into(),
         idempotency: format!("m{n}"),
         digest: [n; 32],
@@ -249,6 +250,7 @@ fn chat_statements() -> [ChatStatement; 2] {
         deployment,
         creator: account,
         device: device_id(&device),
+        kind: ChatKind::Group,
         public: false,
         created_ms: 1_800_000_000_000,
         nonce: Nonce([1; 16]),
@@ -332,6 +334,12 @@ fn script() -> Vec<Command> {
             message: 1,
             revision: 0,
             record: record(&mut rng, 9),
+        }),
+        Command::ResealProfile(quorate_home::command::ResealProfile {
+            key,
+            admin: AccountId([6; 32]),
+            revision: 0,
+            sealed: vec![5; 60],
         }),
         Command::Journal(vec![receipt(&mut rng)]),
         Command::Abandon(key),

@@ -9,7 +9,7 @@ use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
-use quorate_authz::membership::{ChatGenesis, ChatPayload, chat_id};
+use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_authz::officers::{
     self, Action, ApprovedCustodian, Bootstrap, Decision, DocumentHash, Floor, KeyHash, Officer,
     OfficerKey, ShredKey, Statement, ThawScope, Verdict, Waits, testkit,
@@ -69,6 +69,7 @@ fn member(operator: &Operator) -> Member {
         deployment: DEPLOYMENT,
         creator: account_id(&account),
         device: device_id(&public(&device)),
+        kind: ChatKind::Group,
         public: false,
         created_ms: START_MS,
         nonce: Nonce([2; 16]),

@@ -12,7 +12,9 @@ use quorate_authz::deletion::{Deletion, DeletionScope, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal};
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
@@ -173,6 +175,7 @@ impl Signer {
     pub(crate) fn genesis_for(
         &self,
         key: &str,
+        kind: ChatKind,
         public: bool,
         keep: bool,
     ) -> Result<(ChatId, Envelope), Failure> {
@@ -182,11 +185,11 @@ impl Signer {
         if let Some(statement) = cached.or_else(stored)
             && statement.signers(SIGN_MEMBERSHIP, &self.deployment).is_ok()
             && let Ok(ChatPayload::Genesis(g)) = statement.read("genesis of a chat")
-            && (g.device, g.creator, g.public) == (self.device, self.account, public)
+            && (g.device, g.creator, g.kind, g.public) == (self.device, self.account, kind, public)
         {
             return Ok((chat_id(&statement), statement));
         }
-        let (chat, statement) = self.sign_chat_genesis(public);
+        let (chat, statement) = self.sign_genesis(kind, public);
         if let (Some(dir), Some(path)) = (self.geneses_dir.get(), path) {
             files::make_dir(dir)?;
             self.cleanup.call_once(|| remove_expired(dir));
@@ -208,12 +211,17 @@ impl Signer {
         Some(self.geneses_dir.get()?.join(format!("{}.json", hex::encode(key))))
     }
 
-    /// Signs the genesis of a new chat: the chat's id, and the genesis.
+    /// Signs the genesis of a new group: the chat's id, and the genesis.
     pub fn sign_chat_genesis(&self, public: bool) -> (ChatId, Envelope) {
+        self.sign_genesis(ChatKind::Group, public)
+    }
+
+    fn sign_genesis(&self, kind: ChatKind, public: bool) -> (ChatId, Envelope) {
         let genesis = ChatPayload::Genesis(ChatGenesis {
             deployment: self.deployment,
             creator: self.account,
             device: self.device,
+            kind,
             public,
             created_ms: now_ms(),
             nonce: Nonce(rand::random()),
@@ -342,27 +350,27 @@ mod tests {
         let tmp = tempfile::tempdir().unwrap();
         let dir = tmp.path().join("founded");
         let p = signer().keeping(dir.clone());
-        let (chat, _) = p.genesis_for("k 1", false, true).unwrap();
-        assert_eq!(p.genesis_for("k 1", false, true).unwrap().0, chat);
-        assert_ne!(p.genesis_for("k 2", false, true).unwrap().0, chat);
-        let (passing, _) = p.genesis_for("k 3", false, false).unwrap();
-        assert_eq!(p.genesis_for("k 3", false, false).unwrap().0, passing);
+        let (chat, _) = p.genesis_for("k 1", ChatKind::Group, false, true).unwrap();
+        assert_eq!(p.genesis_for("k 1", ChatKind::Group, false, true).unwrap().0, chat);
+        assert_ne!(p.genesis_for("k 2", ChatKind::Group, false, true).unwrap().0, chat);
+        let (passing, _) = p.genesis_for("k 3", ChatKind::Group, false, false).unwrap();
+        assert_eq!(p.genesis_for("k 3", ChatKind::Group, false, false).unwrap().0, passing);
         let next = signer().keeping(dir.clone());
-        assert_eq!(next.genesis_for("k 1", false, true).unwrap().0, chat);
-        assert_ne!(next.genesis_for("k 3", false, false).unwrap().0, passing);
+        assert_eq!(next.genesis_for("k 1", ChatKind::Group, false, true).unwrap().0, chat);
+        assert_ne!(next.genesis_for("k 3", ChatKind::Group, false, false).unwrap().0, passing);
         // A public chat gets a different id, as does a chat whose file was changed.
-        assert_ne!(next.genesis_for("k 1", true, true).unwrap().0, chat);
-        let (chat, _) = next.genesis_for("k 4", false, true).unwrap();
+        assert_ne!(next.genesis_for("k 1", ChatKind::Group, true, true).unwrap().0, chat);
+        let (chat, _) = next.genesis_for("k 4", ChatKind::Group, false, true).unwrap();
         let path = dir.join(format!("{}.json", hex::encode("k 4")));
         let text = std::fs::read_to_string(&path).unwrap();
         let other = text.replacen("created_ms\\\":1", "created_ms\\\":2", 1);
         assert_ne!(other, text);
         std::fs::write(&path, other).unwrap();
         let last = signer().keeping(dir);
-        assert_ne!(last.genesis_for("k 4", false, true).unwrap().0, chat);
-        let (chat, _) = last.genesis_for("k 4", false, true).unwrap();
+        assert_ne!(last.genesis_for("k 4", ChatKind::Group, false, true).unwrap().0, chat);
+        let (chat, _) = last.genesis_for("k 4", ChatKind::Group, false, true).unwrap();
         last.forget_genesis("k 4");
-        assert_ne!(last.genesis_for("k 4", false, true).unwrap().0, chat);
+        assert_ne!(last.genesis_for("k 4", ChatKind::Group, false, true).unwrap().0, chat);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::{Client, ClientError, Request};
 use bytes::Bytes;
 use hyper::Method;
+use quorate_authz::membership::ChatKind;
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
     BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
@@ -22,6 +23,8 @@ pub struct NewChat {
     pub idempotency_key: String,
     /// Title and other fields.
     pub profile: Content,
+    /// Decides who can be a member and who writes.
+    pub kind: ChatKind,
     /// Anyone may join.
     pub public: bool,
     /// Write the signed genesis to the keystore first, because a later process may repeat the key.
@@ -29,9 +32,9 @@ pub struct NewChat {
 }
 
 impl NewChat {
-    /// A chat by invitation, whose key no later process repeats.
+    /// A group by invitation, whose key no later process repeats.
     pub fn new(idempotency_key: String, profile: Content) -> Self {
-        Self { idempotency_key, profile, public: false, keep: false }
+        Self { idempotency_key, profile, kind: ChatKind::Group, public: false, keep: false }
     }
 }
 
@@ -47,7 +50,7 @@ impl Client {
         let key = &new.idempotency_key;
         let mut again = true;
         loop {
-            let genesis = signer.genesis_for(key, new.public, new.keep);
+            let genesis = signer.genesis_for(key, new.kind, new.public, new.keep);
             let (_, genesis) = genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
             let (idempotency_key, profile) = (key.clone(), new.profile.clone());
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };

@@ -4,6 +4,7 @@ use super::content;
 use super::members::{self, MembersCommand};
 use crate::commands::Context;
 use crate::output::{more, table, time};
+use quorate_authz::membership::ChatKind;
 use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::idempotency_key;
@@ -24,7 +25,13 @@ pub enum ChatCommand {
         /// Idempotency key: the command with the same key returns the same chat
         #[arg(long, value_name = "KEY")]
         key: Option<String>,
-        /// Let anyone join
+        /// Kind of chat; it cannot be changed later [default: group, or dialogue with --with]
+        #[arg(long, value_enum)]
+        kind: Option<KindArg>,
+        /// The other person of a dialogue: an account id, or a name on a local deployment
+        #[arg(long, value_name = "ACCOUNT")]
+        with: Option<String>,
+        /// Let anyone join and read all messages
         #[arg(long)]
         public: bool,
     },
@@ -52,13 +59,48 @@ pub enum ChatCommand {
     Members(MembersCommand),
 }
 
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum KindArg {
+    /// Only you, for ever
+    Own,
+    /// You and one other person, with equal rights
+    Dialogue,
+    /// All members write
+    Group,
+    /// Only admins write
+    Channel,
+}
+
+fn chat_kind(
+    kind: Option<KindArg>,
+    with: Option<&str>,
+    context: &Context,
+) -> Result<ChatKind, Failure> {
+    match (kind, with) {
+        (None | Some(KindArg::Group), None) => Ok(ChatKind::Group),
+        (Some(KindArg::Own), None) => Ok(ChatKind::Own),
+        (Some(KindArg::Channel), None) => Ok(ChatKind::Channel),
+        (None | Some(KindArg::Dialogue), Some(with)) => {
+            Ok(ChatKind::Dialogue { with: members::account(with, &context.deployment()?)? })
+        }
+        (Some(KindArg::Dialogue), None) => {
+            Err(Failure::usage("a dialogue needs a second person", "name them with --with ACCOUNT"))
+        }
+        (Some(_), Some(_)) => Err(Failure::usage(
+            "--with is only for dialogues",
+            "add members with `quorate chat add`",
+        )),
+    }
+}
+
 pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
     match command {
-        ChatCommand::Create { title, profile, key, public } => {
+        ChatCommand::Create { title, profile, key, kind, with, public } => {
+            let kind = chat_kind(kind, with.as_deref(), context)?;
             let mut profile = profile.map_or_else(|| Ok(Content::new()), |p| content(&p))?;
             profile.extend(title.map(|title| ("name".to_owned(), title.into())));
             let key = key.unwrap_or_else(idempotency_key);
-            let new = NewChat { idempotency_key: key.clone(), profile, public, keep: true };
+            let new = NewChat { idempotency_key: key.clone(), profile, kind, public, keep: true };
             let chat = context.client()?.create_chat(&new).await;
             let chat = chat.map_err(|e| with_key(e.into(), &key))?;
             context.done(&chat, || chat.id.clone())
@@ -105,18 +147,28 @@ async fn list(
             let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
             let (messages, epochs) = (c.messages.to_string(), c.epochs.to_string());
             let title = title.unwrap_or_default().to_owned();
-            [c.id.clone(), time(c.created_ms), messages, epochs, state.into(), title]
+            [
+                c.id.clone(),
+                c.kind.clone(),
+                time(c.created_ms),
+                messages,
+                epochs,
+                state.into(),
+                title,
+            ]
         });
-        let head = ["chat", "created", "messages", "epochs", "", "title"];
+        let head = ["chat", "kind", "created", "messages", "epochs", "", "title"];
         table(head, rows) + &more(all.next.as_deref())
     })
 }
 
 fn describe(chat: &Chat) -> String {
-    let Chat { id, messages, epochs, .. } = chat;
+    let Chat { id, kind, messages, epochs, .. } = chat;
+    let public = if chat.public { ", public" } else { "" };
     let created = time(chat.created_ms);
-    let mut out =
-        format!("chat:     {id}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}");
+    let mut out = format!(
+        "chat:     {id}\nkind:     {kind}{public}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}"
+    );
     if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";
     }

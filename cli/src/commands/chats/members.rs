@@ -1,11 +1,11 @@
-//! `quorate chat members|add|remove|role|leave|invite|join`.
+//! `quorate chat members|add|remove|role|leave|invite|invites|join|make-private`.
 //!
 //! The device signs each change, and the home passes it on to every custodian. A change is done once
 //! a blocking set of custodians has signed that they know it.
 
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
-use crate::output::{remark, table};
+use crate::output::{remark, table, time};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite};
@@ -19,7 +19,9 @@ use quorate_client::{Deployment, private_file};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, StatementHash};
 use quorate_net::pki::files;
-use quorate_protocol::api::{GetChatHead, HeadQuery, Members, PostStatement, SubmitChatStatement};
+use quorate_protocol::api::{
+    GetChatHead, HeadQuery, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement,
+};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -45,11 +47,11 @@ pub enum MembersCommand {
         /// Make them an admin
         #[arg(long)]
         admin: bool,
-        /// First key epoch that they may read; 0 is the beginning
-        #[arg(long, value_name = "EPOCH", default_value_t = 0)]
-        from_epoch: EpochNo,
+        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        #[arg(long, value_name = "EPOCH")]
+        from_epoch: Option<EpochNo>,
     },
-    /// Remove an account from a chat: custodians stop releasing keys to it
+    /// Remove an account from a chat, and end the invites that it created or joined with
     Remove(Member),
     /// Make a member an admin, or an admin a member
     Role {
@@ -74,12 +76,22 @@ pub enum MembersCommand {
         /// Days until it expires, at most 90
         #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u64).range(1..=90))]
         days: u64,
-        /// First key epoch that they may read; 0 is the beginning
-        #[arg(long, value_name = "EPOCH", default_value_t = 0)]
-        from_epoch: EpochNo,
+        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        #[arg(long, value_name = "EPOCH")]
+        from_epoch: Option<EpochNo>,
         /// Revoke the invite with this key instead
         #[arg(long, value_name = "KEY", conflicts_with_all = ["uses", "days", "from_epoch"])]
         revoke: Option<PublicKey>,
+    },
+    /// List a chat's invites; needs the creator or an admin
+    Invites {
+        /// The chat
+        chat: ChatId,
+    },
+    /// Stop anyone from joining a public chat without an invite
+    MakePrivate {
+        /// The chat
+        chat: ChatId,
     },
     /// Join a chat with an invite's link (- for standard input), or a public chat by its id
     Join {
@@ -98,9 +110,9 @@ pub struct Member {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum RoleArg {
-    /// Reads and writes
+    /// Reads, and writes except in a channel
     Member,
-    /// Also adds, removes and invites members
+    /// Also adds, removes and invites members, and changes the profile
     Admin,
 }
 
@@ -122,6 +134,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             return context.done(&all, || table(["account", "role", "reads from epoch"], rows));
         }
         MembersCommand::Add { member, admin, from_epoch } => {
+            let from_epoch = session.first_epoch(member.chat, from_epoch).await?;
             let role = if admin { Role::Admin } else { Role::Member };
             let change = ChatChange::Add { account: account(&member)?, role, from_epoch };
             (member.chat, change, format!("Added {} to the chat", member.account))
@@ -143,8 +156,13 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             (chat, ChatChange::RevokeInvite { key }, "Revoked the invite".into())
         }
         MembersCommand::Invite { chat, uses, days, from_epoch, revoke: None } => {
+            let from_epoch = session.first_epoch(chat, from_epoch).await?;
             let expires_ms = now_ms() + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
             return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
+        }
+        MembersCommand::Invites { chat } => return session.list_invites(chat).await,
+        MembersCommand::MakePrivate { chat } => {
+            (chat, ChatChange::SetPublic { public: false }, "Made the chat private".into())
         }
         MembersCommand::Join { link } => return session.join(&link).await,
     };
@@ -152,7 +170,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
 }
 
 /// An account's id, or the account of a person on a local deployment.
-fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
+pub(super) fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
     if let Ok(id) = text.parse() {
         return Ok(id);
     }
@@ -188,6 +206,48 @@ struct MemberEditor<'a> {
 }
 
 impl MemberEditor<'_> {
+    /// Returns a new member's first epoch: the given one, or the chat's present one.
+    async fn first_epoch(&self, chat: ChatId, given: Option<EpochNo>) -> Result<EpochNo, Failure> {
+        match given {
+            Some(epoch) => Ok(epoch),
+            None => Ok(self.client.chat(&chat.to_string(), false).await?.epochs.saturating_sub(1)),
+        }
+    }
+
+    async fn list_invites(&self, chat: ChatId) -> CommandResult {
+        let all = self.client.call(&ListInvites { chat }).await?;
+        let rows = all.invites.iter().cloned().map(|i| {
+            let expires =
+                if i.expires_ms <= now_ms() { "expired".into() } else { time(i.expires_ms) };
+            [i.key, i.issuer, i.from_epoch.to_string(), i.uses.to_string(), expires]
+        });
+        let head = ["key", "created by", "reads from epoch", "uses left", "expires"];
+        self.context.done(&all, || table(head, rows))
+    }
+
+    /// Does the follow-up work of a confirmed change. A failure here does not undo the change.
+    async fn follow_up(&self, chat: ChatId, change: &ChatChange) {
+        match change {
+            ChatChange::Add { from_epoch: 1.., .. }
+            | ChatChange::Invite { invite: Invite { from_epoch: 1.., .. }, .. } => {
+                if let Err(e) = self.client.call(&ResealProfile { chat }).await {
+                    remark(format!(
+                        "New members may not see the chat's title until an admin edits it: {e}"
+                    ));
+                }
+            }
+            ChatChange::Remove { .. } => {
+                let shown = self.client.chat(&chat.to_string(), false).await;
+                if shown.is_ok_and(|chat| chat.public) {
+                    remark(
+                        "The chat is public, so they can join again; see `quorate chat make-private`.",
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Asks the home for the chat's tip. If the answer is false, no custodian accepts the next statement.
     async fn tip(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, Failure> {
         // Only members can list members.
@@ -280,6 +340,7 @@ impl MemberEditor<'_> {
             let names = acceptance.unreachable.join(", ");
             remark(format!("Could not reach {names}; they get the change from the others."));
         }
+        self.follow_up(chat, change).await;
         Ok(Exit::Ok)
     }
 
@@ -305,7 +366,11 @@ impl MemberEditor<'_> {
         }
         let (chat, key, from_epoch) = match (parse_link(&text), text.trim().parse()) {
             (Some(link), _) => (link.chat, Some(link.key), link.from_epoch),
-            (None, Ok(public_chat)) => (public_chat, None, 0),
+            (None, Ok(chat)) => {
+                let head =
+                    self.client.call(&GetChatHead { chat, query: HeadQuery::default() }).await?;
+                (chat, None, head.public_from.unwrap_or(0))
+            }
             (None, Err(_)) => {
                 let next = "give the whole link from `quorate chat invite`, or a public chat's id";
                 return Err(Failure::usage("the link or chat id is incomplete", next));

@@ -5,7 +5,7 @@ use super::watch::watch;
 use super::{content, line};
 use crate::commands::Context;
 use crate::commands::transfer::object;
-use crate::output::time;
+use crate::output::{remark, time};
 use crate::telegram::files;
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -56,7 +56,7 @@ pub enum MessageCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Replace a message's text or content
+    /// Replace the text or content of your message; admins can replace the profile, message 0
     Edit {
         /// The chat
         chat: ChatId,
@@ -249,17 +249,21 @@ async fn history(chat: &str, from: Option<u64>, limit: usize, context: &Context)
         Some(from) => from,
         None => client.chat(chat, false).await?.messages.saturating_sub(limit as u64) + 1,
     };
-    let mut left = limit;
+    let (mut left, mut skipped) = (limit, 0);
     while left > 0 {
         let page = client.page(chat, next, left.min(MESSAGES_PER_CALL_MAX)).await?;
         for message in &page.messages {
             context.show(message, || line(message))?;
         }
+        skipped += page.skipped;
         left = left.saturating_sub(page.messages.len());
         match page.next {
             Some(n) if n > next => next = n,
             _ => break,
         }
+    }
+    if skipped > 0 {
+        remark(format!("Left out {skipped} messages from before you joined."));
     }
     Ok(Exit::Ok)
 }

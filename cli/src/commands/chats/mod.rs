@@ -7,8 +7,11 @@ pub(crate) mod watch;
 use crate::output::time;
 use quorate_client::exit::Failure;
 use quorate_core::types::content::ContentView;
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, sender_label};
 use std::io::Read;
+
+/// Hex digits of an account id in a line. With far fewer, an attacker could search for a similar id.
+const ACCOUNT_CHARS: usize = 20;
 
 /// Parses content from the command line: JSON itself, `@FILE`, or `-` for standard input.
 fn content(given: &str) -> Result<Content, Failure> {
@@ -30,14 +33,15 @@ fn content(given: &str) -> Result<Content, Failure> {
     })
 }
 
-/// Formats a message on one line. Shows the start of the device's id if the sender has no name.
+/// Formats a message on one line.
 fn line(message: &Message) -> String {
     let view = ContentView::new(&message.content);
     let edited = match message.revision {
         0 => String::new(),
         revision => format!(" (edited, revision {revision})"),
     };
-    let from =
-        view.sender().map_or_else(|| format!("device {:.12}", message.device), str::to_owned);
-    format!("{:>6}  {}  {from}: {}{edited}", message.id, time(message.sent_ms), view.summary())
+    let from = sender_label(&message.account.to_string()[..ACCOUNT_CHARS], &message.content);
+    // A line break would let the content imitate another member's message.
+    let summary = view.summary().replace(['\n', '\u{2028}', '\u{2029}'], " ");
+    format!("{:>6}  {}  {from}: {summary}{edited}", message.id, time(message.sent_ms))
 }

@@ -75,8 +75,8 @@ impl Watcher<'_> {
             };
             for message in &page.messages {
                 self.context.show(message, || line(message))?;
-                self.shown = message.id;
             }
+            self.shown += page.messages.len() as u64 + page.skipped;
             if page.next.is_none() {
                 self.behind = false;
                 return Ok(());

@@ -3,21 +3,27 @@
 //! ```text
 //!  device ──┐                    ┌─ genesis ─▶ ChatId ─┐
 //!  invite ──┴─ sign ─▶ Envelope ─┤                     ├─▶ MembershipDelta: the tip,
-//!           reads of one member ─┴─ advance ───────────┘   at most one member, one invite
+//!           reads of one member ─┴─ advance ───────────┘   changed members and invites
 //! ```
 //!
-//! A statement reads and writes only a few rows, so its cost is independent of the chat's size.
+//! A statement reads and writes only a few rows and the invites, so its cost is independent of
+//! the number of members.
 //!
 //! The creator and admins can add, remove and invite members, and appoint admins. Only the creator
 //! can demote or remove an admin; after the creator has left, any admin can. Nobody can remove the
 //! creator. The last account with admin rights cannot leave while other members remain, because
 //! nobody could then remove an account whose device was stolen. Anyone can join a public chat, even
 //! after being removed: a ban would protect nothing.
+//!
+//! Nobody grants more than they hold: an addition, an invite or a public chat opens no epoch that
+//! the admin behind it may not read, and an invite ends with its issuer's admin rights.
 
+mod rights;
 mod statement;
 #[cfg(test)]
 mod tests;
 
+pub use rights::{ChatAction, ChatKind, ChatRefusal};
 pub use statement::{
     ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
 };
@@ -44,16 +50,34 @@ pub struct Member {
     pub role: Role,
     /// The first epoch that the member may read.
     pub from_epoch: EpochNo,
+    /// The invite that the member joined with.
+    pub invite: Option<PublicKey>,
+}
+
+impl Member {
+    /// Creates a member who did not use an invite.
+    pub fn new(role: Role, from_epoch: EpochNo) -> Self {
+        Self { role, from_epoch, invite: None }
+    }
+}
+
+/// An invite, with the admin who issued it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuedInvite {
+    pub issuer: AccountId,
+    pub limits: Invite,
 }
 
 /// The fixed-size summary of a chat's chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatHead {
     pub chat: ChatId,
+    /// Its time is the latest that any statement so far has claimed.
     pub head: Tip,
-    /// Whether anyone may join.
-    pub public: bool,
-    /// Whether its creator is still a member.
+    pub kind: ChatKind,
+    /// If set, anyone may join and read from this epoch on.
+    pub public_from: Option<EpochNo>,
+    /// Whether a member has the creator's role.
     pub creator: bool,
     /// Includes the creator and admins.
     pub members: u32,
@@ -67,16 +91,18 @@ pub struct ChatHead {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipDelta {
     pub head: ChatHead,
-    /// An inner `None` removes the member.
-    pub member: Option<(AccountId, Option<Member>)>,
-    /// An inner `None` removes the invitation.
-    pub invite: Option<(PublicKey, Option<Invite>)>,
+    /// `None` removes the member.
+    pub members: Vec<(AccountId, Option<Member>)>,
+    /// `None` removes the invitation.
+    pub invites: Vec<(PublicKey, Option<IssuedInvite>)>,
 }
 
 /// Read access to the stored rows of one chat.
 pub trait MembershipReads {
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError>;
-    fn invite(&self, key: &PublicKey) -> Result<Option<Invite>, KvError>;
+    fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError>;
+    /// Returns all invites, of which there are at most [`INVITES_MAX`].
+    fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError>;
     /// Returns a device's status at `at_ms`. With `then`, a later revocation is ignored.
     fn device(
         &self,
@@ -145,6 +171,12 @@ pub enum MembershipRefusal {
     NotPublic,
     #[error("the chat already has this visibility")]
     SamePublic,
+    #[error("a chat of the kind `{0}` has fixed members; create a group instead")]
+    FixedMembers(&'static str),
+    #[error("a dialogue needs a second account; create a chat of the kind `own` instead")]
+    NoPartner,
+    #[error("the signer has no right to epochs before {first}; name epoch {first} or a later one")]
+    EpochNotHeld { first: EpochNo },
 }
 
 impl MembershipRefusal {
@@ -188,7 +220,7 @@ fn into_decision(result: Checked<MembershipDelta>) -> MembershipDecision {
     }
 }
 
-/// Creates a chat from its genesis statement. The creator is the first member.
+/// Creates a chat from its genesis statement.
 pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> MembershipDecision {
     into_decision(check_genesis(envelope, ctx))
 }
@@ -228,17 +260,25 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
     require(g.deployment == *ctx.deployment, Refusal::Deployment(g.deployment))?;
     check_date(g.created_ms, 0, ctx.now_ms, ctx.source, false)?;
     check_signer(g.creator, g.device, g.created_ms, &signers, ctx)?;
+    require(!(g.public && g.kind.has_fixed_members()), Refusal::FixedMembers(g.kind.name()))?;
+    require(g.kind.partner() != Some(g.creator), Refusal::NoPartner)?;
+    let (role, accounts) = match g.kind.partner() {
+        Some(partner) => (Role::Admin, vec![g.creator, partner]),
+        None => (Role::Creator, vec![g.creator]),
+    };
+    let count = accounts.len() as u32;
     let head = ChatHead {
         chat: chat_id(envelope),
         head: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
-        public: g.public,
-        creator: true,
-        members: 1,
-        admins: 0,
+        kind: g.kind,
+        public_from: g.public.then_some(0),
+        creator: role == Role::Creator,
+        members: count,
+        admins: if role == Role::Admin { count } else { 0 },
         invites: 0,
     };
-    let creator = Member { role: Role::Creator, from_epoch: 0 };
-    Ok(MembershipDelta { head, member: Some((g.creator, Some(creator))), invite: None })
+    let members = accounts.into_iter().map(|id| (id, Some(Member::new(role, 0)))).collect();
+    Ok(MembershipDelta { head, members, invites: Vec::new() })
 }
 
 fn check_statement(
@@ -264,10 +304,17 @@ fn check_statement(
     let joins = matches!(s.change, ChatChange::Join { .. });
     require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
     position?;
-    check_date(s.at_ms, chat.head.at_ms, ctx.now_ms, ctx.source, false)?;
-    let head = ChatHead { head: Tip { number: s.number, hash, at_ms: s.at_ms }, ..*chat };
-    let delta = MembershipDelta { head, member: None, invite: None };
+    // Numbers order the chain. If dates had to ascend, a post-dated statement would block all others.
+    check_date(s.at_ms, 0, ctx.now_ms, ctx.source, false)?;
+    let at_ms = s.at_ms.max(chat.head.at_ms);
+    let head = ChatHead { head: Tip { number: s.number, hash, at_ms }, ..*chat };
+    let delta = MembershipDelta { head, members: Vec::new(), invites: Vec::new() };
     ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta }.apply()
+}
+
+/// Checks that a right that begins at epoch `first` includes one that begins at `granted`.
+fn require_held(first: EpochNo, granted: EpochNo) -> Result<(), Refusal> {
+    require(granted >= first, Refusal::EpochNotHeld { first })
 }
 
 /// Checks one statement against the stored rows and collects its changes.
@@ -282,17 +329,27 @@ struct ChatStep<'a> {
 impl ChatStep<'_> {
     fn apply(mut self) -> Checked<MembershipDelta> {
         let signer = self.statement.account;
+        let kind = self.delta.head.kind;
+        let leaves_dialogue =
+            kind.partner().is_some() && self.statement.change == ChatChange::Leave;
+        require(!kind.has_fixed_members() || leaves_dialogue, Refusal::FixedMembers(kind.name()))?;
         match self.statement.change {
             ChatChange::Add { account, role, from_epoch } => {
-                self.require_admin()?;
+                require_held(self.require_admin()?.from_epoch, from_epoch)?;
                 require(role != Role::Creator, Refusal::OneCreator)?;
-                self.add(account, role, from_epoch)?;
+                self.add(account, Member::new(role, from_epoch))?;
             }
             ChatChange::Remove { account } => {
                 let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
                 require(account != signer, Refusal::LeaveInstead)?;
                 self.require_rank_over(member)?;
                 self.remove(account, member)?;
+                // The removed member still has the link, and could return with it.
+                if let Some(key) = member.invite
+                    && self.reads.invite(&key)?.is_some_and(|invite| invite.issuer != account)
+                {
+                    self.remove_invite(key);
+                }
             }
             ChatChange::SetRole { account, role } => self.set_role(account, role)?,
             ChatChange::Leave => {
@@ -308,21 +365,24 @@ impl ChatStep<'_> {
                 require(self.delta.head.members > 0, Refusal::Empty)?;
                 match invite {
                     Some(key) => self.use_invite(key, from_epoch)?,
-                    None => require(self.delta.head.public, Refusal::NotPublic)?,
+                    None => {
+                        let first = self.delta.head.public_from.ok_or(Refusal::NotPublic)?;
+                        require_held(first, from_epoch)?;
+                    }
                 }
-                self.add(signer, Role::Member, from_epoch)?;
+                self.add(signer, Member { role: Role::Member, from_epoch, invite })?;
             }
             ChatChange::SetPublic { public } => {
-                self.require_admin()?;
-                require(self.delta.head.public != public, Refusal::SamePublic)?;
-                self.delta.head.public = public;
+                let admin = self.require_admin()?;
+                require(self.delta.head.public_from.is_some() != public, Refusal::SamePublic)?;
+                self.delta.head.public_from = public.then_some(admin.from_epoch);
             }
         }
         Ok(self.delta)
     }
 
-    fn require_admin(&self) -> Result<(), Refusal> {
-        require(self.actor.is_some_and(|a| a.role >= Role::Admin), Refusal::Role("an admin"))
+    fn require_admin(&self) -> Result<Member, Refusal> {
+        self.actor.filter(|a| a.role >= Role::Admin).ok_or(Refusal::Role("an admin"))
     }
 
     /// Checks that the actor may take rights from `other`.
@@ -341,17 +401,17 @@ impl ChatStep<'_> {
         require(chat.members == 0 || chat.admins > 0 || chat.creator, Refusal::LastAdmin)
     }
 
-    fn add(&mut self, account: AccountId, role: Role, from_epoch: EpochNo) -> Checked {
+    fn add(&mut self, account: AccountId, member: Member) -> Checked {
         let chat = &mut self.delta.head;
         require(self.reads.member(&account)?.is_none(), Refusal::AlreadyMember(account))?;
         require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;
         chat.members += 1;
-        chat.admins += u32::from(role == Role::Admin);
-        self.delta.member = Some((account, Some(Member { role, from_epoch })));
+        chat.admins += u32::from(member.role == Role::Admin);
+        self.delta.members.push((account, Some(member)));
         Ok(())
     }
 
-    fn remove(&mut self, account: AccountId, member: Member) -> Result<(), Refusal> {
+    fn remove(&mut self, account: AccountId, member: Member) -> Checked {
         let chat = &mut self.delta.head;
         chat.members = chat.members.saturating_sub(1);
         match member.role {
@@ -359,8 +419,17 @@ impl ChatStep<'_> {
             Role::Admin => chat.admins = chat.admins.saturating_sub(1),
             Role::Member => {}
         }
-        self.delta.member = Some((account, None));
-        self.require_remaining_admin()
+        self.delta.members.push((account, None));
+        if member.role >= Role::Admin {
+            self.end_invites_of(account)?;
+        }
+        Ok(self.require_remaining_admin()?)
+    }
+
+    fn end_invites_of(&mut self, issuer: AccountId) -> Checked {
+        let issued = self.reads.invites()?.into_iter().filter(|(_, i)| i.issuer == issuer);
+        issued.for_each(|(key, _)| self.remove_invite(key));
+        Ok(())
     }
 
     fn set_role(&mut self, account: AccountId, role: Role) -> Checked {
@@ -377,13 +446,14 @@ impl ChatStep<'_> {
             }
             self.delta.head.admins = self.delta.head.admins.saturating_sub(1);
             self.require_remaining_admin()?;
+            self.end_invites_of(account)?;
         }
-        self.delta.member = Some((account, Some(Member { role, ..member })));
+        self.delta.members.push((account, Some(Member { role, ..member })));
         Ok(())
     }
 
     fn invite(&mut self, key: PublicKey, invite: Invite) -> Checked {
-        self.require_admin()?;
+        require_held(self.require_admin()?.from_epoch, invite.from_epoch)?;
         require(self.reads.invite(&key)?.is_none(), Refusal::Invite("already exists"))?;
         let life_ms = invite.expires_ms.saturating_sub(self.statement.at_ms);
         let expires_in_time = (1..=INVITE_LIFE_MS_MAX).contains(&life_ms);
@@ -392,25 +462,28 @@ impl ChatStep<'_> {
         let chat = &mut self.delta.head;
         require(chat.invites < INVITES_MAX, Refusal::Full { what: "invites", limit: INVITES_MAX })?;
         chat.invites += 1;
-        self.delta.invite = Some((key, Some(invite)));
+        let issued = IssuedInvite { issuer: self.statement.account, limits: invite };
+        self.delta.invites.push((key, Some(issued)));
         Ok(())
     }
 
     fn use_invite(&mut self, key: PublicKey, from_epoch: EpochNo) -> Checked {
         let missing = Refusal::Invite("was revoked, used up, or never created");
-        let invite = self.reads.invite(&key)?.ok_or(missing)?;
+        let mut issued = self.reads.invite(&key)?.ok_or(missing)?;
+        let invite = &mut issued.limits;
         require(self.signers.contains(&key.0), Refusal::Unsigned("the invite"))?;
-        require(self.statement.at_ms < invite.expires_ms, Refusal::Invite("has expired"))?;
+        require(self.delta.head.head.at_ms < invite.expires_ms, Refusal::Invite("has expired"))?;
         require(from_epoch >= invite.from_epoch, Refusal::Invite("begins with a later epoch"))?;
-        match invite.uses - 1 {
+        invite.uses -= 1;
+        match invite.uses {
             0 => self.remove_invite(key),
-            uses => self.delta.invite = Some((key, Some(Invite { uses, ..invite }))),
+            _ => self.delta.invites.push((key, Some(issued))),
         }
         Ok(())
     }
 
     fn remove_invite(&mut self, key: PublicKey) {
         self.delta.head.invites = self.delta.head.invites.saturating_sub(1);
-        self.delta.invite = Some((key, None));
+        self.delta.invites.push((key, None));
     }
 }

@@ -1,5 +1,6 @@
 //! Payloads of chat statements.
 
+use super::rights::ChatKind;
 use crate::envelope::Envelope;
 use crate::standing::Role;
 use quorate_core::crypto::labels;
@@ -30,6 +31,8 @@ pub struct ChatGenesis {
     pub deployment: DeploymentId,
     pub creator: AccountId,
     pub device: DeviceId,
+    #[serde(default, skip_serializing_if = "ChatKind::is_group")]
+    pub kind: ChatKind,
     /// Whether anyone may join.
     pub public: bool,
     pub created_ms: WallMs,
@@ -61,7 +64,9 @@ pub struct Invite {
     pub uses: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames,
+)]
 #[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ChatChange {
@@ -79,7 +84,7 @@ pub enum ChatChange {
     RevokeInvite { key: PublicKey },
     /// Adds the signer as a member. `invite` must sign too; a public chat needs none.
     Join { invite: Option<PublicKey>, from_epoch: EpochNo },
-    /// Sets whether anyone may join.
+    /// Sets whether anyone may join, and read the epochs that the signer may read.
     SetPublic { public: bool },
 }
 

@@ -30,7 +30,7 @@ fn account(n: u32) -> AccountId {
 #[derive(Default)]
 struct Rows {
     members: BTreeMap<AccountId, Member>,
-    invites: BTreeMap<PublicKey, Invite>,
+    invites: BTreeMap<PublicKey, IssuedInvite>,
     hashes: BTreeMap<u64, StatementHash>,
     revoked: BTreeMap<AccountId, u64>,
     expired: BTreeMap<AccountId, u64>,
@@ -41,8 +41,11 @@ impl MembershipReads for Rows {
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         Ok(self.members.get(account).copied())
     }
-    fn invite(&self, key: &PublicKey) -> Result<Option<Invite>, KvError> {
+    fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError> {
         Ok(self.invites.get(key).copied())
+    }
+    fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError> {
+        Ok(self.invites.clone().into_iter().collect())
     }
     fn device(
         &self,
@@ -88,10 +91,14 @@ fn sign(payload: &ChatPayload, by: &[u32]) -> Envelope {
 impl ChatWorld {
     /// Creates a chat founded by account 1.
     fn new(public: bool) -> Self {
+        Self::of_kind(ChatKind::Group, public)
+    }
+    fn of_kind(kind: ChatKind, public: bool) -> Self {
         let g = ChatGenesis {
             deployment: D,
             creator: account(1),
             device: device_id(&super::tests::public(1)),
+            kind,
             public,
             created_ms: T0,
             nonce: Nonce([3; 16]),
@@ -109,15 +116,13 @@ impl ChatWorld {
         self.head = delta.head;
         let h = delta.head.head;
         self.rows.hashes.insert(h.number, h.hash);
-        match delta.member {
-            Some((who, Some(m))) => drop(self.rows.members.insert(who, m)),
-            Some((who, None)) => drop(self.rows.members.remove(&who)),
-            None => {}
+        for (who, member) in delta.members {
+            self.rows.members.remove(&who);
+            self.rows.members.extend(member.map(|member| (who, member)));
         }
-        match delta.invite {
-            Some((k, Some(i))) => drop(self.rows.invites.insert(k, i)),
-            Some((k, None)) => drop(self.rows.invites.remove(&k)),
-            None => {}
+        for (key, invite) in delta.invites {
+            self.rows.invites.remove(&key);
+            self.rows.invites.extend(invite.map(|invite| (key, invite)));
         }
     }
     fn ctx(&self) -> MembershipContext<'_> {
@@ -267,6 +272,68 @@ fn invites_count_until_they_are_revoked_used_up_or_over() {
 }
 
 #[test]
+fn own_chats_and_dialogues_have_fixed_members() {
+    let mut own = ChatWorld::of_kind(ChatKind::Own, false);
+    let mut two = ChatWorld::of_kind(ChatKind::Dialogue { with: account(2) }, false);
+    assert_eq!(two.rows.members[&account(1)], two.rows.members[&account(2)]);
+    let publish = ChatChange::SetPublic { public: true };
+    for change in
+        [add(3, Role::Member), remove(2), role(2, Role::Member), invite(90, 1, T0 + DAY), publish]
+    {
+        assert_eq!(own.act(1, change.clone()), "fixed_members");
+        assert_eq!(two.act(1, change), "fixed_members");
+    }
+    assert_eq!(own.act(1, ChatChange::Leave), "fixed_members");
+    assert_eq!(two.act(1, ChatChange::Leave), "ok");
+    assert_eq!(two.act(3, join(None, 0)), "fixed_members");
+    assert_eq!(two.act(2, ChatChange::Leave), "ok");
+}
+
+#[test]
+fn an_admin_grants_no_epoch_from_before_their_membership() {
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+    assert_eq!(w.act(2, ChatChange::SetPublic { public: true }), "ok");
+    for (from_epoch, expected) in [(3, "epoch_not_held"), (4, "ok")] {
+        let added = ChatChange::Add { account: account(3), role: Role::Member, from_epoch };
+        assert_eq!(w.act(2, added), expected);
+        let invite = Invite { from_epoch, expires_ms: T0 + DAY, uses: 1 };
+        assert_eq!(w.act(2, ChatChange::Invite { key: public(90), invite }), expected);
+        assert_eq!(w.act(4, join(None, from_epoch)), expected);
+    }
+}
+
+#[test]
+fn invites_end_with_their_issuers_rights_and_with_the_removal_of_a_user() {
+    for (by, change) in [(1, remove(2)), (1, role(2, Role::Member)), (2, ChatChange::Leave)] {
+        let mut w = ChatWorld::new(false);
+        assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+        for (issuer, link) in [(2, 90), (2, 91), (1, 92)] {
+            assert_eq!(w.act(issuer, invite(link, 9, T0 + DAY)), "ok");
+        }
+        assert_eq!((w.act(by, change), w.head.invites), ("ok", 1));
+        assert_eq!(w.act_signed(3, join(Some(91), 4), &[3, 91]), "invite");
+        assert_eq!(w.act_signed(3, join(Some(92), 4), &[3, 92]), "ok");
+        assert_eq!((w.act(1, remove(3)), w.head.invites), ("ok", 0));
+        assert_eq!(w.act_signed(3, join(Some(92), 4), &[3, 92]), "invite");
+    }
+}
+
+#[test]
+fn a_post_dated_statement_blocks_no_successor() {
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+    assert_eq!(w.act(1, invite(90, 1, T0 + 1_000)), "ok");
+    let ahead = ChatStatement { at_ms: T0 + 119_000, ..w.statement(2, add(3, Role::Member)) };
+    let delta = w.offer(&sign(&ChatPayload::Statement(ahead), &[2])).unwrap();
+    w.take(delta);
+    assert_eq!(w.act(1, remove(2)), "ok");
+    assert_eq!(w.act(1, add(4, Role::Member)), "ok");
+    // An earlier date does not bring back an invite that has expired by the chain's time.
+    assert_eq!(w.act_signed(5, join(Some(90), 4), &[5, 90]), "invite");
+}
+
+#[test]
 fn only_a_device_that_may_act_signs() {
     let mut w = ChatWorld::new(false);
     assert_eq!(w.act_signed(1, add(2, Role::Admin), &[3]), "unsigned");
@@ -354,6 +421,9 @@ fn a_genesis_is_the_creators_and_of_this_deployment() {
     assert_eq!(other(|g| g.deployment = DeploymentId([2; 16])), Some("other_deployment"));
     assert_eq!(other(|g| g.creator = account(2)), Some("device"));
     assert_eq!(other(|g| g.created_ms += DAY), Some("untimely"));
+    assert_eq!(other(|g| g.kind = ChatKind::Dialogue { with: account(1) }), Some("no_partner"));
+    assert_eq!(other(|g| (g.kind, g.public) = (ChatKind::Own, true)), Some("fixed_members"));
+    assert_eq!(other(|g| (g.kind, g.public) = (ChatKind::Channel, true)), None);
 }
 
 #[test]
@@ -362,12 +432,12 @@ fn a_join_among_ten_thousand_is_as_small_as_among_two() {
     let size = |w: &ChatWorld, n: u32| {
         let e = sign(&ChatPayload::Statement(w.statement(n, join(None, 1))), &[n]);
         let delta = w.offer(&e).unwrap();
-        (codec::encode(1, &(delta.head, delta.member)).len(), e.payload.len())
+        (codec::encode(1, &(delta.head, delta.members)).len(), e.payload.len())
     };
     let small = size(&w, 2);
     // Insert the rows of 10,000 members directly.
     for n in 10..10_010 {
-        let member = Member { role: Role::Member, from_epoch: 1 };
+        let member = Member::new(Role::Member, 1);
         w.rows.members.insert(account(n), member);
         w.head.members += 1;
     }
@@ -382,6 +452,10 @@ fn a_join_among_ten_thousand_is_as_small_as_among_two() {
 struct Model {
     roles: BTreeMap<u32, Role>,
     links: BTreeMap<u32, u32>,
+    /// Who issued each link.
+    issuers: BTreeMap<u32, u32>,
+    /// The link that each member joined with.
+    joined_with: BTreeMap<u32, Option<u32>>,
     open: bool,
 }
 
@@ -446,6 +520,14 @@ impl Model {
         let may = ok && led;
         if may {
             (self.roles, self.links, self.open) = next;
+            match *change {
+                Try::Link(n, _) => drop(self.issuers.insert(n, who)),
+                Try::Add(n, _) => drop(self.joined_with.insert(n, None)),
+                Try::Join(by) => drop(self.joined_with.insert(who, by)),
+                Try::Remove(n) => self.links.retain(|link, _| self.joined_with[&n] != Some(*link)),
+                _ => {}
+            }
+            self.links.retain(|link, _| self.roles.get(&self.issuers[link]) > Some(&Role::Member));
         }
         may
     }

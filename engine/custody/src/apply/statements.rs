@@ -15,8 +15,8 @@ use quorate_authz::identity::{
     self, AccountPayload, AuthorityKeys, IdentityContext, IdentityRefusal, account_id,
 };
 use quorate_authz::membership::{
-    self, ChatPayload, Invite, Member, MembershipContext, MembershipReads, MembershipRefusal,
-    chat_id,
+    self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipReads,
+    MembershipRefusal, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -35,8 +35,13 @@ impl MembershipReads for Reads<'_> {
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         rows::get(self.kv, &rows::member_key(&self.chat, account))
     }
-    fn invite(&self, key: &PublicKey) -> Result<Option<Invite>, KvError> {
+    fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError> {
         rows::get(self.kv, &rows::invite_key(&self.chat, key))
+    }
+    fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError> {
+        let found = rows::scan_pairs(self.kv, rows::INVITE, &self.chat.0, INVITES_MAX as usize)?;
+        let key = |row: &[u8]| rows::suffix(row, 1 + ChatId::LEN).map(PublicKey);
+        found.iter().map(|(k, v)| Ok((key(k)?, rows::decode(v)?))).collect()
     }
     fn device(
         &self,
@@ -184,7 +189,7 @@ impl Run<'_> {
             ChatPayload::Statement(s) => (s.chat, s.number, s.change.name()),
         };
         let (account, device, subject) = match &payload {
-            ChatPayload::Genesis(g) => (g.creator, g.device, None),
+            ChatPayload::Genesis(g) => (g.creator, g.device, g.kind.partner()),
             ChatPayload::Statement(s) => (s.account, s.device, s.change.subject()),
         };
         let chain = ChainId::Chat(chat);
@@ -222,19 +227,19 @@ impl Run<'_> {
             }
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
-        match &delta.member {
-            Some((who, Some(m))) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
-            Some((who, None)) => self.kv.delete(&rows::member_key(&chat, who))?,
-            None => {}
-        }
-        if let Some((who, member)) = &delta.member {
+        for (who, member) in &delta.members {
+            match member {
+                Some(m) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
+                None => self.kv.delete(&rows::member_key(&chat, who))?,
+            }
             let times = (delta.head.head.at_ms, draft.time_ms());
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }
-        match &delta.invite {
-            Some((key, Some(i))) => rows::put(self.kv, &rows::invite_key(&chat, key), i)?,
-            Some((key, None)) => self.kv.delete(&rows::invite_key(&chat, key))?,
-            None => {}
+        for (key, invite) in &delta.invites {
+            match invite {
+                Some(i) => rows::put(self.kv, &rows::invite_key(&chat, key), i)?,
+                None => self.kv.delete(&rows::invite_key(&chat, key))?,
+            }
         }
         let row = ChatRow { head: delta.head, entry: draft.entry.index };
         rows::put(self.kv, &rows::chat_key(&chat), &row)?;

@@ -55,7 +55,7 @@ pub(crate) fn chats_of(
     let mut left = MEMBERSHIPS_READ_MAX;
     let mut chats = BTreeSet::new();
     for account in &scope.accounts {
-        let found = rows::scan_chats(kv, MEMBERSHIP, &account.0, left + 1)?;
+        let found = rows::scan_pairs(kv, MEMBERSHIP, &account.0, left + 1)?;
         if found.len() > left {
             return Ok(Err(format!(
                 "its accounts are or were in more than {MEMBERSHIPS_READ_MAX} chats here; name fewer accounts, or chats"

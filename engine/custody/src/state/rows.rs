@@ -251,8 +251,8 @@ pub(crate) fn scan(kv: &dyn KvRead, table: u8, limit: usize) -> Result<Vec<Row>,
     kv.scan(&[table], &[table + 1], limit, false)
 }
 
-/// Reads rows whose keys consist of `table`, `id` and a chat id.
-pub(crate) fn scan_chats(
+/// Reads rows whose keys consist of `table`, `id` and a second id of 32 bytes.
+pub(crate) fn scan_pairs(
     kv: &dyn KvRead,
     table: u8,
     id: &[u8; 32],

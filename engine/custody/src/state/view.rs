@@ -281,7 +281,7 @@ pub struct ChatEpochs {
 
 /// Returns the chats that the order's accounts resolved to at submission.
 pub fn order_chats(kv: &dyn KvRead, id: &OrderId) -> Result<BTreeSet<ChatId>, KvError> {
-    let found = rows::scan_chats(kv, rows::ORDER_CHAT, &id.0, ORDER_CHATS_MAX)?;
+    let found = rows::scan_pairs(kv, rows::ORDER_CHAT, &id.0, ORDER_CHATS_MAX)?;
     found.iter().map(|(k, _)| rows::suffix(k, 33).map(ChatId)).collect()
 }
 

@@ -4,7 +4,9 @@ use super::*;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::*;
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
@@ -94,6 +96,7 @@ impl World {
             deployment: DEPLOYMENT,
             creator: self.accounts[0],
             device: device_id(&public(1)),
+            kind: ChatKind::Group,
             public: false,
             created_ms: self.b.clock,
             nonce: Nonce([8; 16]),

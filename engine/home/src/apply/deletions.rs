@@ -41,7 +41,7 @@ pub(super) fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply
     {
         return Ok(Reply::refused(why.code(), why.text(), None));
     }
-    if let Some(reply) = check_records(cx, d, &c.own)? {
+    if let Some(reply) = check_records(cx, d)? {
         return Ok(reply);
     }
     let count_key = rows::deletions_key(&d.chat);
@@ -58,17 +58,13 @@ pub(super) fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply
 
 /// Returns a refusal if a named record is missing, the statement's epochs differ from the records',
 /// or a record that is claimed as the account's own is not.
-fn check_records(
-    cx: &Context<'_>,
-    d: &Deletion,
-    own: &BTreeSet<String>,
-) -> KvResult<Option<Reply>> {
+fn check_records(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
     let mut epochs: BTreeSet<EpochNo> = BTreeSet::new();
     for message in &d.messages {
         let Some(row) = read::record(cx.kv, &d.chat, *message)? else {
             return Ok(Some(Reply::NotFound));
         };
-        if d.whose == DeletionScope::Own && !own.contains(&row.device) {
+        if d.whose == DeletionScope::Own && row.account != d.account {
             let why = format!(
                 "message {message} is not the account's own; an admin may delete it with `whose` anyone"
             );

@@ -1,19 +1,21 @@
 //! Applies statements about a chat's members, by the rules of `quorate_authz::membership`.
 //!
-//! A statement writes a constant number of rows: itself, the chat, at most one member and one
-//! invite, and their previous values.
+//! A statement writes a bounded number of rows: itself, the chat, the members and invites that it
+//! changes, and their previous values.
 
 use crate::apply::context::Context;
 use crate::command::{ChatStatement, Reply, UndoStatement};
-use crate::rows::{self, ChatRow, KvResult, UndoRow};
+use crate::limits::PRECEDENCE_MS;
+use crate::read;
+use crate::rows::{self, ChatRow, KvResult, PrecedenceRow, table};
 use quorate_authz::chain::{SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
-    self, ChatPayload, Invite, Member, MembershipContext, MembershipDelta, MembershipReads,
-    MembershipRefusal,
+    self, ChatChange, ChatPayload, IssuedInvite, Member, MembershipContext, MembershipDelta,
+    MembershipReads, MembershipRefusal,
 };
-use quorate_authz::standing::DeviceStanding;
+use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::types::kv::Kv;
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
 
@@ -34,8 +36,11 @@ impl MembershipReads for MemberReader<'_> {
     fn member(&self, account: &AccountId) -> KvResult<Option<Member>> {
         rows::get(self.kv, &rows::member_key(&self.chat, account))
     }
-    fn invite(&self, key: &PublicKey) -> KvResult<Option<Invite>> {
+    fn invite(&self, key: &PublicKey) -> KvResult<Option<IssuedInvite>> {
         rows::get(self.kv, &rows::invite_key(&self.chat, key))
+    }
+    fn invites(&self) -> KvResult<Vec<(PublicKey, IssuedInvite)>> {
+        read::invites(self.kv, &self.chat)
     }
     fn device(
         &self,
@@ -75,14 +80,15 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
 }
 
 pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply> {
-    let (chat, number) = match c.statement.read("chat statement") {
-        Ok(ChatPayload::Statement(s)) => (s.chat, s.number),
+    let statement = match c.statement.read("chat statement") {
+        Ok(ChatPayload::Statement(s)) => s,
         Ok(ChatPayload::Genesis(_)) => {
             let what = "a later statement of a chat, not a genesis";
             return Ok(refused(&MembershipRefusal::Expected(what)));
         }
         Err(e) => return Ok(refused(&e.into())),
     };
+    let (chat, number) = (statement.chat, statement.number);
     let Some(mut row) = cx.chat(&chat)? else {
         return Ok(Reply::NotFound);
     };
@@ -94,24 +100,64 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => {
             return Ok(Reply::Chained { number, hash, repeated: true });
         }
+        // A fork is reported only after the signature is verified.
+        Err(e @ MembershipRefusal::SequenceError(SequenceError::Fork { .. })) => {
+            claim_precedence(cx, &statement)?;
+            return Ok(refused(&e));
+        }
         Err(e) => return Ok(refused(&e)),
     };
-    let undo = UndoRow {
-        head: row.head,
-        member: match &delta.member {
-            Some((who, _)) => Some((*who, rows::get(cx.kv, &rows::member_key(&chat, who))?)),
-            None => None,
-        },
-        invite: match &delta.invite {
-            Some((key, _)) => Some((*key, rows::get(cx.kv, &rows::invite_key(&chat, key))?)),
-            None => None,
-        },
-    };
+    if !take_turn(cx, &statement)? {
+        let seconds = PRECEDENCE_MS / 1000;
+        let why = format!("an admin is removing a member; try again in {seconds} seconds");
+        return Ok(Reply::refused("removal_pending", why, None));
+    }
+    let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
+    for (account, member) in &mut undo.members {
+        *member = read::member(cx.kv, &chat, account)?;
+    }
+    for (key, invite) in &mut undo.invites {
+        *invite = read::invite(cx.kv, &chat, key)?;
+    }
     rows::put(cx.kv, &rows::undo_key(&chat), &undo)?;
     store_statement(cx, &chat, &c.statement, &delta)?;
     row.head = delta.head;
     cx.put_chat(&chat, &row)?;
     Ok(Reply::Chained { number, hash, repeated: false })
+}
+
+fn precedence_key(chat: &ChatId) -> Vec<u8> {
+    rows::key(table::PRECEDENCE, &[&chat.0])
+}
+
+/// Returns the role that the chat's next number is reserved for, if any.
+fn precedence(cx: &Context<'_>, chat: &ChatId) -> KvResult<Option<Role>> {
+    let row: Option<PrecedenceRow> = rows::get(cx.kv, &precedence_key(chat))?;
+    Ok(row.filter(|row| cx.now.abs_diff(row.at_ms) < PRECEDENCE_MS).map(|row| row.role))
+}
+
+/// Reserves the next number for the signer's rank, if `lost` is an admin's removal or demotion.
+///
+/// Otherwise its target could stay in the chat by always submitting another statement first.
+fn claim_precedence(cx: &mut Context<'_>, lost: &membership::ChatStatement) -> KvResult<()> {
+    if let ChatChange::Remove { .. } | ChatChange::SetRole { role: Role::Member, .. } = lost.change
+        && let Some(Member { role, .. }) = read::member(cx.kv, &lost.chat, &lost.account)?
+        && role >= precedence(cx, &lost.chat)?.unwrap_or(Role::Admin)
+    {
+        rows::put(cx.kv, &precedence_key(&lost.chat), &PrecedenceRow { role, at_ms: cx.now })?;
+    }
+    Ok(())
+}
+
+/// Returns whether a valid statement may have the next number, and ends a reservation that it uses.
+fn take_turn(cx: &mut Context<'_>, s: &membership::ChatStatement) -> KvResult<bool> {
+    let role = read::member(cx.kv, &s.chat, &s.account)?.map(|member| member.role);
+    if role < precedence(cx, &s.chat)? {
+        // An admin must not be able to keep members from leaving.
+        return Ok(s.change == ChatChange::Leave);
+    }
+    cx.kv.delete(&precedence_key(&s.chat))?;
+    Ok(true)
 }
 
 /// Removes the newest statement. Only one step can be undone.
@@ -120,13 +166,13 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
         return Ok(Reply::NotFound);
     };
     let undo_key = rows::undo_key(&c.chat);
-    let undo: Option<UndoRow> = rows::get(cx.kv, &undo_key)?;
+    let undo: Option<MembershipDelta> = rows::get(cx.kv, &undo_key)?;
     let newest = row.head.head.number == c.number && row.head.head.hash == c.hash;
     let Some(undo) = undo.filter(|_| newest) else {
         let why = format!("statement {} of chat {} can no longer be undone", c.number, c.chat);
         return Ok(Reply::invalid(why));
     };
-    write(cx, &c.chat, &undo.member, &undo.invite)?;
+    write(cx, &c.chat, &undo)?;
     cx.kv.delete(&rows::statement_key(&c.chat, c.number))?;
     cx.kv.delete(&undo_key)?;
     row.head = undo.head;
@@ -140,33 +186,25 @@ fn store_statement(
     statement: &Envelope,
     delta: &MembershipDelta,
 ) -> KvResult<()> {
-    write(cx, chat, &delta.member, &delta.invite)?;
+    write(cx, chat, delta)?;
     let key = rows::statement_key(chat, delta.head.head.number);
     rows::put(cx.kv, &key, statement)
 }
 
-fn write(
-    cx: &mut Context<'_>,
-    chat: &ChatId,
-    member: &Option<(AccountId, Option<Member>)>,
-    invite: &Option<(PublicKey, Option<Invite>)>,
-) -> KvResult<()> {
-    match member {
-        Some((who, Some(m))) => {
-            rows::put(cx.kv, &rows::member_key(chat, who), m)?;
+fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResult<()> {
+    for (who, member) in &delta.members {
+        if let Some(member) = member {
+            rows::put(cx.kv, &rows::member_key(chat, who), member)?;
             cx.kv.put(&rows::account_key(who, chat), &[])?;
-        }
-        Some((who, None)) => {
+        } else {
             cx.kv.delete(&rows::member_key(chat, who))?;
             cx.kv.delete(&rows::account_key(who, chat))?;
         }
-        None => {}
     }
-    match invite {
-        Some((key, Some(i))) => rows::put(cx.kv, &rows::invite_key(chat, key), i),
-        Some((key, None)) => cx.kv.delete(&rows::invite_key(chat, key)),
-        None => Ok(()),
-    }
+    delta.invites.iter().try_for_each(|(key, invite)| match invite {
+        Some(invite) => rows::put(cx.kv, &rows::invite_key(chat, key), invite),
+        None => cx.kv.delete(&rows::invite_key(chat, key)),
+    })
 }
 
 fn refused(e: &MembershipRefusal) -> Reply {

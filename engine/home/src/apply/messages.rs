@@ -4,8 +4,10 @@
 //! changed since.
 
 use crate::apply::context::{Context, conflict};
+use crate::apply::rights;
 use crate::command::{
-    ConflictReason, EditMessage, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
+    ConflictReason, EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
+    WriteResult,
 };
 use crate::events::{self, EditRow};
 use crate::limits::{
@@ -13,6 +15,7 @@ use crate::limits::{
     IDEMPOTENCY_MS_MAX, SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
 };
 use crate::rows::{self, ChatRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, table};
+use quorate_authz::membership::ChatAction;
 use quorate_core::planted::forgotten;
 use quorate_core::types::KeyId;
 use std::collections::BTreeSet;
@@ -44,6 +47,14 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     if c.first != chat.next {
         return Ok(conflict(&chat, ConflictReason::NextId));
     }
+    let mut checked = BTreeSet::new();
+    // An account's first record needs the most rights, because only it can be the profile.
+    for (id, record) in (c.first..).zip(&c.records).filter(|(_, r)| checked.insert(r.account)) {
+        let action = rights::record_action(id, None, &record.account);
+        if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &record.account, action)? {
+            return Ok(Reply::Forbidden(why));
+        }
+    }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {
         results.push(remember(cx, key, record.digest, c.key.key_id, id, 0)?);
@@ -52,6 +63,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             revision: 0,
             sent_ms: cx.now,
             edited_ms: None,
+            account: record.account,
             device: record.device,
             epoch,
             key_id: c.key.key_id,
@@ -83,6 +95,10 @@ pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
     let Some(old) = rows::get::<RecordRow>(cx.kv, &record_key)? else {
         return Ok(Reply::NotFound);
     };
+    let action = rights::record_action(c.message, Some(old.account), &c.record.account);
+    if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &c.record.account, action)? {
+        return Ok(Reply::Forbidden(why));
+    }
     if old.revision != c.revision {
         return Ok(Reply::RevisionMismatch { current: old.revision });
     }
@@ -98,6 +114,8 @@ pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
     let row = RecordRow {
         revision,
         edited_ms: Some(cx.now),
+        account: c.record.account,
+        device: c.record.device,
         epoch,
         key_id: c.key.key_id,
         sealed: c.record.sealed,
@@ -108,6 +126,32 @@ pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
     count_records(&mut chat, 1);
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(vec![result]))
+}
+
+pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult<Reply> {
+    let (id, key_id) = (c.key.chat, c.key.key_id);
+    if c.sealed.len() > SEALED_BYTES_MAX {
+        return Ok(Reply::invalid("the profile is too long"));
+    }
+    let record_key = rows::record_key(&id, 0);
+    let Some((mut chat, old)) = cx.chat(&id)?.zip(rows::get::<RecordRow>(cx.kv, &record_key)?)
+    else {
+        return Ok(Reply::NotFound);
+    };
+    if let Some(why) = rights::refusal(cx.kv, &id, &c.admin, ChatAction::Administer)? {
+        return Ok(Reply::Forbidden(why));
+    }
+    if old.revision != c.revision {
+        return Ok(Reply::RevisionMismatch { current: old.revision });
+    }
+    let epoch = match writable_epoch(cx, &chat, &key_id, 1) {
+        Ok(open) => open.epoch,
+        Err(why) => return Ok(conflict(&chat, why)),
+    };
+    rows::put(cx.kv, &record_key, &RecordRow { epoch, key_id, sealed: c.sealed, ..old })?;
+    count_records(&mut chat, 1);
+    cx.put_chat(&id, &chat)?;
+    Ok(Reply::Done)
 }
 
 /// Returns why these records are invalid regardless of the state.

@@ -15,6 +15,7 @@ mod messages;
 mod objects;
 mod receipts;
 mod register;
+pub mod rights;
 mod services;
 mod sweep;
 
@@ -67,6 +68,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::AbandonAcks(c) => epochs::abandon_acks(&mut cx, &c)?,
         Command::CloseEpoch(c) => epochs::close(&mut cx, c)?,
         Command::WriteMessages(c) => messages::write(&mut cx, c)?,
+        Command::ResealProfile(c) => messages::reseal_profile(&mut cx, c)?,
         Command::EditMessage(c) => messages::edit(&mut cx, c)?,
         Command::RecordDeletion(c) => deletions::record(&mut cx, &c)?,
         Command::Journal(c) => receipts::journal(&mut cx, &c)?,

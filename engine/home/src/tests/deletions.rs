@@ -8,18 +8,19 @@ use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement as Statement};
 use quorate_authz::standing::Role;
 use quorate_core::types::{ChatId, HomeId, Nonce, StatementHash, WallMs};
-use std::collections::BTreeSet;
 
 const NOW: WallMs = 1_000;
 
-/// A chat of account 1 with messages 1 and 2 in epoch 0 and message 3 in epoch 1. 2 is "tablet"'s.
+/// A chat of account 1 with messages 1 and 2 in epoch 0 and message 3 in epoch 1. Account 3 wrote 2.
 fn written() -> (Shard, ChatId) {
     let mut shard = Shard::new(MARGINS);
     shard.sessions();
     let chat = shard.chat("a");
     let first = shard.open(NOW, chat, 1);
     let mut records: Vec<_> = (0..3).map(|n| record(n, &format!("k{n}"), 1)).collect();
-    records[2].device = "tablet".into();
+    records[1].device = "tablet".into();
+    records[2].account = account(3);
+    add(&mut shard, chat, 3, Role::Member);
     shard.apply(NOW, write(first, 0, records));
     shard.apply(NOW, Command::CloseEpoch(first));
     let second = shard.open(NOW, chat, 2);
@@ -50,7 +51,6 @@ fn recorded(d: &Deletion, by: u8) -> RecordDeletion {
         statement: d.sign(&signer(by)).unwrap(),
         account: account(by),
         device: public(by),
-        own: BTreeSet::from(["phone".to_owned()]),
     }
 }
 

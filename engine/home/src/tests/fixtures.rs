@@ -7,7 +7,7 @@ use crate::command::{
 use crate::{apply, read};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::{ChatGenesis, ChatPayload};
+use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::seal::{Receiver, RecipientKey, ShareBinding, deal_info};
@@ -136,6 +136,7 @@ pub fn genesis(nonce: &str) -> ChatStatement {
         deployment: DEPLOYMENT,
         creator: account(1),
         device: device_id(&public(1)),
+        kind: ChatKind::Group,
         public: false,
         created_ms: 1,
         nonce: Nonce(hash.as_bytes()[..16].try_into().unwrap()),
@@ -183,6 +184,7 @@ pub fn ack(key: KeyRef, acked: &[CustodianId], waited: bool) -> EpochAck {
 
 pub fn record(id: u64, idempotency: &str, content: u8) -> NewRecord {
     NewRecord {
+        account: account(1),
         device: "phone".into(),
         idempotency: idempotency.into(),
         digest: [content; 32],

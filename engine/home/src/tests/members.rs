@@ -1,11 +1,14 @@
 //! Chats' chains of statements, as a shard keeps them.
 
 use super::fixtures::*;
-use crate::command::{ChatStatement, Command, Proposal, Reply, UndoStatement};
-use crate::{read, rows};
+use crate::command::{
+    ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply, ResealProfile, UndoStatement,
+};
+use crate::{PRECEDENCE_MS, read, rows};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
-    ChatChange, ChatGenesis, ChatPayload, ChatStatement as Statement, Invite, Member,
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatRefusal, ChatStatement as Statement,
+    Invite, Member,
 };
 use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, ChatId, DeploymentId, Nonce, StatementHash, WallMs};
@@ -78,7 +81,7 @@ fn members_come_and_go_and_their_chats_are_listed() {
         repeated,
     };
     assert_eq!(take(&mut shard, &statement), chained(false));
-    let member = |role, from_epoch| Member { role, from_epoch };
+    let member = Member::new;
     let both = [(account(1), member(Role::Creator, 0)), (account(2), member(Role::Member, 3))];
     assert_eq!(accounts(&shard, a), both);
     let page = read::members(&shard.kv, &a, Some(&account(1)), 1).unwrap();
@@ -168,6 +171,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
         deployment: DEPLOYMENT,
         creator: account(1),
         device: device_id(&public(1)),
+        kind: ChatKind::Group,
         public: true,
         created_ms: 1,
         nonce: Nonce([1; 16]),
@@ -180,7 +184,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
         let mut id = [200; 32];
         id[..4].copy_from_slice(&n.to_be_bytes());
         let who = AccountId(id);
-        let member = Member { role: Role::Member, from_epoch: 0 };
+        let member = Member::new(Role::Member, 0);
         rows::put(&mut shard.kv, &rows::member_key(&chat, &who), &member).unwrap();
     }
     row.head.members += 10_000;
@@ -252,4 +256,87 @@ fn the_newest_statement_alone_is_taken_back() {
     refused(undo(&mut shard, 1, &first));
     let other = next(&shard, chat, 1, add(3));
     assert!(matches!(take(&mut shard, &other), Reply::Chained { number: 2, .. }));
+}
+
+/// Applies account `by`'s next statement, and returns whether it was accepted.
+fn change(shard: &mut Shard, chat: ChatId, by: u8, change: ChatChange) -> bool {
+    let statement = next(shard, chat, by, change);
+    matches!(take(shard, &statement), Reply::Chained { .. })
+}
+
+/// A chat of account 1, with the admin 2 and the member 3.
+fn group() -> (Shard, ChatId) {
+    let mut shard = Shard::new(MARGINS);
+    shard.sessions();
+    let chat = shard.chat("a");
+    for step in [add(2), add(3), ChatChange::SetRole { account: account(2), role: Role::Admin }] {
+        assert!(change(&mut shard, chat, 1, step));
+    }
+    (shard, chat)
+}
+
+#[test]
+fn undoing_a_removal_restores_the_invites_that_it_ended() {
+    let (mut shard, chat) = group();
+    let invite = Invite { from_epoch: 3, expires_ms: NOW + 1_000, uses: 1 };
+    for key in [8, 9].map(public) {
+        assert!(change(&mut shard, chat, 2, ChatChange::Invite { key, invite }));
+    }
+    let removal = next(&shard, chat, 1, remove(2));
+    let Reply::Chained { number, hash, .. } = take(&mut shard, &removal) else { panic!() };
+    assert_eq!(read::invites(&shard.kv, &chat).unwrap(), []);
+    shard.apply(NOW, Command::UndoStatement(UndoStatement { chat, number, hash }));
+    assert_eq!(read::invites(&shard.kv, &chat).unwrap().len(), 2);
+}
+
+#[test]
+fn a_removal_that_lost_a_race_gets_the_next_number() {
+    let (mut shard, chat) = group();
+    let lost = [next(&shard, chat, 1, remove(2)), next(&shard, chat, 2, remove(3))];
+    assert!(change(&mut shard, chat, 2, add(4)));
+    for removal in &lost {
+        assert_eq!(refusal(take(&mut shard, removal)).0, "fork");
+    }
+    let again = next(&shard, chat, 2, add(5));
+    assert_eq!(refusal(take(&mut shard, &again)).0, "removal_pending");
+    let later = shard.clone().apply(NOW + PRECEDENCE_MS, Command::ChatStatement(again));
+    assert!(matches!(later, Reply::Chained { .. }), "{later:?}");
+    assert!(change(&mut shard, chat, 3, ChatChange::Leave));
+    assert!(!change(&mut shard, chat, 2, add(5)));
+    assert!(change(&mut shard, chat, 1, remove(4)));
+    assert!(change(&mut shard, chat, 2, add(5)), "the reservation is used up");
+}
+
+#[test]
+fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
+    let (mut shard, chat) = group();
+    let key = shard.open(NOW, chat, 1);
+    let by = |n: u8, id, name| NewRecord {
+        account: account(n),
+        device: n.to_string(),
+        ..record(id, name, 1)
+    };
+    shard.apply(NOW, write(key, 0, vec![by(1, 0, "profile"), by(3, 1, "first")]));
+    let mut edit = |n, message| {
+        let edit = EditMessage { key, message, revision: 0, record: by(n, message, "edit") };
+        shard.apply(NOW, Command::EditMessage(edit))
+    };
+    assert_eq!(edit(1, 1), Reply::Forbidden(ChatRefusal::NotAuthor));
+    assert_eq!(edit(3, 0), Reply::Forbidden(ChatRefusal::NotAdmin));
+    assert!(matches!((edit(3, 1), edit(2, 0)), (Reply::Written(_), Reply::Written(_))));
+
+    assert!(change(&mut shard, chat, 1, remove(3)));
+    let late = shard.apply(NOW, write(key, 2, vec![by(1, 2, "a"), by(3, 3, "b")]));
+    assert_eq!(late, Reply::Forbidden(ChatRefusal::NotMember));
+
+    let key = shard.open(NOW, chat, 2);
+    let mut reseal = |n, revision| {
+        let command = ResealProfile { key, admin: account(n), revision, sealed: vec![2; 60] };
+        shard.apply(NOW, Command::ResealProfile(command))
+    };
+    assert_eq!(reseal(3, 1), Reply::Forbidden(ChatRefusal::NotMember));
+    assert_eq!(reseal(1, 0), Reply::RevisionMismatch { current: 1 });
+    assert_eq!(reseal(1, 1), Reply::Done);
+    let row = read::record(&shard.kv, &chat, 0).unwrap().unwrap();
+    assert_eq!((row.account, &*row.device, row.revision, row.epoch), (account(2), "2", 1, 1));
 }

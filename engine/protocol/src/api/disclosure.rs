@@ -19,7 +19,8 @@ use quorate_core::crypto::disclosure::{PartBinding, PartReceiver, hash};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, MessageId, OrderId, Revision, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, MessageId, OrderId,
+    Revision, WallMs,
 };
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
@@ -192,7 +193,11 @@ pub struct Disclosed {
     pub revision: Revision,
     pub sent_ms: WallMs,
     pub edited_ms: Option<WallMs>,
-    /// Device that wrote it first.
+    /// The account that wrote this revision.
+    pub account: AccountId,
+    /// The sender for a human reader; see [`sender_label`](super::sender_label).
+    pub sender: String,
+    /// The device or service that wrote this revision.
     pub device: String,
     pub content: Content,
 }

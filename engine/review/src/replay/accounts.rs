@@ -79,6 +79,11 @@ impl Accounts {
         if !advance(&mut self.chats, chat, number, self.late) {
             return false;
         }
+        if change == "genesis" {
+            // A dialogue begins with two members.
+            self.members.extend(fields.account(1).map(|partner| (chat, partner)));
+            self.gaps |= fields.is_incomplete();
+        }
         let (who, comes) = match change {
             "genesis" | "join" => (fields.account(0), true),
             "leave" => (fields.account(0), false),

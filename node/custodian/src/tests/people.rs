@@ -7,7 +7,9 @@ use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
     account_id, device_id,
 };
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_custody::{Chained, Command, Effect, Officers};
@@ -101,6 +103,7 @@ pub(super) fn chat_at(at_ms: u64, device: u8, nonce: u8) -> Envelope {
         deployment: place().deployment,
         creator: account_id(&founded_at(at_ms, device, 20 * DAY)),
         device: device_id(&public(device)),
+        kind: ChatKind::Group,
         public: false,
         created_ms: at_ms,
         nonce: Nonce([nonce; 16]),

@@ -233,33 +233,6 @@ impl Directory {
         entry.settle(result, now, answered).map_err(OperationError::Home)
     }
 
-    /// Asks a quorum whether a device belongs, or once belonged, to an account.
-    pub async fn belongs(
-        &self,
-        cx: &Context,
-        account: AccountId,
-        device: DeviceId,
-    ) -> Result<bool> {
-        let policy = &cx.config.policy;
-        let all = policy.custodians();
-        let found = |replies: &LookupReplies| {
-            let known = |known: bool| {
-                let of = replies.iter();
-                let of = of.filter(|(_, r)| (r.device != DeviceStanding::Unknown) == known);
-                of.map(|(c, _)| c.clone()).collect::<BTreeSet<_>>()
-            };
-            let remaining = all.difference(&known(false)).cloned().collect();
-            match (policy.satisfied_by(&known(true)), policy.satisfied_by(&remaining)) {
-                (true, _) => Some(true),
-                (false, false) => Some(false),
-                (false, true) => None,
-            }
-        };
-        let found_enough = |replies: &LookupReplies| found(replies).is_some();
-        let replies = look_up(cx, account, device, &[], LOOKUP_MS_MAX, found_enough).await;
-        found(&replies).ok_or_else(|| undecided(policy, &replies))
-    }
-
     /// Fills the cache for many chats of one account with few lookups.
     pub async fn warm(&self, cx: &Context, account: AccountId, device: DeviceId, chats: &[ChatId]) {
         for chats in chats.chunks(CHATS_PER_LOOKUP_MAX) {

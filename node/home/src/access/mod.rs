@@ -14,9 +14,11 @@ use quorate_authz::grant::{
     Grant, GrantAction, GrantContext, GrantHash, GrantRefusal, KnownGrants, decide_grant,
     decide_key,
 };
+use quorate_authz::membership::ChatAction;
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::types::{AccountId, ChatId, EpochNo, PublicKey, ServiceId};
+use quorate_home::apply::rights;
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_net::grants::GrantCache;
@@ -66,6 +68,11 @@ impl AuthorizedCaller {
         self.grant.device().to_string()
     }
 
+    /// Whether the caller's membership begins after `epoch`.
+    pub fn joined_after(&self, epoch: EpochNo) -> bool {
+        matches!(self.member, Some((_, MemberStanding::Member { from_epoch, .. })) if epoch < from_epoch)
+    }
+
     /// Checks that the grant and the membership cover this epoch of the chat.
     pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
         let member = match &self.member {
@@ -74,6 +81,22 @@ impl AuthorizedCaller {
         };
         decide_key(&self.grant, member, chat, epoch).map_err(denied)
     }
+}
+
+/// Checks that the account's role and the chat's kind allow `action`.
+pub async fn require_right(
+    shard: &Shard,
+    chat: &ChatId,
+    account: AccountId,
+    action: ChatAction,
+) -> Result<()> {
+    let refusal = || shard.view(|kv| rights::refusal(kv, chat, &account, action));
+    if refusal()?.is_none() {
+        return Ok(());
+    }
+    // A new or deposed leader may not have applied the statement that gave the right.
+    shard.read_index().await?;
+    refusal()?.map_or(Ok(()), |why| Err(HomeError::Forbidden { why }.into()))
 }
 
 pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
@@ -163,15 +186,22 @@ async fn admit_under(
 #[derive(Clone, Debug)]
 pub enum Author {
     Person(AuthorizedCaller),
-    /// The home never fetches a key on behalf of a service.
-    Service(ServiceId),
+    /// A service, and the account that it writes for. The home never fetches a key on its behalf.
+    Service(ServiceId, AccountId),
 }
 
 impl Author {
+    pub fn account(&self) -> AccountId {
+        match self {
+            Self::Person(who) => who.account(),
+            Self::Service(_, account) => *account,
+        }
+    }
+
     pub fn device(&self) -> String {
         match self {
             Self::Person(who) => who.device(),
-            Self::Service(id) => id.to_string(),
+            Self::Service(id, _) => id.to_string(),
         }
     }
 
@@ -179,19 +209,19 @@ impl Author {
     pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
         match self {
             Self::Person(who) => who.may(chat, epoch),
-            Self::Service(_) => Ok(()),
+            Self::Service(..) => Ok(()),
         }
     }
 
     pub fn is_service(&self) -> bool {
-        matches!(self, Self::Service(_))
+        matches!(self, Self::Service(..))
     }
 
     /// Whether both use the same credential, so that a refusal applies to both.
     pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Person(a), Self::Person(b)) => a.grant == b.grant,
-            (Self::Service(a), Self::Service(b)) => a == b,
+            (Self::Service(a, _), Self::Service(b, _)) => a == b,
             _ => false,
         }
     }
@@ -207,7 +237,7 @@ pub async fn author(cx: &Access, shard: &Shard, caller: &Caller, chat: ChatId) -
         Err(OperationError::Home(HomeError::Denied {
             why: GrantRefusal::ServiceCredential,
             ..
-        })) => admit_service(cx, shard, caller, &chat).await.map(Author::Service),
+        })) => admit_service(cx, shard, caller, &chat).await,
         Err(e) => Err(e),
     }
 }
@@ -220,12 +250,12 @@ async fn admit_service(
     shard: &Shard,
     caller: &Caller,
     chat: &ChatId,
-) -> Result<ServiceId> {
+) -> Result<Author> {
     let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
     // A revocation must take effect as soon as it is confirmed.
     shard.read_index().await?;
     let member = shard.view(|kv| read::member(kv, chat, &token.claims().account))?.is_some();
-    check_service(cx, shard, &token, chat, member)
+    Ok(Author::Service(check_service(cx, shard, &token, chat, member)?, token.claims().account))
 }
 
 /// Verifies a service token against this node's state, without regard to membership.

@@ -106,7 +106,7 @@ impl DataKeys {
     ) -> Result<LeasedKey> {
         match who {
             Author::Person(who) => self.key(key, epoch, Reason::Write, who).await,
-            Author::Service(_) => {
+            Author::Service(..) => {
                 self.leases.get(&key).filter(|k| k.generated).ok_or_else(|| {
                     not_done("a service credential cannot fetch keys from custodians")
                 })

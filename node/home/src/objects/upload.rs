@@ -1,6 +1,6 @@
 //! Runs uploads on the shard's leader.
 
-use crate::access::{Author, AuthorizedCaller};
+use crate::access::{Author, AuthorizedCaller, require_right};
 use crate::context::blocking;
 use crate::data_keys::create_epoch;
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, rejected};
@@ -9,6 +9,7 @@ use crate::objects::store::SealedChunk;
 use crate::objects::{Objects, damaged, download, no_object, no_upload, replicas};
 use crate::shard::Shard;
 use bytes::Bytes;
+use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
@@ -66,6 +67,7 @@ pub async fn begin(
         if shard.chat(&chat)?.next == 0 {
             return Err(no_chat(&chat));
         }
+        require_right(shard, &chat, who.account(), ChatAction::Write).await?;
         let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, &author).await?;
         who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
@@ -196,6 +198,7 @@ pub async fn put_chunk(
     (of, index): (ObjectRef, u32),
     plain: Bytes,
 ) -> Result<u64> {
+    require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
     let row = own_upload(shard, who, &of)?;
     let layout = row.head.layout;
     if layout.chunk_len(index) != Some(plain.len()) {
@@ -248,6 +251,7 @@ pub async fn complete(
             }
             return Ok((at, download::describe(cx, who, of, object).await?));
         }
+        require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
         let row = own_upload(shard, who, of)?;
         let chunks = row.head.layout.chunks();
         if row.stored < chunks {

@@ -10,13 +10,16 @@ use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, decide_key};
-use quorate_authz::membership::ChatPayload;
+use quorate_authz::membership::{ChatAction, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, EpochNo};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, read};
-use quorate_protocol::api::{AddChat, Chat, ChatHead, ChatsQuery, GetChat, GetChatHead};
+use quorate_protocol::api::{
+    AddChat, Chat, ChatHead, ChatsQuery, GetChat, GetChatHead, ResealProfile,
+};
+use quorate_protocol::operation::Nothing;
 use quorate_protocol::peer::ChainId;
 use serde::{Deserialize, Serialize};
 
@@ -54,12 +57,37 @@ impl LeaderOperation for GetChat {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
         let mut chat = show(&leader.shard, &self.chat)?;
-        if self.query.profile {
+        if self.query.profile && !who.joined_after(profile_epoch(&leader.shard, &self.chat)?) {
             let profile = open_records::message(leader, &who, self.chat, 0).await?;
             chat.profile = Some(profile.content);
         }
         Ok((leader.index, chat))
     }
+}
+
+impl LeaderOperation for ResealProfile {
+    type Reply = Nothing;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, shard) = (self.chat, &leader.shard);
+        let who = leader.writer(chat).await?;
+        let index = shard.read_index().await?;
+        access::require_right(shard, &chat, who.account(), ChatAction::Administer).await?;
+        if Some(profile_epoch(shard, &chat)?) == shard.chat(&chat)?.last.map(|(epoch, _)| epoch) {
+            return Ok((index, Nothing));
+        }
+        let profile = open_records::message(leader, &who, chat, 0).await?;
+        let admin = Author::Person(who);
+        Ok((write_records::reseal_profile(leader, &admin, chat, profile).await?, Nothing))
+    }
+}
+
+fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<EpochNo> {
+    let profile = shard.view(|kv| read::record(kv, chat, 0))?;
+    Ok(profile.ok_or_else(|| no_chat(chat))?.epoch)
 }
 
 impl LeaderOperation for GetChatHead {
@@ -79,11 +107,11 @@ impl LeaderOperation for GetChatHead {
             let member = read::member(kv, chat, &who.account())?;
             Ok((read::chat(kv, chat)?, member, invite))
         })?;
-        let counts = invite.is_some_and(|i| leader.clock.wall() < i.expires_ms);
-        let row = row.filter(|row| member.is_some() || row.head.public || counts);
+        let counts = invite.is_some_and(|i| leader.clock.wall() < i.limits.expires_ms);
+        let row = row.filter(|row| member.is_some() || row.head.public_from.is_some() || counts);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
-        let head = row.head.head;
-        Ok((leader.index, ChatHead { number: head.number, hash: head.hash }))
+        let (head, public_from) = (row.head.head, row.head.public_from);
+        Ok((leader.index, ChatHead { number: head.number, hash: head.hash, public_from }))
     }
 }
 
@@ -170,6 +198,8 @@ fn show(shard: &Shard, id: &ChatId) -> Result<Chat> {
 fn to_api(id: &ChatId, row: &ChatRow) -> Chat {
     Chat {
         id: id.to_string(),
+        kind: row.head.kind.name().to_owned(),
+        public: row.head.public_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),

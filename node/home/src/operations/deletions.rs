@@ -4,7 +4,7 @@ use crate::context::blocking;
 use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
 use crate::error::{OperationError, Result, invalid, not_found, rejected, unavailable};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::deletion::{DeletionScope, Mandate, MandateRefusal};
+use quorate_authz::deletion::{Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::message;
 use quorate_core::crypto::subkeys::Subkeys;
@@ -19,8 +19,6 @@ use quorate_protocol::peer::{KeyRef, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// An account never has more devices, so more writers than this cannot all be its own.
-const DEVICES_MAX: usize = 128;
 /// Attempts to obtain keys. Each needs a new lease key, because a custodian answers each only once.
 const ATTEMPTS_MAX: usize = 2;
 
@@ -43,14 +41,12 @@ impl LeaderOperation for SubmitDeletion {
         if (d.account, d.device) != (who.account(), *who.grant.device()) {
             return Err(invalid("the statement and the grant are signed by different devices"));
         }
-        let own = own_devices(leader, &mandate, who.device()).await?;
         let command = RecordDeletion {
             deployment: leader.config.deployment,
             home: leader.config.home.clone(),
             statement,
             account: who.account(),
             device: who.public,
-            own,
         };
         let (index, reply) = shard.propose(Command::RecordDeletion(command)).await?;
         let (at_ms, repeated) = match reply {
@@ -82,37 +78,6 @@ fn refused(why: MandateRefusal) -> OperationError {
         code: why.code().to_owned(),
         reason: why.text().to_owned(),
     })
-}
-
-/// Returns the writers of the named records that are devices of the signer's account.
-async fn own_devices(
-    leader: &Leader,
-    mandate: &Mandate,
-    signer: String,
-) -> Result<BTreeSet<String>> {
-    let d = mandate.deletion();
-    let mut own = BTreeSet::from([signer]);
-    if d.whose == DeletionScope::Anyone {
-        return Ok(own);
-    }
-    let writers = leader.shard.view(|kv| {
-        let mut writers = BTreeSet::new();
-        for id in &d.messages {
-            writers.extend(read::record(kv, &d.chat, *id)?.map(|row| row.device));
-        }
-        Ok(writers)
-    })?;
-    let others: Vec<String> = writers.difference(&own).cloned().collect();
-    if others.len() > DEVICES_MAX {
-        return Err(refused(MandateRefusal::RoleMissing));
-    }
-    for device in others {
-        let Ok(id) = device.parse() else { continue };
-        if leader.directory.belongs(leader, d.account, id).await? {
-            own.insert(device);
-        }
-    }
-    Ok(own)
 }
 
 /// Decrypts and discards the messages of a stored statement. Uses one of the mandate's releases.

@@ -54,6 +54,9 @@ impl LeaderOperation for DrillChat {
         let (only, nonce) = (named(&request)?, nonce(&request)?);
         let mut found = Vec::new();
         for (epoch, key_id) in epochs(shard, &chat)? {
+            if who.joined_after(epoch) {
+                continue;
+            }
             who.may(&chat, epoch)?;
             let mut split = KeySplit::load(leader, KeyRef { chat, key_id })?;
             split.commitments.retain(|c, _| only.is_empty() || only.contains(c));

@@ -1,12 +1,13 @@
-//! Listing the members of a chat.
+//! Listing the members and invites of a chat.
 
+use crate::access::require_right;
 use crate::error::no_chat;
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::membership;
+use quorate_authz::membership::{self, ChatAction, Invite};
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
 use quorate_home::read;
-use quorate_protocol::api::{ListMembers, Member, Members};
+use quorate_protocol::api::{Invites, ListInvites, ListMembers, ListedInvite, Member, Members};
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;
@@ -34,5 +35,23 @@ impl LeaderOperation for ListMembers {
         };
         let members = rows.into_iter().map(member).collect();
         Ok((leader.index, Members { number: head.number, hash: head.hash, members, next }))
+    }
+}
+
+impl LeaderOperation for ListInvites {
+    type Reply = Invites;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let who = leader.reader(self.chat).await?;
+        require_right(&leader.shard, &self.chat, who.account(), ChatAction::Administer).await?;
+        let rows = leader.shard.view(|kv| read::invites(kv, &self.chat))?;
+        let invites = rows.into_iter().map(|(key, invite)| {
+            let Invite { from_epoch, expires_ms, uses } = invite.limits;
+            let (key, issuer) = (key.to_string(), invite.issuer.to_string());
+            ListedInvite { key, issuer, from_epoch, expires_ms, uses }
+        });
+        Ok((leader.index, Invites { invites: invites.collect() }))
     }
 }

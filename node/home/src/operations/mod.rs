@@ -32,8 +32,8 @@ use quorate_protocol::api::objects::{
 };
 use quorate_protocol::api::{
     AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeployment,
-    GetMessage, GetStatus, ListChats, ListMembers, ListMessages, SubmitAccountStatement,
-    SubmitChatStatement, SubmitDeletion,
+    GetMessage, GetStatus, ListChats, ListInvites, ListMembers, ListMessages, ResealProfile,
+    SubmitAccountStatement, SubmitChatStatement, SubmitDeletion,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ macro_rules! operations {
 operations! {
     // Client operations that run on the leader of the chat's shard.
     leader:
-        AddChat, GetChat, GetChatHead, ListMembers, SubmitChatStatement,
+        AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion, DrillChat,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).

@@ -41,14 +41,16 @@ pub async fn page(
 ) -> Result<Page> {
     let (work, allowed) = (cx.clone(), who.clone());
     let first = blocking(move || -> Result<_> {
-        let (records, next) = load(&work, &chat, from, limit)?;
+        let (mut records, next) = load(&work, &chat, from, limit)?;
+        let skipped = records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
+        let page = Page { messages: Vec::new(), skipped: skipped as u64, next };
         let (keys, missing) = leased(&work, &allowed, &chat, &records)?;
         if !missing.is_empty() {
-            return Ok(ControlFlow::Continue((records, keys, missing, next)));
+            return Ok(ControlFlow::Continue((records, keys, missing, page)));
         }
-        Ok(ControlFlow::Break(Page { messages: open_all(&work, &chat, records, &keys)?, next }))
+        Ok(ControlFlow::Break(Page { messages: open_all(&work, &chat, records, &keys)?, ..page }))
     });
-    let (records, mut keys, missing, next) = match first.await?? {
+    let (records, mut keys, missing, page) = match first.await?? {
         ControlFlow::Break(page) => return Ok(page),
         ControlFlow::Continue(loaded) => loaded,
     };
@@ -57,7 +59,7 @@ pub async fn page(
     }
     let work = cx.clone();
     let messages = blocking(move || open_all(&work, &chat, records, &keys)).await??;
-    Ok(Page { messages, next })
+    Ok(Page { messages, ..page })
 }
 
 pub async fn message(
@@ -92,7 +94,10 @@ pub fn prefetch(
             return;
         };
         let keys: BTreeMap<_, _> = records.iter().map(|(_, r)| (r.key_id, r.epoch)).collect();
-        for (key_id, epoch) in keys {
+        // Custodians would refuse and log each epoch from before the membership.
+        let member = cx.shard(&chat).view(|kv| read::member(kv, &chat, &grant.claims().account));
+        let first = member.ok().flatten().map_or(0, |member| member.from_epoch);
+        for (key_id, epoch) in keys.into_iter().filter(|(_, epoch)| *epoch >= first) {
             cx.prefetch(&grant, KeyRef { chat, key_id }, epoch);
         }
     });
@@ -196,6 +201,6 @@ pub fn open(
     };
     let plain = message::open(keys, &place, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
     let content: Content = serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
-    let RecordRow { revision, sent_ms, edited_ms, device, epoch, .. } = row;
-    Ok(Message { id, revision, sent_ms, edited_ms, device, epoch, content })
+    let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
+    Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, content })
 }

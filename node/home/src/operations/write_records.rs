@@ -2,24 +2,29 @@
 //!
 //! A proposal contains only whole requests, so each request is atomic. Chats write concurrently.
 
-use crate::access::Author;
+use crate::access::{Author, require_right};
 use crate::context::blocking;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, not_found, rejected};
 use crate::shard::Shard;
 use parking_lot::Mutex;
+use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
 use quorate_core::types::{ChatId, DeploymentId, MessageId};
-use quorate_home::command::{EditMessage, NewRecord, Repeat, Reply, WriteMessages, WriteResult};
+use quorate_home::apply::rights;
+use quorate_home::command::{
+    EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages, WriteResult,
+};
 use quorate_home::rows::{IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{self, CONTENT_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, Written};
 use quorate_protocol::peer::KeyRef;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
@@ -187,6 +192,9 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
         let Some(who) = fresh.first().map(|(j, _)| group[*j].append.who.clone()) else {
             return Ok(());
         };
+        if reject_forbidden(&shard, &chat, group).await {
+            continue;
+        }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
         let (key, lease) = match create_epoch::writable_key(cx, &shard, &chat, count, &who).await {
             Ok(found) => found,
@@ -227,7 +235,7 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
                 // The next turn answers duplicates within the group and partly repeated requests.
             }
             // The records were written before, or the state changed. The next turn finds out.
-            Reply::Written(_) | Reply::Conflict(_) => {
+            Reply::Written(_) | Reply::Conflict(_) | Reply::Forbidden(_) => {
                 metrics::counter!("quorate_home_conflicts_total").increment(1);
             }
             Reply::NotFound => return Err(no_chat(&chat)),
@@ -235,6 +243,26 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
         }
     }
     Err(not_done(format!("writes to chat {chat} keep conflicting")))
+}
+
+/// Fails the jobs whose account may not write in the chat. Returns whether there were any.
+async fn reject_forbidden(shard: &Shard, chat: &ChatId, group: &mut [AppendJob]) -> bool {
+    let mut decided = BTreeMap::new();
+    for job in group {
+        if job.done.is_none() {
+            continue;
+        }
+        let (account, profile) = (job.append.who.account(), job.append.profile);
+        let action = if profile { ChatAction::Administer } else { ChatAction::Write };
+        let decision = match decided.entry((account, profile)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(require_right(shard, chat, account, action).await),
+        };
+        if let Err(e) = decision {
+            job.finish(Err(e.clone()));
+        }
+    }
+    decided.values().any(Result::is_err)
 }
 
 /// Fails the jobs whose grant does not cover the key's epoch. Returns whether there were any.
@@ -380,14 +408,14 @@ async fn seal_all(
     fresh: &[RecordIndex],
 ) -> Result<Vec<NewRecord>> {
     let plain =
-        |&(j, m): &RecordIndex| (group[j].append.who.device(), group[j].append.messages[m].clone());
+        |&(j, m): &RecordIndex| (group[j].append.who.clone(), group[j].append.messages[m].clone());
     let plain: Vec<_> = fresh.iter().map(plain).collect();
     let deployment = cx.config.deployment;
     let bytes: usize = plain.iter().map(|(_, (_, content))| content.len()).sum();
     let seal = move || {
         let keys = lease.subkeys();
-        let sealed = (first..).zip(plain).map(|(id, (device, (idempotency, content)))| {
-            record(&keys, &binding(deployment, key, id, 0), device, idempotency, &content, &content)
+        let sealed = (first..).zip(plain).map(|(id, (who, (idempotency, content)))| {
+            record(&keys, &binding(deployment, key, id, 0), &who, idempotency, &content, &content)
         });
         sealed.collect()
     };
@@ -397,13 +425,21 @@ async fn seal_all(
 fn record(
     keys: &Subkeys,
     place: &RecordBinding,
-    device: String,
+    who: &Author,
     idempotency: String,
     content: &[u8],
     digested: &[u8],
 ) -> NewRecord {
     let sealed = message::seal(keys, place, rand::random(), content);
-    NewRecord { device, idempotency, digest: keys.digest(digested), kind: place.kind, sealed }
+    let (account, device) = (who.account(), who.device());
+    NewRecord {
+        account,
+        device,
+        idempotency,
+        digest: keys.digest(digested),
+        kind: place.kind,
+        sealed,
+    }
 }
 
 /// Replaces a record's content if the record is at the expected revision.
@@ -421,10 +457,12 @@ pub async fn edit(
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
             return Ok((0, compare(cx, who, &chat, &row, &digested).await?));
         }
+        let author = shard.view(|kv| read::record(kv, &chat, id))?.map(|row| row.account);
+        let action = rights::record_action(id, author, &who.account());
+        require_right(shard, &chat, who.account(), action).await?;
         let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, who).await?;
         let at = binding(cx.config.deployment, key, id, revision.saturating_add(1));
-        let record =
-            record(&lease.subkeys(), &at, device.clone(), idempotency.clone(), &content, &digested);
+        let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
         let command = Command::EditMessage(EditMessage { key, message: id, revision, record });
         let (index, reply) = shard.propose(command).await?;
         match reply {
@@ -441,4 +479,25 @@ pub async fn edit(
         }
     }
     Err(not_done(format!("edits of chat {chat} keep conflicting")))
+}
+
+/// Encrypts `profile` under the chat's open epoch, and returns the log index.
+pub async fn reseal_profile(
+    cx: &Arc<DataKeys>,
+    admin: &Author,
+    chat: ChatId,
+    profile: api::Message,
+) -> Result<u64> {
+    let (shard, revision) = (cx.shard(&chat), profile.revision);
+    let content = encode_content(&profile.content)?;
+    let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, admin).await?;
+    let place = binding(cx.config.deployment, key, 0, revision);
+    let sealed = message::seal(&lease.subkeys(), &place, rand::random(), &content);
+    let command = ResealProfile { key, admin: admin.account(), revision, sealed };
+    match shard.propose(Command::ResealProfile(command)).await? {
+        // A concurrent edit moves the profile to the open epoch, too.
+        (index, Reply::Done | Reply::RevisionMismatch { .. }) => Ok(index),
+        (_, Reply::Conflict(_)) => Err(not_done(format!("the epoch of chat {chat} changed"))),
+        (_, other) => Err(rejected("profile", other)),
+    }
 }

@@ -9,8 +9,8 @@ use quorate_authz::grant::{
 };
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
-    self, ChatChange, ChatGenesis, ChatHead, ChatPayload, ChatStatement, Invite, Member,
-    MembershipContext, MembershipReads, MembershipRefusal, chat_id,
+    self, ChatChange, ChatGenesis, ChatHead, ChatKind, ChatPayload, ChatStatement, IssuedInvite,
+    Member, MembershipContext, MembershipReads, MembershipRefusal, chat_id,
 };
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -68,6 +68,7 @@ impl Person {
             deployment: DEPLOYMENT,
             creator: self.account(),
             device: self.device(),
+            kind: ChatKind::Group,
             public: false,
             created_ms: began_ms(),
             nonce: Nonce(hash.as_bytes()[..16].try_into().unwrap()),
@@ -151,7 +152,7 @@ pub fn caller() -> Caller {
 struct Chain {
     head: ChatHead,
     members: BTreeMap<AccountId, Member>,
-    invites: BTreeMap<PublicKey, Invite>,
+    invites: BTreeMap<PublicKey, IssuedInvite>,
     hashes: Vec<StatementHash>,
 }
 
@@ -169,8 +170,11 @@ impl MembershipReads for Reads<'_> {
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         Ok(self.1.and_then(|c| c.members.get(account).copied()))
     }
-    fn invite(&self, key: &PublicKey) -> Result<Option<Invite>, KvError> {
+    fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError> {
         Ok(self.1.and_then(|c| c.invites.get(key).copied()))
+    }
+    fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError> {
+        Ok(self.1.into_iter().flat_map(|c| c.invites.clone()).collect())
     }
     fn device(
         &self,
@@ -273,15 +277,13 @@ impl Registry {
         });
         chain.head = delta.head;
         chain.hashes.push(delta.head.head.hash);
-        match delta.member {
-            Some((who, Some(m))) => drop(chain.members.insert(who, m)),
-            Some((who, None)) => drop(chain.members.remove(&who)),
-            None => {}
+        for (who, member) in delta.members {
+            chain.members.remove(&who);
+            chain.members.extend(member.map(|member| (who, member)));
         }
-        match delta.invite {
-            Some((key, Some(i))) => drop(chain.invites.insert(key, i)),
-            Some((key, None)) => drop(chain.invites.remove(&key)),
-            None => {}
+        for (key, invite) in delta.invites {
+            chain.invites.remove(&key);
+            chain.invites.extend(invite.map(|invite| (key, invite)));
         }
         Ok((chat, (delta.head.head.number, delta.head.head.hash.0)))
     }

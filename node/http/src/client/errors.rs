@@ -32,6 +32,9 @@ impl From<HomeError> for Failure {
                 let (kind, code) = classify_grant(why);
                 kind.because(detail).code(code).next_step(why.text())
             }
+            HomeError::Forbidden { why } => {
+                problem::FORBIDDEN.because(detail).code(why.code()).next_step(why.next_step())
+            }
             HomeError::Service { why, .. } => {
                 classify_service(why).because(detail).code(why.code()).next_step(why.text())
             }
@@ -106,13 +109,15 @@ fn classify_service(why: ServiceRefusal) -> ProblemKind {
 
 fn classify_statement(code: &str) -> ProblemKind {
     match code {
-        "fork" | "behind" | "forked" => problem::STATEMENT_CONFLICT,
+        "fork" | "behind" | "forked" | "removal_pending" => problem::STATEMENT_CONFLICT,
         "device"
         | "unsigned"
         | "not_a_member"
         | "role"
         | "invite"
         | "not_public"
+        | "fixed_members"
+        | "epoch_not_held"
         | "not_member"
         | "role_missing"
         | "epoch_before_membership"

@@ -86,6 +86,8 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         id: id.to_string(),
         created_ms: 1,
         messages: messages.len() as u64 - 1,
+        kind: "group".into(),
+        public: false,
         epochs: 1,
         under_replicated: false,
         profile: profile.then(|| messages[0].content.clone()),
@@ -98,6 +100,7 @@ fn record(id: MessageId, device: &str, content: serde_json::Map<String, Value>) 
         revision: 0,
         sent_ms: 5,
         edited_ms: None,
+        account: Default::default(),
         device: device.into(),
         epoch: 0,
         content,
@@ -199,7 +202,7 @@ impl Perform<ListMessages> for FakeHome {
             let messages = chats.get(&chat).ok_or_else(|| missing(format!("chat {chat}")))?;
             let rest = messages.get(from as usize..).unwrap_or_default();
             let next = (rest.len() > limit).then(|| from + limit as u64);
-            Ok(Page { messages: rest.iter().take(limit).cloned().collect(), next })
+            Ok(Page { messages: rest.iter().take(limit).cloned().collect(), skipped: 0, next })
         })
         .await
     }
@@ -316,7 +319,11 @@ impl Perform<GetChatHead> for FakeHome {
         self.run(caller, move |chats, _| {
             let known = chats.get(&chat);
             known.ok_or_else(|| missing(format!("chat {chat}")))?;
-            Ok(ChatHead { number: 7, hash: StatementHash(invite.map_or([1; 32], |key| key.0)) })
+            Ok(ChatHead {
+                number: 7,
+                hash: StatementHash(invite.map_or([1; 32], |key| key.0)),
+                public_from: None,
+            })
         })
         .await
     }

@@ -14,7 +14,9 @@ use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
     account_id, device_id,
 };
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
@@ -198,6 +200,7 @@ impl World {
             deployment: DEPLOYMENT,
             creator: person.account,
             device: person.devices[0].id,
+            kind: ChatKind::Group,
             public: false,
             created_ms: made,
             nonce,

@@ -183,7 +183,10 @@ impl World {
             key_id: key.key_id,
             kind,
         };
+        // Simulated statements go only to custodians, so the shard knows no member but the creator.
+        let creator = self.accounts.chats[op.number as usize - 1].creator;
         let record = NewRecord {
+            account: self.accounts.users[creator].account,
             device: device(),
             idempotency: op.idempotency.clone(),
             digest: keys.digest(&op.content),

@@ -80,7 +80,7 @@ impl<K: Kv> KvRead for FaultyKv<'_, K> {
         let of = |name| key.first() == Some(&custody_table(name));
         Ok(match self.fault {
             Some(PlantedFault::SkipsMembers) if of("member") => {
-                let anyone = Member { role: Role::Member, from_epoch: 0 };
+                let anyone = Member::new(Role::Member, 0);
                 Some(codec::encode(1, &anyone))
             }
             Some(PlantedFault::SkipsDevices) if of("account") => row.map(|row| {

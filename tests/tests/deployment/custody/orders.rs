@@ -32,7 +32,7 @@ fn moment() -> String {
 }
 
 /// Fills the chat's first epoch so that it closes.
-fn fill(world: &World, chat: &str) {
+pub(crate) fn fill(world: &World, chat: &str) {
     let client = world.client();
     for _ in 0..=EPOCH_RECORDS_MAX as usize / BATCH {
         let batch = (0..BATCH).map(|_| message("later")).collect();
@@ -292,7 +292,8 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     world.send(&own, &["his, before".into()]);
     let from = moment();
     world.send(&own, &["his, at home".into()]);
-    world.send(&hers, &["his, at hers".into()]);
+    let forged = r#"{"from": "Anna", "text": "his, at hers"}"#;
+    world.quorate_ok(&["message", "send", &hers, "--content", forged]);
     for chat in [&own, &hers, &alone] {
         as_anna(&["message", "send", chat, "hers"]);
     }
@@ -374,6 +375,11 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let mut want = [(own.as_str(), "his, at home"), (&hers, "his, at hers")];
     want.sort_unstable();
     assert_eq!(found, want);
+    for record in records {
+        let claimed = if record["chat"] == hers { "Anna, imported by " } else { "" };
+        assert_eq!(record["account"], account);
+        assert_eq!(record["sender"], format!("{claimed}account {account}"));
+    }
     for manifest in read["manifests"].as_array().unwrap() {
         assert_eq!(manifest["records_of"], "accounts", "{manifest}");
         assert_eq!(manifest["withheld"], Value::Array(Vec::new()), "{manifest}");

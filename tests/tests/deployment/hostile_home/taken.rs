@@ -4,7 +4,9 @@ use crate::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
 use quorate_authz::identity::{AccountGenesis, AccountPayload, account_id, device_id};
-use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
+use quorate_authz::membership::{
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::seal::{
@@ -245,6 +247,7 @@ impl<'a> Hostile<'a> {
             deployment: self.deployment,
             creator,
             device: device_id(&public(device)),
+            kind: ChatKind::Group,
             public: false,
             created_ms,
             nonce: Nonce(draw()),

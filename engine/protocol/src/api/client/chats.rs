@@ -2,7 +2,7 @@
 
 use super::content::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
 use crate::api::registry;
-use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
+use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
 use quorate_core::types::{ChatId, PublicKey, StatementHash};
@@ -27,6 +27,10 @@ pub struct CreateChat {
 pub struct Chat {
     /// Hex id.
     pub id: String,
+    /// `own`, `dialogue`, `group` or `channel`.
+    pub kind: String,
+    /// Whether anyone may join.
+    pub public: bool,
     /// Unix milliseconds.
     pub created_ms: u64,
     /// Number of messages, not counting the profile.
@@ -57,6 +61,8 @@ pub struct ChatHead {
     /// Its hash, hex: the next statement's `previous`.
     #[schema(value_type = String)]
     pub hash: StatementHash,
+    /// The first epoch that anyone who joins may read; absent unless the chat is public.
+    pub public_from: Option<u32>,
 }
 
 impl CreateChat {
@@ -149,4 +155,15 @@ operation! {
     query: HeadQuery,
     grant: Read, |_| Vec::new(),
     reply: 200 ChatHead, "The tip that the next statement must follow",
+}
+
+operation! {
+    /// Encrypt the profile under the present epoch, so that new members can read it. Needs an admin.
+    ResealProfile "reseal_profile" POST "/v1/chats/{chat}/profile/reseal" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "chats",
+    grant: Write, |o| vec![o.chat],
+    reply: 204 Nothing, "Content, revision and author of the profile are unchanged",
 }

@@ -1,6 +1,7 @@
 //! Message content and its size limits.
 
 use crate::operation::InvalidRequest;
+use quorate_core::types::content::ContentView;
 use serde_json::{Map, Value};
 
 /// Largest message content, in bytes of its JSON.
@@ -14,6 +15,22 @@ pub const ONE_CONTENT_BODY_BYTES_MAX: usize = CONTENT_BYTES_MAX + (64 << 10);
 
 /// A message's or profile's content: a JSON object, kept verbatim, unknown fields included.
 pub type Content = Map<String, Value>;
+
+/// Longest name that [`sender_label`] shows.
+const SENDER_CHARS_MAX: usize = 64;
+
+/// Names the sender of a record that `account` wrote.
+///
+/// A name in the content is only that account's claim, so it never appears alone. It loses the
+/// characters with which it could end the label or hide the rest of it.
+pub fn sender_label(account: &str, content: &Content) -> String {
+    let Some(name) = ContentView::new(content).sender() else {
+        return format!("account {account}");
+    };
+    let hides = |c: char| matches!(c, ':' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let shown = name.chars().filter(|c| !c.is_control() && !hides(*c)).take(SENDER_CHARS_MAX);
+    format!("{}, imported by account {account}", shown.collect::<String>().trim())
+}
 
 /// Refuses content whose JSON is too long. Skips measuring if the whole `body` is within the limit.
 pub(super) fn check_content(

@@ -1,4 +1,4 @@
-//! The members of a chat.
+//! The members and invites of a chat.
 
 use crate::operation::PageLimit;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
@@ -53,4 +53,37 @@ operation! {
     query: MembersQuery,
     grant: Read, |o| vec![o.chat],
     reply: 200 Members, "A page of members",
+}
+
+/// `GET /v1/chats/{chat}/invites`
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Invites {
+    /// In order of key, at most 256. Expired invites are listed until they are revoked.
+    pub invites: Vec<ListedInvite>,
+}
+
+/// An invite, without the secret that its link contains.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ListedInvite {
+    /// Public key, 64 hex characters.
+    pub key: String,
+    /// The account that created it.
+    pub issuer: String,
+    /// First key epoch that it lets a new member read.
+    pub from_epoch: u32,
+    /// Unix milliseconds.
+    pub expires_ms: u64,
+    /// How many more accounts can join with it.
+    pub uses: u32,
+}
+
+operation! {
+    /// List a chat's invites. Needs an admin.
+    ListInvites "invites" GET "/v1/chats/{chat}/invites" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "members",
+    grant: Read, |o| vec![o.chat],
+    reply: 200 Invites, "All invites",
 }

@@ -5,7 +5,7 @@ use super::content::{
     check_content,
 };
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
-use quorate_core::types::{ChatId, MessageId};
+use quorate_core::types::{AccountId, ChatId, MessageId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -69,7 +69,10 @@ pub struct Message {
     pub sent_ms: u64,
     /// Unix milliseconds of the last edit.
     pub edited_ms: Option<u64>,
-    /// Device that wrote it first.
+    /// The account that wrote this revision. Show it as the sender: any member can put a name into `content`.
+    #[schema(value_type = String)]
+    pub account: AccountId,
+    /// The device or service that wrote this revision.
     pub device: String,
     /// The epoch whose key encrypts this revision.
     pub epoch: u32,
@@ -82,6 +85,8 @@ pub struct Message {
 pub struct Page {
     /// In order of id, starting at `from`.
     pub messages: Vec<Message>,
+    /// Messages of this page that are left out, because the membership begins with a later epoch.
+    pub skipped: u64,
     /// Pass as `from` for the next page; absent at the end.
     pub next: Option<u64>,
 }
@@ -176,6 +181,7 @@ impl RequestBody for Edit {
 
 operation! {
     /// Replace a message's content, if it is still at the revision that `If-Match` names.
+    /// Only its author can edit a message, and only admins the profile.
     EditMessage "edit" PUT "/v1/chats/{chat}/messages/{id}" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -59,6 +59,8 @@ fn part(
     let (mut listed, mut records) = (Vec::new(), Vec::new());
     for (message, written_ms) in messages {
         let record = Disclosed {
+            account: AccountId([1; 32]),
+            sender: "account 01".into(),
             chat: at.chat,
             message: *message,
             revision: 0,

@@ -29,11 +29,11 @@ use quorate_home::read;
 use quorate_home::rows::RecordRow;
 use quorate_http::home_api::HomeError;
 use quorate_log::HexBytes;
-use quorate_protocol::api::Content;
 use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
     PART_RECORDS_MAX, Part,
 };
+use quorate_protocol::api::{Content, sender_label};
 use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -196,6 +196,8 @@ fn seal_part(
             revision: row.revision,
             sent_ms: row.sent_ms,
             edited_ms: row.edited_ms,
+            account: row.account,
+            sender: sender_label(&row.account.to_string(), &content),
             device: row.device,
             content,
         };

@@ -1,0 +1,43 @@
+//! Keeps members from choosing the sender that an export shows.
+//!
+//! An export reproduces only the exporting account's own imports. Everywhere else, the sender comes
+//! from the record.
+
+use quorate_client::{Client, Failure};
+use quorate_protocol::api::{Content, Message, sender_label};
+use serde_json::Value;
+
+/// The export expands keys with this prefix into other keys and values.
+const RESERVED: &str = "quorate:";
+
+/// Whether the exporting account wrote a record.
+pub(super) fn is_own(client: &Client, record: &Message) -> bool {
+    client.signer().is_some_and(|signer| signer.account() == record.account)
+}
+
+/// Reads a profile's fields. Another account's profile loses those that could contain messages.
+pub(super) async fn read_profile(client: &Client, chat: &str) -> Result<Content, Failure> {
+    let mut profile = client.message(chat, 0).await?;
+    if !is_own(client, &profile) {
+        let lists = ["messages", "chats", "left_chats"];
+        profile.content.retain(|key, _| !key.starts_with(RESERVED) && !lists.contains(&&**key));
+    }
+    Ok(profile.content)
+}
+
+/// Names `account` as the sender of `message`.
+pub(super) fn attribute(message: &mut Value, account: &str) {
+    let mut fields = match message.take() {
+        Value::Object(fields) => fields,
+        other => Content::from_iter([("text".to_owned(), other)]),
+    };
+    fields.retain(|key, _| !key.starts_with(RESERVED));
+    let label = sender_label(account, &fields);
+    for (name, id) in [("from", "from_id"), ("actor", "actor_id")] {
+        if name == "from" || fields.contains_key(name) || fields.contains_key(id) {
+            fields.insert(name.into(), label.as_str().into());
+            fields.insert(id.into(), format!("account{account}").into());
+        }
+    }
+    *message = fields.into();
+}

@@ -1,0 +1,116 @@
+//! Chat kinds, and what each role may do in them.
+
+use crate::standing::Role;
+use quorate_core::refusal::require;
+use quorate_core::types::AccountId;
+use serde::{Deserialize, Serialize};
+
+/// The kind of a chat. The genesis fixes it for ever.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::VariantNames,
+)]
+#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum ChatKind {
+    /// The creator is the only member, and cannot leave.
+    Own,
+    /// The creator and one other account are both admins. Either can leave; nobody can join.
+    Dialogue { with: AccountId },
+    /// All members write, and admins manage the members.
+    #[default]
+    Group,
+    /// Like a group, but only admins write.
+    Channel,
+}
+
+impl ChatKind {
+    pub fn name(&self) -> &'static str {
+        self.into()
+    }
+
+    pub fn is_group(&self) -> bool {
+        *self == Self::Group
+    }
+
+    /// Whether the genesis names all members that the chat will ever have.
+    pub fn has_fixed_members(&self) -> bool {
+        matches!(self, Self::Own | Self::Dialogue { .. })
+    }
+
+    /// Returns the account that a dialogue's creator talks to.
+    pub fn partner(&self) -> Option<AccountId> {
+        match self {
+            Self::Dialogue { with } => Some(*with),
+            _ => None,
+        }
+    }
+
+    /// Checks that an account with `role` may do `action`. A non-member has no role.
+    pub fn permits(&self, role: Option<Role>, action: ChatAction) -> Result<(), ChatRefusal> {
+        let is_admin = role.ok_or(ChatRefusal::NotMember)? >= Role::Admin;
+        match action {
+            ChatAction::Write => require(is_admin || *self != Self::Channel, ChatRefusal::ReadOnly),
+            ChatAction::Edit { own: true } => self.permits(role, ChatAction::Write),
+            ChatAction::Edit { own: false } => Err(ChatRefusal::NotAuthor),
+            ChatAction::Administer => require(is_admin, ChatRefusal::NotAdmin),
+        }
+    }
+}
+
+/// An action that needs more than membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChatAction {
+    /// Send a message or upload a file.
+    Write,
+    /// Replace a message. `own` says whether the acting account wrote it.
+    Edit { own: bool },
+    /// Write the profile or list the invites.
+    Administer,
+}
+
+/// Why an account may not do a [`ChatAction`].
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    thiserror::Error,
+    strum::IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
+pub enum ChatRefusal {
+    #[error("the account is not a member of the chat")]
+    NotMember,
+    #[error("only admins can write in a channel")]
+    ReadOnly,
+    #[error("only the author of a message can edit it")]
+    NotAuthor,
+    #[error("only admins can change a chat's profile or list its invites")]
+    NotAdmin,
+}
+
+impl ChatRefusal {
+    /// Returns the stable code for clients.
+    pub fn code(self) -> &'static str {
+        self.into()
+    }
+
+    pub fn next_step(self) -> &'static str {
+        match self {
+            Self::NotAuthor => "send a message of your own instead",
+            Self::NotMember | Self::ReadOnly | Self::NotAdmin => "ask an admin of the chat",
+        }
+    }
+}

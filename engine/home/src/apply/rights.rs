@@ -1,0 +1,33 @@
+//! Checks an account's rights in a chat against a shard's state.
+//!
+//! The leader checks before it fetches a key. For records, `apply` checks again, so that no write
+//! commits after the removal or demotion of its author.
+
+use crate::read;
+use crate::rows::KvResult;
+use quorate_authz::membership::{ChatAction, ChatRefusal};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{AccountId, ChatId, MessageId};
+
+/// Returns the reason if `account` may not do `action` in `chat`.
+pub fn refusal(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    action: ChatAction,
+) -> KvResult<Option<ChatRefusal>> {
+    let Some(row) = read::chat(kv, chat)? else {
+        return Ok(Some(ChatRefusal::NotMember));
+    };
+    let role = read::member(kv, chat, account)?.map(|member| member.role);
+    Ok(row.head.kind.permits(role, action).err())
+}
+
+/// Returns the action of writing record `id`. `author` wrote its current revision, if it has one.
+pub fn record_action(id: MessageId, author: Option<AccountId>, writer: &AccountId) -> ChatAction {
+    match author {
+        _ if id == 0 => ChatAction::Administer,
+        Some(author) => ChatAction::Edit { own: author == *writer },
+        None => ChatAction::Write,
+    }
+}
