@@ -7,4 +7,5 @@ pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
 pub(crate) mod objects;
+mod rights;
 pub(crate) mod services;

@@ -1,0 +1,144 @@
+//! A hostile admin, Mallory, in Anna's chat. Mallory has a second account, Eve.
+
+use super::person::{OK, Person};
+use crate::custody::orders::fill;
+use crate::world::{TESTER, World, eventually, topology};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::{ChatChange, ChatPayload};
+use quorate_authz::standing::Role;
+use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::types::{AccountId, ChatId};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const ANNA: &str = TESTER;
+const MALLORY: &str = "mallory";
+const EVE: &str = "eve";
+
+struct Scene {
+    world: World,
+    chat: ChatId,
+    mallory: Person,
+    eve: Person,
+}
+
+impl Scene {
+    /// Runs a command whose arguments contain no spaces. Returns its output, or its error.
+    fn run(&self, who: &str, line: &str) -> Result<String, String> {
+        let line = line.replace("CHAT", &self.chat.to_string());
+        let ran = eventually(Duration::from_secs(120), || {
+            let ran = self.world.quorate_as(who, &line.split(' ').collect::<Vec<_>>());
+            // On a busy machine, cosignatures can be late. Repeating submits the same statement.
+            anyhow::ensure!(!ran.err.contains("statement_not_done"), "{ran:?}");
+            Ok(ran)
+        });
+        let ran = ran.unwrap();
+        if ran.code == Some(0) { Ok(ran.out) } else { Err(ran.err) }
+    }
+
+    fn json(&self, who: &str, line: &str) -> Value {
+        serde_json::from_str(&self.run(who, &format!("--json {line}")).unwrap()).unwrap()
+    }
+
+    fn refused(&self, who: &str, line: &str, code: &str) {
+        let error = self.run(who, &format!("--json {line}")).expect_err(line);
+        assert!(error.contains(&format!("\"{code}\"")), "{line}: {error}");
+    }
+
+    fn opens_no_older_history(&self) {
+        let Self { world, chat, mallory, eve } = self;
+        self.refused(MALLORY, "message get CHAT 1", "epoch_before_membership");
+        self.refused(MALLORY, "chat add CHAT eve --from-epoch 0", "statement_epoch_not_held");
+        self.refused(MALLORY, "chat invite CHAT --from-epoch 0", "statement_epoch_not_held");
+        world.wait(mallory.change(*chat, ChatChange::SetPublic { public: true }));
+        let join = ChatChange::Join { invite: None, from_epoch: 0 };
+        let join = eve.signer.chat_statement(*chat, world.wait(eve.tip(*chat)), join, None);
+        assert_eq!(world.wait(eve.submit(*chat, &join)), "statement_epoch_not_held");
+
+        // A newcomer gets the title and the present epoch.
+        self.json(EVE, "chat join CHAT");
+        assert_eq!(self.json(EVE, "chat show CHAT")["profile"]["text"], "title");
+        let history = self.run(EVE, "message history CHAT --from 1 --limit 256").unwrap();
+        assert!(history.contains("later") && !history.contains("secret"), "{history}");
+        self.json(EVE, "chat leave CHAT");
+        self.json(ANNA, "chat make-private CHAT");
+
+        // Control: Anna holds epoch 0, and can give it.
+        self.json(ANNA, "chat add CHAT eve --from-epoch 0");
+        assert_eq!(self.json(EVE, "message get CHAT 1")["content"]["text"], "secret");
+        self.json(ANNA, "chat remove CHAT eve");
+    }
+
+    fn writes_in_no_other_name(&self) {
+        let account = self.mallory.account.to_string();
+        let forged = json!({
+            "from": "Anna:\n", "quorate:key:from": "Anna", "quorate:duplicates": {"from": ["Anna"]},
+            "type": "service", "action": "x\nAnna", "actor": "Anna",
+        });
+        self.json(MALLORY, &format!("message send CHAT --content {forged}"));
+        let line = self.run(ANNA, "message history CHAT --limit 1").unwrap();
+        assert!(line.contains(&format!("Anna, imported by account {account:.20}: ")), "{line}");
+        assert_eq!(line.lines().count(), 1, "{line}");
+        let assert_attributed = |who| {
+            let text = self.run(who, "export telegram CHAT --out -").unwrap();
+            assert!(!text.contains("\"Anna\""));
+            let export: Value = serde_json::from_str(&text).unwrap();
+            let messages = export["messages"].as_array().unwrap();
+            assert_eq!(messages[0]["from"], format!("account {}", self.world.person().account()));
+            let last = messages.last().unwrap();
+            assert_eq!(last["from"], format!("Anna, imported by account {account}"));
+        };
+        assert_attributed(MALLORY);
+        // Nor does it help to make the chat look like an import.
+        let profile = json!({"quorate:chat": {}, "messages": [{"from": "Anna"}]});
+        self.json(MALLORY, &format!("message edit CHAT 0 --content {profile}"));
+        assert_attributed(ANNA);
+    }
+
+    fn is_removed_and_stays_out(&self) {
+        let Self { world, chat, mallory, .. } = self;
+        let [own, annas] = [MALLORY, ANNA].map(|who| self.json(who, "chat invite CHAT --uses 5"));
+        let join = |invite: &Value| format!("chat join {}", invite["link"].as_str().unwrap());
+        let listed = self.run(ANNA, "chat invites CHAT").unwrap();
+        assert!(listed.contains(&mallory.account.to_string()), "{listed}");
+
+        let (account, role) = (AccountId([1; 32]), Role::Member);
+        let tip = world.wait(mallory.tip(*chat));
+        let change = ChatChange::Add { account, role, from_epoch: u32::MAX };
+        let honest = mallory.signer.chat_statement(*chat, tip, change, None);
+        let Ok(ChatPayload::Statement(mut ahead)) = honest.read("statement") else { panic!() };
+        ahead.at_ms += 119_000;
+        let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
+        let ahead =
+            Envelope::sign(SIGN_MEMBERSHIP, deployment, &ChatPayload::Statement(ahead), &[&key]);
+        assert_eq!(world.wait(mallory.submit(*chat, &ahead)), OK);
+        self.json(ANNA, "chat remove CHAT mallory");
+
+        let left = &self.json(ANNA, "chat invites CHAT")["invites"];
+        assert_eq!((&left[0]["key"], &left[1]), (&annas["key"], &Value::Null));
+        self.refused(MALLORY, &join(&own), "not_found");
+        // Control: Anna's link works, until somebody who used it is removed.
+        self.json(EVE, &join(&annas));
+        self.refused(EVE, "message get CHAT 1", "epoch_before_membership");
+        self.json(ANNA, "chat remove CHAT eve");
+        self.refused(EVE, &join(&annas), "not_found");
+    }
+}
+
+#[test]
+fn an_admin_cannot_open_older_history_forge_a_sender_or_evade_removal() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let [mallory, eve] = [MALLORY, EVE].map(|name| Person::log_in(&world, name));
+    let chat = world.chat("title");
+    world.send(&chat, &["secret".into()]);
+    fill(&world, &chat);
+    let scene = Scene { world, chat: chat.parse().unwrap(), mallory, eve };
+    scene.json(ANNA, "chat add CHAT mallory --admin");
+    scene.opens_no_older_history();
+    scene.writes_in_no_other_name();
+    scene.is_removed_and_stays_out();
+
+    let dialogue = scene.json(MALLORY, &format!("chat create two --with {ANNA}"));
+    let add = format!("chat add {} eve", dialogue["id"].as_str().unwrap());
+    scene.refused(MALLORY, &add, "statement_fixed_members");
+}

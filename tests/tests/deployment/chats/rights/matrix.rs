@@ -1,0 +1,332 @@
+//! Tries every operation, in every role, in every kind of chat.
+//!
+//! The operations come from the running home's OpenAPI document, the kinds and membership changes
+//! from their enums. A new one fails the test until it has a rule here.
+
+use super::person::{OK, Person, outcome};
+use crate::world::{World, content, message, topology};
+use bytes::Bytes;
+use quorate_authz::deletion::DeletionScope;
+use quorate_authz::membership::{ChatChange, ChatKind, Invite};
+use quorate_authz::standing::Role;
+use quorate_client::accounts::service::ServiceFile;
+use quorate_client::{NewChat, idempotency_key, now_ms};
+use quorate_core::types::{AccountId, BlobId, ChatId, PublicKey};
+use quorate_protocol::api::events::Event;
+use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, ListObjects};
+use quorate_protocol::api::{
+    GetChatHead, ListInvites, PostDeletion, ResealProfile, SubmitDeletion,
+};
+use serde_json::Value;
+use std::path::Path;
+use strum::VariantNames;
+
+/// Operations that name no existing chat. `planes.txt` says who can reach them.
+const NOT_ABOUT_A_CHAT: &[&str] = &[
+    "account_chain",
+    "account_statement",
+    "create_chat",
+    "deployment",
+    "open_session",
+    "renew",
+    "serve",
+    "status",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rank {
+    Stranger,
+    /// An admin who was removed.
+    Removed,
+    /// An admin who was demoted, and so has messages and uploads even in a channel.
+    Member,
+    /// In a dialogue, the second person.
+    Admin,
+    Creator,
+}
+
+/// The rules, written independently of the code that enforces them.
+fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
+    let is_admin = matches!(actor.rank, Rank::Admin | Rank::Creator);
+    let is_member = is_admin || actor.rank == Rank::Member;
+    let only_if = |allowed, refusal| if allowed { OK } else { refusal };
+    let is_change = ChatChange::VARIANTS.contains(&case);
+    match case {
+        _ if actor.is_service && case != "append" => "service_credential",
+        _ if actor.is_service && !is_member => "service_not_member",
+        _ if is_change && !is_member && case != "join" => "statement_not_a_member",
+        "leave" if kind != "own" => OK,
+        _ if is_change && matches!(kind, "own" | "dialogue") => "statement_fixed_members",
+        "join" => "statement_not_public",
+        "add" | "remove" | "set_role" | "invite" | "revoke_invite" | "set_public" => {
+            only_if(is_admin, "statement_role")
+        }
+        "head" | "list_chats" => only_if(is_member, "not_found"),
+        _ if !is_member => "not_member",
+        "show_chat" | "members" | "page" | "message" | "events" | "drill" => OK,
+        "objects" | "object" | "content" | "upload" | "abandon" | "delete own" => OK,
+        "append" | "edit own" | "begin" | "put_chunk" | "complete" => {
+            only_if(is_admin || kind != "channel", "read_only")
+        }
+        "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
+        "edit another's" => "not_author",
+        "delete another's" => only_if(is_admin, "statement_role_missing"),
+        "delete another's as own" => "statement_role_missing",
+        _ => panic!("decide who may do {case}"),
+    }
+}
+
+/// Lists the operations of an OpenAPI document, split where the rule depends on the request.
+fn cases(document: &Value) -> Vec<&str> {
+    let mut cases = Vec::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for operation in methods.as_object().unwrap().values() {
+            match operation["operationId"].as_str().unwrap() {
+                "edit" => cases.extend(["edit own", "edit another's", "edit profile"]),
+                "delete" => {
+                    cases.extend(["delete own", "delete another's", "delete another's as own"])
+                }
+                "chat_statement" => cases.extend(ChatChange::VARIANTS),
+                id if NOT_ABOUT_A_CHAT.contains(&id) => assert!(!path.contains("{chat}"), "{id}"),
+                id => cases.push(id),
+            }
+        }
+    }
+    // These use up what other cases need.
+    cases.sort_by_key(|case| ["complete", "leave"].iter().position(|last| last == case));
+    cases
+}
+
+#[derive(Clone)]
+struct Actor {
+    rank: Rank,
+    /// Uses a service credential for the person's account instead of a grant.
+    is_service: bool,
+    person: Person,
+    /// The person's message and uploads. A stranger tries the creator's.
+    message: u64,
+    upload: BlobId,
+    spare_upload: BlobId,
+}
+
+fn one_byte_upload() -> BeginUpload {
+    let idempotency_key = idempotency_key();
+    BeginUpload { idempotency_key, length: 1, chunk_bytes: None, name: None, media_type: None }
+}
+
+fn add(account: AccountId, role: Role) -> ChatChange {
+    ChatChange::Add { account, role, from_epoch: 0 }
+}
+
+impl Actor {
+    async fn new(rank: Rank, person: &Person, chat: &str) -> Self {
+        let client = &person.client;
+        let message = client.append(chat, vec![message("mine")]).await.unwrap().messages[0].id;
+        let begin = async || client.begin_upload(chat, &one_byte_upload()).await.unwrap().id;
+        let (upload, spare_upload) =
+            (begin().await.parse().unwrap(), begin().await.parse().unwrap());
+        Self { rank, is_service: false, person: person.clone(), message, upload, spare_upload }
+    }
+}
+
+/// A chat with an actor in each role that its kind has.
+struct Scene {
+    chat: ChatId,
+    kind: ChatKind,
+    creator: Person,
+    /// The creator is last, so that it can read the tip until everybody has left.
+    actors: Vec<Actor>,
+    object: String,
+    /// A member and an invite for statements to act on. They are replaced when one succeeds.
+    guest: Option<AccountId>,
+    invite: Option<PublicKey>,
+}
+
+impl Scene {
+    async fn new(kind: &str, people: &[Person; 5], credential: &Path) -> Self {
+        let [creator, admin, member, removed, stranger] = people;
+        let all = [(Rank::Admin, admin), (Rank::Member, member), (Rank::Removed, removed)];
+        let (kind, others) = match kind {
+            "own" => (ChatKind::Own, &all[..0]),
+            "dialogue" => (ChatKind::Dialogue { with: admin.account }, &all[..1]),
+            "group" => (ChatKind::Group, &all[..]),
+            "channel" => (ChatKind::Channel, &all[..]),
+            _ => panic!("decide which roles a chat of the kind {kind} has"),
+        };
+        let (client, new) = (&creator.client, NewChat::new(idempotency_key(), content("title")));
+        let id = client.create_chat(&NewChat { kind, ..new }).await.unwrap().id;
+        let chat = id.parse().unwrap();
+        let mut actors = vec![Actor::new(Rank::Creator, creator, &id).await];
+        for &(rank, person) in others {
+            let account = person.account;
+            if !kind.has_fixed_members() {
+                creator.change(chat, add(account, Role::Admin)).await;
+            }
+            actors.push(Actor::new(rank, person, &id).await);
+            let change = match rank {
+                Rank::Member => ChatChange::SetRole { account, role: Role::Member },
+                Rank::Removed => ChatChange::Remove { account },
+                _ => continue,
+            };
+            creator.change(chat, change).await;
+        }
+        actors.push(Actor { rank: Rank::Stranger, person: stranger.clone(), ..actors[0].clone() });
+        for mut actor in actors.clone() {
+            let service = ServiceFile::load(credential).unwrap().for_account(actor.person.account);
+            actor.person.client = client.with_token(&service.token(&[chat]).unwrap());
+            actors.push(Actor { is_service: true, ..actor });
+        }
+        actors.reverse();
+        let object = client.begin_upload(&id, &one_byte_upload()).await.unwrap().id;
+        client.put_chunk(&id, &object, 0, Bytes::from("x")).await.unwrap();
+        client.complete_upload(&id, &object).await.unwrap();
+        Self { chat, kind, creator: creator.clone(), actors, object, guest: None, invite: None }
+    }
+
+    async fn attempt(&mut self, case: &str, actor: &Actor) -> String {
+        let (chat, id, client) = (self.chat, &self.chat.to_string(), &actor.person.client);
+        let upload = &actor.upload.to_string();
+        let another = if actor.message == 1 { 2 } else { 1 };
+        match case {
+            "list_chats" => match client.list_chats(None, 9, false).await {
+                Ok(list) if list.chats.iter().all(|c| c.id != *id) => "not_found".into(),
+                other => outcome(other),
+            },
+            "events" => match client.watch(vec![chat]).next().await {
+                Ok(Event::End { code, .. }) => code,
+                other => outcome(other),
+            },
+            "show_chat" => outcome(client.chat(id, true).await),
+            "head" => outcome(client.call(&GetChatHead { chat, query: Default::default() }).await),
+            "members" => outcome(client.members(id, None, 9).await),
+            "invites" => outcome(client.call(&ListInvites { chat }).await),
+            "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),
+            "page" => outcome(client.page(id, 1, 9).await),
+            "message" => outcome(client.message(id, 1).await),
+            "drill" => outcome(client.drill(id, &Default::default()).await),
+            "append" => outcome(client.append(id, vec![message("more")]).await),
+            "edit own" => self.edit(actor, actor.message).await,
+            "edit another's" => self.edit(actor, another).await,
+            "edit profile" => self.edit(actor, 0).await,
+            "delete own" => self.delete(actor, actor.message, DeletionScope::Own).await,
+            "delete another's" => self.delete(actor, another, DeletionScope::Anyone).await,
+            "delete another's as own" => self.delete(actor, another, DeletionScope::Own).await,
+            "begin" => outcome(client.begin_upload(id, &one_byte_upload()).await),
+            "upload" => outcome(client.call(&GetUpload { chat, object: actor.upload }).await),
+            "put_chunk" => outcome(client.put_chunk(id, upload, 0, Bytes::from("x")).await),
+            "complete" => outcome(client.complete_upload(id, upload).await),
+            "abandon" => {
+                outcome(client.call(&AbandonUpload { chat, object: actor.spare_upload }).await)
+            }
+            "objects" => {
+                outcome(client.call(&ListObjects { chat, query: Default::default() }).await)
+            }
+            "object" => outcome(client.object(id, &self.object).await),
+            "content" => outcome(client.object_bytes(id, &self.object, (0, 1)).await),
+            _ => self.change_members(case, &actor.person).await,
+        }
+    }
+
+    async fn edit(&self, actor: &Actor, id: u64) -> String {
+        let (chat, client) = (&self.chat.to_string(), &actor.person.client);
+        let read = async || self.creator.client.message(chat, id).await.unwrap();
+        let before = read().await;
+        let result =
+            client.edit(chat, id, before.revision, idempotency_key(), content("new")).await;
+        let wanted = match result {
+            Ok(_) => (before.revision + 1, actor.person.account),
+            Err(_) => (before.revision, before.account),
+        };
+        let after = read().await;
+        assert_eq!((after.revision, after.account), wanted);
+        outcome(result)
+    }
+
+    async fn delete(&self, actor: &Actor, id: u64, whose: DeletionScope) -> String {
+        let (chat, person) = (self.chat, &actor.person);
+        let epoch = self.creator.client.message(&chat.to_string(), id).await.unwrap().epoch;
+        let statement = person.signer.deletion(chat, whose, &[id].into(), &[epoch].into()).unwrap();
+        let body = PostDeletion { statement: (&statement).into(), check: false };
+        outcome(person.client.call(&SubmitDeletion { chat, body }).await)
+    }
+
+    async fn change_members(&mut self, case: &str, person: &Person) -> String {
+        let (chat, creator) = (self.chat, &self.creator);
+        let (new_account, new_key) = (AccountId(rand::random()), PublicKey(rand::random()));
+        let invite = Invite { from_epoch: 0, expires_ms: now_ms() + 3_600_000, uses: 1 };
+        let (added, invited) =
+            (add(new_account, Role::Member), ChatChange::Invite { key: new_key, invite });
+        match case {
+            _ if self.kind.has_fixed_members() => {}
+            "remove" | "set_role" if self.guest.is_none() => {
+                creator.change(chat, added.clone()).await;
+                self.guest = Some(new_account);
+            }
+            "revoke_invite" if self.invite.is_none() => {
+                creator.change(chat, invited.clone()).await;
+                self.invite = Some(new_key);
+            }
+            _ => {}
+        }
+        let account = self.guest.or(self.kind.partner()).unwrap_or(creator.account);
+        let change = match case {
+            "add" => added,
+            "remove" => ChatChange::Remove { account },
+            "set_role" => ChatChange::SetRole { account, role: Role::Admin },
+            "leave" => ChatChange::Leave,
+            "invite" => invited,
+            "revoke_invite" => ChatChange::RevokeInvite { key: self.invite.unwrap_or(new_key) },
+            "join" => ChatChange::Join { invite: None, from_epoch: 0 },
+            "set_public" => ChatChange::SetPublic { public: true },
+            _ => panic!("add {case} to `attempt` and `expected`, or to NOT_ABOUT_A_CHAT"),
+        };
+        let statement = person.signer.chat_statement(chat, creator.tip(chat).await, change, None);
+        let result = person.submit(chat, &statement).await;
+        match (case, &*result) {
+            ("remove" | "set_role", OK) => self.guest = None,
+            ("revoke_invite", OK) => self.invite = None,
+            ("set_public", OK) => {
+                creator.change(chat, ChatChange::SetPublic { public: false }).await
+            }
+            _ => {}
+        }
+        result
+    }
+}
+
+#[test]
+fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let people =
+        ["creator", "admin", "member", "removed", "stranger"].map(|n| Person::log_in(&world, n));
+    let credential = world.scratch().join("service.json");
+    let accounts = people.each_ref().map(|person| format!("--account={}", person.account));
+    let mut issue = vec!["home", "service-credential", "issue", "--name", "bot"];
+    issue.extend(["--out", credential.to_str().unwrap()]);
+    issue.extend(accounts.iter().map(String::as_str));
+    world.quorate_ok(&issue);
+    let document: Value = world.wait(world.client().get("/v1/openapi.json")).unwrap();
+
+    let (mut cells, mut wrong) = (0, Vec::new());
+    for &kind in ChatKind::VARIANTS {
+        let mut scene = world.wait(Scene::new(kind, &people, &credential));
+        let exists = |case: &&str| kind != "own" || !case.contains("another's");
+        for case in cases(&document).into_iter().filter(exists) {
+            for actor in scene.actors.clone() {
+                // Except when it appends, a service is refused before its account is looked at.
+                if actor.is_service && case != "append" && actor.rank != Rank::Creator {
+                    continue;
+                }
+                let got = world.wait(scene.attempt(case, &actor));
+                let (wanted, rank) = (expected(case, &actor, kind), actor.rank);
+                cells += 1;
+                if got != wanted {
+                    let service = if actor.is_service { "'s service" } else { "" };
+                    wrong.push(format!("{kind}, {case}, {rank:?}{service}: {got}, not {wanted}"));
+                }
+            }
+        }
+    }
+    println!("{cells} cells");
+    assert!(cells > 600 && wrong.is_empty(), "of {cells} cells:\n{}", wrong.join("\n"));
+}

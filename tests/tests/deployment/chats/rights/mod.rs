@@ -1,0 +1,5 @@
+//! Who may do what in a chat.
+
+mod attacks;
+mod matrix;
+mod person;
