@@ -1,15 +1,16 @@
-//! Keys and files of one legal entity, on its own machine and without a network. `init`, `renew` and
-//! `new-node` are the same for a home and a custodian.
+//! Keys and files of one legal entity, on its own machine and without a network. The commands
+//! are the same for a home and a custodian.
 
 use crate::commands::Context;
+use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId};
 use quorate_net::config::{
     ClusterRole, Config, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,
 };
-use quorate_net::pki::entity::{self, Entity, EntitySpec, NodeSpec};
+use quorate_net::pki::entity::{self, Entity, EntityError, EntitySpec, NodeSpec};
 use serde_json::json;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// The next step after creating a descriptor.
@@ -39,6 +40,14 @@ pub enum EntityCommand {
         /// This entity's own directory, made by `init`; its ca.key and identity.key are needed
         dir: PathBuf,
         /// The node, as ID=HOST:PORT of its peer plane; an id that this cluster never used
+        #[arg(long = "node", value_name = "ID=HOST:PORT", value_parser = node)]
+        node: NodeAddress,
+    },
+    /// Give a node a new address; it keeps its id and its data
+    MoveNode {
+        /// This entity's own directory, made by `init`; its ca.key and identity.key are needed
+        dir: PathBuf,
+        /// The node and the new address of its peer plane. The other planes keep their ports
         #[arg(long = "node", value_name = "ID=HOST:PORT", value_parser = node)]
         node: NodeAddress,
     },
@@ -92,9 +101,26 @@ fn node(text: &str) -> Result<NodeAddress, String> {
         let (host, port) = at.rsplit_once(':')?;
         let port = port.parse::<u16>().ok().filter(|p| *p > 0 && *p < u16::MAX - 3)?;
         let id = id.parse().ok().filter(|id| *id > 0)?;
-        Some((id, host.to_owned(), port))
+        let plain = !host.is_empty() && !host.contains([':', '[', ']']);
+        (plain || ipv6(host).is_some()).then(|| (id, host.to_owned(), port))
     };
-    parse().ok_or_else(|| "write ID=HOST:PORT, such as 1=ch1.example:7101; ids start at 1".into())
+    parse().ok_or_else(|| {
+        "write ID=HOST:PORT, such as 1=ch1.example:7101 or 1=[fd00::1]:7101; ids start at 1".into()
+    })
+}
+
+/// Parses an IPv6 address in brackets.
+fn ipv6(host: &str) -> Option<Ipv6Addr> {
+    host.strip_prefix('[')?.strip_suffix(']')?.parse().ok()
+}
+
+/// Reports the nodes' directories that could not be updated.
+pub(crate) fn warn_skipped(skipped: &[EntityError], remedy: &str) {
+    for error in skipped {
+        remark(format!(
+            "warning: skipped {error}; if that node stays in use, repair its directory and {remedy}"
+        ));
+    }
 }
 
 pub(crate) fn failed(e: impl std::fmt::Display) -> Failure {
@@ -121,6 +147,7 @@ pub(crate) fn run(role: ClusterRole, command: EntityCommand, context: &Context) 
             renew(role, &dir, nodes, operator, context)
         }
         EntityCommand::NewNode { dir, node } => new_node(role, &dir, &node, context),
+        EntityCommand::MoveNode { dir, node } => move_node(role, &dir, &node, context),
     }
 }
 
@@ -186,7 +213,8 @@ fn listed(paths: &[PathBuf]) -> String {
 }
 
 fn names(host: &str) -> Vec<String> {
-    vec![host.to_owned(), "localhost".into(), "127.0.0.1".into()]
+    let host = ipv6(host).map_or_else(|| host.to_owned(), |ip| ip.to_string());
+    vec![host, "localhost".into(), "127.0.0.1".into()]
 }
 
 fn renew(
@@ -226,9 +254,13 @@ fn renew(
 
 fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context) -> CommandResult {
     let mut entity = open(role, dir)?;
-    let first = entity.descriptor.endpoints.keys().next().copied();
-    let like = Config::load(&entity.config_path(first.unwrap_or(1))).map_err(failed)?;
-    entity.add_node(&node_spec(role, node), &like).map_err(failed)?;
+    // The directory of a node that is being replaced may be unreadable.
+    let configs =
+        entity.descriptor.endpoints.keys().map(|id| Config::load(&entity.config_path(*id)));
+    let like = configs.reduce(Result::or).ok_or_else(|| failed("the descriptor names no node"))?;
+    let skipped =
+        entity.add_node(&node_spec(role, node), &like.map_err(failed)?).map_err(failed)?;
+    warn_skipped(&skipped, "copy descriptor.json there");
     let (id, host, port) = node;
     let (dir, cluster) = (entity.node_dir(*id), &entity.descriptor.id);
     context.done(&dir, || {
@@ -241,8 +273,34 @@ fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context
     })
 }
 
+fn move_node(
+    role: ClusterRole,
+    dir: &Path,
+    node: &NodeAddress,
+    context: &Context,
+) -> CommandResult {
+    let (mut entity, spec) = (open(role, dir)?, node_spec(role, node));
+    let next = "fix the error and run the command again";
+    let skipped =
+        entity.move_node(&spec).map_err(|e| Failure::new(Exit::Failed, "entity", e, next))?;
+    warn_skipped(&skipped, "run this command again");
+    let dir = entity.node_dir(spec.id);
+    context.done(&dir, || {
+        format!(
+            "Moved node {} to {}\n\
+             Stop the node, copy config.toml, descriptor.json, certificates and keys from {} over its own, and start it at the new address.\n\
+             Copy descriptor.json to the other nodes. The other entities need it, too (`quorate trust add`, same fingerprint).",
+            spec.id, spec.peer, dir.display()
+        )
+    })
+}
+
 fn node_spec(role: ClusterRole, (id, host, port): &NodeAddress) -> NodeSpec {
-    let any = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port);
+    let wildcard = match ipv6(host) {
+        Some(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+        None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    };
+    let any = |port| SocketAddr::new(wildcard, port);
     let local = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
     let custodian = role == ClusterRole::Custodian;
     let listen = Listen {
@@ -254,4 +312,20 @@ fn node_spec(role: ClusterRole, (id, host, port): &NodeAddress) -> NodeSpec {
         audit: custodian.then(|| any(port + 4)),
     };
     NodeSpec { id: *id, peer: format!("{host}:{port}"), listen, names: names(host) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_listens_in_the_family_of_its_address_and_its_certificate_names_it() {
+        for (host, listen, name) in [("[fd00::1]", "[::]", "fd00::1"), ("ae1", "0.0.0.0", "ae1")] {
+            let spec = node_spec(ClusterRole::Home, &node(&format!("1={host}:7001")).unwrap());
+            assert_eq!(spec.listen.peer.to_string(), format!("{listen}:7001"));
+            assert_eq!(spec.listen.client.unwrap().to_string(), format!("{listen}:7004"));
+            assert_eq!(spec.names[0], name);
+        }
+        assert!(["1=fd00::1:7001", "1=[ae1]:7001", "1=:7001"].iter().all(|n| node(n).is_err()));
+    }
 }

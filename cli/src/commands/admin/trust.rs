@@ -1,6 +1,7 @@
 //! `quorate trust`: other entities' descriptors and their fingerprints.
 
 use crate::commands::Context;
+use crate::commands::entity::warn_skipped;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::entity::Entity;
@@ -37,9 +38,11 @@ pub fn run(command: &TrustCommand, context: &Context) -> CommandResult {
                 let next = "do not trust it; ask its owner again, over a channel that you trust";
                 return Err(Failure::new(Exit::Conflict, "fingerprint", what, next));
             }
-            let own = Entity::open(dir).and_then(|own| own.trust(&other).map(|()| own));
+            let own =
+                Entity::open(dir).and_then(|own| own.trust(&other).map(|skipped| (own, skipped)));
             let next = "correct it and run the command again; the entity is not trusted yet";
-            let own = own.map_err(|e| Failure::new(Exit::Failed, "trust", e, next))?;
+            let (own, skipped) = own.map_err(|e| Failure::new(Exit::Failed, "trust", e, next))?;
+            warn_skipped(&skipped, "run this command again");
             let (own, other) = (&own.descriptor.id, &other.id);
             context.done(&json!({"trusts": other, "fingerprint": is}), || {
                 format!("{own} now trusts {other} ({is}); running nodes load it within seconds")

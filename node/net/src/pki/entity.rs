@@ -57,7 +57,12 @@ pub enum EntityError {
     NoAuthority(String),
     #[error("{cluster} has or had a node {node}; node ids are never reused: choose a higher one")]
     NodeExists { cluster: String, node: NodeId },
+    #[error("{cluster} has no node {node}")]
+    NoNode { cluster: String, node: NodeId },
 }
+
+/// Why some nodes' directories were not updated. The change itself is complete.
+pub type Skipped = Vec<EntityError>;
 
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
@@ -192,6 +197,32 @@ pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
         )?;
     }
     Ok(entity)
+}
+
+/// Writes the address of `moved` into the configuration in `dir`, if that changes it.
+fn write_address(dir: &Path, moved: &NodeSpec) -> Result<(), EntityError> {
+    let path = dir.join("config.toml");
+    // `Config::load` would make the paths absolute.
+    let mut config: Config = toml::from_str(&String::from_utf8_lossy(&files::read(&path)?))
+        .map_err(|e| FileError::Content { path: path.clone(), what: e.message().into() })?;
+    let before = config.to_toml();
+    for node in config.nodes.iter_mut().filter(|node| node.id == moved.id) {
+        node.peer.clone_from(&moved.peer);
+    }
+    if config.node == moved.id {
+        let Listen { peer, client, registry, audit, .. } = &mut config.listen;
+        for plane in [client, registry, audit].into_iter().flatten() {
+            if plane.ip() == peer.ip() && !plane.ip().is_loopback() {
+                plane.set_ip(moved.listen.peer.ip());
+            }
+        }
+        *peer = moved.listen.peer;
+    }
+    let after = config.to_toml();
+    if after != before {
+        files::replace(&path, after.as_bytes(), Access::Public)?;
+    }
+    Ok(())
 }
 
 impl Entity {
@@ -330,7 +361,7 @@ impl Entity {
     ///
     /// # Errors
     /// [`EntityError::NodeExists`] for an id that is or was in use.
-    pub fn add_node(&mut self, node: &NodeSpec, like: &Config) -> Result<(), EntityError> {
+    pub fn add_node(&mut self, node: &NodeSpec, like: &Config) -> Result<Skipped, EntityError> {
         let known = self.descriptor.endpoints.contains_key(&node.id);
         if known || self.node_dir(node.id).exists() {
             return Err(EntityError::NodeExists {
@@ -340,7 +371,7 @@ impl Entity {
         }
         let mut body = (*self.descriptor).clone();
         body.endpoints.insert(node.id, node.peer.clone());
-        self.publish(body)?;
+        let skipped = self.publish(body)?;
         // No `nodes`: a joining node waits to be added and never forms a cluster by itself.
         self.write_node(
             node,
@@ -360,27 +391,47 @@ impl Entity {
             let path = self.node_dir(node.id).join("policy.toml");
             files::replace(&path, &text, Access::Public)?;
         }
-        Ok(())
+        Ok(skipped)
+    }
+
+    /// Gives a node a new address in its certificates, the configurations and the descriptor.
+    ///
+    /// Of `node.listen`, only the peer plane is used. The other planes keep their ports.
+    pub fn move_node(&mut self, node: &NodeSpec) -> Result<Skipped, EntityError> {
+        let mut body = (*self.descriptor).clone();
+        if body.endpoints.insert(node.id, node.peer.clone()).is_none() {
+            return Err(EntityError::NoNode { cluster: body.id, node: node.id });
+        }
+        write_address(&self.node_dir(node.id), node)?;
+        self.renew(node.id, &node.names)?;
+        let mut skipped = self.publish(body)?;
+        skipped.extend(self.update_nodes(|dir| write_address(dir, node))?);
+        Ok(skipped)
     }
 
     /// Signs `body` as the next revision and writes it here and to every node's directory.
-    pub fn publish(&mut self, mut body: Body) -> Result<(), EntityError> {
+    pub fn publish(&mut self, mut body: Body) -> Result<Skipped, EntityError> {
         body.revision = self.descriptor.revision + 1;
         self.descriptor = Descriptor::sign(body, &self.identity)?;
         self.descriptor.save(&self.dir.join("descriptor.json"))?;
-        for dir in self.node_dirs()? {
-            self.descriptor.save(&dir.join("descriptor.json"))?;
-        }
-        Ok(())
+        self.update_nodes(|dir| Ok(self.descriptor.save(&dir.join("descriptor.json"))?))
     }
 
     /// Trusts another entity on all nodes whose directories are here.
-    pub fn trust(&self, other: &Descriptor) -> Result<(), EntityError> {
-        TrustStore::add(&self.dir.join("trust"), other)?;
-        for dir in self.node_dirs()? {
-            TrustStore::add(&dir.join("trust"), other)?;
-        }
-        Ok(())
+    pub fn trust(&self, other: &Descriptor) -> Result<Skipped, EntityError> {
+        let add = |dir: &Path| {
+            Ok::<_, EntityError>(TrustStore::add(&dir.join("trust"), other).map(drop)?)
+        };
+        add(&self.dir)?;
+        self.update_nodes(add)
+    }
+
+    /// Continues after errors, because a node's broken disk must not prevent its replacement.
+    fn update_nodes(
+        &self,
+        update: impl Fn(&Path) -> Result<(), EntityError>,
+    ) -> Result<Skipped, EntityError> {
+        Ok(self.node_dirs()?.iter().filter_map(|dir| update(dir).err()).collect())
     }
 
     fn node_dirs(&self) -> Result<Vec<PathBuf>, EntityError> {
