@@ -26,7 +26,7 @@ fn a_failed_fsync_stops_the_node_and_keeps_what_was_acknowledged() {
         .unwrap();
     let says = String::from_utf8_lossy(&out.stderr);
     assert_eq!(out.status.code(), Some(EXIT_DISK_FAILED), "{says}");
-    assert!(says.contains("stopping") && says.contains("replace the node"), "{says}");
+    assert!(says.contains("stopping") && says.contains("free space"), "{says}");
     let known = read_acks(&acks).unwrap();
     assert!(known.len() > 100, "only {} acknowledgements before the disk failed", known.len());
     // The process has exited. Give the disk more space and verify the acknowledged writes.

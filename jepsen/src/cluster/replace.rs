@@ -74,7 +74,6 @@ impl Cluster {
             Ok(std::fs::read_to_string(path)?.parse()?)
         };
         let listen = table(&old.config)?.remove("listen");
-        // `new-node` writes to every node's directory, and this disk may have become read-only.
         self.nodes[at].image.detach()?;
         let named = format!("{id}={}", old.peer);
         let new = ["home", "new-node", text(entity)?, "--node", &named];

@@ -1,7 +1,7 @@
 //! Disk faults: power cuts, full disks, failing fsync and corrupted files.
 
 use super::{Expect, Injection, Nemesis, Random, Victims, expectation, home_node};
-use crate::cluster::{Cluster, IMAGE_MIB};
+use crate::cluster::{Cluster, IMAGE_MIB, health};
 use crate::machine::image::flip;
 use anyhow::Context;
 use rand::RngExt;
@@ -54,7 +54,7 @@ impl Nemesis for Power {
     }
 }
 
-/// A failure of one home node's disk. The node must detect it and stop.
+/// A failure of one home node's disk. The node must detect it and stop writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFailure {
     /// All I/O fails.
@@ -76,6 +76,10 @@ impl Nemesis for DiskFailure {
 
     /// A node that acknowledges only durable writes stops when a write fails.
     fn observe(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> Result<String, String> {
+        let low = || health::metric(cluster.nodes[nodes[0]].place.health, "quorate_disk_low");
+        if *self == Self::Full && low().is_ok_and(|low| low > 0.0) {
+            return Ok("the node noticed the full disk before a write failed".into());
+        }
         let process = cluster.nodes[nodes[0]].process.as_mut();
         let code = process.and_then(|p| p.ended()).ok_or("the node never hit the disk fault")?;
         Ok(format!("the node stopped ({code})"))

@@ -68,6 +68,16 @@ pub enum OpenProblem {
     NoGroup,
 }
 
+impl OpenProblem {
+    /// Whether the file of keys is damaged, or cannot be read or written.
+    pub fn is_disk_error(&self) -> bool {
+        matches!(
+            self,
+            Self::Vault(VaultProblem::Damaged { .. } | VaultProblem::File(FileError::Io { .. }))
+        )
+    }
+}
+
 /// Builds the state machine of the custodian that `own` describes.
 pub fn machine(own: &Descriptor) -> Result<Custody, OpenProblem> {
     let machine = Custody::new(custodian(own)?, own.identity_hash()).serving(own.deployment);

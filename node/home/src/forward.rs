@@ -132,6 +132,7 @@ impl Home {
                 Err(OperationError::Home(HomeError::Quorum { detail, problem, .. })) if unknown => {
                     return Err(HomeError::Quorum { detail, problem, outcome: Outcome::Unknown });
                 }
+                Err(OperationError::Home(HomeError::DiskFull { detail })) if unknown => detail,
                 Err(OperationError::Home(e)) => return Err(e),
                 Err(OperationError::NotLeader(leader)) => {
                     hint = leader.filter(|l| *l != parts.config.node);

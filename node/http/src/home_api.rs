@@ -77,6 +77,9 @@ pub enum HomeError {
     /// The shard leader is unreachable or overloaded. Retrying is safe.
     #[error("unavailable: {detail}")]
     Unavailable { detail: String, retry_ms: u64, outcome: Outcome },
+    /// The disks are nearly full, so new data is refused.
+    #[error("{detail}")]
+    DiskFull { detail: String },
     /// A record is damaged, moved or forged.
     #[error("cannot decrypt record {message} of chat {chat}: {detail}")]
     Corrupt { chat: ChatId, message: MessageId, detail: String },

@@ -79,6 +79,8 @@ pub enum Standing {
     /// It has just started and waits for a peer to check its log.
     Asking,
     Member,
+    /// Another running process counts as this node.
+    Duplicate,
     RolledBack(Rollback),
 }
 
@@ -123,6 +125,22 @@ impl Acknowledged {
         let mut standing = self.standing.lock();
         if *standing == Standing::Asking {
             *standing = Standing::Member;
+        }
+    }
+
+    /// Takes this process out of raft, because another one counts as this node.
+    pub fn suspend(&self) {
+        let mut standing = self.standing.lock();
+        if matches!(*standing, Standing::Asking | Standing::Member) {
+            *standing = Standing::Duplicate;
+        }
+    }
+
+    /// Ends a suspension. The log is checked again: the other process may have acknowledged more.
+    pub fn resume(&self) {
+        let mut standing = self.standing.lock();
+        if *standing == Standing::Duplicate {
+            *standing = Standing::Asking;
         }
     }
 

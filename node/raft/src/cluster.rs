@@ -1,14 +1,17 @@
 //! Runs all raft groups of one node: start, bootstrap, leader balancing and shutdown.
 
+pub use super::network::known_nodes::count_known_nodes;
+
 use super::GroupId;
 use super::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
 use super::group::{Group, GroupStatus};
 use super::network::known_nodes::{KnownNodes, KnownNodesError};
 use super::network::protocol::RequestError;
-use super::network::rejoin;
 use super::network::router::{Factory, Router};
 use super::network::service::{Groups, Member, RAFT_IN_FLIGHT_MAX, RaftService, log_end};
+use super::network::{presence, rejoin};
 use super::recover::{self, Recovered};
+use crate::processes::{NoSpace, Processes};
 use crate::storage::OpenGroup;
 use crate::wal::Fatal;
 use async_trait::async_trait;
@@ -17,7 +20,9 @@ use parking_lot::RwLock;
 use quorate_core::types::NodeId;
 use quorate_net::config::{Config, RaftOptions, StoreKind};
 use quorate_net::peer::{Allow, CallError, PeerClient, PeerServer, ServiceError, services};
+use quorate_net::pki::Descriptor;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -40,7 +45,7 @@ const HAND_OVER_WAIT_MAX: Duration = Duration::from_millis(1_500);
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error(transparent)]
-    PeerProgress(#[from] KnownNodesError),
+    KnownNodes(#[from] KnownNodesError),
     #[error("raft options: {0}")]
     Options(String),
     #[error("cannot start raft group {group}: {reason}")]
@@ -53,26 +58,34 @@ pub struct ClusterOptions {
     pub node: NodeId,
     /// The initial members and their peer addresses. If empty, the node waits to be added.
     pub nodes: BTreeMap<NodeId, String>,
+    /// The peer addresses in the cluster's descriptor.
+    pub endpoints: BTreeMap<NodeId, String>,
+    pub listen: SocketAddr,
     pub raft: RaftOptions,
     /// `None` if the node keeps its state in memory.
     pub data_dir: Option<PathBuf>,
     /// Called when a group's task ends unexpectedly.
     pub ended: Fatal,
+    /// Called when another process keeps running as this node.
+    pub duplicate: Fatal,
     /// Tests set this to false to skip the rollback check at start.
     #[cfg(debug_assertions)]
     pub asks: bool,
 }
 
 impl ClusterOptions {
-    pub fn of(config: &Config) -> Self {
+    pub fn of(config: &Config, own: &Descriptor) -> Self {
         let durable = config.store.kind != StoreKind::Memory;
         Self {
             name: config.cluster.clone(),
             node: config.node,
             nodes: config.node_addresses(),
+            endpoints: own.endpoints.clone(),
+            listen: config.listen.peer,
             raft: config.raft.clone(),
             data_dir: durable.then(|| config.data_dir.clone()),
             ended: Fatal::consensus(),
+            duplicate: Fatal::duplicate(),
             #[cfg(debug_assertions)]
             asks: true,
         }
@@ -175,14 +188,19 @@ impl Cluster {
         let new = new || !options.asks;
         let standing = if new { Standing::Member } else { Standing::Asking };
         let acknowledged = Arc::new(Acknowledged::new(&options.name, options.node, standing));
-        let router = Router::new(client, known.clone(), acknowledged.clone());
+        let (node, data_dir) = (options.node, options.data_dir.clone());
+        let lists = [options.nodes.clone(), options.endpoints.clone()];
+        let address = lists.iter().find_map(|list| list.get(&node)).cloned();
+        let processes =
+            Arc::new(Processes::new(node, options.listen, address.clone(), data_dir, acknowledged));
+        let router = Router::new(client, known, processes.clone());
+        router.set_address(node, &address.unwrap_or_default());
         for (id, address) in &options.nodes {
             router.set_address(*id, address);
         }
         let config = Arc::new(raft_config(&options)?);
         let running: Groups = Arc::new(RwLock::new(BTreeMap::new()));
-        let service =
-            RaftService { groups: running.clone(), known, acknowledged: acknowledged.clone() };
+        let service = RaftService { groups: running.clone(), router: router.clone() };
         server.register(services::RAFT, Allow::SameCluster, RAFT_IN_FLIGHT_MAX, Arc::new(service));
         for (id, open) in groups {
             let start = |reason: String| ClusterError::Start { group: id, reason };
@@ -190,7 +208,7 @@ impl Cluster {
             let log = open.log.clone();
             let raft = Raft::new(options.node, config.clone(), factory, open.log, open.state);
             let raft = raft.await.map_err(|e| start(e.to_string()))?;
-            let group = Group::start(id, options.node, raft, open.reader, acknowledged.clone());
+            let group = Group::start(id, options.node, raft, open.reader, processes.clone());
             let member = Member { group, log, incoming: tokio::sync::Mutex::new(None) };
             running.write().insert(id, Arc::new(member));
         }
@@ -205,6 +223,13 @@ impl Cluster {
             stop,
         }));
         cluster.spawn(rejoin::request(cluster.0.groups.read().clone(), cluster.0.router.clone()));
+        let ClusterState { groups, router, options, .. } = &*cluster.0;
+        cluster.spawn(presence::run(
+            groups.clone(),
+            router.clone(),
+            lists,
+            options.duplicate.clone(),
+        ));
         cluster.initialise();
         cluster.maintain();
         cluster.watch();
@@ -235,7 +260,15 @@ impl Cluster {
     }
 
     pub fn status(&self) -> ClusterStatus {
-        let groups: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
+        let mut groups: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
+        // A membership keeps the address at which a node joined.
+        for (id, address) in
+            groups.iter_mut().flat_map(|g| g.voters.iter_mut().chain(&mut g.learners))
+        {
+            if let Some(current) = self.0.router.address(*id) {
+                *address = current;
+            }
+        }
         let own = self.node();
         let removed =
             groups.iter().all(|g| !g.voters.is_empty() && !g.has_member(own)) && !groups.is_empty();
@@ -248,6 +281,16 @@ impl Cluster {
             refused: self.0.router.refused(),
             rolled_back: self.groups().first().map_or_else(BTreeMap::new, Group::rolled_back),
         }
+    }
+
+    /// See [`Group::warnings`].
+    pub fn warnings(&self) -> Vec<String> {
+        self.groups().first().map(Group::warnings).unwrap_or_default()
+    }
+
+    /// Whether the other nodes continue without this one, because its disk is nearly full.
+    pub fn is_out_of_space(&self) -> bool {
+        self.groups().first().is_some_and(|group| group.check_space() == Err(NoSpace::Here))
     }
 
     pub fn standing(&self) -> Standing {
@@ -300,6 +343,7 @@ impl Cluster {
         self.spawn(async move {
             let mut leader_since: BTreeMap<GroupId, Instant> = BTreeMap::new();
             let mut members: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
+            let mut warned = Vec::new();
             loop {
                 tokio::time::sleep(MAINTAIN_EVERY).await;
                 let Some(inner) = weak.upgrade() else { return };
@@ -307,6 +351,12 @@ impl Cluster {
                 if matches!(cluster.standing(), Standing::RolledBack(_)) {
                     rejoin::exclude(&cluster.0.groups, &cluster.0.router);
                 }
+                let warnings = cluster.warnings();
+                for warning in warnings.iter().filter(|warning| !warned.contains(*warning)) {
+                    tracing::error!("{warning}");
+                }
+                warned = warnings;
+                cluster.maintain_disk().await;
                 for group in cluster.groups() {
                     rejoin::broadcast_acknowledged(&group, &cluster.0.router);
                     let status = group.status();
@@ -319,12 +369,34 @@ impl Cluster {
         });
     }
 
+    /// Keeps the logs short, and gives up all leaderships if only this node is out of space.
+    async fn maintain_disk(&self) {
+        let ClusterState { options, router, groups, .. } = &*self.0;
+        if let Some(space) = router.processes.measure_disk() {
+            let labels = [("cluster", options.name.clone())];
+            metrics::gauge!("quorate_disk_free_bytes", &labels).set(space.free_bytes as f64);
+            metrics::gauge!("quorate_disk_low", &labels).set(u8::from(space.is_low()));
+        }
+        let members: Vec<_> = groups.read().values().cloned().collect();
+        for member in &members {
+            member.log.wal().fatal().set_voters(member.group.voters().len());
+            compact(member, options.raft.snapshot_bytes).await;
+        }
+        if self.is_out_of_space() {
+            futures::future::join_all(members.iter().map(|m| self.hand_over(&m.group))).await;
+        }
+    }
+
+    fn disk_low(&self, node: NodeId) -> bool {
+        self.0.router.processes.disk_low(node) == Some(true)
+    }
+
     /// A new node's address is in no configuration file, and openraft passes it only to leaders and
     /// candidates. Followers take it from the membership here.
     pub(super) fn update_addresses(&self, status: &GroupStatus) {
         let others = status.voters.iter().chain(&status.learners);
         for (id, address) in others.filter(|(id, _)| **id != self.node()) {
-            self.0.router.set_address(*id, address);
+            self.0.router.set_default_address(*id, address);
         }
     }
 
@@ -366,7 +438,7 @@ impl Cluster {
         let Some(wanted) = voters.get(s.group as usize % voters.len().max(1)).copied() else {
             return;
         };
-        if wanted == self.node() || !caught_up(s, wanted) {
+        if wanted == self.node() || !caught_up(s, wanted) || self.disk_low(wanted) {
             return;
         }
         // A matching log does not prove that the node is still up.
@@ -402,15 +474,30 @@ impl Cluster {
             .lag
             .iter()
             .filter(|(id, _)| s.voters.contains_key(id))
-            .filter_map(|(id, lag)| lag.map(|l| (l, *id)))
+            .filter_map(|(id, lag)| lag.map(|l| (self.disk_low(*id), l, *id)))
             .min();
-        let Some((_, to)) = best else { return false };
+        let Some((.., to)) = best else { return false };
         if group.raft().trigger().transfer_leader(to).await.is_err() {
             return false;
         }
         let mut leadership = group.leadership();
         let gone = leadership.wait_for(|l| !l.is_leader && l.leader.is_some());
         tokio::time::timeout(HAND_OVER_WAIT_MAX, gone).await.is_ok()
+    }
+}
+
+/// Limits a group's log by bytes. openraft itself counts only entries.
+async fn compact(member: &Member, snapshot_bytes: u64) {
+    let (group, wal) = (&member.group, member.log.wal());
+    // A snapshot rewrites the whole state, which pays only if the log is at least as large.
+    let bytes_max = snapshot_bytes.max(group.reader().snapshot().map_or(0, |file| file.len));
+    let GroupStatus { snapshot, last_applied, .. } = group.status();
+    // The triggers fail only if the group has ended, which is reported elsewhere.
+    if wal.overflow(last_applied, bytes_max).is_some_and(|index| index > snapshot) {
+        let _ = group.raft().trigger().snapshot().await;
+    }
+    if let Some(index) = wal.overflow(snapshot, bytes_max / 2) {
+        let _ = group.raft().trigger().purge_log(index).await;
     }
 }
 

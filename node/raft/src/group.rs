@@ -1,7 +1,10 @@
 //! The interface of one raft group: propose, read, and watch leadership.
 
-use super::acknowledged::{Acknowledged, LogEnd, Rollback};
+pub use crate::processes::NoSpace;
+
+use super::acknowledged::{LogEnd, Rollback};
 use super::{Command, GroupId, LogId, TypeConfig};
+use crate::processes::Processes;
 use crate::storage::state_machine::{StateMachine, StateReader};
 use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -159,7 +162,7 @@ struct GroupState {
     node: NodeId,
     raft: RaftHandle,
     reader: StateReader,
-    known: Arc<Acknowledged>,
+    processes: Arc<Processes>,
     leadership: watch::Receiver<Leadership>,
     reads: mpsc::Sender<oneshot::Sender<Result<u64, ReadError>>>,
     proposals: Semaphore,
@@ -181,13 +184,22 @@ impl Group {
         node: NodeId,
         raft: RaftHandle,
         reader: StateReader,
-        known: Arc<Acknowledged>,
+        processes: Arc<Processes>,
     ) -> Self {
         let leadership = watch_leadership(node, raft.metrics());
         let (reads, queue) = mpsc::channel(READS_MAX);
         tokio::spawn(confirm_reads(raft.clone(), queue));
         let proposals = Semaphore::new(PROPOSALS_MAX);
-        Self(Arc::new(GroupState { id, node, raft, reader, known, leadership, reads, proposals }))
+        Self(Arc::new(GroupState {
+            id,
+            node,
+            raft,
+            reader,
+            processes,
+            leadership,
+            reads,
+            proposals,
+        }))
     }
 
     pub fn id(&self) -> GroupId {
@@ -204,6 +216,22 @@ impl Group {
 
     pub fn reader(&self) -> &StateReader {
         &self.0.reader
+    }
+
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        self.raft().metrics().borrow_watched().membership_config.membership().voter_ids().collect()
+    }
+
+    /// Checks that the disks have space. Call it before proposing a command that adds data.
+    ///
+    /// [`Self::propose`] does not check, so that other commands can use the disks' reserves.
+    pub fn check_space(&self) -> Result<(), NoSpace> {
+        self.0.processes.check_space(&self.voters())
+    }
+
+    /// Lists the nodes that were started twice, or whose disk is nearly full.
+    pub fn warnings(&self) -> Vec<String> {
+        self.0.processes.warnings(&self.voters())
     }
 
     /// Commits a command and returns its position and the state machine's reply.
@@ -312,7 +340,7 @@ impl Group {
 
     /// Returns the members that are known to be rolled back.
     pub fn rolled_back(&self) -> BTreeMap<NodeId, Rollback> {
-        let mut all = self.0.known.rolled_back();
+        let mut all = self.0.processes.acknowledged.rolled_back();
         let status = self.status();
         all.retain(|node, _| status.has_member(*node));
         all
@@ -373,8 +401,8 @@ impl Group {
         let raft = self.raft();
         let done = match change {
             Change::AddLearner(id, address) => {
-                let at = s.voters.get(&id).or_else(|| s.learners.get(&id));
-                if at == Some(&address) {
+                let at = s.learners.get(&id);
+                if at == Some(&address) || s.voters.contains_key(&id) {
                     return Ok(());
                 }
                 raft.add_learner(id, BasicNode::new(address), false).await

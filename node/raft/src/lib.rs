@@ -11,7 +11,9 @@ pub mod dump;
 pub mod group;
 pub mod membership;
 mod network;
+mod processes;
 pub mod recover;
+pub mod space;
 pub mod storage;
 pub mod store;
 #[cfg(test)]

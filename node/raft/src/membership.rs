@@ -45,10 +45,12 @@ impl Cluster {
         if node == 0 {
             return Err(refused("node ids start at 1".into()));
         }
-        let statuses: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
+        let statuses = self.status().groups;
         for s in &statuses {
             if let Some(other) = s.voters.get(&node).filter(|a| *a != address) {
-                return Err(refused(format!("the id is in use at {other}")));
+                return Err(refused(format!(
+                    "the id is in use at {other}; to give that node a new address, use `move-node`"
+                )));
             }
         }
         router.set_address(node, address);

@@ -69,7 +69,7 @@ pub async fn recover(
         done.given_up.extend(voters.into_iter().filter(|v| *v != node));
     }
     let known = KnownNodes::open(Some(data_dir))
-        .map_err(|e| RecoverError::Note { path: e.path.clone(), reason: e.reason })?;
+        .map_err(|e| RecoverError::Note { path: data_dir.to_owned(), reason: e.to_string() })?;
     known.mark_removed(&done.given_up);
     let path = data_dir.join(NOTE_FILE);
     let text = serde_json::to_vec_pretty(&done).expect("numbers only");

@@ -2,8 +2,9 @@
 
 use clap::{Parser, Subcommand};
 use quorate_net::config::Config;
-use quorate_node::server::{self, Node};
+use quorate_node::server::{self, Node, StartError};
 use quorate_raft::dump;
+use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,8 +17,9 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     0   stopped cleanly\n  \
     1   failed\n  \
     2   wrong usage or configuration\n  \
-    70  the disk failed: a durable write or an fsync did not succeed\n  \
-    71  a raft group stopped unexpectedly; start the node again\n\n\
+    70  the disk is full, inaccessible or damaged; the last line says what to do\n  \
+    71  a raft group stopped unexpectedly; start the node again\n  \
+    72  another process runs under this node id; do not start this copy again\n\n\
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
     Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
 
@@ -121,7 +123,10 @@ async fn run(cli: Cli) -> Result<(), Exit> {
 async fn serve(config: Config) -> Result<(), Exit> {
     let listen = |kind| signal(kind).map_err(|e| failed(format!("cannot handle signals: {e}")));
     let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    let node = Node::start(config).await.map_err(failed)?;
+    let node = Node::start(config).await.map_err(|e| match e {
+        StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),
+        _ => failed(e),
+    })?;
     tokio::select! {
         _ = term.recv() => {}
         _ = int.recv() => {}

@@ -283,7 +283,8 @@ impl World {
     }
 }
 
-fn state_of(health: &str) -> anyhow::Result<Vec<(u64, u64, String)>> {
+/// Returns each group with its applied index and the hash of its state.
+pub fn state_of(health: &str) -> anyhow::Result<Vec<(u64, u64, String)>> {
     let (status, body) = http_get(health, "/state-hash")?;
     anyhow::ensure!(status == 200, "{status}: {body}");
     let groups: Vec<serde_json::Value> = serde_json::from_str(&body)?;

@@ -95,7 +95,7 @@ fn problem_failure(p: &Problem) -> Failure {
         _ if p.quorum.is_some() || p.code.contains("quorum") => Exit::NoQuorum,
         404 | 409 | 410 | 412 => Exit::Conflict,
         400 | 413 | 422 => Exit::Usage,
-        429 | 502..=504 => Exit::Unavailable,
+        429 | 502..=504 | 507 => Exit::Unavailable,
         _ if p.outcome == Outcome::Unknown => Exit::Unavailable,
         _ => Exit::Failed,
     };

@@ -87,6 +87,10 @@ pub trait Consensus: Send + Sync + 'static {
     fn hand_over_to(&self, node: NodeId) -> BoxFuture<'_, ()>;
     /// Sets whether this node may stand for election.
     fn may_lead(&self, may: bool);
+    /// Checks that the nodes' disks have space for new shares.
+    fn check_space(&self) -> Result<(), SubmitError> {
+        Ok(())
+    }
 }
 
 pub(crate) fn view<T>(
@@ -171,6 +175,9 @@ impl Consensus for GroupConsensus {
     }
     fn may_lead(&self, may: bool) {
         self.group.may_lead(may);
+    }
+    fn check_space(&self) -> Result<(), SubmitError> {
+        self.group.check_space().map_err(busy)
     }
 }
 

@@ -30,6 +30,9 @@ impl Custodian {
     /// Proposes a command and waits for its commit.
     pub(crate) async fn submit(&self, command: Command) -> Result<Committed<Applied>, SubmitError> {
         let term = self.require_leader()?.term;
+        if matches!(command, Command::StoreShares(_)) {
+            self.0.consensus.check_space()?;
+        }
         if matches!(command, Command::Freeze(_)) {
             // A freeze must not wait for a good clock. Time 0 leaves the entry time unchanged.
             let clock = self.clock_known(term).filter(|clock| !clock.out());

@@ -32,7 +32,7 @@ const FORMAT: u8 = 2;
 pub enum VaultProblem {
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("{path}: {reason}; replace this node, and its peers will send it the keys")]
+    #[error("{path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
     #[error("{path}: {kind} key version {version} does not open under this node's root key")]
     WrongRoot { path: PathBuf, kind: &'static str, version: u32 },

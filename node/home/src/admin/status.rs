@@ -101,6 +101,7 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         let advice = advice(cx.config.home.as_str(), node);
         warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
     }
+    warnings.extend(cx.shards.first().map(|s| s.warnings()).unwrap_or_default());
     if !leaderless.is_empty() {
         warnings.push(format!("shards without a leader: {leaderless:?}"));
     }

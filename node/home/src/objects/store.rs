@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use quorate_core::crypto::blob::{CHUNK_BYTES_MAX, chunk_tag, sealed_chunk_len};
 use quorate_core::types::{BlobId, ChatId, WallMs};
 use quorate_home::objects::{ChunkRef, ObjectRef};
+use quorate_raft::space::{RESERVE_INODES, Space};
 use quorate_raft::wal::Fatal;
 use quorate_raft::wal::disk::create_dir_durably;
 use std::fs::{self, File};
@@ -35,6 +36,7 @@ const HEADER_BYTES: usize = 56;
 const HASHED_BYTES: usize = 24;
 /// Free space reserved for the write-ahead log, which is on the same disk.
 const FREE_BYTES_MIN: u64 = 1 << 30;
+const FREE_INODES_MIN: u64 = 2 * RESERVE_INODES;
 const INCOMING: &str = "incoming";
 
 /// An encrypted chunk.
@@ -129,13 +131,14 @@ impl ChunkStore {
     }
 
     fn has_room(&self) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.dir)?;
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if free >= self.free_bytes_min {
+        let too_small = |space: &Space| !space.has(self.free_bytes_min, FREE_INODES_MIN);
+        let Some(space) = Space::of(&self.dir).filter(too_small) else {
             return Ok(());
-        }
-        let (free, min) = (free >> 20, self.free_bytes_min >> 20);
-        let why = format!("only {free} MiB are free on its disk; storing chunks needs {min} MiB");
+        };
+        let min = self.free_bytes_min >> 20;
+        let why = format!(
+            "only {space} on its disk; storing chunks needs {min} MiB and {FREE_INODES_MIN} inodes"
+        );
         Err(io::Error::new(ErrorKind::StorageFull, why))
     }
 

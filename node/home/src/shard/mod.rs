@@ -8,6 +8,7 @@ use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
 use quorate_home::command::Reply;
+use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_protocol::peer::KeyRef;
@@ -52,6 +53,14 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn rolled_back(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
+    /// Checks that the nodes' disks have space for new data.
+    fn check_space(&self) -> Result<()> {
+        Ok(())
+    }
+    /// Lists the nodes that were started twice, or whose disk is nearly full.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// A numbered [`ShardGroup`] with typed commands and replies.
@@ -79,6 +88,9 @@ impl Shard {
     }
 
     pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
+        if adds_data(&command) {
+            self.group.check_space()?;
+        }
         let bytes = Proposal { now_ms, command }.encode();
         let proposed = self.group.propose(bytes).await;
         let (index, reply) = proposed.map_err(|e| match e {
@@ -127,6 +139,17 @@ impl Shard {
     pub fn is_member(&self, chat: &ChatId, account: &AccountId) -> Result<bool> {
         Ok(self.view(|kv| read::member(kv, chat, account))?.is_some())
     }
+}
+
+/// Whether a nearly full disk refuses `command`. Removals, revocations and reads must still work.
+fn adds_data(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateChat(_)
+            | Command::WriteMessages(_)
+            | Command::EditMessage(_)
+            | Command::Upload(UploadStep::Begin(_))
+    )
 }
 
 /// Maps a chat to its shard. Shards hold equal, consecutive ranges of ids.

@@ -5,7 +5,8 @@ use crate::shard::{Leading, Members, ShardGroup};
 use futures::future::BoxFuture;
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_raft::group::{Group, Leadership, ProposeError, ReadError};
+use quorate_http::home_api::HomeError;
+use quorate_raft::group::{Group, Leadership, NoSpace, ProposeError, ReadError};
 use std::collections::BTreeMap;
 
 fn seen(l: Leadership) -> Leading {
@@ -64,6 +65,18 @@ impl ShardGroup for Group {
     fn rolled_back(&self) -> BTreeMap<NodeId, String> {
         let all = Group::rolled_back(self).into_iter();
         all.map(|(node, why)| (node, why.to_string())).collect()
+    }
+
+    fn check_space(&self) -> Result<()> {
+        Group::check_space(self).map_err(|e| match e {
+            // Another node is about to take over.
+            NoSpace::Here => not_done(e),
+            NoSpace::Cluster(_) => HomeError::DiskFull { detail: e.to_string() }.into(),
+        })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        Group::warnings(self)
     }
 
     fn members(&self) -> Members {

@@ -58,6 +58,7 @@ impl From<HomeError> for Failure {
             HomeError::Unavailable { retry_ms, outcome, .. } => {
                 problem::UNAVAILABLE.because(detail).outcome(outcome).retry(retry_ms)
             }
+            HomeError::DiskFull { .. } => problem::DISK_FULL.because(detail),
             HomeError::Upload { why, .. } => match why {
                 UploadRefusal::Incomplete => problem::UPLOAD_INCOMPLETE.because(detail),
                 UploadRefusal::Complete => problem::UPLOAD_COMPLETE.because(detail),

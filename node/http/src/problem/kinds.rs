@@ -91,6 +91,8 @@ kinds! {
         "complete or delete uploads of this chat; unfinished uploads expire after a day";
     CORRUPT = 500, "corrupt", "Stored data cannot be decrypted",
         "do not retry; report the ids in this error to the operator of the home";
+    DISK_FULL = 507, "disk_full", "The home has no space for new data",
+        "ask the operator of the home to free space, then repeat the request; reading still works";
 
     // Data keys
     ACCOUNT_BUDGET = 429, "account_budget", "The account's release budget is exhausted", READ_LESS;

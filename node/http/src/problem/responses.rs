@@ -25,6 +25,7 @@ pub const WRITE: Statuses = &[
     (409, "The statement does not follow the tip of its chain"),
     (415, "The body is not declared as JSON"),
     (422, "The idempotency key was used for another request, or the statement is refused"),
+    (507, "The home's disks are nearly full"),
 ];
 pub const EDIT: Statuses =
     &[(412, "The message has another revision; see `etag`"), (428, "If-Match is missing")];

@@ -167,6 +167,7 @@ fn check_raft(c: &Config, out: &mut Problems) {
     if r.snapshot_entries == 0 {
         out.add("raft.snapshot_entries", "0", "choose at least 1");
     }
+    out.range("raft.snapshot_bytes", r.snapshot_bytes, 1 << 16, 1 << 40);
     out.range("raft.keep_entries", r.keep_entries, 0, 10_000_000);
 }
 

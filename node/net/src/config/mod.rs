@@ -117,7 +117,7 @@ pub struct Config {
     pub tls: Tls,
     pub keys: Keys,
     pub trust: Trust,
-    /// The members at the first start. Afterwards raft membership takes precedence.
+    /// The members at the first start. Afterwards only their addresses are used.
     #[serde(default)]
     pub nodes: Vec<ClusterNode>,
     #[serde(default)]
@@ -319,6 +319,8 @@ pub struct RaftOptions {
     pub election_ms_max: u64,
     /// Number of applied entries between snapshots.
     pub snapshot_entries: u64,
+    /// Log bytes of one group between snapshots. The size of the last snapshot applies if larger.
+    pub snapshot_bytes: u64,
     /// Entries kept in the log after a snapshot, for followers that lag a little.
     pub keep_entries: u64,
     /// Balance the leaders of the groups across the nodes.
@@ -332,6 +334,7 @@ impl Default for RaftOptions {
             election_ms_min: 1_000,
             election_ms_max: 2_000,
             snapshot_entries: 20_000,
+            snapshot_bytes: 8 << 20,
             keep_entries: 5_000,
             spread_leaders: true,
         }

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use quorate_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::IpAddr;
 use std::time::Instant;
 
 pub type ServiceId = u16;
@@ -152,6 +153,16 @@ pub trait Service: Send + Sync + 'static {
     /// Like [`Service::call`]. Override it to give replies a deadline.
     async fn answer(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
         Ok(Answer { body: self.call(from, body).await?, departing: None })
+    }
+
+    /// Like [`Service::answer`]. Override it to learn the address that the peer connects from.
+    async fn answer_from(
+        &self,
+        from: PeerIdentity,
+        _source: IpAddr,
+        body: Bytes,
+    ) -> Result<Answer, ServiceError> {
+        self.answer(from, body).await
     }
 }
 

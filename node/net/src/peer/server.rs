@@ -258,10 +258,10 @@ impl PeerServer {
             let why = format!("{max} requests of service {} in flight", frame.service);
             return refuse(ServiceError::Busy(why)).await;
         };
-        let (replies, from) = (replies.clone(), peer.who.clone());
+        let (replies, from, source) = (replies.clone(), peer.who.clone(), peer.address.ip());
         tokio::spawn(async move {
-            let answer =
-                AssertUnwindSafe(registered.service.answer(from, frame.body)).catch_unwind();
+            let answer = AssertUnwindSafe(registered.service.answer_from(from, source, frame.body))
+                .catch_unwind();
             let result = match answer.await {
                 Ok(Ok(answer)) if answer.body.len() > BODY_BYTES_MAX => {
                     Err(ServiceError::Failed(format!("the reply has {} bytes", answer.body.len())))

@@ -1,13 +1,13 @@
 //! Ensures that a node id always refers to the same data directory.
 //!
 //! Each data directory has a random *incarnation*, which every raft message and reply carries.
-//! Nodes store the first incarnation they see for each id and refuse any other: a wiped or cloned
+//! Nodes store the first incarnation they see for each id and refuse any other: a wiped
 //! node has forgotten votes and entries that its peers rely on. The ids of removed nodes are
 //! refused permanently.
 
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
-use quorate_net::pki::files::{self, Access};
+use quorate_net::pki::files::{self, Access, FileError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,14 +16,8 @@ pub const KNOWN_FILE: &str = "nodes.json";
 const FORMAT: u32 = 1;
 
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{path}: {reason}; this file identifies the node to its peers: restore it, or remove this \
-     node and add one with a new id"
-)]
-pub struct KnownNodesError {
-    pub path: PathBuf,
-    pub reason: String,
-}
+#[error("the list of known nodes: {0}")]
+pub struct KnownNodesError(#[from] FileError);
 
 /// Why a node is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,27 +58,25 @@ impl KnownNodes {
             seen: BTreeMap::new(),
             removed: BTreeSet::new(),
         };
-        let state = match &path {
-            Some(path) if path.exists() => load(path)?,
-            _ => fresh,
-        };
-        let known = Self { path, state: Mutex::new(state), saving: Mutex::new(()) };
-        known.save().map_err(|reason| KnownNodesError {
-            path: known.path.clone().unwrap_or_default(),
-            reason,
-        })?;
+        let stored = path.as_deref().filter(|path| path.exists()).map(load).transpose()?;
+        let is_new = stored.is_none();
+        let known =
+            Self { path, state: Mutex::new(stored.unwrap_or(fresh)), saving: Mutex::new(()) };
+        if is_new {
+            known.save()?;
+        }
         Ok(known)
     }
 
     /// Blocks, but writes only a few hundred bytes a few times in a node's life.
-    fn save(&self) -> Result<(), String> {
+    fn save(&self) -> Result<(), FileError> {
         let Some(path) = &self.path else {
             return Ok(());
         };
         // Taken before the state is read, so that the newest state is written last.
         let _saving = self.saving.lock();
         let text = serde_json::to_vec_pretty(&*self.state.lock()).expect("numbers only");
-        files::replace(path, &text, Access::Public).map_err(|e| e.to_string())
+        files::replace(path, &text, Access::Public)
     }
 
     fn save_or_warn(&self) {
@@ -137,9 +129,15 @@ impl FileForm {
     }
 }
 
-fn load(path: &Path) -> Result<FileForm, KnownNodesError> {
-    let bad = |reason: String| KnownNodesError { path: path.to_owned(), reason };
-    let bytes = files::read(path).map_err(|e| bad(e.to_string()))?;
+/// Counts the node in `data_dir` and the peers that it has met. Returns 0 if that is unknown.
+pub fn count_known_nodes(data_dir: &Path) -> usize {
+    let count = |form: FileForm| form.seen.keys().filter(|id| !form.removed.contains(id)).count();
+    load(&data_dir.join(KNOWN_FILE)).map_or(0, |form| 1 + count(form))
+}
+
+fn load(path: &Path) -> Result<FileForm, FileError> {
+    let bad = |what: String| FileError::Content { path: path.to_owned(), what };
+    let bytes = files::read(path)?;
     let form: FileForm = serde_json::from_slice(&bytes).map_err(|e| bad(e.to_string()))?;
     if form.format != FORMAT {
         return Err(bad(format!("format {}, this build reads {FORMAT}", form.format)));
@@ -172,6 +170,6 @@ mod tests {
         assert_eq!(again.may_join(2, two.own()), Err(NodeRefusal::Removed(2)));
 
         std::fs::write(a.path().join(KNOWN_FILE), "{}").unwrap();
-        assert!(KnownNodes::open(Some(a.path())).unwrap_err().to_string().contains("new id"));
+        assert!(KnownNodes::open(Some(a.path())).unwrap_err().to_string().contains(KNOWN_FILE));
     }
 }

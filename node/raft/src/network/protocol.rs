@@ -2,6 +2,7 @@
 
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::{Change, GroupStatus};
+use crate::processes::{Process, Sighting};
 use crate::{GroupId, SnapshotMeta, TypeConfig, Vote};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -11,7 +12,7 @@ use quorate_core::types::NodeId;
 use quorate_net::peer::CallError;
 use serde::{Deserialize, Serialize};
 
-pub const WIRE_VERSION: u8 = 1;
+pub const WIRE_VERSION: u8 = 2;
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
@@ -46,8 +47,10 @@ pub enum Message {
     MayJoin(NodeId, u64),
     /// The leader's report of what each member acknowledged.
     Acknowledged(GroupId, Vec<(NodeId, LogEnd)>),
-    /// Asks whether the sender had acknowledged more than this.
+    /// Asks whether the sender runs twice, or had acknowledged more than this.
     Rejoin(LogEnds),
+    /// The processes that the sender knows to be running.
+    Presence(Vec<Sighting>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,15 +68,26 @@ pub enum Answer {
     Done,
     /// The request failed, or its outcome is unknown.
     Failed(String),
-    /// What the sender of `Rejoin` lost, if anything.
-    RollbackChecked(Option<Rollback>),
+    /// With all known processes of the sender's node.
+    Rejoin(Admission, Vec<Sighting>),
+    Presence(Vec<Sighting>),
     /// Refused, because the receiver was rolled back.
+    RolledBack(Rollback),
+}
+
+/// One peer's decision about a starting process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Admission {
+    Granted,
+    /// Another process has or wants its node id.
+    Contested,
     RolledBack(Rollback),
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Envelope<T> {
     pub incarnation: u64,
+    pub process: Process,
     pub body: T,
 }
 
@@ -88,6 +102,7 @@ pub enum RequestError {
 pub fn exclusion_reason(standing: Standing) -> String {
     match standing {
         Standing::RolledBack(why) => format!("this node is excluded: {why}"),
+        Standing::Duplicate => "another process runs as this node".into(),
         _ => "this node is waiting for a peer to check its log for a rollback".into(),
     }
 }

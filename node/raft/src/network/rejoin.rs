@@ -1,14 +1,14 @@
 //! Exchanges the messages that detect rolled-back nodes; see [`crate::acknowledged`].
 
-use super::protocol::Message;
+use super::protocol::{Admission, Message};
 use super::router::Router;
-use super::service::{Groups, Member};
+use super::service::{Groups, Member, other_members};
 use crate::GroupId;
 use crate::acknowledged::{LogEnds, Standing};
 use crate::group::Group;
 use futures::future::join_all;
 use quorate_core::types::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,52 +33,53 @@ impl Member {
     }
 }
 
-/// Asks until a peer has checked this node's logs, then admits or excludes this node.
+/// Asks for admission whenever this process needs it. Runs until the cluster stops.
 pub async fn request(groups: BTreeMap<GroupId, Arc<Member>>, router: Router) {
-    let known = &router.acknowledged;
     let mut pause = ASK_AGAIN;
-    while known.standing() == Standing::Asking {
-        let mut others = BTreeMap::new();
-        for member in groups.values() {
-            match member.others().await {
-                Ok(of) => others.extend(of),
-                Err(e) => return tracing::error!("cannot rejoin the cluster: {e}"),
-            }
-        }
-        if others.is_empty() {
-            return known.admit(); // No other node relied on this one.
-        }
-        for (node, address) in &others {
-            router.set_address(*node, address);
-        }
-        let has: LogEnds = groups.iter().map(|(id, m)| (*id, m.end())).collect();
-        let answers = join_all(others.keys().map(|node| router.rejoin(*node, has.clone()))).await;
-        let heard: Vec<_> = answers.into_iter().flatten().collect();
-        if let Some(why) = heard.iter().flatten().next() {
-            return known.exclude(*why);
-        }
-        if !heard.is_empty() {
-            return known.admit();
+    loop {
+        // Only between two rounds, so that no answer from before a suspension counts after it.
+        router.processes.resume();
+        if router.acknowledged.standing() != Standing::Asking {
+            pause = ASK_AGAIN;
+        } else if let Err(e) = ask_all(&groups, &router).await {
+            tracing::error!("cannot rejoin the cluster: {e}");
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(ASK_AGAIN_MAX);
     }
 }
 
+/// Admits this process if a peer agrees and none objects. Excludes it if it was rolled back.
+async fn ask_all(groups: &BTreeMap<GroupId, Arc<Member>>, router: &Router) -> Result<(), String> {
+    let mut others = BTreeMap::new();
+    for member in groups.values() {
+        others.extend(member.others().await?);
+    }
+    for (node, address) in &others {
+        router.set_default_address(*node, address);
+    }
+    let has: LogEnds = groups.iter().map(|(id, m)| (*id, m.end())).collect();
+    let answers = join_all(others.keys().map(|node| router.rejoin(*node, has.clone()))).await;
+    let heard: Vec<Admission> = answers.into_iter().flatten().collect();
+    if heard.contains(&Admission::Contested) || (heard.is_empty() && !others.is_empty()) {
+        return Ok(());
+    }
+    match heard.iter().find(|answer| **answer != Admission::Granted) {
+        Some(Admission::RolledBack(why)) => router.acknowledged.exclude(*why),
+        _ => router.processes.admit(),
+    }
+    Ok(())
+}
+
 /// Keeps this rolled-back node out of elections, and reports its logs to all members.
 ///
 /// Called every second, so that peers that restart learn of the rollback too.
 pub fn exclude(groups: &Groups, router: &Router) {
+    let others = other_members(groups);
     let groups = groups.read().clone();
     let has: LogEnds = groups.iter().map(|(id, m)| (*id, m.end())).collect();
-    let mut others = BTreeSet::new();
-    for group in groups.values().map(|m| &m.group) {
-        group.may_lead(false);
-        let status = group.status();
-        others.extend(status.voters.into_keys().chain(status.learners.into_keys()));
-        others.remove(&group.node());
-    }
-    for node in others {
+    groups.values().for_each(|member| member.group.may_lead(false));
+    for node in others.into_keys() {
         let (router, has) = (router.clone(), has.clone());
         tokio::spawn(async move { router.rejoin(node, has).await.map(drop) });
     }

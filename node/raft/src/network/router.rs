@@ -2,11 +2,12 @@
 
 use super::known_nodes::KnownNodes;
 use super::protocol::{
-    Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, unexpected,
+    Admission, Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, unexpected,
 };
 use super::transfer::{CHUNK_BYTES, blocking, hash_file};
-use crate::acknowledged::{Acknowledged, LogEnds, Rollback, Standing};
+use crate::acknowledged::{Acknowledged, LogEnds, Standing};
 use crate::group::GroupStatus;
+use crate::processes::{Process, Processes};
 use crate::{GroupId, LogId, Snapshot, SnapshotFile, TypeConfig, Vote};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
@@ -19,6 +20,7 @@ use openraft_multi::{GroupNetworkAdapter, GroupNetworkFactory, GroupRouter};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{CallError, PeerClient, PeerIdentity, PeerTarget, ServiceError, services};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -26,6 +28,8 @@ use std::time::Duration;
 
 /// Commands in one append message, bytes; a longer batch is sent in parts.
 const APPEND_BYTES_MAX: usize = 4 << 20;
+/// The same for a node whose disk is nearly full. It may refuse every retry for days.
+const APPEND_LOW_DISK_BYTES_MAX: usize = 64 << 10;
 /// Minimum timeout of an append, so that a busy disk does not cause retransmissions.
 const APPEND_WAIT_MIN: Duration = Duration::from_millis(2_000);
 const VOTE_WAIT_MIN: Duration = Duration::from_millis(500);
@@ -41,16 +45,22 @@ pub struct Router {
     own: PeerIdentity,
     pub known: Arc<KnownNodes>,
     pub acknowledged: Arc<Acknowledged>,
+    pub processes: Arc<Processes>,
+    addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     refused: Arc<Mutex<Option<String>>>,
 }
 
 impl Router {
-    pub fn new(
-        client: PeerClient,
-        known: Arc<KnownNodes>,
-        acknowledged: Arc<Acknowledged>,
-    ) -> Self {
-        Self { own: client.own(), client, known, acknowledged, refused: Arc::default() }
+    pub fn new(client: PeerClient, known: Arc<KnownNodes>, processes: Arc<Processes>) -> Self {
+        let (own, acknowledged) = (client.own(), processes.acknowledged.clone());
+        let (addresses, refused) = Default::default();
+        Self { own, client, known, acknowledged, processes, addresses, refused }
+    }
+
+    /// Encodes a message or reply together with the description of this process.
+    pub fn encode<T: serde::Serialize>(&self, body: T) -> Vec<u8> {
+        let (incarnation, process) = (self.known.own(), self.processes.describe());
+        codec::encode(WIRE_VERSION, &Envelope { incarnation, process, body })
     }
 
     /// Sends a raft RPC, unless this node is excluded or has not rejoined yet.
@@ -94,11 +104,22 @@ impl Router {
         PeerTarget { node, ..self.own.clone() }
     }
 
+    pub fn address(&self, node: NodeId) -> Option<String> {
+        self.addresses.lock().get(&node).cloned()
+    }
+
     pub fn set_address(&self, node: NodeId, address: &str) {
-        if !address.is_empty()
-            && self.client.address(&self.target(node)).as_deref() != Some(address)
-        {
+        if !address.is_empty() {
+            let mut addresses = self.addresses.lock();
+            addresses.insert(node, address.to_owned());
             self.client.set_address(self.target(node), address.to_owned());
+        }
+    }
+
+    /// Uses the address from a membership only if no other is known: the node may have moved.
+    pub fn set_default_address(&self, node: NodeId, address: &str) {
+        if self.address(node).is_none() {
+            self.set_address(node, address);
         }
     }
 
@@ -108,7 +129,7 @@ impl Router {
         body: Message,
         wait: Duration,
     ) -> Result<Envelope<Answer>, RequestError> {
-        let body = codec::encode(WIRE_VERSION, &Envelope { incarnation: self.known.own(), body });
+        let body = self.encode(body);
         let reply = self.client.call(&self.target(node), services::RAFT, body, wait).await?;
         codec::decode("raft answer", WIRE_VERSION, &reply).map_err(|e| e.to_string().into())
     }
@@ -128,6 +149,7 @@ impl Router {
             tracing::error!("{e}");
             RequestError::Answer(e.to_string())
         })?;
+        self.processes.meet(Process { node, ..reply.process })?;
         match reply.body {
             Answer::Failed(why) => Err(RequestError::Answer(why)),
             Answer::RolledBack(why) => {
@@ -151,16 +173,28 @@ impl Router {
         Ok(self.call(node, Message::Hello, ASK_WAIT_MAX).await?.incarnation)
     }
 
-    /// Asks `node` whether this node had acknowledged more than `has`.
-    pub async fn rejoin(
-        &self,
-        node: NodeId,
-        has: LogEnds,
-    ) -> Result<Option<Rollback>, RequestError> {
+    /// Asks `node` whether this process, whose logs end at `has`, may take part.
+    pub async fn rejoin(&self, node: NodeId, has: LogEnds) -> Result<Admission, RequestError> {
         match self.ask(node, Message::Rejoin(has), ASK_WAIT_MAX).await? {
-            Answer::RollbackChecked(lost) => Ok(lost),
+            Answer::Rejoin(admission, sightings) => {
+                self.processes.merge(sightings);
+                Ok(admission)
+            }
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Tells `node` which processes are running, and records those that it knows.
+    pub async fn exchange_presence(
+        &self,
+        node: NodeId,
+        wait: Duration,
+    ) -> Result<(), RequestError> {
+        match self.ask(node, Message::Presence(self.processes.running()), wait).await? {
+            Answer::Presence(sightings) => self.processes.merge(sightings),
+            other => return Err(unexpected(&other)),
+        }
+        Ok(())
     }
 
     pub async fn status(&self, node: NodeId, group: GroupId) -> Result<GroupStatus, RequestError> {
@@ -198,11 +232,7 @@ impl Router {
             }
         };
         // The open file stays readable even if a newer snapshot replaces it.
-        let open = move || {
-            let file = File::open(&path)?;
-            Ok((hash_file(&file)?, Arc::new(file)))
-        };
-        let (hash, file) = blocking(open).await?;
+        let file = Arc::new(blocking(move || File::open(path)).await?);
         let mut offset = send(Message::SnapshotBegin { group, id: id.clone(), len }).await?;
         tracing::info!(group, target, id, len, offset, "sending a snapshot");
         while offset < len {
@@ -217,6 +247,7 @@ impl Router {
             }
             offset = now;
         }
+        let hash = blocking(move || hash_file(&file)).await?;
         let install = Message::SnapshotInstall { group, id, len, hash, vote, meta };
         match self.ask(target, install, INSTALL_WAIT_MAX).await? {
             Answer::Installed(r) => Ok(r),
@@ -244,14 +275,14 @@ pub fn streaming_error(e: RequestError) -> StreamingError<TypeConfig> {
 }
 
 /// Cuts a batch that is too long for one message. Returns the last position kept if it was cut.
-fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>, bytes_max: usize) -> Option<LogId> {
     let mut bytes = 0;
     let fits = rpc.entries.iter().take_while(|e| {
         bytes += match &e.payload {
             openraft::EntryPayload::Normal(command) => command.0.len() + 64,
             _ => 4_096,
         };
-        bytes <= APPEND_BYTES_MAX
+        bytes <= bytes_max
     });
     let keep = fits.count().max(1); // One command alone is within a frame: `COMMAND_BYTES_MAX`.
     if keep >= rpc.entries.len() {
@@ -271,7 +302,8 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let cut_at = cut(&mut rpc);
+        let low = self.processes.disk_low(target) == Some(true);
+        let cut_at = cut(&mut rpc, if low { APPEND_LOW_DISK_BYTES_MAX } else { APPEND_BYTES_MAX });
         let (leader, before) = (rpc.vote.leader_id, rpc.prev_log_id);
         let upto = rpc.entries.last().map(|e| e.log_id).or(before);
         let wait = option.soft_ttl().max(APPEND_WAIT_MIN);
@@ -371,8 +403,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = GroupNetworkAdapter<TypeConfig, GroupId, Router>;
 
     async fn new_client(&mut self, target: NodeId, node: &BasicNode) -> Self::Network {
-        // Membership is newer than any configuration or descriptor.
-        self.factory.set_address(target, &node.addr);
+        self.factory.set_default_address(target, &node.addr);
         GroupNetworkAdapter::new(self.factory.clone(), target, self.group_id)
     }
 }

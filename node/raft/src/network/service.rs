@@ -2,24 +2,31 @@
 //!
 //! The leader or candidate in a message must be the node named in the sender's certificate.
 
-use super::known_nodes::KnownNodes;
-use super::protocol::{Answer, Envelope, Message, WIRE_VERSION, exclusion_reason};
+use super::protocol::{Admission, Answer, Envelope, Message, WIRE_VERSION, exclusion_reason};
+use super::router::Router;
 use super::transfer::Incoming;
-use crate::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
+use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::Group;
+use crate::processes::{NoSpace, Process};
+use crate::space::Reservation;
 use crate::storage::log_store::{LogStore, to_log_id};
 use crate::storage::state_machine::StateReader;
 use crate::{GroupId, Snapshot, Vote};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::join_all;
 use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
-use quorate_net::peer::{PeerIdentity, Service, ServiceError};
+use quorate_net::peer::{self, PeerIdentity, Service, ServiceError};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Applies to each peer separately.
 pub const RAFT_IN_FLIGHT_MAX: usize = 512;
+/// The wait for other peers before a starting process gets its answer. Well below its timeout.
+const CONSULT_WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// A group that runs on this node, with its log and the snapshot it is receiving.
 pub struct Member {
@@ -48,36 +55,84 @@ fn failed(e: impl ToString) -> ServiceError {
 
 pub type Groups = Arc<RwLock<BTreeMap<GroupId, Arc<Member>>>>;
 
+/// Returns the other nodes of all groups, with the addresses at which they joined.
+pub fn other_members(groups: &Groups) -> BTreeMap<NodeId, String> {
+    let mut others = BTreeMap::new();
+    for member in groups.read().values() {
+        let status = member.group.status();
+        others.extend(status.voters.into_iter().chain(status.learners));
+        others.remove(&member.group.node());
+    }
+    others
+}
+
 pub struct RaftService {
     pub groups: Groups,
-    pub known: Arc<KnownNodes>,
-    pub acknowledged: Arc<Acknowledged>,
+    pub router: Router,
 }
 
 #[async_trait]
 impl Service for RaftService {
     async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        self.receive(from, None, body).await
+    }
+
+    async fn answer_from(
+        &self,
+        from: PeerIdentity,
+        source: IpAddr,
+        body: Bytes,
+    ) -> Result<peer::Answer, ServiceError> {
+        Ok(peer::Answer { body: self.receive(from, Some(source), body).await?, departing: None })
+    }
+}
+
+impl RaftService {
+    async fn receive(
+        &self,
+        from: PeerIdentity,
+        source: Option<IpAddr>,
+        body: Bytes,
+    ) -> Result<Vec<u8>, ServiceError> {
         let request: Envelope<Message> = codec::decode("raft message", WIRE_VERSION, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         drop(body);
         let hello = matches!(request.body, Message::Hello);
         let met = if hello {
             // The sender may not be a member yet, so do not store its incarnation.
-            self.known.may_join(from.node, request.incarnation)
+            self.router.known.may_join(from.node, request.incarnation)
         } else {
-            self.known.meet(from.node, request.incarnation)
+            self.router.known.meet(from.node, request.incarnation)
         };
         met.map_err(|e| {
             tracing::error!("refused a raft message: {e}");
             ServiceError::Forbidden(e.to_string())
         })?;
-        let answer = self.answer(&from, request.body).await?;
-        let reply = Envelope { incarnation: self.known.own(), body: answer };
-        Ok(codec::encode(WIRE_VERSION, &reply))
+        let mut process = Process { node: from.node, ..request.process };
+        if let Some(source) = source.filter(|_| process.listen.ip().is_unspecified()) {
+            process.listen.set_ip(source.to_canonical());
+        }
+        let start = process.start;
+        // From the answers to these two, a refused process learns of the other one.
+        let open_to_all = matches!(request.body, Message::Presence(_) | Message::Rejoin(_));
+        let answer = match self.router.processes.meet(process) {
+            Err(why) if !open_to_all => Answer::Failed(why),
+            _ => self.handle(&from, start, request.body).await?,
+        };
+        Ok(self.router.encode(answer))
     }
-}
 
-impl RaftService {
+    /// Decides about the process `start` of `node`, after asking the other peers whom they met.
+    async fn decide_admission(&self, node: NodeId, start: u64, has: &LogEnds) -> Admission {
+        let peers = other_members(&self.groups).into_keys().filter(|peer| *peer != node);
+        join_all(peers.map(|peer| self.router.exchange_presence(peer, CONSULT_WAIT_MAX))).await;
+        // A copy's log says nothing about the node, so it must not mark the node as rolled back.
+        if !self.router.processes.may_admit(start) {
+            return Admission::Contested;
+        }
+        self.check_rollback(node, has).map_or(Admission::Granted, Admission::RolledBack)
+    }
+
     fn member(&self, id: GroupId) -> Result<Arc<Member>, ServiceError> {
         let groups = self.groups.read();
         groups.get(&id).cloned().ok_or_else(|| ServiceError::Invalid(format!("no group {id} here")))
@@ -89,20 +144,23 @@ impl RaftService {
 
     /// Refuses messages that rely on this node's log or vote while it is not taking part.
     fn refuse_if_excluded(&self, message: &Message) -> Option<Answer> {
-        let standing = self.acknowledged.standing();
+        let standing = self.router.acknowledged.standing();
         let asks = matches!(
             message,
             Message::Status(_)
                 | Message::MayJoin(..)
                 | Message::Acknowledged(..)
                 | Message::Rejoin(_)
+                | Message::Presence(_)
         );
         match standing {
             Standing::Member => None,
             _ if asks => None,
             Standing::RolledBack(why) => Some(Answer::RolledBack(why)),
             Standing::Asking if matches!(message, Message::Hello) => None,
-            Standing::Asking => Some(Answer::Failed(exclusion_reason(standing))),
+            Standing::Asking | Standing::Duplicate => {
+                Some(Answer::Failed(exclusion_reason(standing)))
+            }
         }
     }
 
@@ -111,18 +169,18 @@ impl RaftService {
         let groups = self.groups.read().clone();
         for (id, member) in groups {
             for (node, end) in member.group.acknowledged() {
-                self.acknowledged.learn(node, id, &end);
+                self.router.acknowledged.learn(node, id, &end);
             }
         }
-        self.acknowledged.check_rollback(from, has)
+        self.router.acknowledged.check_rollback(from, has)
     }
 
     /// Records a leader's broadcast, and checks this node against it.
     fn record_broadcast(&self, group: GroupId, ends: &[(NodeId, LogEnd)]) {
         for (node, end) in ends {
-            self.acknowledged.learn(*node, group, end);
+            self.router.acknowledged.learn(*node, group, end);
         }
-        if self.acknowledged.standing() != Standing::Member {
+        if self.router.acknowledged.standing() != Standing::Member {
             return;
         }
         let Ok(member) = self.member(group) else {
@@ -130,13 +188,18 @@ impl RaftService {
         };
         let own = member.group.node();
         if let Some(why) =
-            self.acknowledged.check_rollback(own, &LogEnds::from([(group, member.end())]))
+            self.router.acknowledged.check_rollback(own, &LogEnds::from([(group, member.end())]))
         {
-            self.acknowledged.exclude(why);
+            self.router.acknowledged.exclude(why);
         }
     }
 
-    async fn answer(&self, from: &PeerIdentity, message: Message) -> Result<Answer, ServiceError> {
+    async fn handle(
+        &self,
+        from: &PeerIdentity,
+        start: u64,
+        message: Message,
+    ) -> Result<Answer, ServiceError> {
         let check_sender = |vote: &Vote| {
             if vote.leader_id.node_id == from.node {
                 return Ok(());
@@ -160,18 +223,26 @@ impl RaftService {
             }
             Message::Append(g, r) => {
                 check_sender(&r.vote)?;
-                Answer::Append(self.group(g)?.raft().append_entries(r).await.map_err(failed)?)
+                let group = self.group(g)?;
+                if !r.entries.is_empty() && group.check_space() == Err(NoSpace::Here) {
+                    return Ok(Answer::Failed(NoSpace::Here.to_string()));
+                }
+                Answer::Append(group.raft().append_entries(r).await.map_err(failed)?)
             }
             Message::Vote(g, r) => {
                 check_sender(&r.vote)?;
-                if let Some(why) = self.acknowledged.check_last_entry(from.node, g, r.last_log_id) {
+                if let Some(why) =
+                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
+                {
                     return Ok(Answer::Failed(why.to_string()));
                 }
                 Answer::Vote(self.group(g)?.raft().vote(r).await.map_err(failed)?)
             }
             Message::PreVote(g, r) => {
                 check_sender(&r.vote)?;
-                if let Some(why) = self.acknowledged.check_last_entry(from.node, g, r.last_log_id) {
+                if let Some(why) =
+                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
+                {
                     return Ok(Answer::Failed(why.to_string()));
                 }
                 Answer::Vote(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?)
@@ -186,6 +257,12 @@ impl RaftService {
                 let mut incoming = member.incoming.lock().await;
                 let dir = member.group.reader().incoming_dir();
                 let (new, offset) = Incoming::begin(dir, id, len).await.map_err(failed)?;
+                // The rest of the file, and its rows in the store.
+                if Reservation::new(dir, 2 * len - offset).is_none() {
+                    return Ok(Answer::Failed(
+                        "this node's disk has no space for the snapshot".into(),
+                    ));
+                }
                 *incoming = Some(new);
                 Answer::Offset(offset)
             }
@@ -218,15 +295,24 @@ impl RaftService {
                 Ok(()) => Answer::Done,
                 Err(why) => Answer::Failed(why),
             },
-            Message::MayJoin(node, incarnation) => match self.known.may_join(node, incarnation) {
-                Ok(()) => Answer::Done,
-                Err(e) => Answer::Failed(e.to_string()),
-            },
+            Message::MayJoin(node, incarnation) => {
+                match self.router.known.may_join(node, incarnation) {
+                    Ok(()) => Answer::Done,
+                    Err(e) => Answer::Failed(e.to_string()),
+                }
+            }
             Message::Acknowledged(group, ends) => {
                 self.record_broadcast(group, &ends);
                 Answer::Done
             }
-            Message::Rejoin(has) => Answer::RollbackChecked(self.check_rollback(from.node, &has)),
+            Message::Rejoin(has) => {
+                let admission = self.decide_admission(from.node, start, &has).await;
+                Answer::Rejoin(admission, self.router.processes.history(from.node))
+            }
+            Message::Presence(sightings) => {
+                self.router.processes.merge(sightings);
+                Answer::Presence(self.router.processes.running())
+            }
         })
     }
 }

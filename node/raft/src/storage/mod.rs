@@ -15,6 +15,7 @@ pub mod snapshot;
 pub mod state_machine;
 
 use self::log_store::LogStore;
+use self::snapshot::SnapshotError;
 use self::state_machine::{StateError, StateMachine, StateReader};
 use crate::GroupId;
 use crate::store::{self, StoreError, StoreKind};
@@ -51,7 +52,7 @@ pub enum StorageError {
     Newer { dir: PathBuf, version: u32 },
     #[error(
         "data directory {dir} uses store {was:?}, but {now:?} is configured; change the setting \
-         back, or replace the node"
+         back"
     )]
     OtherStore { dir: PathBuf, was: String, now: &'static str },
     #[error(transparent)]
@@ -60,6 +61,22 @@ pub enum StorageError {
     Store(#[from] StoreError),
     #[error(transparent)]
     State(#[from] StateError),
+}
+
+impl StorageError {
+    /// Whether the disk or its data is at fault, and not the configuration or the build.
+    pub fn is_disk_error(&self) -> bool {
+        match self {
+            Self::Io { .. } => true,
+            Self::Wal(e) => !matches!(e, WalError::Newer { .. } | WalError::Stray { .. }),
+            Self::Store(e) => !matches!(e, StoreError::Newer { .. }),
+            Self::State(e) => !matches!(e, StateError::Snapshot(SnapshotError::Newer { .. })),
+            Self::InUse { .. }
+            | Self::Foreign { .. }
+            | Self::Newer { .. }
+            | Self::OtherStore { .. } => false,
+        }
+    }
 }
 
 #[derive(Clone, Default)]

@@ -28,9 +28,9 @@ const HEAD_VERSION: u8 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("snapshot {file}: {source}; check the disk")]
+    #[error("snapshot {file}: {source}")]
     Io { file: PathBuf, source: io::Error },
-    #[error("snapshot {file}: {reason}; delete it: the node fetches another from its leader")]
+    #[error("snapshot {file} is damaged: {reason}")]
     Damaged { file: PathBuf, reason: String },
     #[error(
         "snapshot {file}: format version {version}, this build reads up to {VERSION}; start the newer build again"

@@ -6,6 +6,7 @@
 //! the snapshot has its final name.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
+use crate::space::Reservation;
 use crate::store::{Changes, Store, StoreError, Txn, View, walk};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::{Fatal, Floor, GroupWal, WalError};
@@ -38,13 +39,11 @@ pub enum StateError {
     Wal(#[from] WalError),
     #[error(transparent)]
     Kv(#[from] KvError),
-    #[error(
-        "group {group}: {reason}; the store is damaged or from a newer build: replace this node"
-    )]
+    #[error("group {group}: {reason}; the store is damaged or from a newer build")]
     AppliedState { group: GroupId, reason: String },
     #[error(
         "group {group}: the state ends at {applied} but the log begins after {purged}; the \
-         entries in between are lost on this node. Do not start it: replace this node", applied = describe_index(*applied)
+         entries in between are lost on this node", applied = describe_index(*applied)
     )]
     Behind { group: GroupId, applied: Option<u64>, purged: u64 },
 }
@@ -408,10 +407,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
+    /// Postpones a snapshot that might fill the disk.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        let current = self.0.current.lock().as_ref().map(|(s, file)| (s.applied, file.len));
+        let (applied, len) = current.unwrap_or_default();
+        let estimate = len + self.0.wal.bytes_after(applied.map_or(0, |l| l.index));
+        let space = Reservation::new(&self.0.snapshots, estimate);
+        if space.is_none() && !force {
+            return None;
+        }
+        Some(Builder { _space: space, ..self.get_snapshot_builder().await })
+    }
+
     async fn get_snapshot_builder(&mut self) -> Builder {
         let inner = self.0.clone();
         let view = off_runtime(move || Ok(inner.store.view()?)).await;
-        Builder { inner: self.0.clone(), view }
+        Builder { inner: self.0.clone(), view, _space: None }
     }
 
     async fn install_snapshot(
@@ -436,6 +447,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 pub struct Builder {
     inner: Arc<MachineState>,
     view: io::Result<Arc<dyn View>>,
+    _space: Option<Reservation>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {

@@ -36,9 +36,7 @@ pub const WALK_ROWS_MAX: usize = 512;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    #[error(
-        "state store {file}: {what} failed: {reason}; check the disk, then restart the node or replace it"
-    )]
+    #[error("state store {file}: {what} failed: {reason}")]
     Backend { file: PathBuf, what: &'static str, reason: String },
     #[error(
         "state store {file}: format version {version}, this build reads {max}; start the newer build again"

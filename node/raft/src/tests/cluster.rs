@@ -152,10 +152,13 @@ impl World {
             name: "ch".into(),
             node: id,
             nodes,
+            endpoints: BTreeMap::new(),
+            listen: listener.local_addr().unwrap(),
             raft: self.raft.clone(),
             data_dir: Some(self.data(id, name)),
             // Tests end groups on purpose.
             ended: Fatal::new(|_| {}),
+            duplicate: Fatal::new(|_| {}),
             asks: self.asks,
         };
         let cluster = Cluster::start(options, groups, client, &server).await.unwrap();
@@ -449,4 +452,20 @@ async fn a_leader_that_is_asked_to_hand_over_to_itself_goes_on() {
     for node in nodes {
         node.kill().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_few_large_entries_trigger_a_snapshot_and_are_purged() {
+    let mut w = World::new(1, 2, StoreKind::Memory).await;
+    w.raft.snapshot_bytes = 1 << 16;
+    let mut nodes = w.start_all().await;
+    for _ in 0..10 {
+        propose(&nodes, 0, b"small").await;
+        propose(&nodes, 1, &[7; 20_000]).await;
+    }
+    let only = nodes.remove(0);
+    let purged = |group| only.storage.as_ref().unwrap().wal().group(group).bounds().0;
+    until("the large entries are purged", || purged(1).is_some()).await;
+    assert_eq!(purged(0), None);
+    only.kill().await;
 }

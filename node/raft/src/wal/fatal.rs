@@ -1,54 +1,80 @@
-//! Stops the process when a durable write fails or a raft group ends.
+//! Stops the process when a durable write fails, a raft group ends, or the node runs twice.
 //!
 //! A failed fsync is never retried: the kernel may drop the dirty pages and report success the next
-//! time ("fsyncgate", 2018). The node's peers have its data.
+//! time ("fsyncgate", 2018).
 
+use super::advice::disk_advice;
 use std::io::Write;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// `EX_SOFTWARE` of sysexits.h.
 pub const EXIT_DISK_FAILED: i32 = 70;
 /// `EX_OSERR` of sysexits.h.
 pub const EXIT_CONSENSUS_ENDED: i32 = 71;
+/// Another process runs under this node id.
+pub const EXIT_STARTED_TWICE: i32 = 72;
 
 /// The handler for errors that a node cannot survive.
 #[derive(Clone)]
-pub struct Fatal(Arc<dyn Fn(&str) + Send + Sync>);
+pub struct Fatal {
+    handler: Arc<dyn Fn(&str) + Send + Sync>,
+    /// The size of the cluster, or 0 while it is unknown.
+    voters: Arc<AtomicUsize>,
+}
 
 impl Fatal {
     /// Uses a custom handler. Tests record the reason instead of exiting.
     pub fn new(f: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(f))
+        Self { handler: Arc::new(f), voters: Arc::default() }
     }
 
     /// Exits rather than aborts, because a core dump could contain leased keys.
-    fn exit(code: i32, summary: &'static str, advice: &'static str) -> Self {
-        Self::new(move |reason| {
+    fn exit(code: i32, summary: &'static str, advice: fn(&str, usize) -> String) -> Self {
+        let voters = Arc::new(AtomicUsize::new(0));
+        let shared = voters.clone();
+        let handler = Arc::new(move |reason: &str| {
+            let advice = advice(reason, shared.load(Ordering::Relaxed));
             tracing::error!(reason, "stopping: {summary}");
             let _ = writeln!(std::io::stderr(), "quorate-node: stopping: {reason}\n{advice}");
             std::process::exit(code);
-        })
+        });
+        Self { handler, voters }
     }
 
     /// Exits with [`EXIT_CONSENSUS_ENDED`], so that the supervisor restarts the node.
     pub fn consensus() -> Self {
-        let advice = "acknowledged writes are safe; start this node again, and report the lines \
-                      above if it happens twice";
-        Self::exit(EXIT_CONSENSUS_ENDED, "consensus ended", advice)
+        Self::exit(EXIT_CONSENSUS_ENDED, "consensus ended", |_, _| {
+            "acknowledged writes are safe; start this node again, and report the lines above if it \
+             happens twice"
+                .into()
+        })
+    }
+
+    /// Exits with [`EXIT_STARTED_TWICE`].
+    pub fn duplicate() -> Self {
+        Self::exit(EXIT_STARTED_TWICE, "another process runs as this node", |_, _| {
+            "the cluster continues with the other process; do not start this copy again. To add a \
+             node, create one with `new-node` (docs/operations.md, a node was started twice)"
+                .into()
+        })
+    }
+
+    /// Sets the size of the cluster, which decides what advice is safe.
+    pub fn set_voters(&self, voters: usize) {
+        self.voters.store(voters, Ordering::Relaxed);
     }
 
     /// Reports `reason`. With the default handler it does not return.
     pub fn report(&self, reason: &str) {
-        (self.0)(reason);
+        (self.handler)(reason);
     }
 }
 
 impl Default for Fatal {
     /// Exits with [`EXIT_DISK_FAILED`].
     fn default() -> Self {
-        let advice = "acknowledged writes are safe on the other nodes; check this node's disk and \
-                      free space, then replace the node or restart it on a healthy disk";
-        Self::exit(EXIT_DISK_FAILED, "a durable write failed", advice)
+        Self::exit(EXIT_DISK_FAILED, "a durable write failed", disk_advice)
     }
 }
 

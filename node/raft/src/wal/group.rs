@@ -211,7 +211,7 @@ impl GroupLog {
     }
 
     /// Every entry that the disk still has to keep.
-    pub fn on_disk(&self) -> impl Iterator<Item = &Arc<Cell>> {
+    pub fn on_disk(&self) -> impl DoubleEndedIterator<Item = &Arc<Cell>> {
         self.entries.iter()
     }
 

@@ -3,7 +3,7 @@
 use super::format::{self, EntriesBody, EntryHead, EntryKind, Kind, LogPos};
 use super::group::{Cell, Floor, GroupLog};
 use super::writer::{GroupSlot, Op, WriteCallback};
-use super::{GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
+use super::{Fatal, GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
 use bytes::Bytes;
 
 pub type NewEntry = (LogPos, EntryKind, Vec<u8>);
@@ -167,6 +167,30 @@ impl GroupWal {
     pub fn bounds(&self) -> (Option<LogPos>, Option<LogPos>) {
         let g = self.slot.lock();
         (g.purged, g.last())
+    }
+
+    /// The handler for disk errors, which all groups share.
+    pub fn fatal(&self) -> &Fatal {
+        &self.shared().options.fatal
+    }
+
+    /// Payload bytes of the entries after the index `after`.
+    pub fn bytes_after(&self, after: u64) -> u64 {
+        let g = self.slot.lock();
+        g.on_disk().filter(|c| c.head.pos.index > after).map(|c| u64::from(c.head.len)).sum()
+    }
+
+    /// Counts back from the index `last`, and returns the first entry beyond `bytes_max`.
+    pub fn overflow(&self, last: u64, bytes_max: u64) -> Option<u64> {
+        let g = self.slot.lock();
+        if g.live_bytes <= bytes_max {
+            return None;
+        }
+        let mut bytes = 0;
+        g.on_disk().rev().filter(|c| c.head.pos.index <= last).find_map(|c| {
+            bytes += u64::from(c.head.len);
+            (bytes > bytes_max).then_some(c.head.pos.index)
+        })
     }
 
     /// Whether all of `start..end` that the log holds is in memory.

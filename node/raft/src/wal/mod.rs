@@ -13,6 +13,7 @@
 //!
 //! The log knows only positions and opaque bytes, and never retries a failed write.
 
+pub mod advice;
 pub mod disk;
 pub mod dump;
 pub mod fatal;
@@ -55,25 +56,20 @@ pub const RECORD_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    #[error("log: cannot {what} {file}: {reason}; check the disk, its free space and permissions")]
+    #[error("log: cannot {what} {file}: {reason}")]
     Io { what: &'static str, file: PathBuf, reason: String },
     /// Records that were durable cannot be read any more.
     #[error(
         "log: {file} is damaged at offset {offset}: record {seq} is invalid, yet records up to {durable} \
-         were durable; acknowledged data is lost on this disk. Do not repair it: take this node out of its \
-         cluster and replace it with a new one under a new id"
+         were durable; acknowledged data is lost on this disk"
     )]
     Damaged { file: PathBuf, offset: u64, seq: u64, durable: u64 },
-    #[error(
-        "log: segment {file} is missing; restore the file if it was moved away, else replace this node"
-    )]
+    #[error("log: segment {file} is missing; restore the file if it was moved away")]
     MissingSegment { file: PathBuf },
     #[error("log: {file} is not a segment of this log; move it away")]
     Stray { file: PathBuf },
     /// A record has a valid checksum but invalid content.
-    #[error(
-        "log: {file} at offset {offset}: {reason}; this is a bug or a forged file: keep a copy and replace the node"
-    )]
+    #[error("log: {file} at offset {offset}: {reason}; this is a bug or a forged file")]
     Corrupt { file: PathBuf, offset: u64, reason: String },
     #[error("log: {file} has format version {version}, this build reads up to {max}; start the newer build again", max = format::FORMAT_VERSION)]
     Newer { file: PathBuf, version: u16 },
@@ -116,7 +112,7 @@ pub struct WalOptions {
 impl Default for WalOptions {
     fn default() -> Self {
         Self {
-            segment_bytes: 64 << 20,
+            segment_bytes: 16 << 20,
             ahead_bytes: 1 << 20,
             cache_bytes: 16 << 20,
             fatal: Fatal::default(),

@@ -14,6 +14,7 @@ use super::format::{
 use super::group::{Cell, GroupLog, Loc};
 use super::recovery::{LEDGER_FILE, segment_path};
 use super::{GroupId, Shared, WalError};
+use crate::space::Reservation;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::planted::planted;
@@ -25,8 +26,11 @@ use std::sync::atomic::Ordering;
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Space is preallocated for this many batches of the size just written.
 const AHEAD_BATCHES: u64 = 16;
-/// Above this many old segments, live entries are rewritten so that they can be deleted.
-pub const PINNED_SEGMENTS_MAX: usize = 3;
+/// Above either limit for old segments, live entries are rewritten so that they can be deleted.
+const PINNED_SEGMENTS_MAX: u64 = 3;
+const PINNED_BYTES_MAX: u64 = 8 << 20;
+/// Rewriting entries pays only if the old segments are this many times as large as they are.
+const GARBAGE_FACTOR: u64 = 2;
 /// Larger groups are not rewritten: they are busy enough to purge soon.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
 
@@ -359,11 +363,18 @@ impl Writer {
         if self.oldest == self.active {
             return Ok(());
         }
-        let crowded = (self.active - self.oldest) as usize > PINNED_SEGMENTS_MAX;
+        let groups = self.shared.all_groups();
+        let live_bytes: u64 = groups.iter().map(|(_, slot)| slot.lock().live_bytes).sum();
+        let old = self.active - self.oldest;
+        let old_bytes = old * self.shared.options.segment_bytes;
+        let over_limit = old > PINNED_SEGMENTS_MAX || old_bytes > PINNED_BYTES_MAX;
+        let worthwhile = over_limit && old_bytes > GARBAGE_FACTOR * live_bytes;
+        let space = worthwhile.then(|| Reservation::new(&self.shared.dir, live_bytes)).flatten();
+        let rewrite = space.is_some();
         let active = self.active;
         let mut target = active;
         let (mut move_all, mut move_meta) = (Vec::new(), Vec::new());
-        for (id, slot) in self.shared.all_groups() {
+        for (id, slot) in groups {
             let g = slot.lock();
             // A truncation or purge is not written yet, so recovery would still need its entries.
             // Try again after the next batch.
@@ -373,12 +384,12 @@ impl Writer {
             }
             let e = g.oldest_entry_segment(active);
             if e < active {
-                if crowded && g.live_bytes <= CHECKPOINT_BYTES_MAX && g.queued == 0 {
+                if rewrite && g.live_bytes <= CHECKPOINT_BYTES_MAX && g.queued == 0 {
                     move_all.push((id, e));
                 } else {
                     target = target.min(e);
                     // The group has queued operations. Retry in the next round.
-                    self.collect_due |= crowded && g.live_bytes <= CHECKPOINT_BYTES_MAX;
+                    self.collect_due |= rewrite && g.live_bytes <= CHECKPOINT_BYTES_MAX;
                 }
             }
             move_meta.push((id, g.oldest_meta_segment(active)));

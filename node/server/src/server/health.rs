@@ -3,12 +3,15 @@
 use super::state::NodeState;
 use quorate_http::health::{GroupHash, HealthApi};
 use quorate_raft::acknowledged::{Standing, advice};
+use quorate_raft::group::NoSpace;
+
 pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
     let mut reasons = Vec::new();
     let status = node.cluster.status();
     match node.cluster.standing() {
         Standing::Member => {}
         Standing::Asking => reasons.push("waiting for a peer to rule out a rollback".into()),
+        Standing::Duplicate => reasons.push("another process runs as this node".into()),
         Standing::RolledBack(why) => {
             let advice = advice(&status.cluster, status.node);
             reasons
@@ -23,6 +26,9 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
         } else if g.last_applied == 0 {
             reasons.push(format!("group {} has applied nothing yet", g.group));
         }
+    }
+    if node.cluster.is_out_of_space() {
+        reasons.push(NoSpace::Here.to_string());
     }
     if status.removed {
         reasons.push("this node was removed from its cluster".into());

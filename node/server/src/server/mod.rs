@@ -31,11 +31,14 @@ use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
 use quorate_net::pki::rotate::RotateError;
 use quorate_net::pki::trust::TrustError;
 use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, tls};
-use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions};
+use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions, count_known_nodes};
 use quorate_raft::recover::{self, RecoverError, Recovered};
+use quorate_raft::space::Space;
 use quorate_raft::storage::{OBJECTS_DIR, Storage, StorageError, StorageOptions};
+use quorate_raft::wal::advice::{DISK_FULL, disk_advice};
 use state::{NodeState, Role};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -70,6 +73,23 @@ pub enum StartError {
     /// The configuration does not match the certificates or descriptors.
     #[error("{0}")]
     Mismatch(String),
+    /// The disk is full, inaccessible or damaged.
+    #[error("{reason}\n{advice}")]
+    Disk { reason: String, advice: String },
+}
+
+impl StartError {
+    /// Adds cause and remedy to an error of the disk.
+    fn with_advice(self, data_dir: &Path) -> Self {
+        match &self {
+            Self::Storage(e) if e.is_disk_error() => {}
+            Self::Custodian(e) if e.is_disk_error() => {}
+            Self::Cluster(ClusterError::KnownNodes(_) | ClusterError::Start { .. }) => {}
+            _ => return self,
+        }
+        let reason = self.to_string();
+        Self::Disk { advice: disk_advice(&reason, count_known_nodes(data_dir)), reason }
+    }
 }
 
 /// A running node.
@@ -86,6 +106,15 @@ pub struct Node {
 impl Node {
     /// Starts a node. On return it listens, but may not be [ready](Self::not_ready) yet.
     pub async fn start(config: Config) -> Result<Self, StartError> {
+        let dir = config.data_dir.clone();
+        if let Some(space) = Space::of(&dir).filter(|space| space.is_full()) {
+            let reason = format!("data directory {}: only {space}", dir.display());
+            return Err(StartError::Disk { reason, advice: DISK_FULL.into() });
+        }
+        Self::start_parts(config).await.map_err(|e| e.with_advice(&dir))
+    }
+
+    async fn start_parts(config: Config) -> Result<Self, StartError> {
         quorate_net::metrics::handle();
         let connections = ConnectionLimits::for_open_files(raise_open_files())?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
@@ -104,8 +133,13 @@ impl Node {
         for id in 0..config.groups() {
             groups.push((id, storage.group(id, machine.clone())?));
         }
-        let cluster =
-            Cluster::start(ClusterOptions::of(&config), groups, client.clone(), &server).await?;
+        let cluster = Cluster::start(
+            ClusterOptions::of(&config, trust.own()),
+            groups,
+            client.clone(),
+            &server,
+        )
+        .await?;
         let stop = CancellationToken::new();
         let role = match config.role {
             ClusterRole::Custodian => Role::Custodian(Custodian::open(
@@ -192,6 +226,7 @@ pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
     let store = config.store.kind;
     let options =
         StorageOptions { store, groups: config.groups() as usize, ..StorageOptions::default() };
+    options.wal.fatal.set_voters(count_known_nodes(&config.data_dir));
     Storage::open(&config.data_dir, options)
 }
 

@@ -1,8 +1,10 @@
 //! Disks that are full, that hang, and that somebody empties: their node acknowledges nothing any more, stops and
 //! says why, and holds nobody up.
 
+use super::disk_space::fill;
+use super::old_disks::not_ready;
 use crate::load::{Load, check};
-use crate::world::{HOME, World, eventually, node, run_within, topology};
+use crate::world::{HOME, World, eventually, node, run_within, state_of, topology};
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, run, skipped};
@@ -121,7 +123,7 @@ fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_stops_and_comes_back_when_there_is_room() {
+fn a_node_whose_disk_is_nearly_full_stops_copying_until_there_is_space() {
     if skipped("full disk") {
         return;
     }
@@ -140,45 +142,26 @@ fn a_node_whose_disk_is_full_stops_and_comes_back_when_there_is_room() {
         let load = Load::start(&world, &chats);
         load.wait_for(10, Duration::from_secs(60));
 
-        // Fill the disk completely.
+        // With only its reserve left, the node stops copying, and the others continue.
         let filler = place.join("filler");
-        let of = format!("of={}", filler.display());
-        let full = run("dd", &["if=/dev/zero", &of, "bs=64K"]);
-        assert!(full.is_err(), "the disk did not fill up");
-        // Keep writing until the victim notices. New chats make custodians write too.
-        let mut process = world.d.running.remove(&victim).unwrap();
-        let mut code = None;
-        for i in 0..60 {
-            load.wait_for(10, Duration::from_secs(60));
-            world.chat(&format!("made on a full disk {i}"));
-            code = process.wait(Duration::from_millis(300)).ok();
-            if code.is_some() {
-                break;
-            }
-        }
-        let log = tail(&process.log);
-        assert_eq!(code, Some(Some(EXIT_DISK_FAILED)), "{victim:?}:\n{log}");
-        assert!(log.contains("No space left on device"), "{log}");
-        assert!(log.contains("free space"), "{log}");
-        assert!(!log.contains("panicked"), "{log}");
-        load.wait_for(20, Duration::from_secs(60));
-
-        // On a full disk, a restart must fail with a clear error.
-        world.d.start_node(&victim).unwrap();
-        let process = world.d.running.get_mut(&victim).unwrap();
-        if let Ok(code) = process.wait(Duration::from_secs(10)) {
-            let log = tail(&process.log);
-            assert!(code.is_some_and(|c| c != 0), "{code:?}:\n{log}");
-            assert!(log.contains("No space left on device"), "{log}");
-        }
-        world.d.kill(&victim);
-
-        std::fs::remove_file(&filler).unwrap();
-        world.d.start_node(&victim).unwrap();
-        world.wait_ready();
+        fill(&filler, 16);
+        not_ready(&world, &victim, "disk is nearly full");
+        world.chat("makes the custodians write, too");
         load.wait_for(20, Duration::from_secs(60));
         let ledgers = load.stop(&world);
-        assert!(check(&world, &ledgers) >= 50);
+        assert!(check(&world, &ledgers) >= 30);
+        let applied = |id| {
+            let groups = state_of(&world.d.node(&node(cluster, id)).health.to_string())?;
+            anyhow::Ok(groups.iter().map(|(_, index, _)| index).sum::<u64>())
+        };
+        let behind = eventually(Duration::from_secs(60), || {
+            anyhow::ensure!(applied(1)? > applied(id)?, "{victim:?} still copies entries");
+            Ok(())
+        });
+        behind.unwrap();
+
+        std::fs::remove_file(&filler).unwrap();
+        world.wait_ready();
         world.wait_equal_states(cluster, Duration::from_secs(60));
         drop(world);
         image.unmount().unwrap();

@@ -2,7 +2,9 @@
 
 pub(crate) mod bad_disks;
 pub(crate) mod crashes;
+pub(crate) mod disk_space;
 pub(crate) mod failpoints;
 pub(crate) mod faults;
 pub(crate) mod greedy;
 pub(crate) mod old_disks;
+pub(crate) mod started_twice;

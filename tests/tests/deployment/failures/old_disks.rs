@@ -31,7 +31,7 @@ fn put_back(world: &mut World, name: &NodeName, image: &Path) {
     world.d.start_node(name).unwrap();
 }
 
-fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
+pub(super) fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
     let closed = eventually(WAIT, || {
         let (status, said) = http_get(&world.d.node(name).health.to_string(), "/readyz")?;
         anyhow::ensure!(status == 503 && said.contains(why), "{status}: {said}");

@@ -1,5 +1,6 @@
 //! Setting up and running clusters.
 
+pub(crate) mod addresses;
 pub(crate) mod console;
 pub(crate) mod dev;
 pub(crate) mod entities;

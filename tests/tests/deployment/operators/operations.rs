@@ -48,6 +48,18 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
         let of = |id| world.metric(&node(HOME, id), "quorate_peer_connects_total");
         (1..=3).map(of).sum()
     };
+    // Each node connects to both of its peers within seconds after the start.
+    for place in &world.d.layout.home().nodes {
+        let connected = eventually(Duration::from_secs(60), || {
+            let (_, page) =
+                quorate_tests::deployment::http_get(&place.health.to_string(), "/metrics")?;
+            let series = "quorate_peer_connects_total{cluster=\"ae\"} ";
+            let count = page.lines().find_map(|line| line.strip_prefix(series)?.parse().ok());
+            anyhow::ensure!(count >= Some(2u64), "{count:?} connections");
+            Ok(())
+        });
+        connected.unwrap();
+    }
     let before = connects();
 
     let home_dir = world.dir().join(HOME).join("node-1");

@@ -60,7 +60,7 @@ fn group_status(group: &quorate_raft::group::GroupStatus) -> GroupStatus {
 }
 
 fn warnings(node: &NodeState) -> Vec<String> {
-    let mut out = Vec::new();
+    let mut out = node.cluster.warnings();
     let status = node.cluster.status();
     if let Some(recovery) = &status.recovered {
         let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();

@@ -1,0 +1,220 @@
+//! Tracks the running processes of a cluster, and admits only one for each node id.
+//!
+//! ```text
+//!  every process ── each second: Presence(the processes it heard) ──▶ all members
+//!  starting process ── Rejoin ──▶ all members ── Presence ──▶ each other ──▶ admitted or waiting
+//! ```
+//!
+//! Two copies of one data directory could each form a majority with a different peer. A peer
+//! therefore records a starting process and then asks the other peers before it answers, so at
+//! least one of two copies learns of the other. This needs some network path between them.
+//!
+//! Processes also report their address, and whether their disk is nearly full.
+
+mod table;
+
+pub use table::{Conflict, Phase, Process, Sighting};
+
+use crate::acknowledged::{Acknowledged, Standing};
+use crate::space::Space;
+use parking_lot::Mutex;
+use quorate_core::types::NodeId;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+use table::{SILENCE_MS_MAX, Table};
+
+/// A refused process runs this long beside the accepted one, so that all peers can report both.
+const REFUSED_MS_MAX: i64 = 5_000;
+
+/// Why a group takes no new data at this node.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoSpace {
+    /// The other nodes have space, and are a majority.
+    #[error("this node's disk is nearly full, so the other nodes continue without it")]
+    Here,
+    /// There is no majority without a node whose disk is nearly full.
+    #[error("the disk of node {0} is nearly full, so no new data is accepted")]
+    Cluster(NodeId),
+}
+
+#[derive(Debug)]
+pub struct Processes {
+    node: NodeId,
+    start: u64,
+    /// Locked before `table`, and while the standing changes here.
+    own: Mutex<Process>,
+    table: Mutex<Table>,
+    pub acknowledged: Arc<Acknowledged>,
+    data_dir: Option<PathBuf>,
+    started: Instant,
+}
+
+fn lock_id(data_dir: &Path) -> Option<u64> {
+    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
+    let dir = std::fs::metadata(data_dir).ok()?;
+    let mut hasher = DefaultHasher::new();
+    (boot, dir.dev(), dir.ino()).hash(&mut hasher);
+    Some(hasher.finish())
+}
+
+impl Processes {
+    pub fn new(
+        node: NodeId,
+        listen: SocketAddr,
+        address: Option<String>,
+        data_dir: Option<PathBuf>,
+        acknowledged: Arc<Acknowledged>,
+    ) -> Self {
+        let start = rand::random();
+        let own = Mutex::new(Process {
+            node,
+            start,
+            sequence: 0,
+            phase: Phase::Asking,
+            generation: 0,
+            lock: data_dir.as_deref().and_then(lock_id).unwrap_or(start),
+            pid: std::process::id(),
+            listen,
+            address,
+            disk_low: false,
+        });
+        let (table, started) = (Mutex::default(), Instant::now());
+        Self { node, start, own, table, acknowledged, data_dir, started }
+    }
+
+    fn now_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Describes this process for an outgoing message.
+    pub fn describe(&self) -> Process {
+        let mut own = self.own.lock();
+        self.refresh(&mut own);
+        own.clone()
+    }
+
+    fn refresh(&self, own: &mut Process) {
+        own.sequence += 1;
+        own.phase = match self.acknowledged.standing() {
+            Standing::RolledBack(_) => Phase::RolledBack,
+            Standing::Duplicate => Phase::Waiting,
+            Standing::Asking => Phase::Asking,
+            Standing::Member => Phase::Member,
+        };
+        self.table.lock().record(own.clone(), self.now_ms());
+    }
+
+    /// Records the sender of a message. Fails if another process counts as its node.
+    pub fn meet(&self, process: Process) -> Result<(), String> {
+        let (start, now_ms) = (process.start, self.now_ms());
+        let mut table = self.table.lock();
+        table.record(process, now_ms);
+        let other = table.preferred_to(start, now_ms);
+        other.map_or(Ok(()), |other| Err(format!("{other} already runs as node {}", other.node)))
+    }
+
+    /// Records a peer's report. Leaves raft if another process counts as this node.
+    pub fn merge(&self, sightings: Vec<Sighting>) {
+        let mut own = self.own.lock();
+        self.refresh(&mut own);
+        let (mut table, now_ms) = (self.table.lock(), self.now_ms());
+        for Sighting { process, silent_ms } in sightings {
+            table.record(process, now_ms - i64::from(silent_ms));
+        }
+        if table.preferred_to(self.start, now_ms).is_some() {
+            self.acknowledged.suspend();
+        }
+    }
+
+    /// Lets this process ask for admission again, if the one that it waited for has stopped.
+    pub fn resume(&self) {
+        let mut own = self.own.lock();
+        self.refresh(&mut own);
+        if self.table.lock().preferred_to(self.start, self.now_ms()).is_none() {
+            self.acknowledged.resume();
+        }
+    }
+
+    /// Lets this process take part in raft, unless it has a competitor.
+    pub fn admit(&self) {
+        let mut own = self.own.lock();
+        let table = self.table.lock();
+        if table.may_admit(self.start, self.now_ms()) {
+            let newest = table.of(self.node).map(|process| process.generation).max();
+            own.generation = newest.unwrap_or(0).saturating_add(1);
+            self.acknowledged.admit();
+        }
+    }
+
+    pub fn may_admit(&self, start: u64) -> bool {
+        self.table.lock().may_admit(start, self.now_ms())
+    }
+
+    pub fn running(&self) -> Vec<Sighting> {
+        let table = self.table.lock();
+        table.sightings(self.now_ms()).filter(|s| i64::from(s.silent_ms) < SILENCE_MS_MAX).collect()
+    }
+
+    /// Returns the known processes of `node`, including stopped ones.
+    pub fn history(&self, node: NodeId) -> Vec<Sighting> {
+        self.table.lock().sightings(self.now_ms()).filter(|s| s.process.node == node).collect()
+    }
+
+    /// Returns the running process that counts as `node`.
+    pub fn current(&self, node: NodeId) -> Option<Process> {
+        self.table.lock().current(node, self.now_ms()).cloned()
+    }
+
+    /// Returns the conflict because of which this process must stop.
+    pub fn lost_conflict(&self) -> Option<Conflict> {
+        let (table, now_ms) = (self.table.lock(), self.now_ms());
+        table.preferred_to(self.start, now_ms)?;
+        let mut conflicts = table.conflicts(now_ms).into_iter();
+        conflicts.find(|c| c.refused.start == self.start && c.overlap_ms >= REFUSED_MS_MAX)
+    }
+
+    /// Measures this node's disk. Peers learn the result with the next message.
+    pub fn measure_disk(&self) -> Option<Space> {
+        let space = self.data_dir.as_deref().and_then(Space::of);
+        self.own.lock().disk_low = space.is_some_and(Space::is_low);
+        space
+    }
+
+    /// Whether the disk of `node` is nearly full. `None` if that node does not take part in raft.
+    pub fn disk_low(&self, node: NodeId) -> Option<bool> {
+        if node == self.node {
+            return Some(self.measure_disk().is_some_and(Space::is_low));
+        }
+        self.current(node).filter(|p| p.phase == Phase::Member).map(|p| p.disk_low)
+    }
+
+    pub fn check_space(&self, voters: &[NodeId]) -> Result<(), NoSpace> {
+        let own = self.disk_low(self.node);
+        let low = |node: NodeId| if node == self.node { own } else { self.disk_low(node) };
+        let with_space = voters.iter().filter(|node| low(**node) == Some(false)).count();
+        match voters.iter().find(|node| low(**node) == Some(true)) {
+            Some(node) if with_space <= voters.len() / 2 => Err(NoSpace::Cluster(*node)),
+            _ if own == Some(true) => Err(NoSpace::Here),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lists the nodes that were started twice, and those of `members` whose disk is nearly full.
+    pub fn warnings(&self, members: &[NodeId]) -> Vec<String> {
+        let conflicts = self.table.lock().conflicts(self.now_ms());
+        let newest: BTreeMap<_, _> = conflicts.iter().map(|c| (c.accepted.node, c)).collect();
+        let twice = newest.values().map(|c| format!("{c}; do not start the refused copy again"));
+        let low = members.iter().filter(|node| self.disk_low(**node) == Some(true)).map(|node| {
+            format!(
+                "the disk of node {node} is nearly full; free space or inodes there, and delete \
+                 nothing in its data directory"
+            )
+        });
+        twice.chain(low).collect()
+    }
+}

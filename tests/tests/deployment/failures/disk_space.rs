@@ -1,0 +1,107 @@
+//! The only node of a home runs out of space or inodes, and its log stays small.
+
+use crate::custody::rotation::dir_of;
+use crate::world::{HOME, World, content, eventually, message, node, run_node, topology};
+use quorate_client::client::ClientError;
+use quorate_raft::space::Space;
+use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
+use quorate_tests::powercut::{Tmpfs, run, skipped};
+use std::path::Path;
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(60);
+
+/// Creates `file` so large that `left_mib` stay free.
+pub(super) fn fill(file: &Path, left_mib: u64) {
+    let bytes = Space::of(file.parent().unwrap()).unwrap().free_bytes - (left_mib << 20);
+    run("fallocate", &["-l", &bytes.to_string(), file.to_str().unwrap()]).unwrap();
+}
+
+/// Returns 800 kB of text that does not compress.
+fn large_text() -> String {
+    let mut bytes = vec![0; 800_000];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes.into_iter().map(|byte| char::from(b'a' + byte % 26)).collect()
+}
+
+fn assert_disk_full(error: &ClientError) {
+    assert!(matches!(error, ClientError::Problem(p) if p.code == "disk_full"), "{error:?}");
+}
+
+#[test]
+fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
+    if skipped("full disk") {
+        return;
+    }
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let home = node(HOME, 1);
+    let data = dir_of(&world, &home).join("data");
+    let disk = Tmpfs::mount(&data, 60).unwrap();
+    let remount = |option: &str| {
+        run("mount", &["-o", &format!("remount,{option}"), data.to_str().unwrap()]).unwrap();
+    };
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let (chat, client, text) = (world.chat("full"), world.client(), large_text());
+    let send = |text: &str| world.wait(client.append(&chat, vec![message(text)]));
+
+    remount("nr_inodes=100");
+    assert_disk_full(&send("no inodes").unwrap_err());
+    remount("nr_inodes=10000");
+    fill(&data.join("filler"), 23);
+    let (stored, error) = (0..30).find_map(|n| Some((n, send(&text).err()?))).unwrap();
+    assert_disk_full(&error);
+    assert!(stored > 0);
+    let status = world.quorate(&["status"]).out;
+    assert!(status.contains("the disk of node 1 is nearly full"), "{status}");
+
+    world.d.kill(&home);
+    let assert_start_fails = |cause: &str| {
+        let ran = run_node(&world.d.node(&home).config);
+        assert_eq!(ran.code, Some(EXIT_DISK_FAILED), "{ran:?}");
+        assert!(ran.err.contains(cause), "{ran:?}");
+        assert!(
+            !["replace", "remove", "other nodes"].iter().any(|w| ran.err.contains(w)),
+            "{ran:?}"
+        );
+    };
+    fill(&data.join("rest"), 0);
+    (0..2).for_each(|_| assert_start_fails("the disk is full"));
+    std::fs::remove_file(data.join("rest")).unwrap();
+    let ledger = data.join("wal/ledger");
+    let intact = std::fs::read(&ledger).unwrap();
+    std::fs::write(&ledger, "damaged").unwrap();
+    assert_start_fails("the only node of its cluster");
+    std::fs::write(&ledger, intact).unwrap();
+    remount("ro");
+    assert_start_fails("the file system is read-only");
+    remount("rw");
+
+    // The reserve is enough to start and to read. Writes resume without a restart.
+    world.d.start_node(&home).unwrap();
+    world.wait_ready();
+    assert_eq!(world.texts(&chat).len(), stored);
+    disk.grow(300).unwrap();
+    world.send(&chat, &["there is space again".into()]);
+}
+
+#[test]
+#[ignore = "nightly: writes 100 MB"]
+fn edits_of_one_message_do_not_let_the_log_grow() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let (chat, client, text) = (world.chat("edits"), world.client(), large_text());
+    world.send(&chat, &["first".into()]);
+    for revision in 0..120 {
+        let key = format!("edit-{revision}");
+        world.wait(client.edit(&chat, 1, revision, key, content(&text))).unwrap();
+    }
+    eventually(WAIT, || {
+        let mut bytes = 0;
+        for file in std::fs::read_dir(dir_of(&world, &node(HOME, 1)).join("data/wal"))? {
+            bytes += file?.metadata()?.len();
+        }
+        anyhow::ensure!(bytes < 40 << 20, "the log has {bytes} bytes");
+        Ok(())
+    })
+    .unwrap();
+}

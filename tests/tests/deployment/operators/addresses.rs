@@ -1,0 +1,73 @@
+//! Nodes that move to other addresses.
+
+use crate::world::{HOME, World, eventually, node, run, topology};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(60);
+
+/// Replaces an address everywhere in a configuration.
+pub(crate) fn edit_config(path: &Path, from: SocketAddr, to: SocketAddr) {
+    let text = std::fs::read_to_string(path).unwrap();
+    std::fs::write(path, text.replace(&format!("\"{from}\""), &format!("\"{to}\""))).unwrap();
+}
+
+#[test]
+fn one_node_and_then_the_whole_home_move_to_new_addresses() {
+    let mut world = World::start(&topology(3, [1; 3], ""));
+    let chat = world.chat("moving");
+    let places = world.d.layout.home().nodes.clone();
+    let on_host = |host: u8, at: SocketAddr| SocketAddr::from(([127, 0, 0, host], at.port()));
+    let start_and_check = |world: &mut World, host: u8| {
+        world.d.start_all().unwrap();
+        world.wait_ready();
+        world.send(&chat, &[format!("host {host}")]);
+        world.wait_equal_states(HOME, WAIT);
+        eventually(WAIT, || {
+            let shown = world.quorate(&["cluster", "show", HOME]).out;
+            anyhow::ensure!(shown.contains(&format!("node 3 at 127.0.0.{host}:")), "{shown}");
+            Ok(())
+        })
+        .unwrap();
+    };
+
+    // Only the node's own configuration changes, and the others keep running.
+    world.d.stop(&node(HOME, 3)).unwrap();
+    edit_config(&places[2].config, places[2].peer, on_host(2, places[2].peer));
+    start_and_check(&mut world, 2);
+
+    let dir = world.dir().join(HOME);
+    for place in &places {
+        world.d.kill(&node(HOME, place.id));
+        let new = on_host(3, place.peer);
+        let to = format!("{}={new}", place.id);
+        world.quorate_ok(&["home", "move-node", dir.to_str().unwrap(), "--node", &to]);
+        // On one machine, a wildcard would also answer at the old address.
+        edit_config(&place.config, ([0, 0, 0, 0], new.port()).into(), new);
+    }
+    start_and_check(&mut world, 3);
+    assert_eq!(world.texts(&chat), ["host 2", "host 3"]);
+}
+
+#[test]
+fn new_node_skips_a_directory_that_it_cannot_read_or_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = |command: &str, args: &str| {
+        let mut all = vec!["home", command, dir.path().to_str().unwrap()];
+        all.extend(args.split(' '));
+        let ran = run("quorate", &all);
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        ran.err
+    };
+    home("init", "--name ae --jurisdiction ae --entity Home --node 1=[fd00::1]:7001");
+    assert_eq!(home("new-node", "--node 2=[fd00::2]:7001"), "");
+    // File modes would not stop root.
+    std::fs::create_dir(dir.path().join("node-1/descriptor.json.new")).unwrap();
+    std::fs::remove_file(dir.path().join("node-1/config.toml")).unwrap();
+    let warning = home("new-node", "--node 3=[fd00::3]:7001");
+    assert!(warning.contains("node-1/descriptor.json"), "{warning}");
+    let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
+    assert!(read("node-2/descriptor.json").contains("[fd00::3]:7001"));
+    assert!(read("node-3/config.toml").contains("[::]:7001"));
+}
