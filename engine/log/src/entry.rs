@@ -294,7 +294,7 @@ pub struct Entry {
     pub keys: Vec<KeyLine>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub identity_authority: Option<AuthorityId>,
-    /// The number of a statement in its chain.
+    /// The number of a statement in its chain, or of the entries that survived a rollback.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub number: Option<u64>,
     /// The name of the statement's change.
@@ -326,6 +326,12 @@ pub struct Entry {
     pub checked: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub auditor: Option<AuditorId>,
+    /// The payload of an accepted statement of officers, unless it names chats or accounts.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub signed: Option<String>,
+    /// Public key and signature, in hex, of each signer of an accepted statement of officers.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub signatures: Vec<(String, String)>,
     /// Random bytes that blind the leaf hash.
     pub blinding: HexBytes<16>,
 }
@@ -387,6 +393,8 @@ impl Entry {
             config: None,
             checked: None,
             auditor: None,
+            signed: None,
+            signatures: Vec::new(),
             blinding: HexBytes(blinding),
         }
     }

@@ -58,6 +58,8 @@ pub trait AuditApi: Send + Sync + 'static {
         &self,
         body: Bytes,
     ) -> BoxFuture<'_, AuditResult<Result<String, WitnessRefusal>>>;
+    /// Returns the newest recorded checkpoint of another log, with a current cosignature.
+    fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>>;
     /// Verifies an auditor's token.
     fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>>;
     /// Returns a tile of hashes or a bundle of entries under the newest checkpoint.
@@ -83,6 +85,7 @@ pub fn router(api: Arc<dyn AuditApi>) -> Router {
     let routes = Router::new()
         .route("/checkpoint", get(checkpoint))
         .route("/add-checkpoint", post(add_checkpoint))
+        .route("/witnessed/{log}", get(witnessed))
         .route("/tile/entries/{*path}", get(entries))
         .route("/tile/{level}/{*path}", get(tile))
         .route("/openings/{bundle}", get(openings))
@@ -141,6 +144,12 @@ fn reply(kind: &'static str, cache: &'static str, body: impl IntoResponse) -> Re
 async fn checkpoint(State(api): Api) -> HttpResult<Response> {
     let note = api.checkpoint().await?;
     Ok(reply("text/plain; charset=utf-8", CHECKPOINT_CACHE, note))
+}
+
+async fn witnessed(api: Api, Path(log): Path<String>) -> HttpResult<Response> {
+    let unknown = || problem::LOG_UNKNOWN.because("no checkpoint of this log is recorded here");
+    let note = api.witnessed(log).await?.ok_or_else(unknown)?;
+    Ok(reply("text/plain; charset=utf-8", "no-store", note))
 }
 
 /// Implements C2SP tlog-witness. The signature on the checkpoint is the only authentication.

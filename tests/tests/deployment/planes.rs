@@ -347,6 +347,7 @@ fn filled(path: &str) -> String {
         .replace("{id}", "1")
         .replace("{object}", &"0".repeat(32))
         .replace("{chunk}", "0")
+        .replace("{log}", "is")
         .replace("{level}", "0")
         .replace("{bundle}", "0")
         .replace("{*path}", "000.p/1")

@@ -143,7 +143,7 @@ impl Action {
     }
 
     /// Returns the key that this action adds to the roster.
-    fn joins(&self) -> Option<OfficerKey> {
+    pub fn joins(&self) -> Option<OfficerKey> {
         match self {
             Action::AddOfficer { officer } => Some(officer.public),
             Action::ReplaceKey { public, .. } => Some(*public),
@@ -152,7 +152,7 @@ impl Action {
     }
 
     /// Returns the officer whose own approval does not count.
-    fn concerned(&self) -> Option<&OfficerId> {
+    pub fn concerned(&self) -> Option<&OfficerId> {
         match self {
             Action::RemoveOfficer { officer } | Action::ReplaceKey { officer, .. } => Some(officer),
             _ => None,
@@ -175,6 +175,17 @@ pub enum Verdict {
     Reject,
     /// Only the proposer or submitter may withdraw.
     Withdraw,
+}
+
+impl Verdict {
+    /// Returns the name used in log entries.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Approve => "approve",
+            Self::Reject => "reject",
+            Self::Withdraw => "withdraw",
+        }
+    }
 }
 
 /// One officer's signed decision.

@@ -13,8 +13,9 @@ use crate::state::rows::{self, ROSTER};
 use crate::state::view;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Bootstrap, Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId, ProposalOutcome,
-    ProposalState, Roster, Statement, Subject, Verdict, decide, propose,
+    Action, Bootstrap, Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId,
+    ProposalOutcome, ProposalState, Roster, Statement, Subject, ThawScope, Verdict, decide,
+    propose,
 };
 use quorate_authz::orders::{self, OrderScope};
 use quorate_core::types::ChatId;
@@ -46,6 +47,24 @@ pub(super) fn conclude(draft: &mut Draft<'_>, result: ActionResult) -> Result<Ef
     }
 }
 
+/// Copies an accepted statement into its entry, so that auditors can verify who decided what.
+fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
+    if !draft.entry.done {
+        return;
+    }
+    // Chats and accounts appear in entries only as disclosed fields, which can be erased.
+    let names_chats = match Statement::read(envelope) {
+        Ok(Statement::Bootstrap(_) | Statement::Decision(_)) => false,
+        Ok(Statement::Proposal(p)) => {
+            matches!(p.act, Action::Shred { .. } | Action::Thaw { scope: ThawScope::Chat(_) })
+        }
+        Ok(Statement::Order(_)) | Err(_) => return,
+    };
+    draft.entry.signed = (!names_chats).then(|| envelope.payload.clone());
+    let signatures = envelope.signatures.iter();
+    draft.entry.signatures = signatures.map(|s| (s.key.clone(), s.signature.clone())).collect();
+}
+
 fn damaged(e: &OfficerRefusal) -> KvError {
     KvError(format!("a stored statement of officers is damaged: {e}"))
 }
@@ -57,7 +76,7 @@ impl<'a> Run<'a> {
         c: &Officers,
     ) -> Result<Effect, KvError> {
         let result = self.officers_statement(draft, c);
-        conclude(draft, result)
+        conclude(draft, result).inspect(|_| record_signed(draft, &c.statement))
     }
 
     pub(super) fn recover_officers(
@@ -66,7 +85,7 @@ impl<'a> Run<'a> {
         c: &RecoverOfficers,
     ) -> Result<Effect, KvError> {
         let result = self.replace_roster(draft, c);
-        conclude(draft, result)
+        conclude(draft, result).inspect(|_| record_signed(draft, &c.submitted.statement))
     }
 
     fn begin_statement(&self, draft: &mut Draft<'_>, c: &Officers) -> ActionResult<Context<'a>> {
@@ -158,12 +177,7 @@ impl<'a> Run<'a> {
         let d = Decision::verified(envelope, at)?;
         draft.entry.officer = Some(d.officer);
         draft.entry.reason = Some(d.reason.clone());
-        let verdict = match d.verdict {
-            Verdict::Approve => "approve",
-            Verdict::Reject => "reject",
-            Verdict::Withdraw => "withdraw",
-        };
-        draft.entry.acts.push(verdict.into());
+        draft.entry.acts.push(d.verdict.name().into());
         match d.subject {
             Subject::Proposal(id) => {
                 draft.entry.proposal = Some(HexBytes(id.0));

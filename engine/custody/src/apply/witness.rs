@@ -122,6 +122,8 @@ impl Run<'_> {
         if self.own_head(c.size, &c.root)? {
             return Ok(draft.refuse("this log contains that checkpoint"));
         }
+        // The lost history extends every checkpoint that this witness cosigned before.
+        draft.entry.number = cosigned(self.kv)?.and_then(|row| Some(row.by.get(&c.witness)?.size));
         let mut row = lost(self.kv)?.unwrap_or_default();
         if row.heads.contains(&(c.size, c.root)) {
             return Ok(Effect::Unchanged);

@@ -22,6 +22,18 @@ pub fn witness_name(deployment: &DeploymentId, custodian: &CustodianId) -> KeyNa
     named("quorate.witness", deployment, custodian)
 }
 
+/// Whether a witness key belongs to the custodian that keeps the log `origin`.
+pub(super) fn is_own_witness(origin: &str, witness: &KeyName) -> bool {
+    let custodian = origin.strip_prefix("quorate.log/");
+    custodian.is_some() && custodian == witness.as_str().strip_prefix("quorate.witness/")
+}
+
+/// Returns the custodian's name for a witness of Quorate, and the whole key name for others.
+pub(super) fn witness_label(witness: &KeyName) -> &str {
+    let own = witness.as_str().strip_prefix("quorate.witness/").and_then(|s| s.split_once('/'));
+    own.map_or(witness.as_str(), |(_, custodian)| custodian)
+}
+
 fn named(what: &str, deployment: &DeploymentId, custodian: &CustodianId) -> KeyName {
     KeyName::new(&format!("{what}/{deployment}/{custodian}"))
         .expect("hex and a custodian's name have neither spaces nor plus signs")

@@ -2,7 +2,7 @@
 //!
 //! Names in the file need not be UTF-8. They are compared as bytes and escaped for display.
 
-use super::checkpoint::{Checkpoint, decimal};
+use super::checkpoint::{Checkpoint, decimal, is_own_witness, witness_label};
 use super::note::{Note, NoteError, SignatureKind, VerifierKey};
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ pub enum TrustError {
     Note(#[from] NoteError),
     #[error("no log of the policy signed this checkpoint of {origin:?}")]
     Log { origin: String },
-    #[error("the cosignatures do not meet the policy's quorum: {have} of its witnesses cosigned")]
-    Quorum { have: usize },
+    #[error("the cosignatures do not meet the policy's quorum: {have} of its witnesses cosigned; missing: {}", missing.join(", "))]
+    Quorum { have: usize, missing: Vec<String> },
     #[error("witness {witness} cosigned {ahead_s} s ahead of this clock; check the clocks")]
     Future { witness: String, ahead_s: u64 },
 }
@@ -243,6 +243,23 @@ impl TlogPolicy {
         self.quorum.is_none_or(|at| met[at])
     }
 
+    /// Describes the required cosignatures in words.
+    pub fn rule(&self) -> String {
+        self.quorum.map_or("no cosignature is required".into(), |at| {
+            format!("{} must cosign each log, not counting its own custodian", self.describe(at))
+        })
+    }
+
+    fn describe(&self, member: usize) -> String {
+        match &self.members[member] {
+            Member::Witness(at) => witness_label(self.witnesses[*at].name()).to_owned(),
+            Member::Group { threshold, members } => {
+                let members: Vec<_> = members.iter().map(|at| self.describe(*at)).collect();
+                format!("{threshold} of ({})", members.join(", "))
+            }
+        }
+    }
+
     /// Checks that a trusted log signed its own checkpoint and enough witnesses cosigned it.
     ///
     /// With `now = Some((now_s, ahead_s_max))`, cosignatures dated further ahead are refused.
@@ -256,7 +273,10 @@ impl TlogPolicy {
         let logs: Vec<VerifierKey> = self.logs.iter().filter(ours).cloned().collect();
         let log = note.verify(&logs)?.first().map(|s| logs[s.key].clone());
         let Some(log) = log else { return Err(TrustError::Log { origin: checkpoint.origin }) };
-        let cosigned = note.verify(&self.witnesses)?;
+        // A custodian holds a witness key, too, and could cosign any version of its own log.
+        let counts = |at: &usize| !is_own_witness(&checkpoint.origin, self.witnesses[*at].name());
+        let mut cosigned = note.verify(&self.witnesses)?;
+        cosigned.retain(|s| counts(&s.key));
         let indices: Vec<usize> = cosigned.iter().map(|s| s.key).collect();
         let cosigned: Vec<(VerifierKey, u64)> = cosigned
             .iter()
@@ -272,7 +292,10 @@ impl TlogPolicy {
             }
         }
         if !self.suffices(&indices) {
-            return Err(TrustError::Quorum { have: indices.len() });
+            let missing =
+                (0..self.witnesses.len()).filter(|at| counts(at) && !indices.contains(at));
+            let missing = missing.map(|at| witness_label(self.witnesses[at].name()).to_owned());
+            return Err(TrustError::Quorum { have: indices.len(), missing: missing.collect() });
         }
         Ok(TrustedCheckpoint { checkpoint, log, cosigned })
     }

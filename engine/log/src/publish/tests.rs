@@ -179,7 +179,8 @@ fn a_policy_believes_what_its_quorum_saw() {
     let kept = |l: &&str| !l.contains("smartit") && !l.contains("stagemole");
     let fewer: String = REAL.split_inclusive('\n').filter(kept).collect();
     let fewer = Note::parse(fewer.as_bytes()).unwrap();
-    assert_eq!(all.verify(&fewer, None), Err(TrustError::Quorum { have: 2 }));
+    let refused = all.verify(&fewer, None);
+    assert!(matches!(refused, Err(TrustError::Quorum { have: 2, missing }) if missing.len() == 1));
     for (quorum, holds) in [
         ("quorum none\n", true),
         ("quorum a\n", true),

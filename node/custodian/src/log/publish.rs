@@ -157,6 +157,12 @@ impl AuditApi for Custodian {
         })
     }
 
+    fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>> {
+        Box::pin(async move {
+            self.confirm_witnessed(&log).await.map_err(|e| AuditError::Unavailable(e.to_string()))
+        })
+    }
+
     fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
         let token = match AuditorToken::parse(token) {
             Ok(token) => token,

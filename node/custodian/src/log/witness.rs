@@ -68,6 +68,18 @@ impl Custodian {
         }
     }
 
+    /// Cosigns the newest recorded checkpoint of a peer again, for an auditor.
+    ///
+    /// The leader decides, so a lagging node cannot confirm an outdated checkpoint.
+    pub(crate) async fn confirm_witnessed(&self, log: &str) -> RequestResult<Option<String>> {
+        let Some(text) = self.witnessed_checkpoint(log)? else { return Ok(None) };
+        let note = Note::parse(text.as_bytes()).map_err(invalid)?;
+        let old = Checkpoint::parse(note.text()).map_err(invalid)?.size;
+        let request = Submission { old, proof: Vec::new(), note }.to_string();
+        let line = self.add_checkpoint_anywhere(request.into_bytes()).await?.map_err(busy)?;
+        Ok(Some(text + &line))
+    }
+
     /// Identifies the log, verifies its signature and removes all other signatures.
     fn read_submission(
         &self,

@@ -245,7 +245,10 @@ impl Collection {
             tracing::warn!(custodian = %ask.custodian, "a release has no valid receipt");
             return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
         }
-        self.cx.record_receipt(&ask.keys, &reply.receipt);
+        // Refusals are left out, so that an audit notices a release that was logged as a refusal.
+        if reply.shares.iter().any(|share| matches!(share, ShareResult::Share { .. })) {
+            self.cx.record_receipt(&ask.keys, &reply.receipt);
+        }
         let info = release_info(&config.deployment, &ask.custodian);
         let receiver = Receiver::new(&self.lease_key, &reply.encapsulated, &info).ok();
         let binding = ReleaseBinding {

@@ -30,6 +30,9 @@ impl AuditApi for FakeLog {
     fn add_checkpoint(&self, _: Bytes) -> Answer<'_, Result<String, WitnessRefusal>> {
         unreachable!()
     }
+    fn witnessed(&self, _: String) -> Answer<'_, Option<String>> {
+        unreachable!()
+    }
     fn openings(&self, _: u64) -> Answer<'_, BundleOpenings> {
         unreachable!()
     }
