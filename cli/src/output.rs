@@ -1,6 +1,7 @@
 //! Standard output: readable text, or one JSON value per line. Also dates and tables.
 
 use quorate_client::exit::{CommandResult, Exit, Failure};
+pub use quorate_review::time;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
@@ -121,14 +122,6 @@ pub fn table<const N: usize>(
 /// Tells the user how to see the rest of a truncated table.
 pub fn more(next: Option<&str>) -> String {
     next.map_or_else(String::new, |next| format!("\nmore with --after {next}"))
-}
-
-/// Unix milliseconds as `2026-11-21 02:15:00Z`.
-pub fn time(ms: u64) -> String {
-    let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
-    let at =
-        i64::try_from(ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
-    at.and_then(|at| at.format(format).ok()).unwrap_or_else(|| format!("Unix time {ms} ms"))
 }
 
 /// Reads a date: `2026-11-21`, `2026-11-21T02:15:00Z` or Unix milliseconds.

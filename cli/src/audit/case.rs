@@ -1,18 +1,17 @@
 //! Opens an audit's files, verifies the descriptors in them, and runs the audit.
 
-use super::{files, logs, results};
+use super::{files, logs::Logs, results};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
-use quorate_core::types::CustodianId;
-use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
+use quorate_log::publish::TlogPolicy;
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, TrustStore, ca};
 use quorate_review::{
-    ABOUT, Audit, AuditInfo, AuditRequest, Code, Files, Finding, HOME_POLICIES, HeldKey,
-    HomePolicies, Party, Period, descriptor_file, examine, held_keys, read_json,
+    ABOUT, Audit, AuditInfo, AuditRequest, Check, Code, DESCRIPTOR_NEXT, Files, Finding,
+    HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file, examine,
+    held_keys, read_json,
 };
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,6 +25,7 @@ pub struct Case {
     pub to_compare: BTreeMap<String, String>,
     impostors: Vec<Finding>,
     home: Option<Descriptor>,
+    custodians: Vec<Descriptor>,
     /// In-memory files that take precedence over `files`.
     pub overrides: BTreeMap<String, Vec<u8>>,
 }
@@ -73,18 +73,31 @@ impl Case {
             to_compare: BTreeMap::new(),
             impostors: Vec::new(),
             home: None,
+            custodians: Vec::new(),
             overrides: BTreeMap::new(),
             about,
         };
         for name in out.about.parties.clone() {
             out.party(&name, known)?;
         }
+        if out.home.is_none() {
+            out.lacks_descriptor(Check::Policies, "home", "its descriptor is not here");
+        }
+        out.overrides.insert(ABOUT.into(), files::to_json(&out.about)?);
         Ok(out)
+    }
+
+    fn lacks_descriptor(&mut self, check: Check, name: &str, what: &str) {
+        self.about.missing.push(Inconclusive::new(check, name, what).with_next(DESCRIPTOR_NEXT));
     }
 
     fn party(&mut self, name: &str, known: Option<&Arc<TrustStore>>) -> Result<(), Failure> {
         let file = descriptor_file(name);
-        let d = Descriptor::from_json(&self.file(&file)?, Path::new(&file)).map_err(unusable)?;
+        let Some(bytes) = self.read(&file).map_err(unusable)? else {
+            self.lacks_descriptor(Check::Logs, name, "its descriptor is not here");
+            return Ok(());
+        };
+        let d = Descriptor::from_json(&bytes, Path::new(&file)).map_err(unusable)?;
         if d.id != name || d.deployment != self.about.deployment {
             return Err(unusable(format!("{file} describes {} in {}", d.id, d.deployment)));
         }
@@ -95,11 +108,23 @@ impl Case {
                 self.impostors.push(Finding::new(Code::IdentityOther, name, Vec::new(), what));
             }
             Some(_) => {}
-            None => drop(self.to_compare.insert(name.to_owned(), d.fingerprint())),
+            None => {
+                self.to_compare.insert(name.to_owned(), d.fingerprint());
+                // Invented custodians could supply a majority of cosignatures.
+                if known.is_some() {
+                    self.lacks_descriptor(
+                        Check::Cosignatures,
+                        name,
+                        "it is not in your trust directory",
+                    );
+                }
+            }
         }
         self.parties.push(party(&d)?);
         if d.role == ClusterRole::Home {
             self.home = Some(d);
+        } else {
+            self.custodians.push(d);
         }
         Ok(())
     }
@@ -109,23 +134,10 @@ impl Case {
         bytes.ok_or_else(|| unusable(format!("{name} is missing")))
     }
 
-    /// Reads the log policy at `path`. The default requires only each custodian's own signature.
+    /// Reads the log policy at `path`. The default requires most of the other custodians.
     fn log_policy(&self, path: Option<&Path>) -> Result<TlogPolicy, Failure> {
-        if let Some(path) = path {
-            return logs::read_policy(path);
-        }
-        let mut out = String::new();
-        let d = &self.about.deployment;
-        for party in &self.parties {
-            let (Ok(id), Some(log)) = (CustodianId::new(&party.name), party.log) else {
-                continue;
-            };
-            let _ = writeln!(out, "log {}", log_vkey(d, &id, log));
-            if let Some(key) = party.witness {
-                let _ = writeln!(out, "witness {id} {}", witness_vkey(d, &id, key));
-            }
-        }
-        logs::parse_policy((out + "quorum none\n").as_bytes())
+        let logs = Logs::described(self.about.deployment, self.custodians.iter());
+        logs.policy(path, logs.majority())
     }
 
     /// Runs the audit, with the log policy file `policy` and statistics for `period`.

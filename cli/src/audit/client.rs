@@ -13,7 +13,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
-use quorate_log::publish::{Checkpoint, Note, TileKind, TileRecorder, TileSource, tiles_of};
+use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
 use quorate_review::entry_tiles;
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,12 +205,21 @@ impl LogClient {
     ///
     /// Returns the custodian's refusal if some of these entries were pruned.
     pub async fn fill(&self, dir: &Dir, size: u64, from: u64) -> Result<Option<Failure>, Failure> {
-        let mut wanted: Vec<_> = tiles_of(size).collect();
-        if self.reads_entries() {
-            wanted.extend(entry_tiles(size).filter(|t| t.start() + u64::from(t.width) > from));
+        self.download(dir, tiles_of(size)).await?;
+        if !self.reads_entries() {
+            return Ok(None);
         }
-        wanted.retain(|t| !dir.has_tile(t));
-        let mut asked = stream::iter(wanted.into_iter().map(|tile| async move {
+        self.download(dir, entry_tiles(size).filter(|t| t.start() + u64::from(t.width) > from))
+            .await
+    }
+
+    /// Downloads those of `tiles` that `dir` lacks. Returns the refusal if some were pruned.
+    pub async fn download(
+        &self,
+        dir: &Dir,
+        tiles: impl Iterator<Item = Tile>,
+    ) -> Result<Option<Failure>, Failure> {
+        let mut asked = stream::iter(tiles.filter(|t| !dir.has_tile(t)).map(|tile| async move {
             let entries = tile.kind == TileKind::Entries;
             match self.get(&tile.to_string(), entries).await {
                 Ok(bytes) => dir.write(&tile.to_string(), &bytes).map(|()| None),

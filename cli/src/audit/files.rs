@@ -1,22 +1,50 @@
 //! An audit's files on disk, as a directory or as a bundle.
 
+use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_log::publish::{PublishedLog, Tile};
-use quorate_review::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, ManifestEntry, Packer};
+use quorate_review::{
+    ABOUT, Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, ManifestEntry, Packer,
+};
 use serde::Serialize;
-use std::fs::File;
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+
+/// Evidence that newer files replaced is in `superseded/UNIX_MS/`, under its former name.
+pub const SUPERSEDED: &str = "superseded";
+
+fn make_private_dir(path: &Path) -> std::io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Creates a temporary file with mode 0600 beside `path`.
+fn private_file_beside(path: &Path) -> std::io::Result<NamedTempFile> {
+    NamedTempFile::new_in(path.parent().unwrap_or(path))
+}
+
+/// Makes the error for a kept file that cannot be read.
+pub fn damaged(why: String) -> Failure {
+    Failure::usage(why, "restore the file, or begin with another directory")
+}
 
 /// A directory with an audit's files, or with the tiles of one log.
+///
+/// They show who read what, so only their owner may read them.
 #[derive(Clone, Debug)]
 pub struct Dir(PathBuf);
 
 impl Dir {
     /// Creates the directory if it is missing.
     pub fn open(path: &Path) -> Result<Self, Failure> {
-        std::fs::create_dir_all(path).map_err(|e| Failure::file("make", path, &e))?;
+        make_private_dir(path).map_err(|e| Failure::file("make", path, &e))?;
+        let shared = path.metadata().is_ok_and(|m| m.permissions().mode() & 0o007 != 0);
+        if shared && path.join(ABOUT).exists() {
+            let private = std::fs::set_permissions(path, Permissions::from_mode(0o700));
+            private.map_err(|e| Failure::file("restrict access to", path, &e))?;
+        }
         Ok(Self(path.to_owned()))
     }
 
@@ -30,6 +58,34 @@ impl Dir {
 
     pub fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
         self.write(name, &to_json(value)?)
+    }
+
+    /// Lists a series of numbered files up to its first gap.
+    pub fn series(&self, name: fn(usize) -> String) -> Vec<String> {
+        (0..).map(name).take_while(|name| self.path(name).exists()).collect()
+    }
+
+    /// Moves a file, if it exists, to [`SUPERSEDED`], and tells the user.
+    pub fn set_aside(&self, name: &str) -> Result<(), Failure> {
+        let from = self.path(name);
+        if !from.exists() {
+            return Ok(());
+        }
+        let to = self.path(&format!("{SUPERSEDED}/{}/{name}", quorate_client::now_ms()));
+        let moved =
+            to.parent().map_or(Ok(()), make_private_dir).and_then(|()| std::fs::rename(&from, &to));
+        moved.map_err(|e| Failure::file("move", &from, &e))?;
+        remark(format!("Kept the former {name} as {}", to.display()));
+        Ok(())
+    }
+
+    /// Writes a file, and sets a different one of that name aside.
+    pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+        if self.read(name).is_ok_and(|kept| kept.as_deref() == Some(bytes)) {
+            return Ok(());
+        }
+        self.set_aside(name)?;
+        self.write(name, bytes)
     }
 
     /// Replaces a series of numbered JSON files, and returns their names.
@@ -52,12 +108,11 @@ impl Dir {
         let path = self.path(name);
         let failed = |e: &std::io::Error| Failure::file("write", &path, e);
         if let Some(dir) = path.parent() {
-            std::fs::create_dir_all(dir).map_err(|e| failed(&e))?;
+            make_private_dir(dir).map_err(|e| failed(&e))?;
         }
-        let mut part = path.clone().into_os_string();
-        part.push(".part");
-        std::fs::write(&part, bytes).map_err(|e| failed(&e))?;
-        std::fs::rename(&part, &path).map_err(|e| failed(&e))
+        let mut file = private_file_beside(&path).map_err(|e| failed(&e))?;
+        file.write_all(bytes).map_err(|e| failed(&e))?;
+        file.persist(&path).map(drop).map_err(|e| failed(&e.error))
     }
 
     /// Removes a file, and returns whether it existed.
@@ -117,7 +172,7 @@ impl Bytes for OnDisk {
 /// Opens a directory or a bundle. A bundle is verified, and its hash is returned as well.
 pub fn open(path: &Path) -> Result<(Box<dyn Files + Send + Sync>, Option<String>), Failure> {
     if path.is_dir() {
-        return Ok((Box::new(Dir::open(path)?), None));
+        return Ok((Box::new(Dir(path.to_owned())), None));
     }
     let file = File::open(path).and_then(|file| Ok(OnDisk { len: file.metadata()?.len(), file }));
     let bundle = Bundle::open(file.map_err(|e| Failure::file("read", path, &e))?).map_err(|e| {
@@ -140,9 +195,7 @@ pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure
     }
     let failed = |e: &std::io::Error| Failure::file("write", out, e);
     let wrong = |e: &BundleError| unread(e.to_string());
-    let mut part = out.as_os_str().to_owned();
-    part.push(".part");
-    let mut file = File::create(&part).map_err(|e| failed(&e))?;
+    let mut file = private_file_beside(out).map_err(|e| failed(&e))?;
     let (mut packer, head) = Packer::begin(listed).map_err(|e| wrong(&e))?;
     file.write_all(&head).map_err(|e| failed(&e))?;
     while let Some(name) = packer.next_name().map(str::to_owned) {
@@ -151,7 +204,7 @@ pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure
         file.write_all(&bytes).map_err(|e| failed(&e))?;
     }
     let id = packer.end();
-    let done = file.write_all(&id).and_then(|()| file.sync_all());
-    done.and_then(|()| std::fs::rename(&part, out)).map_err(|e| failed(&e))?;
+    let done = file.write_all(&id).and_then(|()| file.as_file().sync_all());
+    done.and_then(|()| file.persist(out).map_err(|e| e.error)).map_err(|e| failed(&e))?;
     Ok(hex::encode(id))
 }

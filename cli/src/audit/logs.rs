@@ -5,7 +5,8 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, DeploymentId};
-use quorate_log::publish::{TlogPolicy, VerifierKey, log_vkey, witness_vkey};
+use quorate_log::publish::{TlogPolicy, TrustError, VerifierKey, log_vkey, witness_vkey};
+use quorate_net::pki::Descriptor;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,6 +14,14 @@ use std::path::Path;
 /// Returns the current time and the allowed skew, for [`TlogPolicy::verify`].
 pub fn clock() -> Option<(u64, u64)> {
     Some((quorate_client::now_ms() / 1000, quorate_review::AHEAD_S_MAX))
+}
+
+/// Returns the failure to report if a checkpoint was refused only because clocks differ.
+pub fn wrong_clock(error: &TrustError) -> Option<Failure> {
+    let TrustError::Future { witness, ahead_s } = error else { return None };
+    let by = quorate_review::span(ahead_s.saturating_mul(1000));
+    let what = format!("could not tell: your clock differs from that of {witness} by {by}");
+    Some(Failure::usage(what, "set this machine's clock, or tell that custodian's operators"))
 }
 
 pub fn read_policy(path: &Path) -> Result<TlogPolicy, Failure> {
@@ -45,23 +54,37 @@ impl Logs {
         let store = deployment.trust(trust)?.ok_or_else(|| {
             Failure::usage("the custodians' descriptors are not known here", trust::TRUST_NEXT)
         })?;
-        let id = store.own().deployment;
+        let custodians: Vec<_> = store.custodians().into_iter().map(|(_, d)| d).collect();
+        let mut out = Self::described(store.own().deployment, custodians.iter().map(|d| &**d));
+        for (custodian, place) in &mut out.places {
+            place.endpoints =
+                deployment.file.audit.get(custodian.as_str()).cloned().unwrap_or_default();
+        }
+        Ok(out)
+    }
+
+    /// Takes the keys from descriptors. The logs have no addresses.
+    pub fn described<'a>(
+        id: DeploymentId,
+        descriptors: impl Iterator<Item = &'a Descriptor>,
+    ) -> Self {
         let mut places = BTreeMap::new();
-        for (custodian, d) in store.custodians() {
-            let (Some(log), Some(witness)) = (d.log_key, d.witness_key) else {
+        for d in descriptors {
+            let (Ok(custodian), Some(log), Some(witness)) =
+                (CustodianId::new(&d.id), d.log_key, d.witness_key)
+            else {
                 continue;
             };
-            let endpoints = deployment.file.audit.get(custodian.as_str());
             let place = LogSource {
                 log: log_vkey(&id, &custodian, log.0),
                 witness: witness_vkey(&id, &custodian, witness.0),
-                endpoints: endpoints.cloned().unwrap_or_default(),
+                endpoints: Vec::new(),
                 ca_pem: d.ca_pem.clone(),
                 custodian: custodian.clone(),
             };
             places.insert(custodian, place);
         }
-        Ok(Self { deployment: id, places })
+        Self { deployment: id, places }
     }
 
     pub fn get(&self, name: &str) -> Result<&LogSource, Failure> {

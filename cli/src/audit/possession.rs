@@ -158,14 +158,16 @@ impl PossessionCheck {
         Ok(shares.into_iter().map(one).collect())
     }
 
-    /// Replaces the previous possession check in `dir`.
+    /// Stores the answers in `dir`, and sets those of the previous check aside.
     pub fn keep(self, dir: &Dir, decoys: Vec<DecoyShare>) -> Result<(), Failure> {
         let empty = PossessionReport { made_ms: now_ms(), ..PossessionReport::default() };
         let file = |answers: &[_]| PossessionReport { answers: answers.to_vec(), ..empty.clone() };
         let mut files = self.answers.chunks(ANSWERS_PER_FILE).map(file);
         let mut first = files.next().unwrap_or_else(|| file(&[]));
         (first.decoys, first.missing) = (decoys, self.missing);
-        dir.write_series(possession_file, [first].into_iter().chain(files)).map(drop)
+        dir.series(possession_file).iter().try_for_each(|name| dir.set_aside(name))?;
+        dir.write_series(possession_file, [first].into_iter().chain(files))?;
+        super::collect::record_inputs(dir)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Verifies the home's signatures on the manifests of disclosure results and on its register.
 
-use super::files::Dir;
+use super::files::{Dir, to_json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::exit::{Exit, Failure};
@@ -15,7 +15,7 @@ use std::path::Path;
 
 const PARTS_MAX: usize = 100_000;
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SignedManifest {
     manifest: String,
@@ -23,7 +23,7 @@ struct SignedManifest {
     signature: String,
 }
 
-fn name(n: usize) -> String {
+pub(super) fn name(n: usize) -> String {
     format!("home/results/{n:06}.json")
 }
 
@@ -33,9 +33,15 @@ fn wrong(n: usize, why: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "result", what, next)
 }
 
-/// Copies the manifests, without the sealed records, into `dir`. Returns the new file names.
-pub fn copy(from: &[std::path::PathBuf], dir: &Dir) -> Result<Vec<String>, Failure> {
-    let mut manifests = Vec::new();
+fn manifests(files: &dyn Files) -> Result<Vec<SignedManifest>, Failure> {
+    let file = |n| read_json(files, &name(n)).map_err(|e| wrong(n, e)).transpose();
+    (0..PARTS_MAX).map_while(file).collect()
+}
+
+/// Verifies the manifests of results, and adds them to those in `dir`. No record is copied.
+pub fn add(from: &[std::path::PathBuf], dir: &Dir, home: &Descriptor) -> Result<(), Failure> {
+    from.iter().try_for_each(|path| check(path))?;
+    let mut manifests = manifests(dir)?;
     let kinds = ["part", "objects"];
     for (result, kind) in from.iter().flat_map(|r| kinds.map(|kind| (r, kind))) {
         let parts = (1..PARTS_MAX).map(|n| result.join(format!("{kind}-{n:06}.json")));
@@ -43,17 +49,22 @@ pub fn copy(from: &[std::path::PathBuf], dir: &Dir) -> Result<Vec<String>, Failu
             let bytes = std::fs::read(&path).map_err(|e| Failure::file("read", &path, &e))?;
             let SignedPart { part, certificate, signature, .. } =
                 serde_json::from_slice(&bytes).map_err(|e| wrong(manifests.len(), e))?;
-            manifests.push(SignedManifest { manifest: part.manifest, certificate, signature });
+            signed_by(home, &part.manifest, (&certificate, &signature))
+                .map_err(|e| wrong(manifests.len(), e))?;
+            let signed = SignedManifest { manifest: part.manifest, certificate, signature };
+            if !manifests.contains(&signed) {
+                dir.replace(&name(manifests.len()), &to_json(&signed)?)?;
+                manifests.push(signed);
+            }
         }
     }
-    dir.write_series(name, manifests)
+    Ok(())
 }
 
 /// Reads and verifies the manifests. Returns `None` if there are none.
 pub fn read(files: &dyn Files, home: &Descriptor) -> Result<Option<Vec<ResultPart>>, Failure> {
     let mut out = Vec::new();
-    for n in 0..PARTS_MAX {
-        let Some(signed) = read_json(files, &name(n)).map_err(|e| wrong(n, e))? else { break };
+    for (n, signed) in manifests(files)?.into_iter().enumerate() {
         out.extend(part(home, n, &signed)?);
     }
     Ok((!out.is_empty()).then_some(out))
@@ -135,7 +146,7 @@ fn part(
 }
 
 /// Fails unless `path` is the directory of an order's result.
-pub fn check(path: &Path) -> Result<(), Failure> {
+fn check(path: &Path) -> Result<(), Failure> {
     if path.join("part-000001.json").exists() {
         return Ok(());
     }

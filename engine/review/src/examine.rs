@@ -1,27 +1,37 @@
 //! Runs all checks of an audit and collects their results.
 
-use crate::checks::documents::{self, OrderView};
+use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
+use crate::checks::documents::{self, ExecutedOrders, OrderView};
 use crate::checks::drills::{self, DRILL, DrillReport, DrillView};
 use crate::checks::fault_tolerance::{self, ToleranceCount};
 use crate::checks::freezes::{self, FreezeSpan};
 use crate::checks::log::{self, LogRead, LogView};
 use crate::checks::possession::{self, PossessionView};
 use crate::checks::register::{self, Metadata};
-use crate::checks::{placement, receipts};
-use crate::finding::{Code, Finding, Findings, Inconclusive, Notes};
+use crate::checks::witnesses::{self, AuditDate};
+use crate::checks::{governance, placement, receipts};
+use crate::finding::{Code, Finding, Findings, Notes};
 use crate::input::{
     self, ABOUT, AuditInfo, AuditRequest, Files, HOME_POLICIES, HomePolicies, KnownPolicy,
-    POLICY_FILE, Period, PolicyLine, ResultPart, Volume, log_file,
+    POLICY_FILE, Period, PolicyLine, Volume, log_file,
 };
-use crate::replay::ReplayedLogs;
+use crate::replay::{ReplayedLogs, changes::Change, tally::DAY_MS};
+use crate::words::{span, time};
 use quorate_authz::officers::Statement;
 use quorate_authz::orders::{Order, order_id};
 use quorate_core::crypto::labels;
 use quorate_core::policy::{Policy, declared_blocs};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, OrderId, PolicyId, Structure};
+use quorate_core::types::{
+    ChatId, CustodianId, DeploymentId, KeyId, OrderId, PolicyId, Structure, WallMs,
+};
 use quorate_protocol::api::audit::SubmittedOrders;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// An older journal leaves too many releases without a comparison.
+const JOURNAL_MS_MAX: u64 = DAY_MS;
+/// An older drill or possession check says too little about the shares today.
+const TEST_MS_MAX: u64 = 30 * DAY_MS;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +49,12 @@ pub struct PolicyView {
 #[serde(deny_unknown_fields)]
 pub struct Audit {
     pub about: AuditInfo,
+    pub date: AuditDate,
+    /// The cosignatures that were required, in words.
+    pub rule: String,
+    pub checklist: Vec<ChecklistItem>,
+    /// Changes of who may do what, from any period, oldest first.
+    pub changes: Vec<Change>,
     pub period: Period,
     pub logs: BTreeMap<CustodianId, LogView>,
     /// Number of receipts compared with the logs.
@@ -72,72 +88,107 @@ impl Audit {
 pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let files = request.files;
     let mut notes = Notes::default();
-    let (about, read, all_orders) = read_logs(request, &mut notes)?;
+    let (about, mut read, all_orders) = read_logs(request, &mut notes)?;
+    let (home, known) = policies(files, &mut notes).unzip();
+    let known = known.unwrap_or_default();
+    let (date, now_ms) = confirm_logs(request, &about, &known, &mut read, &mut notes);
     let logs = readable(&read);
-    let custodians = request.parties.iter().filter(|p| !p.home).count();
-    let home = policies(files, &mut notes);
+    let mut executed = ExecutedOrders::new();
+    for (custodian, log) in &read {
+        governance::check((custodian, &log.replay), &logs, now_ms, &mut notes);
+        for (id, _) in log.view.tally.orders.iter().filter(|(_, order)| order.keys > 0) {
+            executed.entry(*id).or_default().insert(custodian.clone());
+        }
+    }
+    let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));
     let answers = possession::read(request, &about, &logs, &mut notes);
-    let mut found_shares = None;
-    let (mut counted, mut metadata) = (None, None);
-    let (mut margins, mut unavailable) = (Vec::new(), Vec::new());
-    if let Some((home, known)) = &home {
+    let (mut counted, mut metadata, mut margins) = (None, None, Vec::new());
+    if let Some(home) = &home {
         let blocs = blocs(files, &mut notes);
         for policy in known.iter().filter(|p| p.in_use) {
             placement::judge(policy, request.parties, &blocs, &mut notes.found);
             check_approved(policy, &logs, &mut notes.found);
         }
-        // If a log is missing or pruned, every key would appear to have lost a share.
-        let whole = logs.values().all(|(log, _)| log.from == 0);
-        if logs.len() == custodians && whole {
+        notes.inconclusive.extend(placement::undeclared_placement(request.parties));
+        notes.done(Check::Placement, "as their descriptors state it");
+        // If a log is missing, pruned or outdated, keys would appear to have lost a share.
+        if whole && read.iter().all(|(_, log)| log.view.trusted) {
             let lacks =
                 |c: &CustodianId, k: &KeyId| answers.as_ref().is_some_and(|a| a.lacks(c, k));
-            margins = fault_tolerance::count(known, &logs, &lacks, about.made_ms, &mut notes.found);
+            margins = fault_tolerance::count(&known, &logs, &lacks, now_ms, &mut notes.found);
+            let keys: u64 = margins.iter().map(|m| m.keys).sum();
+            notes.done(Check::FaultTolerance, format!("{keys} keys; the newest are left out"));
         }
-        found_shares = answers.map(|a| a.view(known, &logs));
-        if let Some(all) = notes.ok("home", input::receipts(files)) {
-            receipts::compare(&about, &home.home, &all, request.parties, &logs, &mut notes);
+        let journal_ms = about.journal_ms.unwrap_or(0);
+        check_age(Check::Policies, (journal_ms, JOURNAL_MS_MAX), now_ms, &mut notes);
+        if let Some(all) = notes.ok(Check::Receipts, "home", input::receipts(files)) {
+            receipts::compare(
+                (&about, now_ms),
+                &home.home,
+                &all,
+                request.parties,
+                &logs,
+                &mut notes,
+            );
+            notes.done(
+                Check::Receipts,
+                format!("{} receipts up to {}", all.len(), time(journal_ms)),
+            );
             counted = Some(all.len() as u64);
         }
-        let missing = || "its register of metadata disclosures was not provided".to_owned();
-        metadata = (notes.ok("home", request.register.ok_or_else(missing))).map(|all| {
-            register::check(&about, &home.home, all, &request.period, &logs, &mut notes)
+        metadata = request.register.map(|all| {
+            notes.done(Check::Register, format!("{} disclosures", all.len()));
+            register::check((&about, now_ms), &home.home, all, &request.period, &logs, &mut notes)
         });
-        unavailable = freezes::spans(known, &logs, &request.period);
     }
-    let disclosed = request.results.map(|parts| {
-        check_results(parts, &logs, &mut notes.found);
+    let unavailable = freezes::spans(&known, &logs, &request.period);
+    let parts = request.results.unwrap_or_default();
+    let all_results = documents::results(parts, &executed, &known, &logs, &mut notes);
+    let disclosed = (all_results && (whole || !parts.is_empty())).then(|| {
         let volumes =
             parts.iter().filter(|p| request.period.has(p.made_ms)).flat_map(|p| &p.volumes);
         Volume::totals(volumes.map(|(category, volume)| (category.as_str(), *volume)))
     });
-    let drill = drill(files, &home, &logs, &mut notes);
-    // If no log has a release under an order, the disclosed volume is known to be zero.
-    let ordered = |v: &LogView| v.tally.released.contains_key("order");
-    let nothing = logs.len() == custodians
-        && (read.iter()).all(|(_, l)| l.view.from == 0 && !ordered(&l.view));
-    let disclosed = disclosed.or_else(|| nothing.then(BTreeMap::new));
-    let views = home.map_or_else(Vec::new, |(_, known)| known.iter().map(view).collect());
-    let mut all = BTreeMap::new();
+    let orders = documents::orders(files, all_orders, &executed, &mut notes);
+    let possession = answers.filter(|_| home.is_some()).map(|a| a.view(&known, &logs));
+    let drill = drill(files, &known, &logs, &mut notes);
+    for (check, made_ms) in [
+        (Check::Possession, possession.as_ref().map(|p| p.made_ms)),
+        (Check::Drill, drill.as_ref().map(|d| d.made_ms)),
+    ] {
+        if let Some(made_ms) = made_ms {
+            check_age(check, (made_ms, TEST_MS_MAX), now_ms, &mut notes);
+        } else if read.iter().all(|(_, log)| log.view.shares == 0) {
+            notes.not_applicable(check, "no custodian holds a share");
+        }
+    }
+    let (mut all, mut changes) = (BTreeMap::new(), Vec::new());
     for (custodian, log) in read {
         notes.found.absorb(log.replay.found);
+        changes.extend(log.replay.governance.changes);
         all.insert(custodian, log.view);
     }
-    let orders = documents::orders(files, all_orders, &all, &mut notes);
+    changes.sort_by_key(|change| change.time_ms);
+    let checklist = checklist(notes.outcomes, &mut notes.inconclusive);
     notes.inconclusive.sort();
     notes.inconclusive.dedup();
     let more = notes.found.more;
     Ok(Audit {
         about,
+        date,
+        rule: request.trust.rule(),
+        checklist,
+        changes,
         period: request.period,
         logs: all,
         receipts: counted,
         disclosed,
         metadata,
         unavailable,
-        policies: views,
+        policies: known.iter().map(view).collect(),
         margins,
         orders,
-        possession: found_shares,
+        possession,
         drill,
         findings: notes.found.sorted(),
         more,
@@ -145,25 +196,80 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     })
 }
 
+/// Records a check as done if its input is recent enough.
+fn check_age(check: Check, (made_ms, max_ms): (WallMs, u64), now_ms: WallMs, notes: &mut Notes) {
+    let made = time(made_ms);
+    if now_ms.saturating_sub(made_ms) > max_ms {
+        let what = format!("its input is from {made}, more than {} before the audit", span(max_ms));
+        notes.inconclusive(check, "auditor", what);
+    } else {
+        notes.done(check, format!("as of {made}"));
+    }
+}
+
+/// Checks that no log is missing, and compares each with its witnesses.
+///
+/// Returns the audit's date, and the time by which delays are judged. That time has passed by the
+/// clocks of both the auditor and the custodians, so a wrong clock accuses nobody.
+fn confirm_logs(
+    request: &AuditRequest<'_>,
+    about: &AuditInfo,
+    policies: &[KnownPolicy],
+    read: &mut Logs,
+    notes: &mut Notes,
+) -> (AuditDate, WallMs) {
+    let described = request.parties.iter().filter(|p| !p.home);
+    let described: BTreeSet<_> = described.filter_map(|p| CustodianId::new(&p.name).ok()).collect();
+    let approved = read.iter().flat_map(|(_, log)| &log.replay.governance.custodians);
+    let mut expected: BTreeMap<_, _> =
+        approved.chain(&described).map(|id| (id.clone(), "deployment")).collect();
+    let in_policy = policies.iter().filter(|p| p.in_use).flat_map(|p| p.policy.custodians());
+    expected.extend(in_policy.map(|id| (id, "policy")));
+    for (id, of) in expected.iter().filter(|(id, _)| !read.iter().any(|(log, _)| log == *id)) {
+        let what = format!("{id} is part of the {of}, and its log is not here");
+        let next = if described.contains(id) { Check::Logs.next() } else { DESCRIPTOR_NEXT };
+        notes.inconclusive.push(Inconclusive::new(Check::Logs, id.as_str(), what).with_next(next));
+    }
+    let all_known = expected.len() == described.len();
+    let mut confirmed = BTreeMap::new();
+    for (custodian, log) in read.iter_mut() {
+        let at_ms = witnesses::check(request, about, (custodian, log), all_known, notes);
+        confirmed.insert(custodian.clone(), at_ms.filter(|_| log.current));
+    }
+    if !read.is_empty() {
+        let entries: u64 = read.iter().map(|(_, log)| log.view.size).sum();
+        notes.done(Check::Logs, format!("{} logs", read.len()));
+        notes.done(Check::Cosignatures, request.trust.rule());
+        notes.done(Check::Witnesses, "every custodian answered about every other one");
+        notes.done(Check::Entries, format!("{entries} entries"));
+    }
+    let logged = read.iter().filter(|(_, log)| log.current && log.view.read);
+    let theirs = confirmed.values().flatten().copied().min();
+    let theirs = theirs.or_else(|| logged.map(|(_, log)| log.view.last_ms).min());
+    (witnesses::date(about, &confirmed, notes), about.made_ms.min(theirs.unwrap_or(0)))
+}
+
 type Logs = Vec<(CustodianId, LogRead)>;
 
-/// Reads all logs that have a trusted checkpoint, and the custodians' signed orders.
+/// Reads all logs that have a signed checkpoint, and the custodians' signed orders.
 fn read_logs(
     request: &AuditRequest<'_>,
     notes: &mut Notes,
 ) -> Result<(AuditInfo, Logs, BTreeMap<OrderId, Order>), String> {
     let about: AuditInfo =
         input::read_json(request.files, ABOUT)?.ok_or("there is no about.json")?;
-    for (whom, why) in &about.missing {
-        notes.inconclusive(whom, why.clone());
+    notes.inconclusive.extend(about.missing.iter().cloned());
+    for (name, check) in &about.inputs {
+        notes.ok(*check, "auditor", input::required(request.files, name));
     }
+    notes.not_applicable(Check::History, "the auditor kept no earlier audit (declared)");
     let (mut read, mut all) = (Vec::new(), BTreeMap::new());
     for party in request.parties.iter().filter(|p| !p.home) {
         let Ok(custodian) = CustodianId::new(&party.name) else {
             continue;
         };
         let signed_orders = read_orders(request.files, &about.deployment, &custodian, notes);
-        all.extend(signed_orders.clone());
+        all.extend(signed_orders.clone().unwrap_or_default());
         let log = log::read(request, &about, (party, &custodian), signed_orders, notes);
         read.extend(log.map(|log| (custodian, log)));
     }
@@ -171,7 +277,7 @@ fn read_logs(
 }
 
 fn readable(read: &Logs) -> ReplayedLogs<'_> {
-    let whole = read.iter().filter(|(_, log)| log.view.read);
+    let whole = read.iter().filter(|(_, log)| log.view.read && log.current);
     whole.map(|(custodian, log)| (custodian, (&log.replay, log.view.size))).collect()
 }
 
@@ -202,17 +308,17 @@ pub fn held_keys(request: &AuditRequest<'_>) -> Result<Vec<HeldKey>, String> {
 
 fn drill(
     files: &dyn Files,
-    home: &Option<(HomePolicies, Vec<KnownPolicy>)>,
+    known: &[KnownPolicy],
     logs: &ReplayedLogs<'_>,
     notes: &mut Notes,
 ) -> Option<DrillView> {
-    let record: DrillReport = notes.ok("drill", input::read_json(files, DRILL))??;
-    let known = home.iter().flat_map(|(_, known)| known);
-    let policies: Vec<&Policy> = known.map(|k| &k.policy).collect();
+    let record: DrillReport =
+        notes.ok(Check::Drill, "auditor", input::read_json(files, DRILL))??;
+    let policies: Vec<&Policy> = known.iter().map(|k| &k.policy).collect();
     let (view, found, inconclusive) = drills::judge_drill(&record, &policies);
     notes.found.extend(found);
     for what in inconclusive {
-        notes.inconclusive("drill", what);
+        notes.inconclusive(Check::Drill, "auditor", what);
     }
     drills::compare(&record, logs, notes);
     Some(view)
@@ -224,60 +330,54 @@ fn read_orders(
     deployment: &DeploymentId,
     custodian: &CustodianId,
     notes: &mut Notes,
-) -> BTreeMap<OrderId, Order> {
+) -> Option<BTreeMap<OrderId, Order>> {
     let file = input::read_json::<SubmittedOrders>(files, &log_file(custodian, "orders"));
     let mut out = BTreeMap::new();
-    for record in &notes.ok(custodian.as_str(), file).flatten().unwrap_or_default().orders {
+    for record in &notes.ok(Check::Entries, custodian.as_str(), file)??.orders {
         let id = order_id(record);
         let signed = record.signers(labels::SIGN_OFFICER, deployment);
         match (Statement::read(record), signed) {
             (Ok(Statement::Order(order)), Ok(by)) if by.contains(&order.submitted_by.0) => {
                 out.insert(id, order);
             }
-            _ => notes.inconclusive(custodian.as_str(), format!("order {id} is invalid")),
+            _ => notes.inconclusive(
+                Check::Entries,
+                custodian.as_str(),
+                format!("order {id} is invalid"),
+            ),
         }
     }
-    out
+    Some(out)
 }
 
 fn blocs(files: &dyn Files, notes: &mut Notes) -> BTreeMap<String, BTreeSet<CustodianId>> {
-    let text = files.read(POLICY_FILE).and_then(|bytes| {
-        let text = String::from_utf8(bytes.unwrap_or_default()).map_err(|e| e.to_string())?;
+    let text = input::required(files, POLICY_FILE).and_then(|bytes| {
+        let text = String::from_utf8(bytes).map_err(|e| e.to_string())?;
         declared_blocs(&text).map_err(|e| e.to_string())
     });
-    notes.ok("policy file", text).unwrap_or_default()
+    notes.ok(Check::Placement, "auditor", text).unwrap_or_default()
 }
 
 fn policies(files: &dyn Files, notes: &mut Notes) -> Option<(HomePolicies, Vec<KnownPolicy>)> {
-    let missing = || "its receipts and policies were not provided".to_owned();
-    let file = input::read_json(files, HOME_POLICIES).and_then(|file| file.ok_or_else(missing));
-    let home: HomePolicies = notes.ok("home", file)?;
+    let home: HomePolicies =
+        notes.ok(Check::Policies, "home", input::required_json(files, HOME_POLICIES))?;
+    if !home.policies.iter().any(|line| line.in_use) {
+        notes.inconclusive(Check::Policies, "home", "its journal names no policy that is in use");
+    }
     let decode = |line: &PolicyLine| {
         let policy = line.decode().and_then(|policy| match policy.id() == line.id {
             true => Ok(policy),
             false => Err("its content does not match its id".into()),
         });
-        let policy = notes.ok("home", policy.map_err(|e| format!("policy {}: {e}", line.id)))?;
+        let policy = notes.ok(
+            Check::Policies,
+            "home",
+            policy.map_err(|e| format!("policy {}: {e}", line.id)),
+        )?;
         Some(KnownPolicy { policy, write_margin: line.write_margin, in_use: line.in_use })
     };
     let known = home.policies.iter().filter_map(decode).collect();
     Some((home, known))
-}
-
-/// Checks that each entry cited by an order's result really released shares.
-fn check_results(parts: &[ResultPart], logs: &ReplayedLogs<'_>, found: &mut Findings) {
-    for part in parts {
-        for (custodian, entry) in &part.releases {
-            let Some((log, _)) = logs.get(custodian) else {
-                continue;
-            };
-            if *entry >= log.from && !log.releases.get(entry).is_some_and(|r| r.released) {
-                let what =
-                    format!("the result of order {} cites an entry without a release", part.order);
-                found.add(Code::ResultContradicted, custodian.as_str(), vec![*entry], what);
-            }
-        }
-    }
 }
 
 fn check_approved(known: &KnownPolicy, logs: &ReplayedLogs<'_>, found: &mut Findings) {

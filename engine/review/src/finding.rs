@@ -1,9 +1,10 @@
 //! Findings: their codes, severity, strength of evidence and recommended action.
 
+use crate::checklist::{Check, CheckState, Inconclusive};
 use quorate_core::types::CustodianId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Further findings of an audit are only counted.
@@ -77,6 +78,27 @@ codes! {
     /// The log of the previous audit is not a prefix of this one.
     LogRewritten: "log_rewritten", Breach, Proven,
         "keep both checkpoints as evidence and tell the officers of the other custodians";
+    /// A witness had cosigned more entries than the custodian showed afterwards.
+    LogOutdated: "log_outdated", Breach, Proven,
+        "run the audit again; if the finding remains, ask the custodian's officers for the missing entries, and tell the other custodians";
+    /// The custodian signed a different history for a witness.
+    LogForked: "log_forked", Breach, Proven,
+        "export a bundle as evidence, tell the officers of the other custodians, and do not trust this log";
+    /// A custodian lost entries that others had cosigned.
+    LogRolledBack: "log_rolled_back", Warning, Attested,
+        "ask the officers which freezes, shreds, removals of officers or auditors and withdrawn orders fell into that time, and check that each was repeated; earlier audits and the home's receipts may show the lost entries";
+    /// An officers' statement lacks the signatures that the log's own roster requires.
+    DecisionUnauthorised: "decision_unauthorised", Breach, Proven,
+        "the custodian's software or its list of officers was tampered with: have it frozen, and tell its known officers";
+    /// Officers were replaced without the endorsements that the entry needs or cites.
+    EndorsementMissing: "endorsement_missing", Breach, Proven,
+        "treat the custodian as taken over: tell its former officers and the other custodians";
+    /// Disclosed fields were erased, so nobody can check whom those entries concern.
+    FieldsErased: "fields_erased", Warning, Proven,
+        "ask the officers who requested the erasure, and on what legal basis";
+    /// The home received shares, and the entry says that none were released.
+    ReleaseConcealed: "release_logged_as_refusal", Breach, Declared,
+        "either the custodian hides a release or the home misreports a refusal: look up the request in the other custodians' logs";
     /// Hashes, root and entries are inconsistent.
     LogBroken: "log_broken", Breach, Proven,
         "fetch the log again into a new directory; if the finding remains, do not trust this log";
@@ -174,8 +196,6 @@ codes! {
     /// The home cites a release that is not in the log, or from outside the drill's set.
     DrillContradicted: "drill_contradicted", Breach, Proven,
         "the home misreported the drill: do not trust its unverified statements";
-    OrderDocumentMissing: "order_document_missing", Warning, Declared,
-        "ask the officers for the document that was served; its hash must be the one in the order";
     PrunedUnaudited: "pruned_unaudited", Breach, Proven,
         "the custodian runs modified software: have it inspected, and ask for the entries";
     /// The register of metadata disclosures is not a hash chain signed by the home.
@@ -191,7 +211,12 @@ impl Code {
     pub fn is_of_logs(self) -> bool {
         matches!(
             self,
-            Self::LogNotBelieved | Self::LogRewritten | Self::LogBroken | Self::LogBackdated
+            Self::LogNotBelieved
+                | Self::LogOutdated
+                | Self::LogForked
+                | Self::LogRewritten
+                | Self::LogBroken
+                | Self::LogBackdated
         )
     }
 
@@ -213,7 +238,6 @@ impl Code {
                 | Self::OrderWider
                 | Self::OrderDatesDoubtful
                 | Self::SignedOrderMissing
-                | Self::OrderDocumentMissing
                 | Self::ResultContradicted
         )
     }
@@ -310,29 +334,47 @@ impl Findings {
     }
 }
 
-/// A check that could not be completed. An audit that has one is never clean.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Inconclusive {
-    pub whom: String,
-    pub what: String,
-}
-
-/// Collects findings and inconclusive checks during an audit.
+/// Collects findings and the outcome of each check during an audit.
 #[derive(Default)]
 pub(crate) struct Notes {
     pub(crate) found: Findings,
     pub(crate) inconclusive: Vec<Inconclusive>,
+    pub(crate) outcomes: BTreeMap<Check, (CheckState, String)>,
 }
 
 impl Notes {
-    pub(crate) fn inconclusive(&mut self, whom: &str, what: impl Into<String>) {
-        self.inconclusive.push(Inconclusive { whom: whom.to_owned(), what: what.into() });
+    /// Records that a check ran. Anything inconclusive about it takes precedence.
+    pub(crate) fn done(&mut self, check: Check, detail: impl Into<String>) {
+        self.outcomes.insert(check, (CheckState::Done, detail.into()));
     }
 
-    /// Like `Result::ok`, but records an error as an inconclusive check.
-    pub(crate) fn ok<T>(&mut self, whom: &str, result: Result<T, String>) -> Option<T> {
-        result.map_err(|e| self.inconclusive(whom, e)).ok()
+    pub(crate) fn not_applicable(&mut self, check: Check, why: &str) {
+        self.outcomes.insert(check, (CheckState::NotApplicable, why.to_owned()));
+    }
+
+    pub(crate) fn inconclusive(&mut self, check: Check, whom: &str, what: impl Into<String>) {
+        self.inconclusive.push(Inconclusive::new(check, whom, what));
+    }
+
+    pub(crate) fn is_inconclusive(&self, check: Check, whom: &str) -> bool {
+        self.inconclusive.iter().any(|u| u.check == check && u.whom == whom)
+    }
+
+    /// Records a missing input, unless a more specific reason is known already.
+    pub(crate) fn missing(&mut self, check: Check, whom: &str, what: impl Into<String>) {
+        if !self.is_inconclusive(check, whom) {
+            self.inconclusive(check, whom, what);
+        }
+    }
+
+    /// Like `Result::ok`, but records an error as a missing input.
+    pub(crate) fn ok<T>(
+        &mut self,
+        check: Check,
+        whom: &str,
+        result: Result<T, String>,
+    ) -> Option<T> {
+        result.map_err(|e| self.missing(check, whom, e)).ok()
     }
 }
 

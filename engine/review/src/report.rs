@@ -2,9 +2,11 @@
 //!
 //! It depends only on the input files and the period, so anyone with the bundle can reproduce it.
 
+use crate::checklist::{ChecklistItem, Inconclusive};
+use crate::checks::witnesses::AuditDate;
 use crate::checks::{fault_tolerance::ToleranceCount, freezes::FreezeSpan, register::Metadata};
 use crate::examine::{Audit, PolicyView};
-use crate::finding::{Claim, Finding, Inconclusive};
+use crate::finding::{Claim, Finding};
 use crate::input::{Party, Period, Volume};
 use crate::replay::orders::OrderProgress;
 use crate::replay::tally::{ByReason, NodeSoftware, Tally};
@@ -13,7 +15,7 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,8 +55,9 @@ pub struct Report {
     pub format: u32,
     pub deployment: DeploymentId,
     pub period: Period,
-    /// When the input was fetched.
-    pub made_ms: WallMs,
+    pub date: AuditDate,
+    pub rule: String,
+    pub checklist: Vec<ChecklistItem>,
     pub logs: BTreeMap<CustodianId, LogPosition>,
     pub figures: Vec<Figure>,
     /// Shares released by all custodians, by day since 1970 and reason.
@@ -167,7 +170,9 @@ pub fn report(audit: &Audit, parties: &[Party]) -> Report {
         format: FORMAT,
         deployment: audit.about.deployment,
         period: audit.period,
-        made_ms: audit.about.made_ms,
+        date: audit.date,
+        rule: audit.rule.clone(),
+        checklist: audit.checklist.clone(),
         logs: logs.collect(),
         figures: figures(audit),
         by_day,

@@ -68,7 +68,9 @@ impl Log {
             let root = log["root"].as_str().unwrap_or_default().to_owned();
             vec![Value::Int(log["size"].as_i64().unwrap_or(-1)), Value::Text(root)]
         };
-        self.verify(&["log", "verify", custodian, "--keep", text(&keep)?], parse).await
+        // Faults keep witnesses away, and the checker compares the readers' logs itself.
+        self.verify(&["log", "verify", custodian, "--no-witnesses", "--keep", text(&keep)?], parse)
+            .await
     }
 
     async fn receipt(&self, custodian: &str) -> anyhow::Result<Vec<Value>> {

@@ -46,7 +46,7 @@ fn audited(c: &Custodian) -> Vec<Finding> {
     let fine = "memory does not fail, and what was applied reads";
     let permissions = orders(kv).expect(fine).into_iter();
     let permissions = permissions.map(|o| (o.id(), o.order().expect(fine))).collect();
-    let mut replay = Replay::new(&c.place.custodian, permissions, Period::ALL);
+    let mut replay = Replay::new(c.place.deployment, &c.place.custodian, permissions, Period::ALL);
     for index in 0..Log::load(kv).expect(fine).size() {
         let bytes = entry_bytes(kv, index).expect(fine).unwrap_or_default();
         let entry = Entry::from_json(&bytes).expect(fine);

@@ -27,9 +27,11 @@ pub fn render(r: &Report, bundle: Option<&str>) -> String {
     let last = date(r.period.to_ms.saturating_sub(1));
     let title = format!("Transparency report, {} to {last}", date(r.period.from_ms));
     let mut out = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>\n<header>\n<h1>Transparency report</h1>\n<p>{} to {last}. How this deployment's custodians used their key shares, computed from their logs as of {}.</p>\n</header>\n<main>\n",
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>\n<header>\n<h1>Transparency report</h1>\n<p>{} to {last}. How this deployment's custodians used their key shares, computed from their logs as of {} ({}). Rule: {}.</p>\n</header>\n<main>\n",
         date(r.period.from_ms),
-        time(r.made_ms)
+        time(r.date.ms),
+        r.date.claim,
+        esc(&r.rule)
     );
     verdict(r, &mut out);
     highlights(r, &mut out);
@@ -214,7 +216,13 @@ fn findings(r: &Report, out: &mut String) {
     if !r.inconclusive.is_empty() {
         out.push_str("<h3>Inconclusive checks</h3>\n<ul>\n");
         for u in &r.inconclusive {
-            let _ = writeln!(out, "<li>{}: {}</li>", esc(&u.whom), esc(&u.what));
+            let _ = writeln!(
+                out,
+                "<li>{}: {}. Next: {}</li>",
+                esc(&u.whom),
+                esc(&u.what),
+                esc(&u.next)
+            );
         }
         out.push_str("</ul>\n");
     }

@@ -2,20 +2,24 @@
 //! with every largest set that may not.
 
 use super::known_policies;
-use crate::audit::{Dir, text};
+use crate::audit::{Dir, collect, files::to_json, text};
 use crate::commands::Context;
 use crate::progress::Progress;
 use crate::sample::new_chat;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
+use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, PolicyId};
-use quorate_protocol::api::drills::{DrilledKey, PostDrill};
+use quorate_protocol::api::drills::{DrilledKey, PostDrill, ShareAnswer};
 use quorate_protocol::api::{Content, Message};
-use quorate_review::{DRILL, DrillAttempt, DrillReport, drill_sets, judge_drill};
+use quorate_review::{
+    Check, DRILL, DrillAttempt, DrillReport, Inconclusive, drill_sets, judge_drill,
+};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 const MESSAGES_MAX: usize = 256;
 
@@ -64,10 +68,37 @@ fn evaluate(
     DrillAttempt { policy, set, opened: closed.is_none() && why.is_none(), why, releases }
 }
 
-pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
-    let policies = known_policies(context)?;
+struct DrillOutcome {
+    report: DrillReport,
+    /// The policies of the chat's keys.
+    used: BTreeSet<PolicyId>,
+    /// Why an authorised set failed, if a custodian was frozen or could not be reached.
+    unavailable: Option<String>,
+}
+
+/// Makes a drill for `audit run`. An unavailable custodian makes it impossible, not a finding.
+pub(super) async fn for_audit(dir: &Dir, wait: Duration, context: &Context) -> Result<(), Failure> {
+    let outcome = perform(None, &known_policies(context)?, wait, context).await?;
+    match outcome.unavailable {
+        Some(why) => Err(Failure::new(Exit::Unavailable, "unavailable", why, Check::Drill.next())),
+        None => keep(dir, &outcome.report),
+    }
+}
+
+fn keep(dir: &Dir, report: &DrillReport) -> Result<(), Failure> {
+    dir.replace(DRILL, &to_json(report)?)?;
+    collect::record_inputs(dir)
+}
+
+/// Tries every set. Repeats failed authorised ones for up to `wait`: shares may be in transit.
+async fn perform(
+    chat: Option<ChatId>,
+    policies: &[Policy],
+    wait: Duration,
+    context: &Context,
+) -> Result<DrillOutcome, Failure> {
     let client: Client = context.client()?;
-    let chat = match &args.chat {
+    let chat = match chat {
         Some(chat) => chat.to_string(),
         None => new_chat(&client, "drill", &hex::encode(rand::random::<[u8; 16]>())).await?,
     };
@@ -78,27 +109,55 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     let used: BTreeSet<PolicyId> = first.keys.iter().map(|key| key.policy).collect();
     let mut sets = Vec::new();
     for policy in policies.iter().filter(|p| used.contains(&p.id())) {
-        sets.extend(drill_sets(policy).into_iter().map(|set| (policy.id(), set)));
+        sets.extend(drill_sets(policy).into_iter().map(|set| (policy, set)));
     }
     let progress = Progress::of("drill", "sets", sets.len() as u64, context.output.json);
     let mut tries = Vec::with_capacity(sets.len());
+    let (until, mut unavailable) = (Instant::now() + wait, None);
     for (policy, set) in sets {
-        let drilled = client.drill(&chat, &request(&set)).await?;
-        let texts = (written.as_slice(), drilled.messages.as_slice());
-        tries.push(evaluate(policy, set, &drilled.keys, texts));
+        loop {
+            let drilled = client.drill(&chat, &request(&set)).await?;
+            let texts = (written.as_slice(), drilled.messages.as_slice());
+            let tried = evaluate(policy.id(), set.clone(), &drilled.keys, texts);
+            let failed = !tried.opened && policy.satisfied_by(&set);
+            if failed && Instant::now() < until {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                continue;
+            }
+            let mut shares = drilled.keys.iter().flat_map(|key| &key.shares);
+            if failed
+                && shares.any(|s| matches!(s.told, ShareAnswer::Refused | ShareAnswer::Unreachable))
+            {
+                unavailable.clone_from(&tried.why);
+            }
+            tries.push(tried);
+            break;
+        }
         progress.advance(1, 1);
     }
     progress.end();
     let report = DrillReport { made_ms, chat: chat.parse().map_err(malformed)?, tries };
-    if let Some(keep) = &args.keep {
-        Dir::open(keep)?.write_json(DRILL, &report)?;
+    Ok(DrillOutcome { report, used, unavailable })
+}
+
+pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
+    let policies = known_policies(context)?;
+    let DrillOutcome { report, used, .. } =
+        perform(args.chat, &policies, Duration::ZERO, context).await?;
+    if let Some(dir) = &args.keep {
+        keep(&Dir::open(dir)?, &report)?;
     }
     let (view, findings, mut inconclusive) =
         judge_drill(&report, &policies.iter().collect::<Vec<_>>());
     let unknown = used.iter().filter(|id| !policies.iter().any(|p| p.id() == **id));
     inconclusive
         .extend(unknown.map(|id| format!("policy {id} is not in the policy file known here")));
-    let tries = &report.tries;
+    let explain = |what| {
+        Inconclusive::new(Check::Drill, "auditor", what)
+            .with_next("ask the home's operator for its current policy.toml")
+    };
+    let inconclusive: Vec<_> = inconclusive.into_iter().map(explain).collect();
+    let (chat, tries) = (report.chat, &report.tries);
     let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "inconclusive": inconclusive});
     context.show(&value, || {
         let mut out = format!("chat {chat}");
@@ -113,10 +172,7 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
             }
         }
         out += &format!("\n  {}{}", text::drill(&view), text::findings(&findings));
-        out + &inconclusive
-            .iter()
-            .map(|what| format!("\n  INCONCLUSIVE  {what}"))
-            .collect::<String>()
+        out + &text::inconclusive(&inconclusive)
     })?;
     Ok(match (findings.is_empty(), inconclusive.is_empty()) {
         (false, _) => Exit::Failed,

@@ -1,12 +1,11 @@
 //! `quorate audit placement|orders|findings|acknowledge`.
 
-use super::run::{FINDINGS, conclude, read_findings};
-use super::{case, conclusion, examine};
+use super::fetch::{FINDINGS, conclude, read_findings, with_documents};
+use super::{case, conclusion, examine, restrict};
 use crate::audit::case::party;
 use crate::audit::files::to_json;
 use crate::audit::{Dir, text};
 use crate::commands::Context;
-use crate::commands::officers::order::document_hash;
 use crate::output::time;
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -16,10 +15,11 @@ use quorate_core::policy::{Facts, Policy, declared_blocs, load};
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::facts;
 use quorate_review::{
-    Audit, DOCUMENTS, Document, Finding, FindingState, OrderView, Party, Period, lint_placement,
+    Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView, Party, Period,
+    lint_placement, undeclared_placement,
 };
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub struct Placement {
@@ -36,7 +36,7 @@ pub struct Orders {
     /// Directory of the served documents; each executed order must match one. A kept directory remembers their hashes
     #[arg(long, value_name = "DIR")]
     documents: Option<PathBuf>,
-    /// Log policy file: whose cosignatures are required
+    /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
 }
@@ -66,10 +66,10 @@ pub struct Acknowledge {
     reason: String,
 }
 
-fn listed(findings: &[Finding]) -> String {
-    match findings.is_empty() {
+fn listed(findings: &[Finding], inconclusive: &[Inconclusive]) -> String {
+    match findings.is_empty() && inconclusive.is_empty() {
         true => "\n  nothing is wrong".into(),
-        false => text::findings(findings),
+        false => text::findings(findings) + &text::inconclusive(inconclusive),
     }
 }
 
@@ -78,9 +78,8 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
     let (parties, findings) = match &args.bundle {
         Some(path) => {
             let (case, mut audit) = examine(path, None, Period::ALL, context)?;
-            if audit.policies.is_empty() {
-                let next = "run the audit with the home's journal";
-                return Err(Failure::usage("the audit has no policies", next));
+            if let Some(gap) = audit.inconclusive.iter().find(|u| Check::Placement.needs(u.check)) {
+                return Err(Failure::usage(format!("could not tell: {}", gap.what), &gap.next));
             }
             audit.findings.retain(|f| f.code.is_of_placement());
             (case.parties, audit.findings)
@@ -99,16 +98,21 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
         })
     };
     let clusters: Vec<_> = parties.iter().map(cluster).collect();
-    context.show(&json!({"clusters": clusters, "findings": findings}), || {
+    let unknown = undeclared_placement(&parties);
+    context.show(&json!({"clusters": clusters, "findings": findings, "inconclusive": unknown}), || {
         let line = |p: &Party| {
             let Party { name, entity, jurisdiction, provider, network, .. } = p;
             let role = if p.home { "home" } else { "custodian" };
             format!("\n  {role} {name}: {entity}, {jurisdiction}, provider {provider}, network {network}")
         };
         let parties = parties.iter().map(line).collect::<String>();
-        format!("Signed by each cluster about itself (attested):{parties}{}", listed(&findings))
+        format!("Signed by each cluster about itself (attested):{parties}{}", listed(&findings, &unknown))
     })?;
-    Ok(if findings.iter().any(Finding::counts) { Exit::Failed } else { Exit::Ok })
+    Ok(match (findings.iter().any(Finding::counts), unknown.is_empty()) {
+        (true, _) => Exit::Failed,
+        (false, false) => Exit::Usage,
+        (false, true) => Exit::Ok,
+    })
 }
 
 fn unreadable(e: impl std::fmt::Display) -> Failure {
@@ -145,7 +149,7 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
     let mut case = case(&args.bundle, context)?;
     let dir = args.bundle.is_dir().then(|| Dir::open(&args.bundle)).transpose()?;
     if let Some(documents) = &args.documents {
-        let text = to_json(&hash_documents(documents)?)?;
+        let text = to_json(&with_documents(&case, documents)?)?;
         if let Some(dir) = &dir {
             dir.write(DOCUMENTS, &text)?;
         }
@@ -164,6 +168,7 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
         }
     };
     audit.findings.retain(of);
+    restrict(&mut audit, &[Check::OrderDocuments, Check::OrderResults]);
     let at = |o: &OrderView| {
         let logs = audit.logs.iter();
         let of = logs.filter_map(|(c, log)| Some((c, log.tally.orders.get(&o.order)?)));
@@ -177,27 +182,9 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
     context.show(&value, || {
         let orders = audit.orders.iter().map(|o| order_text(o, &audit)).collect::<String>();
         let count = audit.orders.len();
-        format!(
-            "{count} disclosure orders{orders}{}{}",
-            listed(&audit.findings),
-            text::inconclusive(&audit)
-        )
+        format!("{count} disclosure orders{orders}{}", listed(&audit.findings, &audit.inconclusive))
     })?;
     Ok(conclusion(open, &audit))
-}
-
-fn hash_documents(dir: &Path) -> Result<Vec<Document>, Failure> {
-    let failed = |e: std::io::Error| Failure::file("read", dir, &e);
-    let mut out = Vec::new();
-    for entry in std::fs::read_dir(dir).map_err(failed)? {
-        let path = entry.map_err(failed)?.path();
-        if path.is_file() {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            out.push(Document { hash: document_hash(&path)?, name: name.into_owned() });
-        }
-    }
-    out.sort();
-    Ok(out)
 }
 
 fn order_text(o: &OrderView, audit: &Audit) -> String {

@@ -1,7 +1,8 @@
 //! `quorate log`: the logs that custodians publish.
 
 use super::logs;
-use crate::audit::logs::clock;
+use crate::audit::collect::checkpoint::{self, WAIT_S};
+use crate::audit::logs::{clock, wrong_clock};
 use crate::audit::{AuditorKey, Dir, LogClient};
 use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
@@ -15,6 +16,7 @@ use quorate_review::{Files, entry_tiles, load_hashes, signed_checkpoint};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Findings of one log that are printed; `--json` has them all.
 const SHOWN_MAX: usize = 20;
@@ -47,6 +49,9 @@ pub enum LogCommand {
         /// Keep the log in this directory, and compare it with the log kept there before
         #[arg(long, value_name = "DIR")]
         keep: Option<PathBuf>,
+        /// Do not ask the other custodians, and require no cosignatures except those of --policy
+        #[arg(long)]
+        no_witnesses: bool,
     },
     /// Print this deployment's log policy: which logs and cosignatures to trust
     Policy {
@@ -63,7 +68,7 @@ pub struct LogArgs {
     /// Address of the custodian's audit listener, as https://HOST:PORT; repeat for each node [default: from client.toml]
     #[arg(long = "at", value_name = "URL")]
     at: Vec<String>,
-    /// Log policy file: whose cosignatures are required [default: only the custodian's own signature]
+    /// Log policy file: whose cosignatures are required [default: for `verify` more than half of the other custodians, otherwise none]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
 }
@@ -79,8 +84,17 @@ pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
         LogCommand::Show { args, key, from, count } => {
             show(&Log::open(&args, Some(&key), context)?, from, count, context).await
         }
-        LogCommand::Verify { args, key, keep } => {
-            verify(&Log::open(&args, key.as_ref(), context)?, keep, context).await
+        LogCommand::Verify { args, key, keep, no_witnesses } => {
+            let log = Log::open(&args, key.as_ref(), context)?;
+            let (mut note, mut doubt) = (log.head().await?.0, None);
+            if !no_witnesses {
+                let logs = logs(context)?;
+                let policy = logs.policy(args.policy.as_deref(), logs.majority())?;
+                let wait = Duration::from_secs(WAIT_S);
+                let fetched = checkpoint::fetch(&log.client, (&logs, &policy), 0, wait).await?;
+                (note, doubt) = (fetched.note, fetched.doubt);
+            }
+            verify(&log, (note, doubt), keep, context).await
         }
         LogCommand::Policy { quorum } => {
             let logs = logs(context)?;
@@ -120,8 +134,14 @@ impl Log {
 
     /// The newest checkpoint, if it meets the policy.
     async fn head(&self) -> Result<(Note, TrustedCheckpoint), Failure> {
-        let note = self.client.checkpoint().await?;
-        let head = self.policy.verify(&note, clock()).map_err(|e| self.refused(e))?;
+        self.trusted(self.client.checkpoint().await?)
+    }
+
+    fn trusted(&self, note: Note) -> Result<(Note, TrustedCheckpoint), Failure> {
+        let head = self
+            .policy
+            .verify(&note, clock())
+            .map_err(|e| wrong_clock(&e).unwrap_or_else(|| self.refused(e)))?;
         if head.log.name() != self.client.place.log.name() {
             return Err(self.refused(format!("it belongs to log {}", head.log.name())));
         }
@@ -176,17 +196,26 @@ async fn show(log: &Log, from: Option<u64>, count: u64, context: &Context) -> Co
     Ok(Exit::Ok)
 }
 
-async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandResult {
-    let (note, trusted) = log.head().await?;
+/// `doubt` says why the witnesses did not confirm the checkpoint.
+async fn verify(
+    log: &Log,
+    (note, doubt): (Note, Option<String>),
+    keep: Option<PathBuf>,
+    context: &Context,
+) -> CommandResult {
+    let (note, trusted) = log.trusted(note)?;
     let head = &trusted.checkpoint;
     let temporary = temporary_dir("quorate-log-")?;
     let dir = keep.as_deref().unwrap_or(temporary.path());
     let tiles = Dir::open(&dir.join(log.name()))?;
     let before = log.previous(&tiles)?;
-    log.client.fill(&tiles, head.size, 0).await?;
+    let refused = match log.client.fill(&tiles, head.size, 0).await {
+        Err(e) if e.exit == Exit::Denied => Some(format!("{}; {}", e.what, e.next)),
+        other => other.map(|_| None)?,
+    };
     let mut found = check_log(head, &tiles);
     let (mut entries, mut from) = (None, 0);
-    if log.client.reads_entries() {
+    if log.client.reads_entries() && refused.is_none() {
         // Only the hashes of pruned entries can be checked.
         from = entry_tiles(head.size).find(|t| tiles.has_tile(t)).map_or(0, |t| t.start());
         let custodian = &log.client.place.custodian;
@@ -198,11 +227,17 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
     let source = load_hashes(&tiles, head.size);
     let rewritten = before.as_ref().and_then(|b| check_growth(b, head, &source).err());
     let clean = found.is_empty() && rewritten.is_none();
-    if clean && keep.is_some() {
+    if clean && doubt.is_none() && keep.is_some() {
         tiles.write("checkpoint", note.to_string().as_bytes())?;
     }
     let mut value = head_value(&trusted);
-    value["clean"] = json!(clean);
+    let doubt = doubt.map(|why| format!("{why}; `quorate audit run` finds out who is responsible"));
+    let pruned = from.checked_sub(1).map(|newest| {
+        format!("entries 0 to {newest} were deleted there; name an earlier copy with --keep")
+    });
+    let inconclusive: Vec<String> = [doubt, refused, pruned].into_iter().flatten().collect();
+    value["clean"] = json!(clean && inconclusive.is_empty());
+    value["inconclusive"] = json!(inconclusive);
     value["entries_read"] = json!(entries);
     value["not_kept_before"] = json!(from);
     value["since_size"] = json!(before.as_ref().map(|b| b.size));
@@ -212,7 +247,7 @@ async fn verify(log: &Log, keep: Option<PathBuf>, context: &Context) -> CommandR
     context.show(&value, || text(log, &trusted, &found, &value))?;
     if clean {
         // Nothing is wrong, but not everything could be read.
-        return Ok(if from > 0 { Exit::Usage } else { Exit::Ok });
+        return Ok(if inconclusive.is_empty() { Exit::Ok } else { Exit::Usage });
     }
     // The chaos harness matches the first sentence (jepsen/src/workload/log.rs).
     remark(
@@ -232,12 +267,9 @@ fn text(log: &Log, head: &TrustedCheckpoint, found: &[LocatedFault], value: &Val
         Some(n) => format!("checked all hashes and {n} entries"),
         None => "checked all hashes; only auditors can check entries (--key)".into(),
     });
-    if let Some(from @ 1..) = value["not_kept_before"].as_u64() {
-        let newest = from - 1;
-        lines.push(format!(
-            "INCONCLUSIVE  entries 0 to {newest} were deleted there; their hashes are right"
-        ));
-    }
+    let inconclusive = value["inconclusive"].as_array().into_iter().flatten();
+    lines
+        .extend(inconclusive.filter_map(Value::as_str).map(|why| format!("could not tell: {why}")));
     match (value["rewritten"].as_str(), value["since_size"].as_u64()) {
         (Some(why), _) => lines.push(format!("FINDING: {why}")),
         (None, Some(size)) => {

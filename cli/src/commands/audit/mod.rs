@@ -5,6 +5,7 @@
 
 mod credential;
 mod drill;
+mod fetch;
 mod findings;
 pub(crate) mod log;
 mod possession;
@@ -20,7 +21,7 @@ use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::policy::Policy;
-use quorate_review::{Audit, Finding, Period};
+use quorate_review::{Audit, Check, Finding, Inconclusive, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +36,7 @@ pub enum AuditCommand {
     /// Ask custodians' officers to admit or dismiss auditors
     #[command(subcommand)]
     Credential(credential::CredentialCommand),
-    /// Download the custodians' logs and audit them
+    /// Collect all evidence that can be reached, audit it, and print a checklist
     Run(run::Run),
     /// Check that custodians still have their shares, and verify their answers with decoy chats
     Possession(possession::PossessionArgs),
@@ -141,6 +142,17 @@ fn examine(
     let case = case(path, context)?;
     let audit = case.examine(policy, period)?;
     Ok((case, audit))
+}
+
+/// Keeps only what is inconclusive about `checks`, which includes every log that is not trusted.
+fn restrict(audit: &mut Audit, checks: &[Check]) {
+    audit
+        .inconclusive
+        .retain(|u| Check::Date.needs(u.check) || checks.iter().any(|c| c.needs(u.check)));
+    for (custodian, _) in audit.logs.iter().filter(|(_, log)| !log.trusted) {
+        let gap = Inconclusive::new(Check::Logs, custodian.as_str(), "its log cannot be trusted");
+        audit.inconclusive.push(gap.with_next("`quorate audit run` shows why"));
+    }
 }
 
 fn has_findings(audit: &Audit) -> bool {

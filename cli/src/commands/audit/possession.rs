@@ -1,8 +1,8 @@
 //! `quorate audit possession`: whether custodians still have their shares.
 
-use super::run::{Fetch, conclude, refresh};
-use super::{case, conclusion, known_policies, logs};
-use crate::audit::{AuditorKey, Case, Dir, possession, text};
+use super::fetch::{Sources, begin, conclude};
+use super::{case, conclusion, known_policies, logs, restrict};
+use crate::audit::{Case, Dir, possession, text};
 use crate::commands::Context;
 use crate::output::time;
 use crate::progress::Progress;
@@ -11,47 +11,62 @@ use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::Policy;
 use quorate_core::types::ChatId;
-use quorate_review::{Audit, PossessionView, names, read_json};
+use quorate_review::{Audit, Check, PossessionView, names, read_json};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
+
+const SAMPLE: usize = 1024;
+const DECOY_CHATS: usize = 3;
 
 #[derive(Debug, clap::Args)]
 pub struct PossessionArgs {
     #[command(flatten)]
-    fetch: Fetch,
+    fetch: Sources,
     /// Directory that `audit run` keeps; the next audit judges the answers again
     #[arg(long, value_name = "DIR")]
     keep: PathBuf,
     /// Number of keys to check, chosen at random
-    #[arg(long, value_name = "N", default_value_t = 1024, conflicts_with = "all")]
+    #[arg(long, value_name = "N", default_value_t = SAMPLE, conflicts_with = "all")]
     sample: usize,
     /// Check every key
     #[arg(long)]
     all: bool,
     /// Number of decoy chats to read afterwards: custodians cannot tell them from others. Missing ones are created. 0 trusts the custodians' answers
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(long, value_name = "N", default_value_t = DECOY_CHATS)]
     decoys: usize,
 }
 
-pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResult {
-    let key = args.fetch.key.as_ref().ok_or_else(|| {
+/// Makes the check with its defaults. Without an account there are no decoys, and the audit says so.
+pub(super) async fn for_audit(
+    sources: &Sources,
+    dir: &Dir,
+    context: &Context,
+) -> Result<(), Failure> {
+    check(sources, dir, Some(SAMPLE), (context.client().ok(), DECOY_CHATS), context).await
+}
+
+/// Asks the custodians about `sample` keys, or all, and keeps their answers in `dir`.
+async fn check(
+    sources: &Sources,
+    dir: &Dir,
+    sample: Option<usize>,
+    (client, decoy_chats): (Option<Client>, usize),
+    context: &Context,
+) -> Result<(), Failure> {
+    let key = sources.key()?.ok_or_else(|| {
         let next = "give your auditor's key with --key FILE; the custodians' officers admit it";
         Failure::usage("custodians answer only auditors", next)
     })?;
-    let key = Arc::new(AuditorKey::load(key)?);
-    let client = (args.decoys > 0).then(|| context.client()).transpose()?;
     // Create decoys first, because their key ids are taken from the fetched logs.
     let decoys = match &client {
-        Some(client) => decoys(&Dir::open(&args.keep)?, client, args.decoys).await?,
+        Some(client) => decoys(dir, client, decoy_chats).await?,
         None => Default::default(),
     };
-    let dir = refresh(&args.fetch, &args.keep, context).await?;
-    let known = case(&args.keep, context)?;
-    let sample = (!args.all).then_some(args.sample);
-    let keys = possession::chosen(known.held_keys(args.fetch.policy.as_deref())?, &decoys, sample);
+    sources.fetch(dir, context).await?;
+    let known = case(&dir.path(""), context)?;
+    let keys = possession::chosen(known.held_keys(sources.policy.as_deref())?, &decoys, sample);
     let logs = logs(context)?;
     let shares = keys.iter().map(|k| k.by.len() as u64).sum();
     let progress = Progress::of("possession", "shares", shares, context.output.json);
@@ -61,12 +76,19 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
         Some(client) => answers.read_decoys(client, &decoys, &policies(&known, context)?).await?,
         None => Vec::new(),
     };
-    answers.keep(&dir, read)?;
+    answers.keep(dir, read)
+}
+
+pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResult {
+    let client = (args.decoys > 0).then(|| context.client()).transpose()?;
+    let (dir, sample) = (begin(&args.keep, context)?, (!args.all).then_some(args.sample));
+    check(&args.fetch, &dir, sample, (client, args.decoys), context).await?;
     let case = case(&args.keep, context)?;
     let (mut audit, kept) = conclude(&dir, &case, args.fetch.policy.as_deref())?;
     let open =
         kept.iter().filter(|k| k.needs_attention() && k.finding.code.is_of_possession()).count();
     audit.findings.retain(|f| f.code.is_of_possession());
+    restrict(&mut audit, &[Check::Possession]);
     let value = json!({
         "possession": audit.possession, "findings": audit.findings, "waiting": open, "inconclusive": audit.inconclusive,
     });
@@ -105,7 +127,7 @@ fn text(audit: &Audit) -> String {
     if audit.possession.iter().flat_map(|p| p.found.values()).all(|n| n.decoys == 0) {
         out += "\n  no decoy was read: these numbers are only what the custodians say";
     }
-    out + &text::findings(&audit.findings) + &text::inconclusive(audit)
+    out + &text::findings(&audit.findings) + &text::inconclusive(&audit.inconclusive)
 }
 
 /// The file in the audit directory that lists the decoy chats.

@@ -1,13 +1,14 @@
 //! `quorate receipt`: a custodian's receipt of a release, and the proof that its log has the entry.
 
-use crate::audit::logs::{clock, read_policy};
+use crate::audit::logs::{clock, read_policy, wrong_clock};
 use crate::audit::{LogClient, collect};
 use crate::commands::Context;
 use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
-use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptView};
+use quorate_log::publish::TlogProofError;
+use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError, ReceiptView};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -75,7 +76,8 @@ async fn prove(
         Failure::new(Exit::Conflict, "not_found", what, "homes keep receipts for ninety days")
     })?;
     let policy = logs.policy(None, 0)?;
-    let now = clock();
+    // The policy requires no cosignatures, so their dates do not matter.
+    let now = None;
     // If the home has kept the proof, no custodian is needed.
     let path = format!("/v1/receipts/{custodian}/{}", receipt.entry);
     let kept: ReceiptView = deployment.operator(&deployment.file.home)?.get(&path).await?;
@@ -113,7 +115,12 @@ fn verify(file: &Path, policy: &Path, context: &Context) -> CommandResult {
     let policy = read_policy(policy)?;
     let bytes = read_limited(file).map_err(|e| Failure::file("read", file, &e))?;
     let proof = ReceiptProof::parse(&bytes).map_err(wrong)?;
-    let proven = proof.verify(&policy, clock()).map_err(wrong)?;
+    let proven = proof.verify(&policy, clock()).map_err(|e| match &e {
+        ReceiptProofError::Proof(TlogProofError::Trust(why)) => {
+            wrong_clock(why).unwrap_or_else(|| wrong(&e))
+        }
+        _ => wrong(&e),
+    })?;
     let (entry, time_ms, head) = (proof.receipt.entry, proof.receipt.time_ms, &proven.head);
     let (custodian, size) = (&proven.custodian, head.checkpoint.size);
     let cosigned: Vec<&str> = head.cosigned.iter().map(|(k, _)| k.name().as_str()).collect();

@@ -29,7 +29,7 @@ pub struct ReportArgs {
     /// Write the report as one HTML page with charts, which loads nothing
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Log policy file: whose cosignatures are required
+    /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
 }
@@ -84,6 +84,7 @@ fn figure(f: &Figure) -> String {
 fn text(r: &Report) -> String {
     let (from, to) = (time(r.period.from_ms), time(r.period.to_ms));
     let mut out = format!("{from} to {to}, deployment {}", r.deployment);
+    out += &format!("\nas of {} ({})\nrule: {}", time(r.date.ms), r.date.claim, r.rule);
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {
@@ -108,6 +109,8 @@ fn differences(claimed: &Report, own: &Report) -> Vec<String> {
         }
     }
     let rest = [
+        ("date", claimed.date == own.date),
+        ("cosignature rule", claimed.rule == own.rule),
         ("logs", claimed.logs == own.logs),
         ("releases by day", claimed.by_day == own.by_day),
         ("fault tolerance", claimed.margins == own.margins),

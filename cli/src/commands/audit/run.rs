@@ -1,34 +1,24 @@
 //! `quorate audit run|export|verify`.
 
+use super::fetch::{Sources, begin, conclude};
 use super::statement::StatementArgs;
-use super::{case, conclusion, examine, has_findings, logs};
-use crate::audit::collect::{Journal, load_baseline, save_baseline};
-use crate::audit::{AuditorKey, Case, Collector, Dir, files, results, text};
+use super::{conclusion, drill, examine, has_findings, possession};
+use crate::audit::{Case, Dir, collect, files, text};
 use crate::commands::Context;
+use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_review::{Audit, Period, TrackedFinding, read_json, renew};
+use quorate_client::now_ms;
+use quorate_review::{Audit, Check, DAY_MS, Inconclusive, Period, TrackedFinding};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-/// The file in the audit directory that tracks findings.
-pub(super) const FINDINGS: &str = "findings.json";
-const JOURNAL_BYTES_MAX: u64 = 4 << 30;
 
 #[derive(Debug, clap::Args)]
 pub struct Fetch {
-    /// Your auditor's key, which the custodians' officers admitted; without it only hashes are checked
-    #[arg(long, value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
-    /// File that the home's operator wrote with `audit journal` [default: ask the home's operator plane]
-    #[arg(long, value_name = "FILE")]
-    journal: Option<PathBuf>,
-    /// Result of a disclosure order, as `order execute` wrote it; repeat for more
-    #[arg(long = "result", value_name = "DIR")]
-    results: Vec<PathBuf>,
-    /// Log policy file: whose cosignatures are required [default: only each log's own signature]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) policy: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sources: Sources,
+    /// Make no drill and no possession check, which create test chats and log entries; use the kept results
+    #[arg(long)]
+    read_only: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -56,74 +46,83 @@ pub struct Export {
 pub struct Verify {
     /// A bundle from `audit export`, or a directory that `audit run` keeps
     bundle: PathBuf,
-    /// Log policy file: whose cosignatures are required
+    /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     #[command(flatten)]
     signed: StatementArgs,
 }
 
-async fn fetch(args: &Fetch, dir: &Dir, context: &Context) -> Result<Vec<String>, Failure> {
-    let logs = logs(context)?;
-    args.results.iter().try_for_each(|path| results::check(path))?;
-    let collector = Collector {
-        deployment: &context.deployment()?,
-        trust: context.global.trust.as_deref(),
-        policy: &logs.policy(args.policy.as_deref(), 0)?,
-        logs: &logs,
-        key: args.key.as_deref().map(AuditorKey::load).transpose()?.map(Arc::new),
-        journal: args.journal.as_deref().map(read_journal).transpose()?,
+/// Collects every input that can be reached, including a drill and a possession check each day.
+async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), Failure> {
+    let sources = &args.sources;
+    sources.fetch(dir, context).await?;
+    if args.read_only {
+        return Ok(());
+    }
+    let (_, audit) = examine(&dir.path(""), sources.policy.as_deref(), Period::ALL, context)?;
+    // Without all custodians and a correct clock, the tests would fail for a known reason.
+    let reachable = !audit.inconclusive.iter().any(|u| Check::Date.needs(u.check));
+    let logs = || audit.logs.values();
+    if !reachable || !logs().all(|log| log.read && log.trusted) || logs().all(|log| log.shares == 0)
+    {
+        return Ok(());
+    }
+    let unusable = |check| audit.inconclusive.iter().any(|u| u.check == check);
+    let due = |check, made_ms: Option<u64>| {
+        unusable(check) || made_ms.is_none_or(|ms| now_ms().abs_diff(ms) > DAY_MS)
     };
-    let mut names = collector.run(dir).await?;
-    names.extend(results::copy(&args.results, dir)?);
-    Ok(names)
-}
-
-fn read_journal(path: &Path) -> Result<Journal, Failure> {
-    use std::io::Read;
-    let file = std::fs::File::open(path).map_err(|e| Failure::file("read", path, &e))?;
-    let read = std::io::BufReader::new(file.take(JOURNAL_BYTES_MAX));
-    serde_json::from_reader(read).map_err(|e| {
-        let what = format!("{} is not a home's journal: {e}", path.display());
-        Failure::usage(what, "the home's operator creates it with `quorate audit journal`")
-    })
+    let mut outcomes = Vec::new();
+    if due(Check::Drill, audit.drill.as_ref().map(|d| d.made_ms)) {
+        outcomes.push((Check::Drill, drill::for_audit(dir, sources.wait(), context).await));
+    }
+    // Answers cannot be judged without the home's policies.
+    let judged = !audit.policies.is_empty();
+    if judged && due(Check::Possession, audit.possession.as_ref().map(|p| p.made_ms)) {
+        outcomes.push((Check::Possession, possession::for_audit(sources, dir, context).await));
+    }
+    if outcomes.iter().any(|(_, outcome)| outcome.is_ok()) {
+        // The logs must record what the tests did.
+        sources.fetch(dir, context).await?;
+    }
+    for (check, outcome) in outcomes {
+        match outcome {
+            Err(e) if unusable(check) => {
+                collect::record_missing(dir, Inconclusive::new(check, "auditor", e.what))?;
+            }
+            Err(e) => {
+                remark(format!("Could not repeat the check \"{}\": {}", check.title(), e.what))
+            }
+            Ok(()) => {}
+        }
+    }
+    Ok(())
 }
 
 fn value(case: &Case, audit: &Audit) -> Value {
     let mut out = json!(audit);
     out["clean"] = json!(audit.clean());
+    out["age_ms"] = json!(now_ms().saturating_sub(audit.date.ms));
     out["bundle"] = json!(case.id);
     out["to_compare"] = json!(case.to_compare);
     out
 }
 
-/// Starts a new audit in an audit directory, and fetches the new data.
-pub(crate) async fn refresh(args: &Fetch, keep: &Path, context: &Context) -> Result<Dir, Failure> {
-    let dir = Dir::open(keep)?;
-    logs(context)?.places.keys().try_for_each(|c| load_baseline(&dir, c))?;
-    fetch(args, &dir, context).await?;
-    Ok(dir)
-}
-
-/// Audits a directory, and saves the findings and checkpoints for the next audit.
-pub(crate) fn conclude(
-    dir: &Dir,
-    case: &Case,
-    policy: Option<&Path>,
-) -> Result<(Audit, Vec<TrackedFinding>), Failure> {
-    let audit = case.examine(policy, Period::ALL)?;
-    let kept = renew(read_findings(dir)?, &audit);
-    dir.write_json(FINDINGS, &kept)?;
-    // A log with findings keeps its old baseline, so that a rewrite stays visible.
-    let sound = |name: &str| !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs());
-    audit.logs.keys().filter(|c| sound(c.as_str())).try_for_each(|c| save_baseline(dir, c))?;
-    Ok((audit, kept))
+/// Makes a whole audit in the directory `keep`, and returns it with all tracked findings.
+pub(crate) async fn audit(
+    args: &Fetch,
+    keep: &Path,
+    context: &Context,
+) -> Result<(Case, Audit, Vec<TrackedFinding>), Failure> {
+    let dir = begin(keep, context)?;
+    collect_all(args, &dir, context).await?;
+    let case = super::case(keep, context)?;
+    let (audit, kept) = conclude(&dir, &case, args.sources.policy.as_deref())?;
+    Ok((case, audit, kept))
 }
 
 pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
-    let dir = refresh(&args.fetch, &args.keep, context).await?;
-    let case = case(&args.keep, context)?;
-    let (audit, kept) = conclude(&dir, &case, args.fetch.policy.as_deref())?;
+    let (case, audit, kept) = audit(&args.fetch, &args.keep, context).await?;
     let waiting = kept.iter().filter(|k| k.needs_attention()).count();
     let mut value = value(&case, &audit);
     value["waiting"] = json!(waiting);
@@ -141,12 +140,12 @@ pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
 pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
     let temporary = crate::commands::temporary_dir("quorate-audit-")?;
     let dir = Dir::open(args.keep.as_deref().unwrap_or(temporary.path()))?;
-    let names = fetch(&args.fetch, &dir, context).await?;
-    let id = files::pack(&dir, names, &args.out)?;
-    let missing = case(&args.out, context)?.about.missing;
+    collect_all(&args.fetch, &dir, context).await?;
+    let id = files::pack(&dir, collect::bundle_files(&dir)?, &args.out)?;
+    let policy = args.fetch.sources.policy.as_deref();
+    let missing = examine(&args.out, policy, Period::ALL, context)?.1.inconclusive;
     context.show(&json!({"file": args.out, "bundle": id, "missing": missing}), || {
-        let missing = missing.iter().map(|(whom, why)| format!("\n  missing: {whom}: {why}"));
-        format!("Wrote {}\n  bundle {id}{}", args.out.display(), missing.collect::<String>())
+        format!("Wrote {}\n  bundle {id}{}", args.out.display(), text::inconclusive(&missing))
     })?;
     Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
 }
@@ -156,11 +155,4 @@ pub(crate) fn verify(args: &Verify, context: &Context) -> CommandResult {
     args.signed.check(&case, &audit)?;
     context.show(&value(&case, &audit), || text::audit(&case, &audit))?;
     Ok(conclusion(has_findings(&audit), &audit))
-}
-
-pub(crate) fn read_findings(dir: &Dir) -> Result<Vec<TrackedFinding>, Failure> {
-    read_json(dir, FINDINGS).map(Option::unwrap_or_default).map_err(|e| {
-        let what = format!("cannot read the findings in {}: {e}", dir.path("").display());
-        Failure::usage(what, "restore the file, or begin with another directory")
-    })
 }

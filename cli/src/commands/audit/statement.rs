@@ -28,7 +28,7 @@ pub struct Sign {
     /// New file for the signed statement
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Log policy file: whose cosignatures are required
+    /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     /// Tell the custodians how far their logs were audited; they may later delete older entries
@@ -60,9 +60,10 @@ fn statement(case: &Case, audit: &Audit) -> Result<Note, Failure> {
     })?;
     let findings = audit.findings.iter().filter(|f| f.counts()).count() as u64 + audit.more;
     let (deployment, made, inconclusive) =
-        (audit.about.deployment, time(audit.about.made_ms), audit.inconclusive.len());
+        (audit.about.deployment, time(audit.date.ms), audit.inconclusive.len());
+    let (claim, rule) = (audit.date.claim, &audit.rule);
     let text = format!(
-        "quorate.audit/{deployment}\nbundle {id}\nas of {made}\n{findings} findings, {inconclusive} inconclusive checks\n"
+        "quorate.audit/{deployment}\nbundle {id}\nas of {made} ({claim})\nrule: {rule}\n{findings} findings, {inconclusive} inconclusive checks\n"
     );
     Note::unsigned(text).map_err(wrong)
 }
@@ -98,7 +99,7 @@ async fn tell(
     let mut out = BTreeMap::new();
     for (custodian, log) in &audit.logs {
         let broken = |f: &Finding| f.whom == custodian.as_str() && f.code.is_of_logs();
-        let said = if !log.read || audit.findings.iter().any(broken) {
+        let said = if !log.read || !log.trusted || audit.findings.iter().any(broken) {
             "not told: its log was not read completely, or has findings".to_owned()
         } else {
             let note =
@@ -130,7 +131,9 @@ impl StatementArgs {
         }
         match note.text() == statement(case, audit)?.text() {
             true => Ok(()),
-            false => Err(wrong("it is about another bundle, or has another conclusion")),
+            false => Err(wrong(
+                "it is about another bundle, or has another cosignature rule or conclusion",
+            )),
         }
     }
 }

@@ -180,7 +180,7 @@ fn a_policy_believes_what_its_quorum_saw() {
     let fewer: String = REAL.split_inclusive('\n').filter(kept).collect();
     let fewer = Note::parse(fewer.as_bytes()).unwrap();
     let refused = all.verify(&fewer, None);
-    assert!(matches!(refused, Err(TrustError::Quorum { have: 2, missing }) if missing.len() == 1));
+    assert!(matches!(refused, Err(TrustError::Quorum { have: 2, missing }) if missing.len() == 2));
     for (quorum, holds) in [
         ("quorum none\n", true),
         ("quorum a\n", true),

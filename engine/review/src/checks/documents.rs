@@ -1,13 +1,14 @@
-//! Matches executed disclosure orders with the legal documents behind them.
+//! Matches executed disclosure orders with their served documents and their results.
 
-use super::log::LogView;
+use crate::checklist::Check;
 use crate::finding::{Code, Notes};
-use crate::input::{Files, read_json};
+use crate::input::{Files, KnownPolicy, ResultPart, read_json};
+use crate::replay::ReplayedLogs;
 use quorate_authz::officers::DocumentHash;
 use quorate_authz::orders::Order;
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Name of the file that lists the archived [`Document`]s.
 pub const DOCUMENTS: &str = "documents.json";
@@ -37,24 +38,70 @@ pub struct OrderView {
     pub kept: Option<String>,
 }
 
+/// The custodians that released shares under each order.
+pub(crate) type ExecutedOrders = BTreeMap<OrderId, BTreeSet<CustodianId>>;
+
+fn record_outcome(check: Check, orders: usize, notes: &mut Notes) {
+    match orders {
+        0 => notes.not_applicable(check, "no order was executed"),
+        n => notes.done(check, format!("{n} orders")),
+    }
+}
+
+/// Checks that each executed order has a result, and that the entries it cites released shares.
+///
+/// Returns whether no result is missing.
+pub(crate) fn results(
+    parts: &[ResultPart],
+    executed: &ExecutedOrders,
+    policies: &[KnownPolicy],
+    logs: &ReplayedLogs<'_>,
+    notes: &mut Notes,
+) -> bool {
+    // Too few custodians open nothing, so their order has no result.
+    let opens = |by| policies.is_empty() || policies.iter().any(|p| p.policy.satisfied_by(by));
+    let due: Vec<_> = executed.iter().filter(|(_, by)| opens(*by)).map(|(id, _)| id).collect();
+    record_outcome(Check::OrderResults, due.len(), notes);
+    for id in due.into_iter().filter(|id| !parts.iter().any(|part| part.order == **id)) {
+        let what = format!("order {id} was executed, and its result is not here");
+        notes.inconclusive(Check::OrderResults, "home", what);
+    }
+    for part in parts {
+        for (custodian, entry) in &part.releases {
+            let Some((log, _)) = logs.get(custodian) else {
+                continue;
+            };
+            if *entry >= log.from
+                && !log.releases.get(entry).is_some_and(|r| r.order == Some(part.order))
+            {
+                let what = format!(
+                    "the result of order {} cites an entry that released nothing under it",
+                    part.order
+                );
+                notes.found.add(Code::ResultContradicted, custodian.as_str(), vec![*entry], what);
+            }
+        }
+    }
+    !notes.inconclusive.iter().any(|u| u.check == Check::OrderResults)
+}
+
 pub(crate) fn orders(
     files: &dyn Files,
     signed_orders: BTreeMap<OrderId, Order>,
-    logs: &BTreeMap<CustodianId, LogView>,
+    executed: &ExecutedOrders,
     notes: &mut Notes,
 ) -> Vec<OrderView> {
-    let kept: Option<Vec<Document>> = notes.ok("documents", read_json(files, DOCUMENTS)).flatten();
+    record_outcome(Check::OrderDocuments, executed.len(), notes);
+    let kept: Option<Vec<Document>> =
+        notes.ok(Check::OrderDocuments, "auditor", read_json(files, DOCUMENTS)).flatten();
     let mut out = Vec::with_capacity(signed_orders.len());
     for (id, order) in signed_orders {
         let same = |d: &&Document| d.hash == order.document_hash;
         let found = kept.iter().flatten().find(same).map(|d| d.name.clone());
-        let executed = |log: &LogView| log.tally.orders.get(&id).is_some_and(|o| o.keys > 0);
-        let by = logs.iter().filter(|(_, log)| executed(log));
-        // The check applies only if the auditor provided documents.
-        for (custodian, _) in by.filter(|_| kept.is_some() && found.is_none()) {
-            let what =
-                format!("document {} of executed order {id} is missing", order.document_hash);
-            notes.found.add(Code::OrderDocumentMissing, custodian.as_str(), Vec::new(), what);
+        if found.is_none() && executed.contains_key(&id) {
+            let hash = order.document_hash;
+            let what = format!("order {id} was executed, and no document here has its hash {hash}");
+            notes.inconclusive(Check::OrderDocuments, "auditor", what);
         }
         out.push(OrderView {
             order: id,

@@ -121,7 +121,7 @@ pub(crate) fn compare(report: &DrillReport, logs: &ReplayedLogs<'_>, notes: &mut
             };
             let released = log.releases.get(entry).is_some_and(|r| r.released);
             let asked = tried.set.contains(custodian);
-            if entry < size && !(released && asked) {
+            if (log.from..*size).contains(entry) && !(released && asked) {
                 let what = match asked {
                     true => "the home cites this entry for a drill, but it released nothing",
                     false => "the home used a custodian outside the drill's set",

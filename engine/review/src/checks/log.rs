@@ -1,15 +1,16 @@
 //! Verifies one log's checkpoint, hashes and consistency with the last audit, then replays it.
 
+use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Notes};
 use crate::input::{
     self, AuditInfo, AuditRequest, LogFiles, Party, entry_tiles, load_hashes, log_file,
 };
 use crate::replay::{Replay, tally::Tally};
 use quorate_authz::orders::Order;
-use quorate_core::types::{CustodianId, OrderId, WallMs};
+use quorate_core::types::{AuditorId, CustodianId, OfficerId, OrderId, WallMs};
 use quorate_log::publish::{
-    BundleOpenings, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog,
-    TrustedCheckpoint, VerifierKey, WIDTH, check_entries, check_growth, check_log, log_vkey,
+    BundleOpenings, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog, VerifierKey,
+    WIDTH, check_entries, check_growth, check_log, log_vkey, tiles_of,
 };
 use quorate_log::{DisclosedField, HexBytes};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ pub struct LogView {
     pub last_ms: WallMs,
     /// Cosigners and their timestamps, in Unix seconds.
     pub cosigned: Vec<(String, u64)>,
+    /// Whether it has the required cosignatures, and no witness contradicts it.
+    pub trusted: bool,
     /// Size at the previous audit, if that log is a prefix of this one.
     pub since: Option<u64>,
     /// Whether the entries were read, or only their hashes.
@@ -38,99 +41,108 @@ pub struct LogView {
     /// Number of shares held.
     pub shares: u64,
     pub tally: Tally,
+    /// Names of all officers, including former ones.
+    pub officers: BTreeMap<OfficerId, String>,
+    /// Names of all admitted auditors, including former ones.
+    pub auditors: BTreeMap<AuditorId, String>,
 }
 
 pub(crate) struct LogRead {
     pub(crate) view: LogView,
     pub(crate) replay: Replay,
+    pub(crate) key: VerifierKey,
+    pub(crate) note: Note,
+    pub(crate) head: Checkpoint,
+    /// Whether the hashes match the checkpoint.
+    pub(crate) intact: bool,
+    /// False for a copy from an earlier audit, which cannot be compared with today's inputs.
+    pub(crate) current: bool,
 }
 
-/// Returns `None` if the log is missing or its checkpoint is not trusted.
+/// Returns `None` if the log is missing, or if its custodian did not sign the checkpoint.
+///
+/// Entries are replayed only if `signed_orders` were provided.
 pub(crate) fn read(
     request: &AuditRequest<'_>,
     about: &AuditInfo,
     (party, custodian): (&Party, &CustodianId),
-    signed_orders: BTreeMap<OrderId, Order>,
+    signed_orders: Option<BTreeMap<OrderId, Order>>,
     notes: &mut Notes,
 ) -> Option<LogRead> {
-    let head = verify_checkpoint(request, about, party, custodian, notes)?;
-    let files = LogFiles { files: request.files, custodian };
-    let checkpoint = &head.checkpoint;
-    let broken = check_log(checkpoint, &files);
-    // With tiles missing, a failed consistency proof would say nothing about the log.
-    let since = match is_complete(&broken) {
-        true => check_consistency(&files, party, checkpoint, about, notes),
-        false => None,
+    let whom = custodian.as_str();
+    let current = !notes.is_inconclusive(Check::Logs, whom);
+    let bytes =
+        notes.ok(Check::Logs, whom, request.files.read(&log_file(custodian, "checkpoint")))??;
+    let key = log_vkey(&about.deployment, custodian, party.log?);
+    let (Ok(note), Some(head)) = (Note::parse(&bytes), signed_checkpoint(&bytes, key.clone()))
+    else {
+        let what = "its checkpoint is malformed, or not signed by the key in its descriptor";
+        notes.found.add(Code::LogNotBelieved, whom, Vec::new(), what);
+        return None;
     };
+    let files = LogFiles { files: request.files, custodian };
+    // Stopping at the first gap also bounds the work for an invented size.
+    if let Some(tile) = tiles_of(head.size).find(|tile| files.tile(tile).is_err()) {
+        notes.missing(Check::Logs, whom, format!("{tile} of its log is not here"));
+        return None;
+    }
+    let broken = check_log(&head, &files);
+    let intact = broken.is_empty();
+    let since = check_consistency(&files, &key, &head, notes);
     record_faults(custodian, broken, notes);
-    let mut replay = Replay::new(custodian, signed_orders, request.period);
-    let read = entries(&files, checkpoint.size, &mut replay, notes);
-    replay.end();
+    let provided = signed_orders.is_some();
+    let mut replay =
+        Replay::new(about.deployment, custodian, signed_orders.unwrap_or_default(), request.period);
+    let read = provided && entries(&files, head.size, &mut replay, notes);
+    if !read {
+        notes.missing(Check::Entries, whom, "its entries or its signed orders are not here");
+    }
+    replay.end(read);
     let view = LogView {
-        size: checkpoint.size,
-        root: HexBytes(checkpoint.root),
+        size: head.size,
+        root: HexBytes(head.root),
         last_ms: replay.time_ms,
-        cosigned: (head.cosigned.iter())
-            .map(|(key, time_s)| (key.name().to_string(), *time_s))
-            .collect(),
+        cosigned: Vec::new(),
+        trusted: false,
         since,
         read,
         from: replay.from,
         shares: replay.shares.values().filter(|s| s.destroyed.is_none()).count() as u64,
         tally: std::mem::take(&mut replay.tally),
+        officers: std::mem::take(&mut replay.governance.names.officers),
+        auditors: std::mem::take(&mut replay.governance.names.auditors),
     };
-    Some(LogRead { view, replay })
+    Some(LogRead { view, replay, key, note, head, intact, current })
 }
 
-fn verify_checkpoint(
-    request: &AuditRequest<'_>,
-    about: &AuditInfo,
-    party: &Party,
-    custodian: &CustodianId,
-    notes: &mut Notes,
-) -> Option<TrustedCheckpoint> {
-    let whom = custodian.as_str();
-    let file = request.files.read(&log_file(custodian, "checkpoint"));
-    let bytes = notes.ok(whom, file.and_then(|f| f.ok_or("its log was not provided".into())))?;
-    let now = Some((about.made_ms / 1000, AHEAD_S_MAX));
-    let judged = Note::parse(&bytes)
-        .map_err(|e| e.to_string())
-        .and_then(|note| request.trust.verify(&note, now).map_err(|e| e.to_string()))
-        .and_then(|head| {
-            let key = party.log.ok_or("its descriptor names no log key")?;
-            match head.log == log_vkey(&about.deployment, custodian, key) {
-                true => Ok(head),
-                false => Err(format!("it is signed by {}", head.log.name())),
-            }
-        });
-    judged
-        .map_err(|why| {
-            let what = format!("its checkpoint cannot be trusted: {why}");
-            notes.found.add(Code::LogNotBelieved, whom, Vec::new(), what);
-        })
-        .ok()
-}
-
-/// Parses a stored checkpoint, or returns `None` unless `log` signed it.
+/// Parses a stored checkpoint, or returns `None` unless it is of `log` and signed by it.
 pub fn signed_checkpoint(bytes: &[u8], log: VerifierKey) -> Option<Checkpoint> {
     let note = Note::parse(bytes).ok()?;
-    note.verify(&[log]).ok().filter(|signers| !signers.is_empty())?;
-    Checkpoint::parse(note.text()).ok()
+    let head = Checkpoint::parse(note.text()).ok().filter(|c| c.origin == log.name().as_str());
+    note.verify(&[log]).ok().filter(|signers| !signers.is_empty()).and(head)
 }
 
 /// Checks that the log extends the one of the previous audit, and returns that one's size.
 fn check_consistency(
     files: &LogFiles<'_>,
-    party: &Party,
+    key: &VerifierKey,
     head: &Checkpoint,
-    about: &AuditInfo,
     notes: &mut Notes,
 ) -> Option<u64> {
     let whom = files.custodian.as_str();
-    let bytes = notes.ok(whom, files.files.read(&log_file(files.custodian, "former")))??;
+    let bytes = notes.ok(
+        Check::History,
+        whom,
+        files.files.read(&log_file(files.custodian, "former")),
+    )??;
     // Verify it again, so that a tampered file cannot make an honest log look rewritten.
-    let was = signed_checkpoint(&bytes, log_vkey(&about.deployment, files.custodian, party.log?));
-    let was = notes.ok(whom, was.ok_or("the checkpoint of the last audit is damaged".into()))?;
+    let was = signed_checkpoint(&bytes, key.clone());
+    let was = notes.ok(
+        Check::History,
+        whom,
+        was.ok_or("the checkpoint of the last audit is damaged".into()),
+    )?;
+    notes.done(Check::History, "each log that the last audit accepted");
     match check_growth(&was, head, &load_hashes(files, head.size)) {
         Ok(()) => Some(was.size),
         Err(what) => {
@@ -140,34 +152,36 @@ fn check_consistency(
     }
 }
 
-/// Replays the entries with their disclosed fields. Returns whether none was missing.
+/// Replays the entries with their disclosed fields. Returns whether it reached the end.
+///
+/// The replay stops at the first gap, because later entries may depend on the missing ones.
 fn entries(files: &LogFiles<'_>, size: u64, replay: &mut Replay, notes: &mut Notes) -> bool {
     let whom = files.custodian.as_str();
     // Old entries may have been pruned.
-    let first = entry_tiles(size).find(|t| files.tile(t).is_ok());
-    if first.is_none() && size > 0 {
-        notes.inconclusive(whom, "only its hashes were provided, not its entries");
-        return false;
-    }
-    let from = first.map_or(0, |t| t.start());
+    let Some(from) = entry_tiles(size).find(|t| files.tile(t).is_ok()).map(|t| t.start()) else {
+        return size == 0;
+    };
     replay.begin_at(from);
     let range = LogRange { custodian: files.custodian, size, from, previous_ms: 0 };
-    let mut bundle: Option<(u64, Option<ByEntry>)> = None;
+    let (mut next, mut fields) = (from, None);
     let broken = check_entries(&range, files, |index, entry, leaf| {
-        let number = index / u64::from(WIDTH);
-        if bundle.as_ref().is_none_or(|(n, _)| *n != number) {
-            bundle = Some((number, notes.ok(whom, openings(files, number))));
+        if index != next {
+            return;
         }
-        let all = bundle.as_ref().and_then(|(_, all)| all.as_ref());
-        let own = all.map(|all| all.get(&index).map_or(&[][..], Vec::as_slice));
-        replay.entry(entry, leaf, own);
+        if index.is_multiple_of(WIDTH.into()) {
+            fields = notes.ok(Check::Entries, whom, openings(files, index / u64::from(WIDTH)));
+        }
+        if let Some(all) = &fields {
+            replay.entry(entry, leaf, Some(all.get(&index).map_or(&[][..], Vec::as_slice)));
+            next += 1;
+        }
     });
-    let all = is_complete(&broken);
     record_faults(files.custodian, broken, notes);
     if from > 0 {
-        notes.inconclusive(whom, explain_missing(from, replay));
+        let gap = Inconclusive::new(Check::Entries, whom, explain_missing(from, replay));
+        notes.inconclusive.push(gap.with_next(Check::History.next()));
     }
-    all
+    next == size
 }
 
 fn explain_missing(from: u64, replay: &Replay) -> String {
@@ -182,16 +196,11 @@ fn explain_missing(from: u64, replay: &Replay) -> String {
     }
 }
 
-fn is_complete(found: &[LocatedFault]) -> bool {
-    !found.iter().any(|f| matches!(f.fault, Fault::Missing { .. }))
-}
-
 type ByEntry = BTreeMap<u64, Vec<DisclosedField>>;
 
 fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
     let name = log_file(files.custodian, &format!("openings/{bundle}"));
-    let read: Option<BundleOpenings> = input::read_json(files.files, &name)?;
-    let read = read.ok_or_else(|| format!("cannot check accounts and chats without {name}"))?;
+    let read: BundleOpenings = input::required_json(files.files, &name)?;
     Ok(read.entries.into_iter().map(|e| (e.entry, e.openings)).collect())
 }
 
@@ -202,7 +211,7 @@ fn record_faults(custodian: &CustodianId, broken: Vec<LocatedFault>, notes: &mut
         let what = format!("{range}: {fault}");
         let code = match fault {
             Fault::Missing { .. } => {
-                notes.inconclusive(custodian.as_str(), what);
+                notes.missing(Check::Entries, custodian.as_str(), what);
                 continue;
             }
             Fault::Index(_) | Fault::Backdated { .. } => Code::LogBackdated,

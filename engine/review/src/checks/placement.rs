@@ -2,6 +2,7 @@
 //!
 //! The facts come from self-signed descriptors, so undeclared dependencies go unnoticed.
 
+use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Finding, Findings, names};
 use crate::input::{KnownPolicy, Party};
 use quorate_core::policy::{
@@ -13,6 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 type Groups = BTreeMap<String, BTreeSet<CustodianId>>;
 /// Name prefix of groups that share a key or CA. Names of failure domains have no spaces.
 const SHARED_KEY: &str = "the same ";
+/// What a descriptor has for a provider or network that its owner did not state.
+const UNDECLARED: &str = "undeclared";
+
+/// Lists the clusters whose provider or network is unknown.
+pub fn undeclared_placement(parties: &[Party]) -> Vec<Inconclusive> {
+    let unknown = parties.iter().filter(|p| p.provider == UNDECLARED || p.network == UNDECLARED);
+    let what = "its descriptor does not state its hosting provider and network";
+    let next = "ask its operator for a descriptor that states both";
+    unknown.map(|p| Inconclusive::new(Check::Placement, &p.name, what).with_next(next)).collect()
+}
 
 fn facts(parties: &[Party]) -> Facts {
     let mut out = Facts::default();
@@ -25,8 +36,8 @@ fn facts(parties: &[Party]) -> Facts {
                 jurisdiction: p.jurisdiction.clone(),
                 entity: p.entity.clone(),
                 identity: p.identity,
-                provider: Some(p.provider.clone()),
-                network: Some(p.network.clone()),
+                provider: (p.provider != UNDECLARED).then(|| p.provider.clone()),
+                network: (p.network != UNDECLARED).then(|| p.network.clone()),
             };
             out.custodians.insert(id, facts);
         }
@@ -114,7 +125,7 @@ fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mu
     };
     let of = |p: &&Party| members.iter().any(|m| m.as_str() == p.name);
     for p in parties.iter().filter(of) {
-        let same = |a: &str, b: &str| normal(a) == normal(b);
+        let same = |a: &str, b: &str| a != UNDECLARED && normal(a) == normal(b);
         for (code, what, shared) in [
             (Code::NearHome, "jurisdiction", same(&p.jurisdiction, &home.jurisdiction)),
             (Code::NearHome, "legal entity", same(&p.entity, &home.entity)),

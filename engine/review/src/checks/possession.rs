@@ -5,9 +5,10 @@
 //! computes the expected proofs from the released shares.
 
 use super::fault_tolerance::{ToleranceCount, best};
+use crate::checklist::Check;
 use crate::finding::{Code, Notes};
 use crate::input::{self, AuditInfo, AuditRequest, KnownPolicy};
-use crate::replay::ReplayedLogs;
+use crate::replay::{ReplayedLogs, Share};
 use quorate_core::types::{CustodianId, KeyId, WallMs};
 use quorate_custody::{Found, PossessionAnswer};
 use quorate_log::HexBytes;
@@ -100,12 +101,18 @@ pub(crate) fn read(
     logs: &ReplayedLogs<'_>,
     notes: &mut Notes,
 ) -> Option<Answers> {
-    let file = |n| notes.ok("possession", input::read_json(request.files, &possession_file(n)))?;
+    let file = |n| {
+        notes.ok(
+            Check::Possession,
+            "auditor",
+            input::read_json(request.files, &possession_file(n)),
+        )?
+    };
     let reports: Vec<PossessionReport> = (0..FILES_MAX).map_while(file).collect();
     let first = reports.first()?;
     let mut out = Answers { made_ms: first.made_ms, ..Answers::default() };
     for (whom, why) in reports.iter().flat_map(|p| &p.missing) {
-        notes.inconclusive(whom, why.clone());
+        notes.inconclusive(Check::Possession, whom, why.clone());
     }
     let decoys = reports.iter().flat_map(|p| &p.decoys);
     let decoys: BTreeMap<_, _> = decoys.map(|d| ((&d.custodian, d.key), d)).collect();
@@ -116,7 +123,11 @@ pub(crate) fn read(
         let party = request.parties.iter().find(|p| p.name == whom.as_str());
         let log_key = party.and_then(|p| p.log);
         if !log_key.is_some_and(|key| answer.is_by(&about.deployment, &key)) {
-            notes.inconclusive(whom.as_str(), "a possession answer has an invalid signature");
+            notes.inconclusive(
+                Check::Possession,
+                whom.as_str(),
+                "a possession answer has an invalid signature",
+            );
             continue;
         }
         check_recorded(answer, logs, notes);
@@ -143,10 +154,17 @@ pub(crate) fn read(
                 }
                 Some(d) if matches!(d.told, ShareAnswer::Refused | ShareAnswer::Unreachable) => {
                     let what = "cannot verify its answers, because it released no decoy shares";
-                    notes.inconclusive(whom.as_str(), what);
+                    notes.inconclusive(Check::Possession, whom.as_str(), what);
                 }
                 Some(_) => liars.entry(whom).or_insert((0u64, share.key, answer.entry)).0 += 1,
             }
+        }
+    }
+    for (whom, (log, _)) in logs {
+        let held = |s: &Share| s.destroyed.is_none() && s.stored_ms < out.made_ms;
+        let answered = reports.iter().flat_map(|p| &p.answers).any(|a| a.custodian == **whom);
+        if !answered && log.shares.values().any(held) {
+            notes.missing(Check::Possession, whom.as_str(), "its answers are not here");
         }
     }
     for (whom, (count, key, entry)) in lost {
@@ -172,7 +190,9 @@ fn check_recorded(answer: &PossessionAnswer, logs: &ReplayedLogs<'_>, notes: &mu
         return;
     };
     let there = log.checks.get(&answer.entry) == Some(&answer.asked_hash());
-    if !there && answer.entry < *size {
+    // Entry times never decrease, so a log with later entries must have this one.
+    let due = answer.entry < *size || answer.time_ms < log.time_ms;
+    if !there && due && answer.entry >= log.from {
         let what = "it answered a possession check that its log does not record";
         let (whom, entries) = (answer.custodian.as_str(), vec![answer.entry]);
         (notes.found).add(Code::PossessionUnrecorded, whom, entries, what);

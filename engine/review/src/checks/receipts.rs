@@ -1,5 +1,6 @@
 //! Checks that every receipt has a log entry, and that every logged release has a receipt.
 
+use crate::checklist::{Check, DESCRIPTOR_NEXT, Inconclusive};
 use crate::finding::{Code, Notes};
 use crate::input::{AuditInfo, Party, ReceiptLine};
 use crate::replay::{Replay, ReplayedLogs};
@@ -13,24 +14,32 @@ pub const PROOF_MS_MAX: u64 = 60_000;
 /// How long a home keeps receipts, less one day for clock skew.
 const KEPT_MS: u64 = RECEIPT_MS_MAX - 24 * 60 * 60 * 1000;
 
+/// Judges delays as of `made_ms`, and missing receipts as of the journal's date.
 pub(crate) fn compare(
-    about: &AuditInfo,
+    (about, made_ms): (&AuditInfo, WallMs),
     home: &HomeId,
     receipts: &BTreeSet<ReceiptLine>,
     parties: &[Party],
     logs: &ReplayedLogs<'_>,
     notes: &mut Notes,
 ) {
-    let (found, made_ms) = (&mut notes.found, about.made_ms);
+    let complete = !notes.inconclusive.iter().any(|u| u.check == Check::Receipts);
     let mut seen: BTreeSet<(&CustodianId, u64)> = BTreeSet::new();
     let mut ahead: BTreeMap<&CustodianId, u64> = BTreeMap::new();
     for line in receipts {
         let party = parties.iter().find(|p| p.name == line.custodian.as_str());
         let (receipt, by) = (Receipt::from(line), &line.custodian);
-        let signed = |key| receipt.verify(&about.deployment, by, &line.request, &key).is_ok();
-        if !party.and_then(|p| p.log).is_some_and(signed) {
+        let Some(key) = party.and_then(|p| p.log) else {
+            if !notes.is_inconclusive(Check::Receipts, by.as_str()) {
+                let what = format!("the home has receipts of {by}, whose descriptor is not here");
+                let gap = Inconclusive::new(Check::Receipts, by.as_str(), what);
+                notes.inconclusive.push(gap.with_next(DESCRIPTOR_NEXT));
+            }
+            continue;
+        };
+        if receipt.verify(&about.deployment, by, &line.request, &key).is_err() {
             let what = format!("{by} did not sign the receipt for its entry {}", line.entry);
-            found.add(Code::ReceiptInvented, "home", Vec::new(), what);
+            notes.found.add(Code::ReceiptInvented, "home", Vec::new(), what);
             continue;
         }
         seen.insert((&line.custodian, line.entry));
@@ -38,24 +47,28 @@ pub(crate) fn compare(
             continue;
         };
         match contradiction(line, log, *size, made_ms) {
-            Some((code, what)) => found.add(code, line.custodian.as_str(), vec![line.entry], what),
+            Some((code, what)) => {
+                notes.found.add(code, line.custodian.as_str(), vec![line.entry], what)
+            }
             None if line.entry >= *size => *ahead.entry(&line.custodian).or_default() += 1,
             None => {}
         }
     }
-    let (from, to) = (made_ms.saturating_sub(KEPT_MS), made_ms.saturating_sub(PROOF_MS_MAX));
+    let journal_ms = made_ms.min(about.journal_ms.unwrap_or(0));
+    let (from, to) = (made_ms.saturating_sub(KEPT_MS), journal_ms.saturating_sub(PROOF_MS_MAX));
     for (custodian, (log, _)) in logs {
         for (entry, release) in &log.releases {
-            let due = release.released && (from..to).contains(&release.time_ms);
+            let due = complete && release.released && (from..to).contains(&release.time_ms);
             if due && log.is_to(release, home) && !seen.contains(&(*custodian, *entry)) {
                 let what = "shares were released, but the home has no receipt for them";
-                found.add(Code::ReceiptHidden, custodian.as_str(), vec![*entry], what);
+                notes.found.add(Code::ReceiptHidden, custodian.as_str(), vec![*entry], what);
             }
         }
     }
     for (custodian, count) in ahead {
-        let what = format!("it has not published {count} releases of the last minute: audit again");
-        notes.inconclusive(custodian.as_str(), what);
+        let what = format!("it has not published {count} releases of the last minute");
+        let gap = Inconclusive::new(Check::Receipts, custodian.as_str(), what);
+        notes.inconclusive.push(gap.with_next("run `quorate audit run` again in two minutes"));
     }
 }
 
@@ -70,8 +83,12 @@ fn contradiction(
         |code, but| Some((code, format!("it signed a receipt for entry {entry}, but {but}")));
     let contradicted = |but| found(Code::ReceiptContradicted, but);
     match log.releases.get(&entry) {
-        Some(r) if r.leaf == line.leaf.0 && r.request == Some(line.request) => None,
-        Some(_) => contradicted("the log has a different entry there"),
+        Some(r) if r.leaf != line.leaf.0 || r.request != Some(line.request) => {
+            contradicted("the log has a different entry there")
+        }
+        Some(r) if r.released => None,
+        // A home journals a receipt only if shares came with it.
+        Some(_) => found(Code::ReleaseConcealed, "that entry denies the shares that the home got"),
         // The entry was pruned, and only its hash remains.
         None if entry < log.from => None,
         None if entry < size => contradicted("that entry is not a release"),

@@ -5,7 +5,7 @@
 use crate::finding::{Code, Notes};
 use crate::input::{AuditInfo, Period, RegisterLine};
 use crate::replay::ReplayedLogs;
-use quorate_core::types::{HomeId, StatementHash};
+use quorate_core::types::{HomeId, StatementHash, WallMs};
 use quorate_protocol::api::register::Disclosure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct Metadata {
 }
 
 pub(crate) fn check(
-    about: &AuditInfo,
+    (about, now_ms): (&AuditInfo, WallMs),
     home: &HomeId,
     lines: &[RegisterLine],
     period: &Period,
@@ -67,6 +67,7 @@ pub(crate) fn check(
             let what = match entered.get(at) {
                 Some((hash, _)) if hash.0 == head.hash => continue,
                 Some(_) => "differs from the custodian's record",
+                None if Some(head.time_ms) > about.journal_ms => continue,
                 None => "is in the custodian's log, but not in the register",
             };
             let what = format!("metadata disclosure {} of the home {what}", head.number);
@@ -76,7 +77,7 @@ pub(crate) fn check(
         if log.from > 0 && newest == 0 {
             continue;
         }
-        let due = about.made_ms.saturating_sub(WITNESSED_MS_MAX);
+        let due = now_ms.saturating_sub(WITNESSED_MS_MAX);
         let missing = (1u64..).zip(&entered).filter(|(number, (_, at_ms))| {
             *number > newest && at_ms.is_some_and(|at_ms| at_ms < due)
         });

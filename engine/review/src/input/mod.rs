@@ -6,6 +6,7 @@
 //! | `descriptors/NAME.json` | each cluster's signed descriptor |
 //! | `policy.toml` | the policy file, for its declared failure domains |
 //! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
+//! | `logs/CUSTODIAN/witnessed/NAME` | [`WitnessAnswer`](crate::WitnessAnswer) |
 //! | `home/policies.json` | [`HomePolicies`] |
 //! | `home/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
 //! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
@@ -15,6 +16,7 @@
 
 pub(crate) mod bundle;
 
+use crate::checklist::{Check, Inconclusive};
 use quorate_core::policy::Policy;
 use quorate_core::types::{
     CustodianId, DeploymentId, HomeId, OrderId, PolicyId, RequestId, WallMs,
@@ -150,12 +152,16 @@ pub trait Files {
 #[serde(deny_unknown_fields)]
 pub struct AuditInfo {
     pub deployment: DeploymentId,
-    /// When fetching finished, by the auditor's clock.
+    /// When the checkpoints were fetched, by the auditor's clock. Nothing proves it.
     pub made_ms: WallMs,
     /// Clusters whose descriptors are among the files.
     pub parties: BTreeSet<String>,
-    /// The error for each source that could not be fetched.
-    pub missing: BTreeMap<String, String>,
+    /// When the home's journal was read, if it ever was.
+    pub journal_ms: Option<WallMs>,
+    /// Collected files whose absence nothing else would show, and the check that reads each.
+    pub inputs: BTreeMap<String, Check>,
+    /// What could not be collected, and why.
+    pub missing: Vec<Inconclusive>,
 }
 
 /// All policies that a home reports to have split keys under.
@@ -250,6 +256,10 @@ pub fn log_file(custodian: &CustodianId, rest: &str) -> String {
     format!("logs/{custodian}/{rest}")
 }
 
+pub fn witness_file(log: &CustodianId, witness: &str) -> String {
+    log_file(log, &format!("witnessed/{witness}"))
+}
+
 pub fn descriptor_file(cluster: &str) -> String {
     format!("descriptors/{cluster}.json")
 }
@@ -301,8 +311,21 @@ pub fn read_json<T: DeserializeOwned>(files: &dyn Files, name: &str) -> Result<O
     parsed.transpose().map_err(|e| format!("{name}: {e}"))
 }
 
+/// Reads a file that must exist.
+pub(crate) fn required(files: &dyn Files, name: &str) -> Result<Vec<u8>, String> {
+    files.read(name)?.ok_or_else(|| format!("{name} is not here"))
+}
+
+/// Parses a JSON file that must exist.
+pub(crate) fn required_json<T: DeserializeOwned>(
+    files: &dyn Files,
+    name: &str,
+) -> Result<T, String> {
+    serde_json::from_slice(&required(files, name)?).map_err(|e| format!("{name}: {e}"))
+}
+
 /// Reads all receipts. Several shards may have journalled the same one.
-pub(crate) fn receipts(files: &dyn Files) -> Result<BTreeSet<ReceiptLine>, String> {
+pub fn receipts(files: &dyn Files) -> Result<BTreeSet<ReceiptLine>, String> {
     let mut out = BTreeSet::new();
     for n in 0..RECEIPT_FILES_MAX {
         let Some(page) = read_json::<Vec<ReceiptLine>>(files, &receipts_file(n))? else {

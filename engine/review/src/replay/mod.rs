@@ -1,14 +1,18 @@
 //! Replays a custodian's log, and checks each release against the state recorded before it.
 
 mod accounts;
+pub(crate) mod changes;
 mod disclosed_fields;
+pub(crate) mod governance;
 pub(crate) mod orders;
 pub(crate) mod tally;
 
 use crate::finding::{Code, Finding, Findings};
 use crate::input::Period;
 use accounts::Accounts;
+use changes::{Change, list};
 use disclosed_fields::DisclosedFields;
+use governance::{Governance, completes_quorum};
 use orders::{DateMatch, OrderState, StoredKey, dates};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
@@ -16,8 +20,8 @@ use quorate_authz::grant::GRANT_LIFE_S_MAX;
 use quorate_authz::orders::Order;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
-    AccountId, ChatId, CheckpointRef, CustodianId, DeviceId, HomeId, KeyId, OrderId, PolicyId,
-    RequestId, WallMs,
+    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, OrderId,
+    PolicyId, RequestId, WallMs,
 };
 use quorate_custody::ReleaseBudget;
 use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyLine, KeyOutcome, Subject};
@@ -41,6 +45,8 @@ pub(crate) struct ReleaseRecord {
     pub(crate) time_ms: WallMs,
     /// Whether at least one share was released.
     pub(crate) released: bool,
+    /// The order that shares were released under.
+    pub(crate) order: Option<OrderId>,
     /// Index into `Replay::homes`.
     home: u16,
 }
@@ -70,6 +76,7 @@ pub(crate) struct RegisterRecord {
     pub(crate) hash: [u8; 32],
     /// Index in the custodian's log.
     pub(crate) entry: u64,
+    pub(crate) time_ms: WallMs,
 }
 
 /// The replay and the size of each log whose entries were available.
@@ -79,6 +86,10 @@ pub(crate) type ReplayedLogs<'a> = BTreeMap<&'a CustodianId, (&'a Replay, u64)>;
 #[derive(Debug, Default)]
 pub struct Replay {
     name: String,
+    deployment: DeploymentId,
+    pub(crate) governance: Governance,
+    /// The time of each entry that was read.
+    times: Vec<WallMs>,
     pub(crate) found: Findings,
     pub(crate) shares: BTreeMap<KeyId, Share>,
     pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
@@ -114,11 +125,12 @@ pub struct Replay {
 impl Replay {
     /// Starts a replay. `period` limits only the statistics.
     pub fn new(
+        deployment: DeploymentId,
         custodian: &CustodianId,
         signed_orders: BTreeMap<OrderId, Order>,
         period: Period,
     ) -> Self {
-        Self { name: custodian.to_string(), signed_orders, period, ..Self::default() }
+        Self { name: custodian.to_string(), deployment, signed_orders, period, ..Self::default() }
     }
 
     /// Skips to entry `from`, and disables the checks that need earlier entries.
@@ -126,6 +138,7 @@ impl Replay {
         self.from = from;
         if from > 0 {
             self.accounts.mark_pruned();
+            self.governance.pruned = true;
         }
     }
 
@@ -148,6 +161,7 @@ impl Replay {
     }
 
     /// Applies the next entry. `openings` is `None` if they were not provided to the auditor.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn entry(&mut self, entry: &Entry, leaf: &Hash, openings: Option<&[DisclosedField]>) {
         let (fields, valid) = DisclosedFields::verify(entry, openings.unwrap_or_default());
         if !valid {
@@ -156,6 +170,7 @@ impl Replay {
             self.withheld.insert(entry.index);
         }
         self.time_ms = self.time_ms.max(entry.time_ms);
+        self.times.push(entry.time_ms);
         self.tally.entry(&self.period, entry);
         match entry.kind {
             EntryKind::Store => self.store(entry, &fields),
@@ -163,11 +178,28 @@ impl Replay {
                 self.release(entry, leaf, &fields);
             }
             EntryKind::Abandon | EntryKind::Expire => self.destroy(entry),
-            EntryKind::OfficerProposal | EntryKind::OfficerDecision => {
-                self.officers(entry, &fields);
+            EntryKind::RegisterAuthority
+            | EntryKind::RegisterHome
+            | EntryKind::RegisterCustodians => {
+                let outcome = entry.refused.as_deref().unwrap_or("it was accepted");
+                let what = format!("added a descriptor without the officers: {outcome}");
+                if entry.done {
+                    self.find(Code::DecisionUnauthorised, entry, format!("an operator {what}"));
+                }
+                self.change(entry, what);
             }
+            // The guard keeps the match exhaustive: a new kind needs an arm of its own.
             _ if !entry.done => {}
-            EntryKind::Freeze => self.freeze(entry, &fields, true),
+            EntryKind::OfficerBootstrap
+            | EntryKind::OfficerRecovery
+            | EntryKind::OfficerProposal
+            | EntryKind::OfficerDecision => self.officers(entry, &fields),
+            EntryKind::Freeze => {
+                let scope =
+                    if entry.scope == Some(Subject::All) { "all chats" } else { "one chat" };
+                self.change(entry, format!("froze {scope}"));
+                self.freeze(entry, &fields, true);
+            }
             EntryKind::Order => {
                 if let Some(id) = entry.order {
                     self.orders.insert(id, OrderState::received(entry, &fields));
@@ -176,12 +208,20 @@ impl Replay {
             EntryKind::AccountStatement | EntryKind::ChatStatement => {
                 self.statement(entry, &fields);
             }
-            EntryKind::OfficerRecovery => {
-                let what = format!(
-                    "the officers were replaced without their quorum ({})",
-                    entry.acts.join(", ")
-                );
-                self.find(Code::OfficersReplaced, entry, what);
+            EntryKind::HeadLost => {
+                let last = entry.number.and_then(|kept| kept.checked_sub(self.from + 1));
+                let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
+                self.governance.lose(entry, kept_ms.copied());
+            }
+            EntryKind::RotateAuthority => {
+                let authority = list(&entry.identity_authority);
+                self.change(entry, format!("accepted a new key of identity authority {authority}"));
+            }
+            EntryKind::Voters => {
+                self.change(entry, format!("set the voting nodes to {}", list(&entry.voters)));
+            }
+            EntryKind::KeySlots => {
+                self.change(entry, format!("changed who can unlock node {}", list(entry.node)));
             }
             EntryKind::Possession => {
                 let asked = entry.statement.map(|asked| (entry.index, asked.0));
@@ -194,20 +234,36 @@ impl Replay {
                 for erased in &entry.entries {
                     self.withheld.remove(erased);
                 }
+                let what =
+                    format!("disclosed fields of {} entries were erased", entry.entries.len());
+                self.governance.erasures.push(Change::of(entry, what));
             }
-            _ => {}
+            // Maintenance of nodes and of their own keys gives nobody a right.
+            EntryKind::AttestKey
+            | EntryKind::UseVersion
+            | EntryKind::DropVersion
+            | EntryKind::KeyRotation
+            | EntryKind::Rewrap
+            | EntryKind::KeyHandover
+            | EntryKind::NodeStarted
+            | EntryKind::NodeUnlocked
+            | EntryKind::NodeLocked => {}
         }
+    }
+
+    fn change(&mut self, entry: &Entry, what: String) {
+        self.governance.changes.push(Change::of(entry, what));
     }
 
     /// Ends the replay and returns its findings.
     pub fn findings(mut self) -> Vec<Finding> {
-        self.end();
+        self.end(true);
         self.found.sorted()
     }
 
-    /// Runs the checks that need the whole log.
-    pub(crate) fn end(&mut self) {
-        for entry in std::mem::take(&mut self.withheld) {
+    /// Runs the checks that need the whole log, if it was read to its end.
+    pub(crate) fn end(&mut self, complete: bool) {
+        for entry in std::mem::take(&mut self.withheld).into_iter().filter(|_| complete) {
             let what = "disclosed fields are missing, but no entry records their erasure";
             self.found.add(Code::OpeningWithheld, &self.name, vec![entry], what);
         }
@@ -300,13 +356,18 @@ impl Replay {
     ///
     /// The custodian may also wait for cosignatures, but their arrival is not logged.
     fn officers(&mut self, entry: &Entry, fields: &DisclosedFields) {
-        if !entry.done {
+        if let Err(why) = self.governance.statement(entry, &self.deployment) {
+            self.find(Code::DecisionUnauthorised, entry, why);
+        }
+        if matches!(entry.kind, EntryKind::OfficerBootstrap | EntryKind::OfficerRecovery) {
             return;
         }
-        if let Some(order) = entry.order.and_then(|id| self.orders.get_mut(&id)) {
+        if let Some(order) = entry.order.and_then(|id| self.orders.get_mut(&id))
+            && entry.kind == EntryKind::OfficerDecision
+        {
             order.decided(entry);
         }
-        if !entry.acts.iter().any(|a| a == "carried" || a == "decided") {
+        if !completes_quorum(entry) {
             return;
         }
         self.destroy(entry);
@@ -324,6 +385,9 @@ impl Replay {
             request: entry.request,
             time_ms: entry.time_ms,
             released: !lines.is_empty(),
+            order: entry
+                .order
+                .filter(|_| entry.kind == EntryKind::OrderRelease && !lines.is_empty()),
             home: self.home(entry),
         };
         self.releases.insert(entry.index, seen);
@@ -504,5 +568,6 @@ fn registered(entry: &Entry) -> Option<RegisterRecord> {
         number: entry.number.filter(|n| *n > 0)?,
         hash: entry.statement?.0,
         entry: entry.index,
+        time_ms: entry.time_ms,
     })
 }

@@ -1,8 +1,8 @@
 //! Tracks the disclosure orders in one log, and checks releases against them.
 //!
-//! The log does not contain the officers' roster. The replay therefore enforces only the minimum
-//! for any roster: two approvals, none by the submitter, and a cool-off of one hour. It cannot
-//! enforce a larger quorum or notice that an approving officer has left.
+//! `governance` checks that each approval is signed by an officer. This module enforces only the
+//! minimum for any roster: two approvals, none by the submitter, and a cool-off of one hour. It
+//! does not enforce a larger quorum or notice that an approving officer has left.
 
 use super::disclosed_fields::DisclosedFields;
 use quorate_authz::orders::{

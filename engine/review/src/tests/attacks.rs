@@ -4,7 +4,7 @@ use super::super::*;
 use super::world::*;
 use quorate_core::types::*;
 use quorate_custody::ACCOUNT_BUDGET;
-use quorate_log::publish::{TlogPolicy, log_vkey, witness_name, witness_vkey};
+use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::*;
 use quorate_protocol::peer::Receipt;
 
@@ -274,7 +274,7 @@ fn shares_that_are_silently_lost_and_policies_that_nobody_approved_are_found() {
     w.logs[1].store(LATE, CHAT, &[70]);
     assert_eq!(w.codes(), ["margin_lost"]);
     let mut w = World::honest();
-    w.logs[2].lines[0].entry.policy = None;
+    w.logs[2].lines[1].entry.done = false;
     assert_eq!(w.codes(), ["policy_not_approved"]);
 }
 
@@ -287,9 +287,9 @@ fn openings_are_erased_openly_or_they_are_withheld() {
     w.logs[0].put(EntryKind::EraseOpenings, LATE, |l| {
         l.entry.entries = vec![at as u64];
     });
-    assert_eq!(w.codes(), [""; 0]);
+    assert_eq!(w.codes(), ["fields_erased"]);
     w.logs[1].lines[at].openings[0].value = HexBytes([1; 32]);
-    assert_eq!(w.codes(), ["opening_false"]);
+    assert_eq!(w.codes(), ["fields_erased", "opening_false"]);
 }
 
 /// A policy that trusts a log once both peers have cosigned it.
@@ -309,10 +309,8 @@ fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
     let mut files = w.files();
     for (n, log) in w.logs.iter().enumerate() {
         let mut note = log.checkpoint();
-        let others = w.logs.iter().filter(|o| o.name != log.name);
-        for witness in others.filter(|o| n > 0 || by.contains(&o.name)) {
-            let name = witness_name(&D, &custodian(witness.name));
-            note.add(note.cosign(&name, &witness.key(), NOW / 1000)).unwrap();
+        for witness in w.logs.iter().filter(|o| n > 0 || by.contains(&o.name)) {
+            note = witness.cosign(note);
         }
         let file = log_file(&custodian(log.name), "checkpoint");
         files.0.insert(file, note.to_string().into());
@@ -344,6 +342,7 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
     other.journal();
     assert_eq!(shown(&one, &["is", "sg"]), [""; 0]);
     let no = ["log_not_believed"];
+    assert_eq!(shown(&other, &["ch", "is"]), no, "its own cosignature does not count");
     // In every case the two logs have only two honest cosignatures in total.
     for (first, second) in [
         (&["is", "sg"][..], &[][..]),

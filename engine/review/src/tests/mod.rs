@@ -5,4 +5,5 @@ mod bundles;
 mod lifecycle;
 mod possession;
 mod retention;
+mod verdicts;
 mod world;

@@ -253,11 +253,9 @@ fn an_executed_order_has_a_document_that_somebody_keeps_and_its_excess_is_counte
     assert_eq!((order.order, order.kept.as_deref()), (w.order, Some("ruling.pdf")));
     let fate = audit.logs[&custodian("ch")].tally.orders[&w.order];
     assert_eq!((fate.approvals, fate.keys, fate.beyond), (2, 2, 1));
-    // Two custodians executed it, and neither has its document.
-    let missing = codes(&with(&w, DOCUMENTS, &vec![document(2)]));
-    assert_eq!(missing, ["order_document_missing"; 2]);
-    let unasked = w.audit();
-    assert!(unasked.clean() && unasked.orders[0].kept.is_none());
+    let missing = with(&w, DOCUMENTS, &vec![document(2)]);
+    assert!(codes(&missing).is_empty() && missing.orders[0].kept.is_none());
+    assert_eq!(missing.inconclusive[0].check, Check::OrderDocuments);
 }
 
 #[test]

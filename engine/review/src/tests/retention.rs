@@ -123,7 +123,7 @@ fn audit(w: &World, register: Option<&[RegisterLine]>, period: Period) -> Audit 
         files: &w.files(),
         parties: &w.parties,
         trust: &w.trust(),
-        results: None,
+        results: Some(&[w.result()]),
         register,
         period,
     })

@@ -3,12 +3,16 @@
 use super::super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::testkit as kit;
-use quorate_authz::officers::{DocumentHash, OfficerKey, Statement};
+use quorate_authz::officers::{
+    self, Action, Bootstrap, Decision, DocumentHash, OfficerKey, Proposal, Statement, ThawScope,
+    Verdict,
+};
 use quorate_authz::orders::{Order, OrderScope, order_id};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::*;
+use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::*;
 use quorate_log::*;
 use quorate_protocol::api::audit::SubmittedOrders;
@@ -112,7 +116,11 @@ impl Made {
         let openings = Vec::new();
         let mut line = Line { entry, openings, blinds };
         if kind == EntryKind::OfficerProposal {
-            line.entry.acts = vec!["carried".into()];
+            // A shred, unless `fill` changes it: the log has only the signers of these.
+            line.entry.acts = vec!["shred".into(), "carried".into()];
+            line.entry.proposal = Some(HexBytes([drawn; 32]));
+            line.entry.signatures =
+                [1, 2].map(|n| (kit::officer(n).public.to_string(), String::new())).into();
         }
         fill(&mut line);
         self.lines.push(line);
@@ -156,15 +164,76 @@ impl Made {
     }
 
     pub(super) fn freeze(&mut self, at_ms: u64, kind: EntryKind) {
-        self.put(kind, at_ms, |l| l.entry.scope = Some(Subject::All));
+        match kind {
+            EntryKind::Freeze => _ = self.put(kind, at_ms, |l| l.entry.scope = Some(Subject::All)),
+            _ => _ = self.decide(at_ms, Action::Thaw { scope: ThawScope::All }, &[1, 2]),
+        }
+    }
+
+    /// Appends a statement that the officers `by` signed.
+    pub(super) fn signed(
+        &mut self,
+        kind: EntryKind,
+        at_ms: u64,
+        statement: &Statement,
+        by: &[u8],
+    ) -> &mut Entry {
+        let envelope = kit::sign(statement, by);
+        self.put(kind, at_ms, |l| {
+            l.entry.proposal = l.entry.proposal.and(Some(HexBytes(envelope.hash())));
+            l.entry.signatures =
+                envelope.signatures.into_iter().map(|s| (s.key, s.signature)).collect();
+            l.entry.signed = Some(envelope.payload);
+        });
+        &mut self.lines.last_mut().unwrap().entry
+    }
+
+    /// Appends a proposal that is carried out at once.
+    pub(super) fn decide(&mut self, at_ms: u64, act: Action, by: &[u8]) -> &mut Entry {
+        let name = act.name();
+        let proposal = Proposal {
+            custodian: custodian(self.name),
+            number: self.lines.len() as u64,
+            act,
+            reason: "agreed".into(),
+            by: kit::id(by[0]),
+            expires_ms: at_ms + DAY,
+        };
+        let entry =
+            self.signed(EntryKind::OfficerProposal, at_ms, &Statement::Proposal(proposal), by);
+        entry.acts[0] = name.into();
+        entry.scope = (name == "thaw").then_some(Subject::All);
+        entry
     }
 
     pub(super) fn officer(&mut self, at_ms: u64, order: OrderId, n: u8, act: &str) {
-        self.put(EntryKind::OfficerDecision, at_ms, |l| {
-            l.entry.order = Some(order);
-            l.entry.officer = Some(kit::id(n));
-            l.entry.acts = vec![act.into()];
-        });
+        let verdict: Verdict = serde_json::from_value(act.into()).unwrap();
+        let decision = kit::decision(officers::Subject::Order(order), verdict, n);
+        let decision =
+            Statement::Decision(Decision { custodian: custodian(self.name), ..decision });
+        let entry = self.signed(EntryKind::OfficerDecision, at_ms, &decision, &[n]);
+        (entry.order, entry.officer, entry.acts) =
+            (Some(order), Some(kit::id(n)), vec![act.into()]);
+    }
+
+    pub(super) fn cosign(&self, mut note: Note) -> Note {
+        let name = witness_name(&D, &custodian(self.name));
+        note.add(note.cosign(&name, &self.key(), NOW / 1000)).unwrap();
+        note
+    }
+
+    /// Answers a possession check of no keys, made after the log was fetched.
+    fn empty_answer(&self) -> PossessionAnswer {
+        let asked = PossessionRequest { nonce: HexBytes([0; 32]), keys: Vec::new() };
+        let at = EntryRef { index: self.lines.len() as u64, leaf: [0; 32], time_ms: NOW };
+        PossessionAnswer::sign(
+            &D,
+            custodian(self.name),
+            (AuditorId([7; 32]), &asked),
+            &at,
+            Vec::new(),
+            &self.key(),
+        )
     }
 
     /// The log in a store, as a custodian has it.
@@ -253,7 +322,7 @@ fn party(name: &str, n: u8) -> Party {
         ca: BTreeSet::from([[n; 32]]),
         identity: [n; 32],
         log: log.map(|at| made(NAMES[at]).key().public()),
-        witness: log.map(|_| [n + 100; 32]),
+        witness: log.map(|at| made(NAMES[at]).key().public()),
     }
 }
 
@@ -292,9 +361,10 @@ impl World {
         let logs = NAMES.map(|name| {
             let lines = Vec::new();
             let mut log = Made { name, lines };
-            log.put(EntryKind::OfficerProposal, T0, |l| {
-                l.entry.policy = Some(policy().id());
-            });
+            let Statement::Bootstrap(first) = kit::bootstrap(4, 2) else { unreachable!() };
+            let first = Statement::Bootstrap(Bootstrap { custodian: custodian(name), ..first });
+            log.signed(EntryKind::OfficerBootstrap, T0, &first, &[1, 2, 3, 4]);
+            log.decide(T0, kit::approve_policy(&policy()), &[1, 2]).policy = Some(policy().id());
             log.put(EntryKind::AccountStatement, T0, |l| {
                 l.link(0, "genesis");
                 l.person(ANNA, PHONE);
@@ -367,13 +437,17 @@ impl World {
     pub(super) fn files(&self) -> Named {
         let mut named = Named::default();
         let out = &mut named.0;
+        let former =
+            self.former.keys().map(|c| (log_file(&custodian(c), "former"), Check::History));
         out.insert(
             ABOUT.into(),
             json(&AuditInfo {
                 deployment: D,
                 made_ms: NOW,
                 parties: self.parties.iter().map(|p| p.name.clone()).collect(),
-                missing: BTreeMap::new(),
+                journal_ms: Some(NOW),
+                inputs: former.chain([(receipts_file(0), Check::Receipts)]).collect(),
+                missing: Vec::new(),
             }),
         );
         let policy = policy();
@@ -388,8 +462,29 @@ impl World {
         out.insert(HOME_POLICIES.into(), json(&told));
         out.insert(receipts_file(0), json(&self.receipts));
         out.insert(POLICY_FILE.into(), self.blocs.clone().into());
+        let served = Document { hash: DocumentHash([1; 32]), name: "ruling.pdf".into() };
+        out.insert(DOCUMENTS.into(), json(&[served]));
+        let answers = self.logs.iter().map(Made::empty_answer).collect();
+        out.insert(
+            possession_file(0),
+            json(&PossessionReport { made_ms: NOW, answers, ..PossessionReport::default() }),
+        );
+        let tried = |set| DrillAttempt {
+            policy: policy.id(),
+            opened: policy.satisfied_by(&set),
+            set,
+            why: None,
+            releases: BTreeSet::new(),
+        };
+        let tries = drill_sets(&policy).into_iter().map(tried).collect();
+        out.insert(DRILL.into(), json(&DrillReport { made_ms: NOW, chat: CHAT, tries }));
         for log in &self.logs {
             log.write(out);
+            let note = log.checkpoint();
+            for witness in self.logs.iter().filter(|other| other.name != log.name) {
+                let answer = witness.cosign(note.clone()).to_string();
+                out.insert(witness_file(&custodian(log.name), witness.name), answer.into());
+            }
             let orders = self.orders.clone();
             let id = custodian(log.name);
             out.insert(log_file(&id, "orders"), json(&SubmittedOrders { orders }));
@@ -413,12 +508,17 @@ impl World {
         TlogPolicy::parse((text + "quorum none\n").as_bytes()).unwrap()
     }
 
+    pub(super) fn result(&self) -> ResultPart {
+        let (volumes, releases) = Default::default();
+        ResultPart { order: self.order, made_ms: T0 + 8 * DAY, volumes, releases }
+    }
+
     pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Audit, String> {
         examine(&AuditRequest {
             files,
             parties: &self.parties,
             trust: &self.trust(),
-            results: None,
+            results: Some(&[self.result()]),
             register: Some(&[]),
             period: Period::ALL,
         })

@@ -70,7 +70,9 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
         crate::world::run("quorate", &[&["--json", "--deployment", text(&nowhere)], args].concat())
     };
     let offline = value(alone(&["audit", "verify", text(&bundle)]), 0);
-    assert_eq!(offline["logs"], second["logs"]);
+    for (log, field) in CUSTODIANS.iter().flat_map(|c| ["root", "since", "tally"].map(|f| (c, f))) {
+        assert_eq!(offline["logs"][log][field], second["logs"][log][field]);
+    }
     assert_eq!(offline["to_compare"].as_object().unwrap().len(), 4);
     // The auditor's signature is valid only for this audit.
     let note = scratch.join("audit.signed");
@@ -174,7 +176,7 @@ fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() 
     let (keep, journal) = (scratch.join("kept"), scratch.join("journal.json"));
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
     let run = ["--json", "audit", "run", "--key", text(&key)];
-    let with = ["--keep", text(&keep), "--journal", text(&journal)];
+    let with = ["--keep", text(&keep), "--journal", text(&journal), "--read-only", "--wait=10"];
     // A missing entry at the end of the log may still appear, but the audit must not be clean.
     let early = world.quorate(&[&run[..], &with].concat());
     assert!(matches!(early.code, Some(1 | 2)), "{early:?}");

@@ -2,7 +2,7 @@
 
 use crate::audits::audit::{auditor, value};
 use crate::world::{World, eventually, node, topology};
-use quorate_core::types::{KeyId, codec};
+use quorate_core::types::{KeyId, codec, kv::KvRead};
 use quorate_custodian_node::GROUP;
 use quorate_custody::{Held, ShareRow, TABLES};
 use quorate_net::config::Config;
@@ -17,26 +17,36 @@ const CACHE_BYTES: usize = 8 << 20;
 /// Timeout for one scan of the shares, including the pause before it.
 const ROUND_MAX: Duration = Duration::from_secs(90);
 
-/// Edits a stopped node's shares. `to` returns `None` to keep, `Some(None)` to remove.
-fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<ShareRow>>) {
+/// Writes rows of one table of a stopped custodian node. A value of `None` removes the row.
+pub(crate) fn edit_store(
+    config: &Path,
+    table: &str,
+    rows: impl FnOnce(&dyn KvRead) -> Vec<(Vec<u8>, Option<Vec<u8>>)>,
+) {
     let config = Config::load(config).unwrap();
     let dir = group_dir(&config.data_dir, GROUP);
     let store: Arc<dyn Store> = store::open(StoreKind::Redb, &dir, CACHE_BYTES).unwrap();
     let view: Arc<dyn View> = store.view().unwrap();
-    let (held, _) = quorate_custody::stored_after(&*view, None, 10_000).unwrap();
-    let (table, _) = TABLES.iter().find(|(_, name)| *name == "share").unwrap();
+    let (table, _) = TABLES.iter().find(|(_, name)| *name == table).unwrap();
     let mut changes = Changes::default();
-    for (key, held) in held {
-        let Held::Share(row) = held else { continue };
-        if let Some(altered) = to(&key, *row) {
-            let place = [&[*table], &key.0[..]].concat();
-            let row = altered.map(|row| codec::encode(1, &row));
-            changes.rows.insert(place, row);
-        }
+    for (key, row) in rows(&*view) {
+        changes.rows.insert([&[*table], &key[..]].concat(), row);
     }
     assert!(!changes.rows.is_empty(), "there was nothing to change");
     store.commit(changes, true).unwrap();
     store.close().unwrap();
+}
+
+/// Edits a stopped node's shares. `to` returns `None` to keep, `Some(None)` to remove.
+fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<ShareRow>>) {
+    edit_store(config, "share", |view| {
+        let (held, _) = quorate_custody::stored_after(view, None, 10_000).unwrap();
+        let altered = held.into_iter().filter_map(|(key, held)| {
+            let Held::Share(row) = held else { return None };
+            Some((key.0.to_vec(), to(&key, *row)?.map(|row| codec::encode(1, &row))))
+        });
+        altered.collect()
+    });
 }
 
 /// Removes a chat's first share to simulate disk corruption.

@@ -214,7 +214,10 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let keep = format!("--keep={}/kept", world.scratch().display());
     let audit =
         world.quorate(&["--json", "audit", "run", &keep, "--key", auditor.to_str().unwrap()]);
-    assert!(audit.out.contains("officers_replaced"), "{audit:?}");
+    for said in ["officers_replaced", "endorsed at is by anna, bo", "endorsed at sg by anna, bo"] {
+        assert!(audit.out.contains(said), "{said}: {audit:?}");
+    }
+    assert!(!audit.out.contains("\"breach\""), "{audit:?}");
 }
 
 #[test]

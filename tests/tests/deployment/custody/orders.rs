@@ -3,6 +3,7 @@
 //! To skip the one-hour cool-off, custodians restart with the failpoint `custodian-clock` set two
 //! hours ahead.
 
+use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
 use crate::world::{HOME, World, eventually, message, node, offline, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
@@ -269,6 +270,29 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
 }
 
+/// Audits an executed order while all custodians' clocks are two hours ahead.
+fn audit_needs_result_and_document(world: &World, result: &Path) {
+    let key = crate::audits::audit::auditor(world);
+    let [keep, served] = ["audit", "served"].map(|name| world.scratch().join(name));
+    let run = ["--json", "audit", "run", "--read-only", "--key", text(&key), "--keep", text(&keep)];
+    could_not_tell(world.quorate(&run), "date", "your clock differs from the custodians' by");
+    std::fs::create_dir(&served).unwrap();
+    ruling_of(&served);
+    let given = ["--result", text(result), "--documents", text(&served)];
+    // The third run has what the second one kept, and the fourth counts nothing twice.
+    for (n, more) in [&[][..], &given, &[], &given].into_iter().enumerate() {
+        let Some(ran) = with_clock(world, "+2h", &[&run[..], more].concat()) else { return };
+        let audit: Value = serde_json::from_str(&ran.out).unwrap();
+        let missing = audit["inconclusive"].to_string();
+        for (check, flag) in [("order_results", "--result"), ("order_documents", "--documents")] {
+            assert_eq!(state_of(&audit, check) == "done", n > 0, "{n}: {missing}");
+            assert_eq!(missing.contains(flag), n == 0, "{n}: {missing}");
+        }
+        assert_eq!(audit["disclosed"]["messages"]["records"].as_u64(), (n > 0).then_some(2));
+        assert!(!ran.out.contains("\"breach\""), "{}", audit["findings"]);
+    }
+}
+
 /// An account's order covers every chat it belonged to within the order's dates.
 #[test]
 fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
@@ -357,6 +381,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         Ok(ran.out)
     });
     assert!(told.unwrap().contains("2 records"));
+    audit_needs_result_and_document(&world, &dir);
 
     let home = world.dir().join(HOME).join("descriptor.json");
     let open = |dir: &Path| {

@@ -13,7 +13,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// Copies a node's data directory.
-fn image(world: &mut World, name: &NodeName) -> PathBuf {
+pub(crate) fn image(world: &mut World, name: &NodeName) -> PathBuf {
     let to = world.scratch().join(format!("{}-{}.image", name.0, name.1));
     world.d.stop(name).unwrap();
     copy(&dir_of(world, name).join("data"), &to);
@@ -23,7 +23,7 @@ fn image(world: &mut World, name: &NodeName) -> PathBuf {
 }
 
 /// Restores a node's data directory from `image`.
-fn put_back(world: &mut World, name: &NodeName, image: &Path) {
+pub(crate) fn put_back(world: &mut World, name: &NodeName, image: &Path) {
     world.d.stop(name).unwrap();
     let data = dir_of(world, name).join("data");
     std::fs::remove_dir_all(&data).unwrap();
@@ -31,7 +31,7 @@ fn put_back(world: &mut World, name: &NodeName, image: &Path) {
     world.d.start_node(name).unwrap();
 }
 
-pub(super) fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
+pub(crate) fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
     let closed = eventually(WAIT, || {
         let (status, said) = http_get(&world.d.node(name).health.to_string(), "/readyz")?;
         anyhow::ensure!(status == 503 && said.contains(why), "{status}: {said}");

@@ -1,0 +1,77 @@
+//! Fetches a log's newest checkpoint together with what its witnesses have seen.
+
+use crate::audit::client::LogClient;
+use crate::audit::logs::{LogSource, Logs};
+use futures::future::join_all;
+use quorate_client::exit::Failure;
+use quorate_core::types::CustodianId;
+use quorate_log::publish::{Note, TlogPolicy};
+use quorate_review::WitnessAnswer;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// After a witness failed, a custodian can serve an older checkpoint for 10 s.
+pub const WAIT_S: u64 = 20;
+const POLL: Duration = Duration::from_millis(500);
+
+pub struct Witnessed {
+    /// Unverified. It includes the cosignatures of witnesses that answered with this checkpoint.
+    pub note: Note,
+    pub answers: BTreeMap<CustodianId, Result<WitnessAnswer, Failure>>,
+    /// Why the checkpoint is not confirmed, if it is not.
+    pub doubt: Option<String>,
+}
+
+/// Polls for up to `wait` until the checkpoint is confirmed and has at least `least` entries.
+pub async fn fetch(
+    client: &LogClient,
+    (logs, policy): (&Logs, &TlogPolicy),
+    least: u64,
+    wait: Duration,
+) -> Result<Witnessed, Failure> {
+    let (log, until) = (&client.place, Instant::now() + wait);
+    let witnesses: Vec<_> = logs.places.values().filter(|w| w.custodian != log.custodian).collect();
+    loop {
+        // The witnesses come first, so that an honest log contains everything they name.
+        let replies = join_all(witnesses.iter().map(|witness| ask(logs, witness, log))).await;
+        let mut note = client.checkpoint().await?;
+        let (mut answers, mut needed, mut doubt) = (BTreeMap::new(), least, None);
+        for (witness, reply) in witnesses.iter().zip(replies) {
+            match &reply {
+                Ok(answer) => {
+                    needed = needed.max(answer.checkpoint.size);
+                    let line = answer.note.signatures().iter().find(|l| l.is_of(&witness.witness));
+                    if let Some(line) = line.filter(|_| answer.note.text() == note.text()) {
+                        // A full note is judged by the signatures that it has.
+                        let _ = note.add(line.clone());
+                    }
+                }
+                Err(e) => doubt = Some(e.what.clone()),
+            }
+            answers.insert(witness.custodian.clone(), reply);
+        }
+        let doubt = match policy.verify(&note, None).map(|head| head.checkpoint.size) {
+            Ok(size) if size >= needed => doubt,
+            Ok(size) => Some(format!("it shows {size} entries, but has signed for {needed}")),
+            Err(e) => Some(e.to_string()),
+        };
+        if doubt.is_none() || Instant::now() >= until {
+            return Ok(Witnessed { note, answers, doubt });
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn ask(logs: &Logs, witness: &LogSource, log: &LogSource) -> Result<WitnessAnswer, Failure> {
+    let reply = async {
+        let client = LogClient::new(witness, logs.deployment, None)?;
+        let bytes = client.get(&format!("witnessed/{}", log.custodian), false).await?;
+        WitnessAnswer::verify(&bytes, &log.log, &witness.witness).ok_or_else(|| {
+            Failure::usage("a signature is wrong", "compare the fingerprints of both descriptors")
+        })
+    };
+    let name = &witness.custodian;
+    reply
+        .await
+        .map_err(|e| Failure { what: format!("witness {name} gave no answer: {}", e.what), ..e })
+}

@@ -1,0 +1,111 @@
+//! Updates the kept copy of one log. Files that the log now contradicts are set aside as evidence.
+
+use super::checkpoint::Witnessed;
+use crate::audit::client::{LogClient, is_pruned};
+use crate::audit::files::Dir;
+use quorate_client::exit::Failure;
+use quorate_log::publish::{
+    BundleOpenings, Checkpoint, PublishedLog, Tile, TileKind, WIDTH, check_growth, check_log,
+    tiles_of,
+};
+use quorate_protocol::api::audit::SubmittedOrders;
+use quorate_review::{
+    Files, entry_tiles, load_hashes, log_file, read_json, signed_checkpoint, witness_file,
+};
+use serde::de::DeserializeOwned;
+
+pub struct KeptLog<'a> {
+    pub client: &'a LogClient,
+    /// The directory of the whole audit.
+    pub dir: &'a Dir,
+}
+
+impl KeptLog<'_> {
+    fn name(&self, rest: &str) -> String {
+        log_file(&self.client.place.custodian, rest)
+    }
+
+    fn tiles(&self) -> Result<Dir, Failure> {
+        Dir::open(&self.dir.path(&self.name("")))
+    }
+
+    /// Stores hashes, checkpoint and the witnesses' answers. Returns the size, if it is signed.
+    pub async fn public_part(&self, fetched: &Witnessed) -> Result<Option<u64>, Failure> {
+        let (place, text) = (&self.client.place, fetched.note.to_string());
+        let Some(head) = signed_checkpoint(text.as_bytes(), place.log.clone()) else {
+            return self.dir.replace(&self.name("checkpoint"), text.as_bytes()).map(|()| None);
+        };
+        self.hashes(&head).await?;
+        let hashes = load_hashes(&self.tiles()?, head.size);
+        let answers = fetched.answers.iter().map(|(witness, answer)| {
+            let text = answer.as_ref().ok().map(|answer| answer.note.to_string());
+            (witness_file(&place.custodian, witness.as_str()), text)
+        });
+        for (name, text) in [(self.name("checkpoint"), Some(text))].into_iter().chain(answers) {
+            let kept = self.dir.read(&name).ok().flatten();
+            let kept = kept.and_then(|bytes| signed_checkpoint(&bytes, place.log.clone()));
+            let extended = kept.is_some_and(|kept| check_growth(&kept, &head, &hashes).is_ok());
+            match text {
+                Some(text) if extended => self.dir.write(&name, text.as_bytes())?,
+                Some(text) => self.dir.replace(&name, text.as_bytes())?,
+                None => self.dir.set_aside(&name)?,
+            }
+        }
+        Ok(Some(head.size))
+    }
+
+    async fn hashes(&self, head: &Checkpoint) -> Result<(), Failure> {
+        let tiles = self.tiles()?;
+        self.client.download(&tiles, tiles_of(head.size)).await?;
+        if check_log(head, &tiles).is_empty() {
+            return Ok(());
+        }
+        // After a rollback or a rewrite, kept tiles belong to the former history.
+        for tile in tiles_of(head.size) {
+            let served = self.client.get(&tile.to_string(), false).await?;
+            if tile.kind == TileKind::Hashes(0)
+                && tiles.tile(&tile).is_ok_and(|kept| kept != served)
+            {
+                self.dir
+                    .set_aside(&self.name(&Tile { kind: TileKind::Entries, ..tile }.to_string()))?;
+            }
+            self.dir.replace(&self.name(&tile.to_string()), &served)?;
+        }
+        Ok(())
+    }
+
+    /// Stores what only auditors get.
+    ///
+    /// Entries come last: after a failure, none is judged with older disclosed fields or orders.
+    pub async fn private_part(&self, size: u64) -> Result<(), Failure> {
+        self.renew("orders", |file: SubmittedOrders| file.orders).await?;
+        // Disclosed fields may have been erased since the last audit, so fetch them all again.
+        for bundle in 0..size.div_ceil(WIDTH.into()) {
+            match self
+                .renew(&format!("openings/{bundle}"), |file: BundleOpenings| file.entries)
+                .await
+            {
+                // The copy from an earlier audit stays.
+                Err(e) if is_pruned(&e) => {}
+                other => other?,
+            }
+        }
+        self.client.download(&self.tiles()?, entry_tiles(size)).await.map(drop)
+    }
+
+    /// Fetches a list again, and sets the kept one aside if it has an item that is gone.
+    async fn renew<F: DeserializeOwned, T: PartialEq>(
+        &self,
+        path: &str,
+        items: fn(F) -> Vec<T>,
+    ) -> Result<(), Failure> {
+        let (name, bytes) = (self.name(path), self.client.get(path, true).await?);
+        let served = serde_json::from_slice(&bytes).map(items).unwrap_or_default();
+        match read_json(self.dir, &name).map(|kept| kept.map(items).unwrap_or_default()) {
+            Ok(kept) if kept.iter().all(|item| served.contains(item)) => {
+                self.dir.write(&name, &bytes)
+            }
+            _ => self.dir.replace(&name, &bytes),
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Collects an audit's input in a directory: logs, the home's journal, and local descriptors.
+//!
+//! If a source is unavailable, the reason is recorded and the others are still fetched. Kept
+//! evidence is only extended or set aside, never deleted.
+
+pub(crate) mod checkpoint;
+mod log;
+
+use super::client::LogClient;
+use super::files::{Dir, damaged, to_json};
+use super::key::AuditorKey;
+use super::logs::Logs;
+use super::results;
+use futures::future::join_all;
+use log::KeptLog;
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::Failure;
+use quorate_client::now_ms;
+use quorate_client::small_file::read_limited;
+use quorate_core::types::CustodianId;
+use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
+use quorate_net::config::ClusterRole;
+use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
+use quorate_review::{
+    ABOUT, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES, HomePolicies, Inconclusive,
+    JournalPage, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine, descriptor_file, log_file,
+    log_files, possession_file, read_json, receipts, receipts_file, witness_file,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A home's receipts, policies and register, in one file that its operator gives to auditors.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Journal {
+    /// When reading began. Later releases cannot be compared with it.
+    pub made_ms: u64,
+    pub policies: HomePolicies,
+    pub receipts: BTreeSet<ReceiptLine>,
+    pub register: Vec<SignedDisclosure>,
+}
+
+pub struct Collector<'a> {
+    pub deployment: &'a Deployment,
+    pub trust: Option<&'a Path>,
+    pub logs: &'a Logs,
+    pub policy: &'a TlogPolicy,
+    pub key: Option<Arc<AuditorKey>>,
+    /// If `None`, the journal is fetched from the home's operator plane.
+    pub journal: Option<Journal>,
+    /// How long a log may take to catch up with its receipts and witnesses.
+    pub wait: Duration,
+}
+
+/// Fetches the whole journal from the home's operator plane.
+pub async fn journal(deployment: &Deployment) -> Result<Journal, Failure> {
+    let home = deployment.operator(&deployment.file.home)?;
+    let (made_ms, mut receipts) = (now_ms(), BTreeSet::new());
+    let (mut shard, mut after) = (0, "00".to_owned());
+    loop {
+        let path = format!("/v1/journal/{shard}/{after}");
+        let page: JournalPage = home.get(&path).await?;
+        receipts.extend(page.receipts);
+        match page.next {
+            Some(next) => after = next,
+            None if shard + 1 < page.shards => (shard, after) = (shard + 1, "00".to_owned()),
+            None => {
+                let register = register(deployment).await?.disclosures;
+                return Ok(Journal { made_ms, policies: page.policies, receipts, register });
+            }
+        }
+    }
+}
+
+/// Fetches the whole register of metadata disclosures from the home's operator plane.
+pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> {
+    let home = deployment.operator(&deployment.file.home)?;
+    let mut all: Vec<SignedDisclosure> = Vec::new();
+    loop {
+        let path = format!("/v1/disclosures/{}", all.len());
+        let page: RegisterPage = home.get(&path).await?;
+        let (got, number) = (page.disclosures.len(), page.number);
+        all.extend(page.disclosures.iter().cloned());
+        if got == 0 || all.len() as u64 >= number {
+            return Ok(RegisterPage { disclosures: all, ..page });
+        }
+    }
+}
+
+/// Records a failed download, with the server's or the client's advice if there is any.
+fn gap(check: Check, whom: &CustodianId, failure: &Failure) -> Inconclusive {
+    let gap = Inconclusive::new(check, whom.as_str(), &failure.what);
+    if failure.next.is_empty() { gap } else { gap.with_next(&failure.next) }
+}
+
+impl Collector<'_> {
+    /// Updates `dir`.
+    pub async fn run(&self, dir: &Dir) -> Result<(), Failure> {
+        let before = about(dir)?;
+        if before.as_ref().is_some_and(|before| before.deployment != self.logs.deployment) {
+            let what = format!("{} holds the audit of another deployment", dir.path("").display());
+            return Err(Failure::usage(what, "name another directory with --keep"));
+        }
+        let (mut journal_ms, inputs) = before.map(|b| (b.journal_ms, b.inputs)).unwrap_or_default();
+        let mut missing = Vec::new();
+        let parties = self.descriptors(dir)?;
+        if let Some(path) = self.deployment.policy_file(self.trust)? {
+            match read_limited(&path) {
+                Ok(text) => dir.replace(POLICY_FILE, &text)?,
+                Err(e) => {
+                    let what = Failure::file("read", &path, &e).what;
+                    missing.push(Inconclusive::new(Check::Placement, "auditor", what));
+                }
+            }
+        }
+        // Fetch receipts before logs, so that the logs must contain all their entries.
+        let fetched_journal = match &self.journal {
+            Some(journal) => Ok(journal.clone()),
+            None => journal(self.deployment).await,
+        };
+        let mut promised = BTreeMap::new();
+        match fetched_journal {
+            Ok(journal) => {
+                // Receipts are sorted, so each custodian's last one stays.
+                promised.extend(
+                    journal
+                        .receipts
+                        .iter()
+                        .map(|r| (r.custodian.clone(), r.entry.saturating_add(1))),
+                );
+                journal_ms = Some(journal.made_ms);
+                keep_journal(journal, dir)?;
+            }
+            Err(e) if journal_ms.is_none() => {
+                missing.push(Inconclusive::new(Check::Policies, "home", e.what))
+            }
+            // The audit judges whether the kept journal is recent enough.
+            Err(e) => {
+                crate::output::remark(format!("Using the kept journal of the home: {}", e.what))
+            }
+        }
+        let (deployment, made_ms) = (self.logs.deployment, now_ms());
+        let mut about = AuditInfo { deployment, made_ms, parties, journal_ms, inputs, missing };
+        // If this run is interrupted, old logs must not be compared with the new receipts.
+        let mut unfinished = about.clone();
+        let interrupted = |c: &CustodianId| {
+            Inconclusive::new(Check::Logs, c.as_str(), "its download did not finish")
+        };
+        unfinished.missing.extend(self.logs.places.keys().map(interrupted));
+        dir.write_json(ABOUT, &unfinished)?;
+        about.missing.extend(self.all_logs(&promised, dir).await);
+        dir.write_json(ABOUT, &about)?;
+        record_inputs(dir)
+    }
+
+    fn descriptors(&self, dir: &Dir) -> Result<BTreeSet<String>, Failure> {
+        let mut parties = BTreeSet::new();
+        let Some(trust) = self.deployment.trust(self.trust)? else {
+            return Ok(parties);
+        };
+        for role in [ClusterRole::Home, ClusterRole::Custodian] {
+            for d in trust.of_role(role) {
+                dir.replace(&descriptor_file(&d.id), d.to_json().as_bytes())?;
+                parties.insert(d.id.clone());
+            }
+        }
+        Ok(parties)
+    }
+
+    /// Fetches all logs, and returns what is missing.
+    async fn all_logs(
+        &self,
+        promised: &BTreeMap<CustodianId, u64>,
+        dir: &Dir,
+    ) -> Vec<Inconclusive> {
+        // All checkpoints come before any download, so that they show the same moment.
+        let checkpoints = join_all(self.logs.places.values().map(|place| async move {
+            let client = LogClient::new(place, self.logs.deployment, self.key.clone())?;
+            let least = promised.get(&place.custodian).copied().unwrap_or(0);
+            let fetched =
+                checkpoint::fetch(&client, (self.logs, self.policy), least, self.wait).await?;
+            Ok::<_, Failure>((client, fetched))
+        }));
+        let mut missing = Vec::new();
+        for (custodian, fetched) in self.logs.places.keys().zip(checkpoints.await) {
+            let download = async {
+                let (client, fetched) = fetched.map_err(|e| (Check::Logs, e))?;
+                let silent = fetched.answers.values().filter_map(|answer| answer.as_ref().err());
+                missing.extend(silent.map(|e| gap(Check::Witnesses, custodian, e)));
+                let log = KeptLog { client: &client, dir };
+                let size = log.public_part(&fetched).await.map_err(|e| (Check::Logs, e))?;
+                match size.filter(|_| client.reads_entries()) {
+                    Some(size) => log.private_part(size).await.map_err(|e| (Check::Entries, e)),
+                    None => Ok(()),
+                }
+            };
+            let failed = download.await.err();
+            missing.extend(failed.map(|(check, e)| gap(check, custodian, &e)));
+        }
+        missing
+    }
+}
+
+/// Stores a journal. Receipts that the home has forgotten since the last audit stay.
+fn keep_journal(mut journal: Journal, dir: &Dir) -> Result<(), Failure> {
+    dir.replace(HOME_POLICIES, &to_json(&journal.policies)?)?;
+    let kept: Vec<SignedDisclosure> =
+        read_json(dir, REGISTER).map_err(damaged)?.unwrap_or_default();
+    if !journal.register.starts_with(&kept) {
+        dir.set_aside(REGISTER)?;
+    }
+    dir.write_json(REGISTER, &journal.register)?;
+    journal.receipts.extend(receipts(dir).map_err(damaged)?);
+    let all = Vec::from_iter(journal.receipts);
+    // Receipts only move to later files, so an interruption loses none in this order.
+    let mut files = all.chunks(RECEIPTS_PER_FILE).enumerate().rev();
+    files.try_for_each(|(n, receipts)| dir.write_json(&receipts_file(n), &receipts))
+}
+
+fn about(dir: &Dir) -> Result<Option<AuditInfo>, Failure> {
+    read_json(dir, ABOUT).map_err(damaged)
+}
+
+/// Lists the optional inputs of `dir` in `about.json`, so that an audit notices if one disappears.
+pub fn record_inputs(dir: &Dir) -> Result<(), Failure> {
+    let Some(mut about) = about(dir)? else { return Ok(()) };
+    // Nobody can fetch the last audit's checkpoints again, so their loss must stay visible.
+    about.inputs.retain(|_, check| *check == Check::History);
+    let logs = about.parties.iter().filter_map(|name| CustodianId::new(name).ok());
+    for (check, names) in [
+        (Check::History, logs.map(|log| log_file(&log, "former")).collect()),
+        (Check::Receipts, dir.series(receipts_file)),
+        (Check::OrderResults, dir.series(results::name)),
+        (Check::Possession, dir.series(possession_file)),
+        (Check::Drill, vec![DRILL.to_owned()]),
+    ] {
+        for name in names.into_iter().filter(|name| dir.path(name).exists()) {
+            about.missing.retain(|gap| gap.check != check);
+            about.inputs.insert(name, check);
+        }
+    }
+    dir.write_json(ABOUT, &about)
+}
+
+/// Records why an input could not be collected.
+pub fn record_missing(dir: &Dir, gap: Inconclusive) -> Result<(), Failure> {
+    let Some(mut about) = about(dir)? else { return Ok(()) };
+    about.missing.push(gap);
+    dir.write_json(ABOUT, &about)
+}
+
+/// Lists the files that a bundle of `dir` can have.
+pub fn bundle_files(dir: &Dir) -> Result<Vec<String>, Failure> {
+    let about = about(dir)?.ok_or_else(|| damaged(format!("{ABOUT} is missing")))?;
+    let mut names: BTreeSet<String> = about.inputs.into_keys().collect();
+    names.extend([ABOUT, POLICY_FILE, DOCUMENTS, HOME_POLICIES, REGISTER].map(str::to_owned));
+    names.extend(about.parties.iter().map(|name| descriptor_file(name)));
+    for log in about.parties.iter().filter_map(|name| CustodianId::new(name).ok()) {
+        let bytes = dir.read(&log_file(&log, "checkpoint")).map_err(damaged)?;
+        let head = bytes.and_then(|b| Checkpoint::parse(Note::parse(&b).ok()?.text()).ok());
+        // The size is unverified, so it counts only if its hashes are here.
+        let here = |size: &u64| {
+            tiles_of(*size).all(|t| dir.path(&log_file(&log, &t.to_string())).exists())
+        };
+        names.extend(log_files(&log, head.map(|head| head.size).filter(here).unwrap_or(0)));
+        names.extend(about.parties.iter().map(|witness| witness_file(&log, witness)));
+    }
+    Ok(names.into_iter().collect())
+}
+
+/// The baseline for the next audit. It becomes `former` only when that audit starts, so that a
+/// bundle exported in between still contains the baseline of this one.
+const ACCEPTED: &str = "accepted";
+
+/// Saves the current checkpoint as the baseline for the next audit.
+pub fn save_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> {
+    copy(dir, custodian, "checkpoint", ACCEPTED)
+}
+
+/// Activates the saved baseline at the start of an audit.
+pub fn load_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> {
+    copy(dir, custodian, ACCEPTED, "former")
+}
+
+fn copy(dir: &Dir, custodian: &CustodianId, from: &str, to: &str) -> Result<(), Failure> {
+    match dir.read(&log_file(custodian, from)) {
+        Ok(Some(note)) => dir.write(&log_file(custodian, to), &note),
+        Ok(None) => Ok(()),
+        Err(e) => Err(damaged(e)),
+    }
+}

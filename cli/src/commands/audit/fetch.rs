@@ -1,0 +1,126 @@
+//! Starts, fills and concludes an audit in a kept directory.
+
+use super::logs;
+use crate::audit::collect::{Journal, checkpoint::WAIT_S, load_baseline, save_baseline};
+use crate::audit::{AuditorKey, Case, Collector, Dir, files, results};
+use crate::commands::Context;
+use crate::commands::officers::order::document_hash;
+use quorate_client::exit::Failure;
+use quorate_review::{Audit, DOCUMENTS, Document, Files, Period, TrackedFinding, read_json, renew};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The file in the audit directory that tracks findings.
+pub(super) const FINDINGS: &str = "findings.json";
+const JOURNAL_BYTES_MAX: u64 = 4 << 30;
+
+#[derive(Debug, clap::Args)]
+pub struct Sources {
+    /// Your auditor's key, which the custodians' officers admitted; without it only hashes are checked
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// File that the home's operator wrote with `audit journal`, at most a day ago [default: ask the home's operator plane]
+    #[arg(long, value_name = "FILE")]
+    journal: Option<PathBuf>,
+    /// Result of a disclosure order, as `order execute` wrote it; repeat for more. A kept directory remembers it
+    #[arg(long = "result", value_name = "DIR")]
+    results: Vec<PathBuf>,
+    /// Directory of the served documents of disclosure orders. A kept directory remembers their hashes
+    #[arg(long, value_name = "DIR")]
+    documents: Option<PathBuf>,
+    /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) policy: Option<PathBuf>,
+    /// Wait this long for a custodian that lags behind, before reporting it
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S, value_parser = clap::value_parser!(u64).range(..=120))]
+    wait: u64,
+}
+
+impl Sources {
+    pub(super) fn key(&self) -> Result<Option<Arc<AuditorKey>>, Failure> {
+        Ok(self.key.as_deref().map(AuditorKey::load).transpose()?.map(Arc::new))
+    }
+
+    pub(super) fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait)
+    }
+
+    /// Adds what is new to `dir`.
+    pub(super) async fn fetch(&self, dir: &Dir, context: &Context) -> Result<(), Failure> {
+        let logs = logs(context)?;
+        let collector = Collector {
+            deployment: &context.deployment()?,
+            trust: context.global.trust.as_deref(),
+            policy: &logs.policy(self.policy.as_deref(), logs.majority())?,
+            logs: &logs,
+            key: self.key()?,
+            journal: self.journal.as_deref().map(read_journal).transpose()?,
+            wait: self.wait(),
+        };
+        if let Some(trust) = collector.deployment.trust(collector.trust)? {
+            results::add(&self.results, dir, trust.own())?;
+        }
+        if let Some(documents) = &self.documents {
+            dir.write_json(DOCUMENTS, &with_documents(dir, documents)?)?;
+        }
+        collector.run(dir).await
+    }
+}
+
+/// Returns the hashes of the `kept` documents and of the files in `dir`.
+pub(super) fn with_documents(kept: &dyn Files, dir: &Path) -> Result<BTreeSet<Document>, Failure> {
+    let failed = |e: std::io::Error| Failure::file("read", dir, &e);
+    let mut out: BTreeSet<_> =
+        read_json(kept, DOCUMENTS).map_err(files::damaged)?.unwrap_or_default();
+    for entry in std::fs::read_dir(dir).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        if path.is_file() {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            out.insert(Document { hash: document_hash(&path)?, name: name.into_owned() });
+        }
+    }
+    Ok(out)
+}
+
+/// Starts a new audit in an audit directory: the last one becomes its baseline.
+pub(super) fn begin(keep: &Path, context: &Context) -> Result<Dir, Failure> {
+    let dir = Dir::open(keep)?;
+    logs(context)?.places.keys().try_for_each(|c| load_baseline(&dir, c))?;
+    Ok(dir)
+}
+
+fn read_journal(path: &Path) -> Result<Journal, Failure> {
+    use std::io::Read;
+    let file = std::fs::File::open(path).map_err(|e| Failure::file("read", path, &e))?;
+    let read = std::io::BufReader::new(file.take(JOURNAL_BYTES_MAX));
+    serde_json::from_reader(read).map_err(|e| {
+        let what = format!("{} is not a home's journal: {e}", path.display());
+        Failure::usage(what, "the home's operator creates it with `quorate audit journal`")
+    })
+}
+
+/// Audits a directory, and saves the findings and checkpoints for the next audit.
+pub(crate) fn conclude(
+    dir: &Dir,
+    case: &Case,
+    policy: Option<&Path>,
+) -> Result<(Audit, Vec<TrackedFinding>), Failure> {
+    let audit = case.examine(policy, Period::ALL)?;
+    let kept = renew(read_findings(dir)?, &audit);
+    dir.write_json(FINDINGS, &kept)?;
+    // A log with findings keeps its old baseline, so that a rewrite stays visible.
+    let sound = |name: &str| !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs());
+    for (custodian, _) in audit.logs.iter().filter(|(c, log)| log.trusted && sound(c.as_str())) {
+        save_baseline(dir, custodian)?;
+    }
+    Ok((audit, kept))
+}
+
+pub(crate) fn read_findings(dir: &Dir) -> Result<Vec<TrackedFinding>, Failure> {
+    read_json(dir, FINDINGS).map(Option::unwrap_or_default).map_err(|e| {
+        let what = format!("cannot read the findings in {}: {e}", dir.path("").display());
+        Failure::usage(what, "restore the file, or begin with another directory")
+    })
+}

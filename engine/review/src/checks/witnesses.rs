@@ -1,0 +1,182 @@
+//! Compares a log with what the other custodians have cosigned, and dates the audit.
+//!
+//! Cosignatures on a checkpoint show that the log once had this content. Only the witnesses
+//! themselves can say that it has no newer one. Each answer also has the log's own signature, so a
+//! witness cannot accuse an honest custodian.
+
+use super::log::{AHEAD_S_MAX, LogRead, signed_checkpoint};
+use crate::checklist::{Check, Inconclusive};
+use crate::finding::{Claim, Code, Notes};
+use crate::input::{AuditInfo, AuditRequest, LogFiles, load_hashes, witness_file};
+use crate::words::{span, time};
+use quorate_core::types::{CustodianId, WallMs};
+use quorate_log::publish::{
+    Checkpoint, Note, TrustError, VerifierKey, check_growth, witness_name, witness_vkey,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The time at which the audited logs were current.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AuditDate {
+    pub ms: WallMs,
+    /// `Proven` by the witnesses' cosignatures, or `Declared` by the auditor.
+    pub claim: Claim,
+}
+
+/// A witness's statement of the newest checkpoint that it had seen of a log at `time_ms`.
+#[derive(Clone, Debug)]
+pub struct WitnessAnswer {
+    pub note: Note,
+    pub checkpoint: Checkpoint,
+    pub time_ms: WallMs,
+}
+
+impl WitnessAnswer {
+    /// Returns `None` unless both the log and the witness signed the answer.
+    pub fn verify(bytes: &[u8], log: &VerifierKey, witness: &VerifierKey) -> Option<Self> {
+        let checkpoint = signed_checkpoint(bytes, log.clone())?;
+        let note = Note::parse(bytes).ok()?;
+        let time_s = note.verify(std::slice::from_ref(witness)).ok()?.first()?.time_s?;
+        Some(Self { note, checkpoint, time_ms: time_s.saturating_mul(1000) })
+    }
+}
+
+/// Decides whether a log is trusted. Returns the time at which most witnesses confirmed it.
+///
+/// `all_known` is false if a custodian's descriptor is missing.
+pub(crate) fn check(
+    request: &AuditRequest<'_>,
+    about: &AuditInfo,
+    (custodian, log): (&CustodianId, &mut LogRead),
+    all_known: bool,
+    notes: &mut Notes,
+) -> Option<WallMs> {
+    let whom = custodian.as_str();
+    let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
+    for party in request.parties.iter().filter(|p| p.name != whom) {
+        let (Ok(id), Some(key)) = (CustodianId::new(&party.name), party.witness) else { continue };
+        let key = witness_vkey(&about.deployment, &id, key);
+        let bytes = request.files.read(&witness_file(custodian, &party.name)).ok().flatten();
+        match bytes.and_then(|bytes| WitnessAnswer::verify(&bytes, &log.key, &key)) {
+            Some(answer) => drop(answers.insert(id, answer)),
+            None => {
+                let what = format!("there is no valid answer of {id} about the log of {whom}");
+                notes.missing(Check::Witnesses, whom, what);
+                silent.push(key);
+            }
+        }
+    }
+    let excused = |key: &VerifierKey| !all_known || silent.contains(key);
+    let cosigned = check_cosignatures(request, about, (custodian, log), &excused, notes);
+    let files = LogFiles { files: request.files, custodian };
+    let agrees = compare(&files, log, &answers, notes);
+    log.view.trusted = cosigned && agrees;
+    let mut times: Vec<WallMs> = answers.values().map(|answer| answer.time_ms).collect();
+    times.sort_unstable();
+    times.into_iter().rev().nth((answers.len() + silent.len()) / 2)
+}
+
+/// Applies the log policy. A custodian is not blamed for `excused` witnesses, which may be down.
+fn check_cosignatures(
+    request: &AuditRequest<'_>,
+    about: &AuditInfo,
+    (custodian, log): (&CustodianId, &mut LogRead),
+    excused: &dyn Fn(&VerifierKey) -> bool,
+    notes: &mut Notes,
+) -> bool {
+    let (whom, policy) = (custodian.as_str(), request.trust);
+    let (keys, own) = (policy.witnesses(), witness_name(&about.deployment, custodian));
+    let mut signed = log.note.verify(keys).unwrap_or_default();
+    signed.retain(|s| *keys[s.key].name() != own);
+    let cosigner = |key: usize| keys[key].name().to_string();
+    log.view.cosigned = signed.iter().map(|s| (cosigner(s.key), s.time_s.unwrap_or(0))).collect();
+    log.view.cosigned.sort();
+    // `date` compares the cosigners' clocks with the auditor's.
+    let Err(why) = policy.verify(&log.note, None) else { return true };
+    let may_cosign = |at: &usize| {
+        *keys[*at].name() != own && (excused(&keys[*at]) || signed.iter().any(|s| s.key == *at))
+    };
+    let possible: Vec<usize> = (0..keys.len()).filter(may_cosign).collect();
+    let what = format!("its checkpoint cannot be trusted: {why}");
+    match why {
+        TrustError::Log { .. } => notes.inconclusive.push(
+            Inconclusive::new(Check::Cosignatures, whom, what)
+                .with_next("write a new log policy with `quorate log policy`"),
+        ),
+        TrustError::Quorum { .. } if policy.suffices(&possible) => {
+            notes.inconclusive(Check::Cosignatures, whom, what);
+        }
+        _ => notes.found.add(Code::LogNotBelieved, whom, Vec::new(), what),
+    }
+    false
+}
+
+/// Returns whether the log contains every checkpoint that the witnesses have cosigned.
+fn compare(
+    files: &LogFiles<'_>,
+    log: &LogRead,
+    answers: &BTreeMap<CustodianId, WitnessAnswer>,
+    notes: &mut Notes,
+) -> bool {
+    let (whom, size) = (files.custodian.as_str(), log.head.size);
+    let hashes = load_hashes(files, size);
+    let (mut longer, mut other) = (Vec::new(), Vec::new());
+    for (witness, WitnessAnswer { checkpoint: seen, time_ms, .. }) in answers {
+        // A loss that the log admits is reported as a rollback.
+        if log.replay.governance.lost.contains(&(seen.size, seen.root)) {
+            continue;
+        }
+        let said = format!("{witness} had cosigned {} entries by {}", seen.size, time(*time_ms));
+        if seen.size > size {
+            longer.push(format!("{said} ({} more)", seen.size - size));
+        } else if log.intact && check_growth(seen, &log.head, &hashes).is_err() {
+            other.push(said);
+        }
+    }
+    if !longer.is_empty() {
+        let what = format!("it shows {size} entries, but {}", longer.join(", and "));
+        notes.found.add(Code::LogOutdated, whom, Vec::new(), what);
+    }
+    if !other.is_empty() {
+        let what = format!("it showed its witnesses different entries: {}", other.join(", and "));
+        notes.found.add(Code::LogForked, whom, Vec::new(), what);
+    }
+    longer.is_empty() && other.is_empty()
+}
+
+/// Dates the audit by its oldest confirmation, and compares that with the auditor's clock.
+pub(crate) fn date(
+    about: &AuditInfo,
+    confirmed: &BTreeMap<CustodianId, Option<WallMs>>,
+    notes: &mut Notes,
+) -> AuditDate {
+    let known: Vec<_> = confirmed.iter().filter_map(|(log, ms)| Some((log, (*ms)?))).collect();
+    let distance = |ms: WallMs| ms.abs_diff(about.made_ms);
+    let off: Vec<_> = known.iter().filter(|(_, ms)| distance(*ms) > AHEAD_S_MAX * 1000).collect();
+    let declared = time(about.made_ms);
+    if let Some((_, ms)) = off.first().filter(|_| off.len() == known.len()) {
+        let (by, theirs) = (span(distance(*ms)), time(*ms));
+        let what = format!(
+            "your clock differs from the custodians' by {by}, or the audit's date was changed: it is dated {declared}, but they cosigned at {theirs}"
+        );
+        notes.inconclusive(Check::Date, "auditor", what);
+    } else {
+        for (log, ms) in off {
+            let what = format!("its witnesses answered at {}, not at {declared}", time(*ms));
+            let next = "ask the other custodians' operators to check their clocks, and run `quorate audit run` again";
+            notes
+                .inconclusive
+                .push(Inconclusive::new(Check::Date, log.as_str(), what).with_next(next));
+        }
+    }
+    // `None` sorts first: one unconfirmed log leaves the date unproven.
+    match confirmed.values().min().copied().flatten() {
+        Some(ms) => {
+            notes.done(Check::Date, time(ms));
+            AuditDate { ms, claim: Claim::Proven }
+        }
+        None => AuditDate { ms: about.made_ms, claim: Claim::Declared },
+    }
+}

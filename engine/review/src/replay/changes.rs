@@ -1,0 +1,145 @@
+//! Describes changes of who may do what at a custodian.
+
+use crate::words::{span, time};
+use quorate_authz::officers::{Action, Bootstrap};
+use quorate_core::policy::Policy;
+use quorate_core::types::{AuditorId, CustodianId, OfficerId, WallMs};
+use quorate_log::Entry;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// A decision of a custodian's officers or operators. It names no user and no chat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Change {
+    pub custodian: CustodianId,
+    pub entry: u64,
+    pub time_ms: WallMs,
+    /// The name of the officers' action, or else the kind of the entry.
+    pub kind: String,
+    pub what: String,
+    /// The names of those who decided. Empty if the entry names nobody.
+    pub by: Vec<String>,
+    pub reason: String,
+    /// It had to wait for cosignatures. The log does not say whether it then took effect.
+    pub waited: bool,
+}
+
+impl Change {
+    /// Attributes a change to the entry's operator.
+    pub(super) fn of(entry: &Entry, what: String) -> Self {
+        Self {
+            custodian: entry.custodian.clone(),
+            entry: entry.index,
+            time_ms: entry.time_ms,
+            kind: entry.kind.to_string(),
+            what,
+            by: entry.operator.iter().map(|o| format!("operator {}", o.name)).collect(),
+            reason: entry.reason.clone().unwrap_or_default(),
+            waited: false,
+        }
+    }
+}
+
+/// Everybody whom a log has admitted at any time.
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    pub(crate) officers: BTreeMap<OfficerId, String>,
+    pub(crate) auditors: BTreeMap<AuditorId, String>,
+}
+
+fn short(id: &impl Display) -> String {
+    format!("{:.12}", id.to_string())
+}
+
+pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn decode_policy(canonical: &str) -> Option<Policy> {
+    Policy::from_canonical(&hex::decode(canonical).ok()?).ok()
+}
+
+pub(super) fn appointed(appointment: &Bootstrap) -> String {
+    let names = list(appointment.officers.iter().map(|officer| &officer.name));
+    format!("{names} ({} must agree)", appointment.quorum)
+}
+
+impl Names {
+    pub(super) fn officer(&self, id: &OfficerId) -> String {
+        self.officers.get(id).cloned().unwrap_or_else(|| short(id))
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn describe(&self, action: &Action) -> String {
+        match action {
+            Action::AddOfficer { officer } => {
+                format!("added officer {} ({})", officer.name, short(&officer.public.id()))
+            }
+            Action::RemoveOfficer { officer } => {
+                format!("removed officer {}", self.officer(officer))
+            }
+            Action::ReplaceKey { officer, public } => {
+                format!(
+                    "gave officer {} a new key ({})",
+                    self.officer(officer),
+                    short(&public.id())
+                )
+            }
+            Action::SetQuorum { quorum } => format!("set the quorum to {quorum} officers"),
+            Action::RaiseFloor { floor } => format!(
+                "required policies to need {} custodians, {} legal entities and {} failure domains",
+                floor.threshold, floor.entities, floor.blocs
+            ),
+            Action::SetWaits { waits } => {
+                let each =
+                    [("orders", waits.cool_off_ms), ("account recoveries", waits.recovery_ms)];
+                let set = each.iter().filter_map(|(of, ms)| Some(format!("{of} {}", span((*ms)?))));
+                format!("set waiting periods: {}", list(set))
+            }
+            Action::ApprovePolicy { canonical, .. } => match decode_policy(canonical) {
+                Some(policy) => format!("approved policy {}: {policy}", short(&policy.id())),
+                None => "approved a policy that cannot be read".into(),
+            },
+            Action::Thaw { .. } => "ended the freeze of all chats".into(),
+            Action::Shred { keys } => format!("shredded {} keys", keys.len()),
+            Action::AdmitAuditor { auditor } => {
+                let (id, until) = (short(&auditor.id()), time(auditor.expires_ms));
+                format!("admitted auditor {} ({id}) until {until}", auditor.name)
+            }
+            Action::DismissAuditor { auditor } => {
+                let name = self.auditors.get(auditor).cloned();
+                format!("dismissed auditor {}", name.unwrap_or_else(|| short(auditor)))
+            }
+            Action::ApproveHome { home, entity, ca } => {
+                format!("approved home {home} of {entity} (CA {})", short(ca))
+            }
+            Action::WithdrawHome { home } => format!("withdrew home {home}"),
+            Action::ApproveAuthority { record } => {
+                format!("approved identity authority {} of {}", record.id, record.entity)
+            }
+            Action::WithdrawAuthority { authority } => {
+                format!("withdrew identity authority {authority}")
+            }
+            Action::ApproveCustodians { custodians } => {
+                let each =
+                    custodians.iter().map(|(id, c)| format!("{id} ({})", short(&c.identity)));
+                format!("approved the custodians {}", list(each))
+            }
+            Action::AcceptCheckpoint { head } => {
+                format!(
+                    "accepted the log of {} with {} entries after a rollback",
+                    head.log, head.size
+                )
+            }
+            Action::EndorseOfficers { appointment } => {
+                format!(
+                    "endorsed new officers of {}: {}",
+                    appointment.custodian,
+                    appointed(appointment)
+                )
+            }
+        }
+    }
+}
