@@ -44,13 +44,22 @@ pub struct Tip {
     pub at_ms: WallMs,
 }
 
+/// Returns the tip that most custodians report, and among equals the one with the highest number.
+///
+/// The longest chain would be a bad choice: it may end in a statement that the others refuse.
+pub fn most_reported<H: Ord>(tips: impl IntoIterator<Item = (u64, H)>) -> Option<(u64, H)> {
+    let mut counts = std::collections::BTreeMap::new();
+    for tip in tips {
+        *counts.entry(tip).or_insert(0_usize) += 1;
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(tip, _)| tip)
+}
+
 /// Why a statement is not the next one of its chain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum SequenceError {
-    #[error(
-        "the chain forked: statement {number} is {ours} here, not {theirs}; show both statements to the officers"
-    )]
+    #[error("the chain forked: statement {number} is {ours} here, not {theirs}")]
     Fork { number: u64, ours: StatementHash, theirs: StatementHash },
     #[error("statement {got} cannot follow {have}; submit the statements between them first")]
     Behind { have: u64, got: u64 },

@@ -33,7 +33,8 @@ pub use state::rows::{
     home_entities as homes,
 };
 pub use state::{
-    audits::*, budget::*, chains::*, memberships::*, standings::*, view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, memberships::*, standings::*, view::*,
+    waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

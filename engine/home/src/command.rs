@@ -81,6 +81,16 @@ pub enum Command {
     Prove(Prove),
     /// Updates the register of metadata disclosures.
     Register(RegisterStep),
+    /// Gives a number of an account's chain to a statement, unless it is taken. Idempotent.
+    AccountStatement(NumberedStatement),
+}
+
+/// An account statement that the custodians have checked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NumberedStatement {
+    pub statement: Envelope,
+    /// The shard's newest statement, if the leader delivered it and found this number still free.
+    pub replaces: Option<StatementHash>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,7 +274,7 @@ pub enum Reply {
         created_ms: WallMs,
         repeated: bool,
     },
-    /// The chat statement or register entry is in its chain.
+    /// The statement or register entry is in its chain.
     Chained {
         number: u64,
         hash: StatementHash,

@@ -378,3 +378,8 @@ fn chunk_ref(key: &[u8], value: &[u8]) -> KvResult<ChunkRef> {
 pub(super) fn object_ref(key: &[u8], at: usize) -> KvResult<ObjectRef> {
     Ok(ObjectRef { chat: ChatId(rows::field(key, at)?), blob: BlobId(rows::field(key, at + 32)?) })
 }
+
+/// Returns the newest statement of an account that got its number here, with that number.
+pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Envelope)>> {
+    rows::get(kv, &rows::key(table::ACCOUNT_STATEMENT, &[&id.0]))
+}

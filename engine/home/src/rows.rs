@@ -99,6 +99,8 @@ pub mod table {
     pub const DISCLOSURE: u8 = 0x43;
     /// custodian → `DisclosureSeen`, the newest register entry in its log; shard 0 only.
     pub const REGISTER_SEEN: u8 = 0x44;
+    /// account → number and `Envelope` of the newest statement that got its number here.
+    pub const ACCOUNT_STATEMENT: u8 = 0x50;
 }
 
 /// The shard's clock, policy and counters.

@@ -9,6 +9,7 @@ pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
+use quorate_authz::identity::{AccountState, IdentityRefusal};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::RecipientPublic;
@@ -24,6 +25,8 @@ use std::collections::BTreeSet;
 pub const PROTOCOL_VERSION: u8 = 1;
 /// Reply code for a statement that is accepted, but whose restriction lacks cosignatures.
 pub const UNCONFIRMED: &str = "unconfirmed";
+/// Reply code for a check of a statement that was accepted before.
+pub const ALREADY_APPLIED: &str = "already_applied";
 /// Most chats in one lookup.
 pub const CHATS_PER_LOOKUP_MAX: usize = 64;
 /// Most keys in one request. This keeps a `Release` log entry below 60 KiB.
@@ -56,6 +59,8 @@ pub enum CustodianRequest {
     Prove(ProveRequest),
     /// Records an entry of the home's register of metadata disclosures.
     Disclosure(DisclosureRequest),
+    /// Asks whether an account statement would be accepted. If so, the reply has the present tip.
+    CheckAccountStatement(StatementRequest),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +73,7 @@ pub enum CustodianReply {
     /// One outcome per key, in order.
     Abandon(Vec<AbandonOutcome>),
     Feed(Feed),
-    /// Answers `ChatStatement` and `AccountStatement`.
+    /// Answers `ChatStatement`, `AccountStatement` and `CheckAccountStatement`.
     Statement(Result<SignedTip, StatementRefused>),
     Lookup(LookupReply),
     /// This node is not the leader. Ask `leader`, if it is known.
@@ -390,6 +395,7 @@ pub struct ChainRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainReply {
     pub head: SignedTip,
+    pub state: Box<AccountState>,
     /// The statements starting at `from`, as many as fit into one message.
     pub statements: Vec<Envelope>,
 }
@@ -401,6 +407,12 @@ pub struct StatementRefused {
     pub reason: String,
     /// The number of this custodian's tip, if the statement does not follow it.
     pub have: Option<u64>,
+}
+
+impl From<&IdentityRefusal> for StatementRefused {
+    fn from(why: &IdentityRefusal) -> Self {
+        Self { code: why.code().into(), reason: why.to_string(), have: None }
+    }
 }
 
 /// Asks whether a device is valid, and whether its account is a member of some chats.

@@ -1,9 +1,9 @@
 //! Accounts: the devices that act for a person, and who may add one.
 //!
 //! ```text
-//!  authority ─┐                      ┌─ genesis ──▶ AccountId, AccountState
+//!  authority ─┐                      ┌─ genesis ──▶ AccountId, AccountHistory
 //!  device ────┼─ sign ─▶ Envelope ───┤
-//!  secret ────┘                      └─ advance ──▶ the next AccountState
+//!  secret ────┘                      └─ advance ──▶ the next AccountHistory
 //! ```
 //!
 //! An authority alone cannot add a device: an existing device must sign too. Recovery without a
@@ -14,6 +14,8 @@
 //! Each custodian applies these rules independently, to its own state.
 
 mod authority;
+mod history;
+mod state;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -22,19 +24,20 @@ pub use authority::{
     AUTHORITY_KEY_LIFE_MS_MAX, AUTHORITY_KEYS_MAX, AuthorityKey, AuthorityKeys, AuthorityRecord,
     AuthorityRefusal, ENTITY_BYTES_MAX,
 };
+pub use history::{AccountHistory, SettlementError};
+pub use state::{AccountState, DeviceRecord, ForkStatus, ForkedStatement, Recovery, RevokedDevice};
 pub use statement::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
 };
 
-use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
+use super::chain::{BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date};
 use super::envelope::{Envelope, EnvelopeError};
-use super::standing::DeviceStanding;
+use history::Link;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::refusal::require;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
 };
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -45,6 +48,10 @@ pub const DEVICES_MAX: usize = 32;
 ///
 /// It is checked when a device is added, so a revocation never fails for lack of room.
 pub const DEVICES_EVER_MAX: usize = 128;
+/// Maximum number of statements per account: monthly renewals of 32 devices for 40 years.
+pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
+/// With this many statements on other branches, a statement must follow the tip.
+pub const FORKED_STATEMENTS_MAX: usize = 64;
 /// Maximum number of authorities per account.
 pub const AUTHORITIES_MAX: usize = 8;
 /// Default waiting period of a recovery.
@@ -66,46 +73,6 @@ pub struct IdentityContext<'a> {
     pub home_entities: &'a BTreeSet<String>,
     /// Values below [`RECOVERY_WAIT_MS_MIN`] are raised to it.
     pub recovery_wait_ms: u64,
-    /// The hash of the stored statement with the same number, if there is one.
-    pub standing: Option<StatementHash>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeviceRecord {
-    pub public: PublicKey,
-    pub expires_ms: WallMs,
-    pub added_ms: WallMs,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RevokedDevice {
-    pub record: DeviceRecord,
-    pub revoked_ms: WallMs,
-}
-
-/// A pending recovery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
-    /// The device to add.
-    pub public: PublicKey,
-    /// The time of the log entry that began the recovery at this custodian.
-    pub begun_ms: WallMs,
-    /// Fixed at the start, so that changing the setting cannot shorten a pending recovery.
-    pub wait_ms: u64,
-}
-
-/// A custodian's state of one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccountState {
-    pub account: AccountId,
-    pub head: Tip,
-    pub authorities: BTreeSet<AuthorityId>,
-    /// Unrevoked devices, including expired ones.
-    pub devices: BTreeMap<DeviceId, DeviceRecord>,
-    pub revoked: BTreeMap<DeviceId, RevokedDevice>,
-    /// The public key of the account secret, where one is set.
-    pub secret: Option<PublicKey>,
-    pub recovery: Option<Recovery>,
 }
 
 /// Why an account statement is refused.
@@ -161,9 +128,23 @@ pub enum IdentityRefusal {
     TooEarly { retry_ms: u64 },
     #[error("the recovery expired 30 days after its waiting period; start a new one")]
     TooLate,
+    #[strum(serialize = "fork")]
+    #[error("the account has changed meanwhile; read its tip and sign the change again")]
+    Outdated,
+    #[error(
+        "the account has forked; `quorate device list` shows the disputed statements and how to settle them"
+    )]
+    Forked,
+    #[error("the account has {ACCOUNT_STATEMENTS_MAX} statements; create a new account")]
+    Full,
 }
 
 impl IdentityRefusal {
+    /// Whether the same statement was accepted before.
+    pub fn is_repetition(&self) -> bool {
+        matches!(self, Self::SequenceError(SequenceError::AlreadyApplied { .. }))
+    }
+
     /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
         match self {
@@ -210,7 +191,7 @@ fn require_signed(signed: bool, signer: &'static str) -> Result<(), IdentityRefu
 pub fn genesis(
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
-) -> Result<(AccountId, AccountState), IdentityRefusal> {
+) -> Result<(AccountId, AccountHistory), IdentityRefusal> {
     let AccountPayload::Genesis(g) = envelope.read("account statement")? else {
         return Err(IdentityRefusal::Expected("the genesis of an account"));
     };
@@ -224,43 +205,117 @@ pub fn genesis(
     require_signed(g.secret.is_none_or(|s| signers.contains(&s.0)), "the account secret")?;
     check_lifetime(g.expires_ms, g.created_ms)?;
     let account = account_id(envelope);
-    let record =
-        DeviceRecord { public: g.device, expires_ms: g.expires_ms, added_ms: g.created_ms };
-    let state = AccountState {
-        account,
-        head: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
-        authorities: g.authorities,
-        devices: BTreeMap::from([(device_id(&g.device), record)]),
-        revoked: BTreeMap::new(),
-        secret: g.secret,
-        recovery: None,
-    };
-    Ok((account, state))
+    Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()))))
 }
 
-/// Returns the account's state after the next statement of its chain.
+/// Returns the account with one more statement, which may start or extend another branch.
+///
+/// The signers need their rights in the present state, whichever predecessor they name. So a
+/// revoked device cannot start a branch before its revocation.
 pub fn advance(
-    state: &AccountState,
+    history: &AccountHistory,
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
-) -> Result<AccountState, IdentityRefusal> {
+) -> Result<AccountHistory, IdentityRefusal> {
     let AccountPayload::Statement(s) = envelope.read("account statement")? else {
         return Err(IdentityRefusal::Expected("a later statement of an account"));
     };
     let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
-    require(s.account == state.account, IdentityRefusal::OtherAccount(s.account))?;
-    // Checked before the position, because a conflict signed by an outsider proves no fork.
-    // A recovery passes through its authority's signature.
-    require(state.knows_any(&signers, ctx), IdentityRefusal::Stranger)?;
+    require(s.account == history.account, IdentityRefusal::OtherAccount(s.account))?;
+    let vouched = ctx.source == Source::Vouched;
+    let ids = signers.iter().map(|key| device_id(&PublicKey(*key)));
+    let mut devices: BTreeSet<DeviceId> = ids.filter(|id| history.ever_had(id)).collect();
+    let authorities = history.authorities.iter().filter_map(|id| ctx.authorities.get(id));
+    let by_authority = authorities.flat_map(|a| &a.keys).any(|k| signers.contains(&k.public.0));
+    // Checked first, because every other answer says something about the account.
+    require(vouched || by_authority || !devices.is_empty(), IdentityRefusal::Stranger)?;
+
     let hash = StatementHash(envelope.hash());
-    check_position(&state.head, s.number, s.previous, hash, ctx.standing)?;
+    let branch = find_predecessor(history, &s, hash, vouched)?;
     let restricts = s.change.restricts();
-    check_date(s.at_ms, state.head.at_ms, ctx.now_ms, ctx.source, restricts)?;
-    let mut next = state.clone();
-    let step = AccountStep { state, signers: &signers, at_ms: s.at_ms, ctx };
-    step.change(&mut next, &s.change)?;
-    next.head = Tip { number: s.number, hash, at_ms: s.at_ms };
+    // A stolen device must not delay its revocation by dating its own statement ahead.
+    let before_ms = branch.as_ref().filter(|_| !restricts).map_or(0, |b| b.head.at_ms);
+    check_date(s.at_ms, before_ms, ctx.now_ms, ctx.source, restricts)?;
+    // A restriction may have any age, but backdating it does not revive an expired key.
+    let oldest_ms = if vouched { 0 } else { ctx.now_ms.saturating_sub(STATEMENT_AGE_MS_MAX) };
+    let step =
+        AccountStep { state: history, signers: &signers, at_ms: s.at_ms.max(oldest_ms), ctx };
+    if let Err(refusal) = step.check(&s.change) {
+        // The peers may have accepted it before they learned of a revocation or another branch.
+        let valid_in =
+            |state: &AccountState| AccountStep { state, ..step }.check(&s.change).is_ok();
+        let valid_then = vouched
+            && (branch.as_deref().is_some_and(valid_in)
+                || valid_in(&history.without_revocations()));
+        require(valid_then, refusal)?;
+    }
+    let needs_device = !restricts || step.by_authorities().is_empty();
+    // Anybody can add a signature, so that of a revoked device must not taint the statement.
+    let revoked = |id: &DeviceId| branch.as_ref().is_some_and(|b| b.revoked.contains_key(id));
+    devices.retain(|id| needs_device && !revoked(id) && Some(*id) != s.change.device());
+    let next = history.with(Link {
+        tip: Tip { number: s.number, hash, at_ms: s.at_ms },
+        previous: Some(s.previous),
+        change: s.change.clone(),
+        signers: devices,
+        accepted_ms: ctx.now_ms,
+        recovery_wait_ms: ctx.recovery_wait_ms,
+        ruling: None,
+    });
+    let takes_effect = match s.change {
+        AccountChange::Veto => next.recovery.is_none(),
+        AccountChange::RecoverBegin { public } => next.recovery.is_some_and(|r| r.public == public),
+        _ => true,
+    };
+    require(takes_effect || vouched, IdentityRefusal::Outdated)?;
+    // Only statements that a peer has accepted can start a dispute. Clients merely race.
+    if ctx.source == Source::Client && !restricts && next.disputed().any(|d| d.hash == hash) {
+        let forked = history.disputed().any(|d| !d.change.restricts());
+        return Err(if forked { IdentityRefusal::Forked } else { IdentityRefusal::Outdated });
+    }
     Ok(next)
+}
+
+/// Returns the branch that a new statement continues. Only a revocation needs none.
+fn find_predecessor(
+    history: &AccountHistory,
+    s: &AccountStatement,
+    hash: StatementHash,
+    vouched: bool,
+) -> Result<Option<AccountHistory>, IdentityRefusal> {
+    if history.hashes().any(|known| known == hash) {
+        return Err(match history.fork.iter().find(|f| f.hash == hash).map(|f| f.status) {
+            Some(ForkStatus::Discarded) => IdentityRefusal::Outdated,
+            Some(ForkStatus::Disputed) if !s.change.restricts() => IdentityRefusal::Forked,
+            _ => SequenceError::AlreadyApplied { number: s.number }.into(),
+        });
+    }
+    let branch = history.branch(&s.previous).filter(|b| b.head.number + 1 == s.number);
+    let have = history.head.number;
+    match s.change {
+        AccountChange::Revoke { device } => {
+            require(history.ever_had(&device), IdentityRefusal::NoDevice(device))?;
+            // No limit applies to the first revocation of a device.
+            if vouched || !history.revoked.contains_key(&device) {
+                return Ok(branch);
+            }
+            let again = branch.as_ref().is_some_and(|b| b.revoked.contains_key(&device));
+            require(!again, IdentityRefusal::Revoked(device))?;
+        }
+        _ if branch.is_some() => {}
+        _ if s.number > have + 1 => {
+            return Err(SequenceError::Behind { have, got: s.number }.into());
+        }
+        _ => return Err(IdentityRefusal::Outdated),
+    }
+    if !vouched {
+        let follows_tip = branch.is_some() && s.previous == history.head.hash;
+        let may_fork = history.fork.len() < FORKED_STATEMENTS_MAX;
+        require(follows_tip || may_fork, IdentityRefusal::Outdated)?;
+        let has_room = history.hashes().len() < ACCOUNT_STATEMENTS_MAX;
+        require(has_room || s.change.restricts(), IdentityRefusal::Full)?;
+    }
+    Ok(branch)
 }
 
 /// Checks one statement against the state before it.
@@ -306,15 +361,7 @@ impl AccountStep<'_> {
         Ok(id)
     }
 
-    fn record(&self, public: PublicKey, expires_ms: WallMs) -> DeviceRecord {
-        DeviceRecord { public, expires_ms, added_ms: self.at_ms }
-    }
-
-    fn change(
-        &self,
-        next: &mut AccountState,
-        change: &AccountChange,
-    ) -> Result<(), IdentityRefusal> {
+    fn check(&self, change: &AccountChange) -> Result<(), IdentityRefusal> {
         match change {
             AccountChange::AddDevice { public, expires_ms } => {
                 let id = self.check_new_device(public)?;
@@ -322,30 +369,25 @@ impl AccountStep<'_> {
                 self.require_live_device(Some(id))?;
                 self.require_key(public, "the new device")?;
                 check_lifetime(*expires_ms, self.at_ms)?;
-                next.devices.insert(id, self.record(*public, *expires_ms));
             }
             AccountChange::Renew { device, expires_ms } => {
                 let record = self.find_device(device)?;
                 self.require_authority()?;
                 self.require_key(&record.public, "the device")?;
                 check_lifetime(*expires_ms, self.at_ms)?;
-                next.devices.insert(*device, DeviceRecord { expires_ms: *expires_ms, ..record });
             }
-            AccountChange::Revoke { device } => {
-                let record = self.find_device(device)?;
+            AccountChange::Revoke { .. } => {
                 if self.by_authorities().is_empty() {
                     self.require_live_device(None)?;
                 }
-                next.devices.remove(device);
-                next.revoked.insert(*device, RevokedDevice { record, revoked_ms: self.at_ms });
             }
-            AccountChange::RecoverBegin { public } => self.recover_begin(next, public)?,
+            AccountChange::RecoverBegin { public } => self.recover_begin(public)?,
             AccountChange::Veto => {
                 self.require_live_device(None)?;
-                next.recovery.take().ok_or(IdentityRefusal::NoRecovery)?;
+                self.state.recovery.ok_or(IdentityRefusal::NoRecovery)?;
             }
             AccountChange::RecoverFinish { public, expires_ms } => {
-                self.recover_finish(next, public, *expires_ms)?;
+                self.recover_finish(public, *expires_ms)?;
             }
             AccountChange::SetSecret { public } => {
                 self.require_live_device(None)?;
@@ -354,9 +396,6 @@ impl AccountStep<'_> {
                 if let Some(public) = public {
                     self.require_key(public, "the new account secret")?;
                 }
-                next.secret = *public;
-                // The account still has a device, and a pending recovery relied on the old secret.
-                next.recovery = None;
             }
             AccountChange::SetAuthorities { authorities: ids } => {
                 check_authorities(ids, self.ctx)?;
@@ -365,8 +404,6 @@ impl AccountStep<'_> {
                 let new: BTreeSet<_> = ids.difference(&self.state.authorities).cloned().collect();
                 let signed = signing_authorities(&new, self.signers, self.at_ms, self.ctx).len();
                 require_signed(signed == new.len(), "every authority that is new")?;
-                next.authorities = ids.clone();
-                next.recovery = None;
             }
         }
         Ok(())
@@ -377,11 +414,7 @@ impl AccountStep<'_> {
         self.state.devices.get(device).copied().ok_or(IdentityRefusal::NoDevice(*device))
     }
 
-    fn recover_begin(
-        &self,
-        next: &mut AccountState,
-        public: &PublicKey,
-    ) -> Result<(), IdentityRefusal> {
+    fn recover_begin(&self, public: &PublicKey) -> Result<(), IdentityRefusal> {
         self.check_new_device(public)?;
         require(!self.ctx.home_entities.is_empty(), IdentityRefusal::HomeUnknown)?;
         let by = self.by_authorities();
@@ -400,24 +433,17 @@ impl AccountStep<'_> {
             return Err(IdentityRefusal::NotIndependent);
         }
         self.require_key(public, "the new device")?;
-        self.require_secret()?;
-        next.recovery = Some(Recovery {
-            public: *public,
-            begun_ms: self.ctx.now_ms,
-            wait_ms: self.ctx.recovery_wait_ms,
-        });
-        Ok(())
+        self.require_secret()
     }
 
     fn recover_finish(
         &self,
-        next: &mut AccountState,
         public: &PublicKey,
         expires_ms: WallMs,
     ) -> Result<(), IdentityRefusal> {
         let recovery = self.state.recovery.filter(|r| r.public == *public);
         let recovery = recovery.ok_or(IdentityRefusal::NoRecovery)?;
-        let id = self.check_new_device(public)?;
+        self.check_new_device(public)?;
         self.require_authority()?;
         self.require_key(public, "the new device")?;
         let wait = recovery.wait_ms.max(RECOVERY_WAIT_MS_MIN);
@@ -426,50 +452,6 @@ impl AccountStep<'_> {
         let retry_ms = ready.saturating_sub(now_ms);
         require(now_ms >= ready, IdentityRefusal::TooEarly { retry_ms })?;
         require(now_ms <= ready.saturating_add(RECOVERY_OPEN_MS), IdentityRefusal::TooLate)?;
-        check_lifetime(expires_ms, self.at_ms)?;
-        next.devices.insert(id, self.record(*public, expires_ms));
-        next.recovery = None;
-        Ok(())
-    }
-}
-
-impl AccountState {
-    /// Returns the status of `device` at `now_ms`.
-    pub fn device(&self, device: &DeviceId, now_ms: WallMs) -> DeviceStanding {
-        if self.revoked.contains_key(device) {
-            return DeviceStanding::Revoked;
-        }
-        self.devices.get(device).map_or(DeviceStanding::Unknown, |d| standing_at(d, now_ms))
-    }
-
-    /// Returns the status of `device` at `at_ms`, ignoring a later revocation.
-    ///
-    /// Use it only for statements that a blocking set accepted at that time.
-    pub fn device_then(&self, device: &DeviceId, at_ms: WallMs) -> DeviceStanding {
-        match self.revoked.get(device) {
-            Some(r) if at_ms < r.revoked_ms => standing_at(&r.record, at_ms),
-            _ => self.device(device, at_ms),
-        }
-    }
-
-    /// Whether `signers` includes a current or revoked device, or an authority, of the account.
-    fn knows_any(&self, signers: &Signers, ctx: &IdentityContext<'_>) -> bool {
-        let device = |key: &[u8; 32]| {
-            let id = device_id(&PublicKey(*key));
-            self.devices.contains_key(&id) || self.revoked.contains_key(&id)
-        };
-        let authority = |key: &[u8; 32]| {
-            let mut records = self.authorities.iter().filter_map(|id| ctx.authorities.get(id));
-            records.any(|a| a.keys.iter().any(|k| k.public.0 == *key))
-        };
-        signers.iter().any(|key| device(key) || authority(key))
-    }
-}
-
-fn standing_at(record: &DeviceRecord, at_ms: WallMs) -> DeviceStanding {
-    if at_ms < record.expires_ms {
-        DeviceStanding::Live { public: record.public.0 }
-    } else {
-        DeviceStanding::Expired
+        check_lifetime(expires_ms, self.at_ms)
     }
 }

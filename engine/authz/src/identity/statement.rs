@@ -96,6 +96,11 @@ impl AccountChange {
         }
     }
 
+    /// Whether the change counts on every branch of a fork, because its position does not matter.
+    pub fn merges(&self) -> bool {
+        self.restricts() || matches!(self, AccountChange::Renew { .. })
+    }
+
     /// Whether the change only removes rights.
     pub fn restricts(&self) -> bool {
         matches!(self, AccountChange::Revoke { .. } | AccountChange::Veto)

@@ -1,6 +1,9 @@
 //! Tests authorisation of account changes: one case per rule, then random statements.
 
+mod forks;
+
 use super::*;
+use crate::standing::DeviceStanding;
 use proptest::prelude::*;
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::sign::SigningKey;
@@ -54,7 +57,7 @@ struct World {
     homes: BTreeSet<String>,
     now: u64,
     source: Source,
-    state: AccountState,
+    state: AccountHistory,
     genesis: Envelope,
 }
 
@@ -89,7 +92,6 @@ impl World {
             authorities: &authorities,
             home_entities: &homes,
             recovery_wait_ms: RECOVERY_WAIT_MS,
-            standing: None,
         };
         let (account, state) = super::genesis(&genesis, &ctx).unwrap();
         assert_eq!((account, account_id(&genesis)), (state.account, account));
@@ -106,7 +108,6 @@ impl World {
             authorities: &self.authorities,
             home_entities: &self.homes,
             recovery_wait_ms: RECOVERY_WAIT_MS,
-            standing: None,
         }
     }
     fn statement(&self, change: AccountChange) -> AccountStatement {
@@ -121,7 +122,7 @@ impl World {
     fn envelope(&self, change: AccountChange, by: &[u8]) -> Envelope {
         sign(&AccountPayload::Statement(self.statement(change)), by)
     }
-    fn offer(&self, envelope: &Envelope) -> Result<AccountState, IdentityRefusal> {
+    fn offer(&self, envelope: &Envelope) -> Result<AccountHistory, IdentityRefusal> {
         advance(&self.state, envelope, &self.ctx())
     }
     /// Applies the change and returns "ok", or returns the refusal code.
@@ -235,24 +236,16 @@ fn a_revoked_device_never_comes_back() {
 #[test]
 fn fork_gap_and_repetition_are_refusals_of_their_own() {
     let mut w = World::new();
-    let revoke = AccountChange::Revoke { device: id(1) };
-    let one = w.envelope(revoke.clone(), &[100]);
-    let mut gap = w.statement(revoke);
+    let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS };
+    let one = w.envelope(add.clone(), &[100, 1, 3]);
+    let mut gap = w.statement(add);
     gap.number = 3;
     let gap = sign(&AccountPayload::Statement(gap), &[100]);
     let before = w.state.clone();
     let behind = IdentityRefusal::SequenceError(SequenceError::Behind { have: 0, got: 3 });
     assert_eq!(w.offer(&gap), Err(behind));
-    let two = w.envelope(AccountChange::Veto, &[1]);
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
-    for (other, by) in [(&one, "an authority"), (&two, "a device")] {
-        let fork = IdentityRefusal::SequenceError(SequenceError::Fork {
-            number: 1,
-            ours: w.state.head.hash,
-            theirs: StatementHash(other.hash()),
-        });
-        assert_eq!(w.offer(other), Err(fork), "by {by}");
-    }
+    assert_eq!(w.offer(&one).unwrap_err().code(), "fork");
     // The same statement signed by strangers proves no fork.
     let stranger = sign(&one.read("t").unwrap(), &[77]);
     assert_eq!(w.offer(&stranger).unwrap_err().code(), "stranger");

@@ -8,8 +8,8 @@ use crate::auditor::Auditor;
 use crate::envelope::Envelope;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, OfficerId, OrderId,
-    WallMs,
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId,
+    OfficerId, OrderId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +109,11 @@ pub enum Action {
     /// Agrees that another custodian replaces officers who have lost their quorum.
     EndorseOfficers {
         appointment: Box<Bootstrap>,
+    },
+    /// Discards these disputed statements of a forked account, and keeps its other ones.
+    SettleFork {
+        account: AccountId,
+        discard: BTreeSet<StatementHash>,
     },
 }
 

@@ -1,4 +1,5 @@
-//! Applies committed commands deterministically. Refused commands also get a log entry.
+//! Applies committed commands deterministically. Refused commands also get a log entry; refused
+//! statements about accounts and chats only within a budget.
 
 mod audits;
 mod decisions;
@@ -29,7 +30,8 @@ use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
 use quorate_log::{
-    DisclosedField, DisclosedKind, Entry, EntryRandomness, HexBytes, KeyLine, KeyOutcome, Log,
+    DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, HexBytes, KeyLine, KeyOutcome,
+    Log,
 };
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
@@ -197,6 +199,10 @@ impl Run<'_> {
             Err(reason) => draft.refuse(format!("over a limit: {reason}")),
             Ok(()) => self.decide(&mut draft, command)?,
         };
+        if !self.admit_entry(&mut draft, command, &effect)? {
+            let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
+            return Ok(Applied { entry, effect });
+        }
         let unrecorded = planted("share-before-entry")
             && matches!(effect, Effect::Released(_))
             && self.log.size().is_multiple_of(2);

@@ -108,6 +108,9 @@ impl Run<'_> {
             Action::ApproveAuthority { record } => self.check_authority(record),
             Action::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
             Action::EndorseOfficers { appointment } => self.check_endorsement(appointment),
+            Action::SettleFork { account, discard } => {
+                self.settled(draft, account, discard).map(drop)
+            }
             Action::DismissAuditor { auditor } => {
                 approved(&rows::auditor_key(auditor), format!("auditor {auditor}"))
             }
@@ -179,6 +182,10 @@ impl Run<'_> {
                     &rows::endorsed_key(&appointment.custodian),
                     &appointment.hash(),
                 )?;
+            }
+            Action::SettleFork { account, discard } => {
+                let history = self.settled(draft, account, discard)?;
+                self.store_account(&history)?;
             }
             _ => match roster.after(act)? {
                 Some(next) => rows::put(self.kv, &[ROSTER], &next)?,

@@ -35,6 +35,12 @@ pub struct Applied {
     pub effect: Effect,
 }
 
+impl Applied {
+    pub fn is_logged(&self) -> bool {
+        self.entry.leaf != [0; 32]
+    }
+}
+
 /// The result of one command. Lists have one outcome per key, in request order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
@@ -63,7 +69,7 @@ pub enum Effect {
     },
     Done,
     Unchanged,
-    /// The command was refused, and the refusal logged.
+    /// The command was refused.
     Refused {
         reason: String,
     },

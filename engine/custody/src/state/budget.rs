@@ -40,6 +40,12 @@ pub const HOME_NODE_BUDGET: Budget =
 pub const OVERALL_BUDGET: Budget =
     Budget { name: "overall", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
 
+/// Log entries for the refused statements of one account.
+pub const REFUSAL_BUDGET: Budget =
+    Budget { name: "refusals", capacity: 32, per_hour: 32, id: 0x20 };
+/// Log entries for the repeated statements of one account.
+pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
+
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 #[derive(Serialize, Deserialize)]
@@ -70,16 +76,27 @@ impl Budget {
         time_ms: WallMs,
         n: u64,
     ) -> Result<Result<(), u64>, KvError> {
+        self.spend_for(kv, &[], time_ms, n)
+    }
+
+    /// Like [`Self::spend`], from the bucket of `subject`.
+    pub(crate) fn spend_for(
+        &self,
+        kv: &mut dyn Kv,
+        subject: &[u8],
+        time_ms: WallMs,
+        n: u64,
+    ) -> Result<Result<(), u64>, KvError> {
         if n == 0 {
             return Ok(Ok(()));
         }
-        let level = self.level(kv, &[], time_ms)?;
+        let level = self.level(kv, subject, time_ms)?;
         let cost = n * HOUR_MS;
         if level < cost {
             return Ok(Err((cost - level).div_ceil(self.per_hour)));
         }
         let level = level - cost;
-        put(kv, &self.key(&[]), &BucketRow { level, time_ms })?;
+        put(kv, &self.key(subject), &BucketRow { level, time_ms })?;
         Ok(Ok(()))
     }
 }

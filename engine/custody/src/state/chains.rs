@@ -1,8 +1,8 @@
 //! Queries about account chains and chat chains.
 
 use crate::state::rows::{
-    self, AccountRow, CHAIN, CHANGED, CUSTODIANS, ChatRow, CustodiansRow, FORK, ForkRow, HomeRow,
-    LinkRow, get,
+    self, AccountRow, CHAIN, CHANGED, CUSTODIANS, ChatRow, CustodiansRow, DISPUTED, FORK, ForkRow,
+    HomeRow, LinkRow, get,
 };
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
@@ -27,7 +27,10 @@ pub struct ChainTip {
     /// The log entry that recorded the newest statement.
     pub entry: u64,
     pub time_ms: WallMs,
+    /// Whether a chat has forked.
     pub forked: bool,
+    /// Equal at two custodians if they have the same statements, on all branches.
+    pub digest: [u8; 32],
 }
 
 pub fn account(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountState>, KvError> {
@@ -76,11 +79,13 @@ pub fn custodians(kv: &dyn KvRead) -> Result<Option<CustodiansRow>, KvError> {
 
 pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, KvError> {
     let head = match chain {
-        ChainId::Account(id) => account(kv, id)?.map(|s| s.head),
-        ChainId::Chat(id) => self::chat(kv, id)?.map(|c| c.head),
+        ChainId::Account(id) => {
+            get::<AccountRow>(kv, &rows::account_key(id))?.map(|r| (r.state.head, r.last, r.digest))
+        }
+        ChainId::Chat(id) => self::chat(kv, id)?.map(|c| (c.head, c.head.number, c.head.hash.0)),
     };
-    let Some(head) = head else { return Ok(None) };
-    let link: Option<LinkRow> = get(kv, &rows::link_key(chain, head.number))?;
+    let Some((head, last, digest)) = head else { return Ok(None) };
+    let link: Option<LinkRow> = get(kv, &rows::link_key(chain, last))?;
     let link = link.ok_or_else(|| KvError("a chain's newest statement is missing".into()))?;
     Ok(Some(ChainTip {
         chain: *chain,
@@ -89,6 +94,7 @@ pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, K
         entry: link.entry,
         time_ms: link.time_ms,
         forked: kv.get(&rows::fork_key(chain))?.is_some(),
+        digest,
     }))
 }
 
@@ -104,7 +110,7 @@ pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<Ch
     Ok(out)
 }
 
-/// Returns the statements from number `from` on, up to [`STATEMENTS_BYTES_MAX`].
+/// Returns the statements from position `from` on, up to [`STATEMENTS_BYTES_MAX`].
 pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Envelope>, KvError> {
     let start = rows::link_key(chain, from);
     let mut end = rows::link_key(chain, u64::MAX);
@@ -122,7 +128,17 @@ pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Env
     Ok(out)
 }
 
-pub fn forks(kv: &dyn KvRead) -> Result<Vec<(ChainId, ForkRow)>, KvError> {
+/// Returns the forked chats.
+pub fn forks(kv: &dyn KvRead) -> Result<Vec<(ChatId, ForkRow)>, KvError> {
     let found = kv.scan(&[FORK], &[FORK + 1], FORKS_READ_MAX, false)?;
-    found.iter().map(|(k, v)| Ok((rows::fork_chain(k)?, rows::decode(v)?))).collect()
+    found.iter().map(|(k, v)| Ok((ChatId(rows::suffix(k, 2)?), rows::decode(v)?))).collect()
+}
+
+/// Returns the accounts with a fork that the rules could not settle.
+pub fn disputed_accounts(kv: &dyn KvRead) -> Result<Vec<AccountState>, KvError> {
+    let mut out = Vec::new();
+    for (key, _) in rows::scan(kv, DISPUTED, FORKS_READ_MAX)? {
+        out.extend(account(kv, &AccountId(rows::suffix(&key, 1)?))?);
+    }
+    Ok(out)
 }

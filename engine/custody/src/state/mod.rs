@@ -1,5 +1,6 @@
 //! The replicated state: tables, rows and queries.
 
+pub(crate) mod accounts;
 pub(crate) mod audits;
 pub(crate) mod budget;
 pub(crate) mod chains;

@@ -61,6 +61,9 @@ tables! {
     HOME_ENTITY = 0x26 "home-entity",
     FORK = 0x27 "fork",
     CHANGED = 0x28 "changed-chain",
+    HISTORY = 0x29 "account-history",
+    DISPUTED = 0x2d "disputed-account",
+    UNLOGGED = 0x2e "unlogged-refusals",
     HANDOVER = 0x30 "key-handover",
     GRANT = 0x31 "grant",
     GRANT_AGE = 0x32 "grant-age",
@@ -168,7 +171,10 @@ pub struct PolicyRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountRow {
     pub state: AccountState,
-    pub entry: u64,
+    /// The position of the statement that arrived last.
+    pub last: u64,
+    /// Identifies the set of statements.
+    pub digest: [u8; 32],
 }
 
 /// A chat. Its members and invitations have their own rows.
@@ -179,6 +185,8 @@ pub struct ChatRow {
 }
 
 /// A signed statement of a chain, kept for peers that need to catch up.
+///
+/// Its key has its position in order of arrival. That is its number, unless an account forked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRow {
     pub entry: u64,
@@ -186,7 +194,7 @@ pub struct LinkRow {
     pub envelope: Envelope,
 }
 
-/// Marks a chain as forked. It accepts no further statements.
+/// Marks a chat as forked. It accepts no further statements.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForkRow {
     /// The number at which two statements conflict.
@@ -303,6 +311,9 @@ keys! {
     started_key(node: NodeId) = STARTED, node.to_be_bytes();
 
     account_key(id: &AccountId) = ACCOUNT, id.0;
+    history_key(id: &AccountId) = HISTORY, id.0;
+    disputed_key(id: &AccountId) = DISPUTED, id.0;
+    unlogged_key(subject: &[u8]) = UNLOGGED, subject;
     authority_key(id: &AuthorityId) = AUTHORITY, id.as_str();
     home_key(id: &HomeId) = HOME_ENTITY, id.as_str();
     home_row_key(id: &HomeId) = HOME, id.as_str();
@@ -337,14 +348,6 @@ fn chain_bytes(chain: &ChainId) -> Vec<u8> {
     match chain {
         ChainId::Account(id) => keyed(0, &[&id.0]),
         ChainId::Chat(id) => keyed(1, &[&id.0]),
-    }
-}
-
-pub(crate) fn fork_chain(key: &[u8]) -> Result<ChainId, KvError> {
-    match key {
-        [FORK, 0, ..] => Ok(ChainId::Account(AccountId(suffix(key, 2)?))),
-        [FORK, 1, ..] => Ok(ChainId::Chat(ChatId(suffix(key, 2)?))),
-        _ => Err(malformed(key)),
     }
 }
 

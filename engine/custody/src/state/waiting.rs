@@ -171,6 +171,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::ApproveAuthority { .. }
         | Action::ApproveCustodians { .. }
         | Action::AdmitAuditor { .. }
+        | Action::SettleFork { .. }
         | Action::AddOfficer { .. }
         | Action::ReplaceKey { .. } => true,
         Action::SetQuorum { quorum } => usize::from(*quorum) < roster.quorum(),

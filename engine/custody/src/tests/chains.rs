@@ -237,7 +237,7 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let marked = Effect::Forked { marked: true };
     assert_eq!(w.b.effect(of_chat(theirs.clone(), Source::Peer)), marked);
     let seen = forks(&w.b.kv).unwrap();
-    assert_eq!((seen[0].0, seen[0].1.number), (ChainId::Chat(chat), 1));
+    assert_eq!((seen[0].0, seen[0].1.number), (chat, 1));
     assert_eq!(seen[0].1.ours, StatementHash(ours.hash()));
     assert_eq!(seen[0].1.theirs, theirs);
     assert_eq!(w.stands(chat), MemberStanding::Forked);
@@ -407,4 +407,30 @@ fn without_a_deployment_no_statement_counts() {
     };
     let effect = b.effect(of_account(over, Source::Client));
     assert!(matches!(effect, Effect::Refused { reason } if reason.starts_with("over a limit")));
+}
+
+#[test]
+fn refused_statements_are_logged_within_a_budget_for_each_account() {
+    let mut w = World::new();
+    let chat = w.chat();
+    let veto = |by| of_account(w.account_next(AccountChange::Veto, &[by]), Source::Client);
+    let (own, forged) = (veto(1), veto(9));
+    let removal = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
+    let (removal, valid) = (of_chat(removal, Source::Client), of_chat(w.add(chat), Source::Client));
+    let logged = |b: &mut Bench, command: &Command, times| {
+        let before = Log::load(&b.kv).unwrap().size();
+        for _ in 0..times {
+            let bytes = Proposal::new(b.clock, vec![command.clone()], &mut b.rng).encode();
+            b.machine.apply(&mut b.kv, Position { term: 1, index: b.index }, &bytes).unwrap();
+        }
+        Log::load(&b.kv).unwrap().size() - before
+    };
+    let (b, budget) = (&mut w.b, REFUSAL_BUDGET.capacity);
+    assert_eq!(logged(b, &forged, budget + 1), budget);
+    assert_eq!(logged(b, &own, budget + 2), budget, "the stranger did not use up this budget");
+    assert_eq!(logged(b, &removal, 3), 0);
+    assert_eq!(logged(b, &valid, 2 * budget), 1 + REPETITION_BUDGET.capacity);
+    b.clock += HOUR;
+    assert_eq!(logged(b, &own, 1), 1);
+    assert!(b.last_entry().refused.unwrap().ends_with("(5 earlier refusals were not logged)"));
 }

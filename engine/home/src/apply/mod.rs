@@ -7,6 +7,7 @@
 //! *Entry time* is the greater of the previous entry time and the proposing leader's clock, so it
 //! never runs backwards when the leader changes.
 
+mod accounts;
 mod context;
 mod deletions;
 mod epochs;
@@ -80,6 +81,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::Upload(c) => objects::step(&mut cx, c)?,
         Command::Prove(c) => receipts::prove(&mut cx, c)?,
         Command::Register(c) => register::step(&mut cx, c)?,
+        Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
     };
     if at.index.is_multiple_of(SWEEP_EVERY) {
         sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;

@@ -1,5 +1,6 @@
 //! Tests of the state machine, epoch opening and the lease table.
 
+mod accounts;
 mod apply;
 mod crash;
 mod deletions;

@@ -1,6 +1,8 @@
 //! The registry plane's JSON: signed statements, and accounts as identity authorities see them.
 
 use quorate_authz::envelope::{Envelope, Signature};
+use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
+use quorate_core::types::DeviceId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -79,8 +81,8 @@ pub struct Account {
     pub number: u64,
     /// Hash of the last statement, hex. The next statement has it as `previous`.
     pub hash: String,
-    /// Whether two statements have the same number. The account cannot change until officers act.
-    pub forked: bool,
+    /// Statements that are disputed, discarded or on another branch. Empty without a fork.
+    pub fork: Vec<AccountFork>,
     /// The authorities the account relies on.
     pub authorities: Vec<String>,
     /// All devices, including expired and revoked ones.
@@ -89,6 +91,71 @@ pub struct Account {
     pub secret: bool,
     /// A pending recovery.
     pub recovery: Option<AccountRecovery>,
+}
+
+impl From<&AccountState> for Account {
+    fn from(state: &AccountState) -> Self {
+        let device = |id: &DeviceId, d: &DeviceRecord, revoked_ms| AccountDevice {
+            id: id.to_string(),
+            public: d.public.to_string(),
+            added_ms: d.added_ms,
+            expires_ms: d.expires_ms,
+            revoked_ms,
+        };
+        let live = state.devices.iter().map(|(id, d)| device(id, d, None));
+        let revoked = state.revoked.iter().map(|(id, r)| device(id, &r.record, Some(r.revoked_ms)));
+        Self {
+            id: state.account.to_string(),
+            number: state.head.number,
+            hash: state.head.hash.to_string(),
+            fork: state.fork.iter().map(AccountFork::from).collect(),
+            authorities: state.authorities.iter().map(ToString::to_string).collect(),
+            devices: live.chain(revoked).collect(),
+            secret: state.secret.is_some(),
+            recovery: state
+                .recovery
+                .map(|r| AccountRecovery { public: r.public.to_string(), begun_ms: r.begun_ms }),
+        }
+    }
+}
+
+/// A statement that is part of a fork of an account.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct AccountFork {
+    pub number: u64,
+    /// Its hash, hex.
+    pub hash: String,
+    /// The name of its change, such as `revoke`.
+    pub change: String,
+    /// The device that it is about, hex.
+    pub device: Option<String>,
+    /// `merged` by rule, still `disputed`, or `discarded` by officers.
+    pub status: String,
+}
+
+impl AccountFork {
+    pub fn is_disputed(&self) -> bool {
+        self.status == <&str>::from(ForkStatus::Disputed)
+    }
+}
+
+impl From<&ForkedStatement> for AccountFork {
+    fn from(s: &ForkedStatement) -> Self {
+        Self {
+            number: s.number,
+            hash: s.hash.to_string(),
+            change: s.change.name().into(),
+            device: s.change.device().map(|device| device.to_string()),
+            status: <&str>::from(s.status).into(),
+        }
+    }
+}
+
+impl std::fmt::Display for AccountFork {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let device = self.device.as_ref().map_or_else(String::new, |id| format!(" {id}"));
+        write!(f, "statement {} ({}{device}) with hash {}", self.number, self.change, self.hash)
+    }
 }
 
 /// A device of an account.

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
-    /// The last statement number of each chain. Repeated statements are logged but have no effect.
-    accounts: BTreeMap<AccountId, u64>,
+    /// The account statements seen so far. Repeated statements are logged but have no effect.
+    accounts: BTreeSet<(AccountId, u64, String, Option<DeviceId>)>,
+    /// The last statement number of each chat.
     chats: BTreeMap<ChatId, u64>,
-    /// `false` means permanently revoked.
+    /// `false` means revoked.
     devices: BTreeMap<(AccountId, DeviceId), bool>,
     members: BTreeSet<(ChatId, AccountId)>,
     /// Some statements are unreadable, so the absence of a device or member proves nothing.
@@ -56,19 +57,31 @@ impl Accounts {
             self.gaps = true;
             return false;
         };
-        if !advance(&mut self.accounts, account, number, self.late) {
-            return false;
-        }
+        // After a fork, numbers repeat or skip, and a statement of any branch can count.
+        let is_new = self.accounts.insert((account, number, change.to_owned(), fields.device(0)));
         let live = match change {
             "genesis" | "add_device" | "renew" | "recover_finish" => true,
             "revoke" => false,
-            _ => return true,
+            _ => return is_new,
         };
         match fields.device(0) {
             None => self.gaps = true,
             Some(device) => *self.devices.entry((account, device)).or_insert(live) &= live,
         }
-        true
+        is_new
+    }
+
+    /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
+    pub(super) fn settle(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        if entry.change.as_deref() != Some("settle_fork") {
+            return;
+        }
+        for n in 0..entry.devices.len() {
+            match fields.account(0).zip(fields.device(n)) {
+                Some(device) => drop(self.devices.insert(device, true)),
+                None => self.gaps = true,
+            }
+        }
     }
 
     fn chat(&mut self, number: u64, change: &str, fields: &DisclosedFields) -> bool {

@@ -372,6 +372,7 @@ impl Replay {
         }
         self.destroy(entry);
         self.policies.extend(entry.policy);
+        self.accounts.settle(entry, fields);
         if entry.scope.is_some() {
             self.freeze(entry, fields, false);
         }

@@ -5,6 +5,7 @@ use crate::operation::RequestBody;
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
 use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
 /// Largest body with one signed statement. Escaping can double the size of the payload.
@@ -49,14 +50,16 @@ pub struct StatementAck {
 /// An account chain as custodians store it. The client must verify its links and signed tips.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccountChain {
-    /// Number of the last statement at the custodian with the longest chain; the genesis is 0.
+    /// Number of the last statement that most custodians report; the genesis is 0.
     pub number: u64,
     /// Its hash, hex.
     pub hash: String,
-    /// That custodian's statements starting at `from`, as many as fit into one reply.
+    /// The statements that lead to it, starting at `from`, as many as fit into one reply.
     pub statements: Vec<registry::Statement>,
     /// Each custodian's signed tip.
     pub acks: Vec<StatementAck>,
+    /// The devices and forks at each custodian, by its name. Not signed.
+    pub custodians: BTreeMap<String, registry::Account>,
     /// Custodians that did not answer in time.
     pub unreachable: Vec<String>,
 }
@@ -79,13 +82,14 @@ operation! {
 
 operation! {
     /// Submit a signed statement about an account to every custodian. Safe to repeat.
+    ///
+    /// It needs no grant: the signatures of the account's devices or authorities authenticate it.
     SubmitAccountStatement "account_statement" POST "/v1/accounts/{account}/statements" {
         /// Account id, 64 hex characters
         account: AccountId,
     }
     tag: "members",
     body: PostStatement,
-    grant: Write, |_| Vec::new(),
     reply: 200 StatementAcks, "Each custodian's answer; count the acknowledgements",
 }
 
@@ -106,5 +110,5 @@ operation! {
     tag: "members",
     query: ChainQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 AccountChain, "The longest chain, and each custodian's signed tip",
+    reply: 200 AccountChain, "The chain, and each custodian's signed tip",
 }

@@ -2,18 +2,18 @@
 //!
 //! `quorate_authz` checks them. This module stores them and commits to their subjects in the log.
 
+mod accounts;
+mod refusals;
+
 use super::trust::shares_a_key;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::state::memberships;
 use crate::state::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
-use crate::state::view;
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{
-    self, AccountPayload, AuthorityKeys, IdentityContext, IdentityRefusal, account_id,
-};
+use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::membership::{
     self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipReads,
     MembershipRefusal, chat_id,
@@ -22,7 +22,6 @@ use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
 use quorate_log::DisclosedKind;
-use std::collections::BTreeSet;
 
 const NO_DEPLOYMENT: &str = "cannot verify statements: the state machine has no deployment id";
 
@@ -100,76 +99,6 @@ impl Run<'_> {
         }
         rows::put(self.kv, &rows::authority_key(&next.id), &next)?;
         Ok(Effect::Done)
-    }
-
-    pub(super) fn account_statement(
-        &mut self,
-        draft: &mut Draft<'_>,
-        c: &Chained,
-    ) -> Result<Effect, KvError> {
-        let Some(deployment) = self.custody.deployment else {
-            return Ok(draft.refuse(NO_DEPLOYMENT));
-        };
-        let payload: AccountPayload = match c.envelope.read("account statement") {
-            Ok(payload) => payload,
-            Err(e) => return Ok(draft.refuse(e.to_string())),
-        };
-        let (account, number, change, device) = match &payload {
-            AccountPayload::Genesis(g) => {
-                let device = identity::device_id(&g.device);
-                (account_id(&c.envelope), 0, "genesis", Some(device))
-            }
-            AccountPayload::Statement(s) => {
-                (s.account, s.number, s.change.name(), s.change.device())
-            }
-        };
-        let chain = ChainId::Account(account);
-        draft.link(number, change);
-        draft.open(DisclosedKind::Account, account.0);
-        if let Some(device) = device {
-            draft.open(DisclosedKind::Device, device.0);
-        }
-        if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
-            return Ok(refused);
-        }
-        if self.is_forked(&chain)? {
-            return Ok(forked(draft));
-        }
-        let row: Option<AccountRow> = rows::get(self.kv, &rows::account_key(&account))?;
-        let authorities = rows::authorities(self.kv)?;
-        let home_entities: BTreeSet<String> = rows::home_entities(self.kv)?.into_values().collect();
-        let ctx = IdentityContext {
-            deployment: &deployment,
-            now_ms: draft.time_ms(),
-            source: c.source,
-            authorities: &authorities,
-            home_entities: &home_entities,
-            recovery_wait_ms: view::roster(self.kv)?
-                .and_then(|roster| roster.waits().recovery_ms)
-                .unwrap_or(identity::RECOVERY_WAIT_MS),
-            standing: standing(self.kv, &chain, number)?,
-        };
-        let next = match (&row, number) {
-            // The id is the hash of the genesis statement, so this is a repetition.
-            (Some(_), 0) => return Ok(Effect::Unchanged),
-            (None, 0) => identity::genesis(&c.envelope, &ctx).map(|(_, state)| state),
-            (None, got) => return Ok(behind(draft, None, got)),
-            (Some(row), _) => identity::advance(&row.state, &c.envelope, &ctx),
-        };
-        let state = match next {
-            Ok(state) => state,
-            Err(ref e @ IdentityRefusal::SequenceError(ref how)) => {
-                return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
-            }
-            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
-        };
-        let entry = draft.entry.index;
-        let hash = state.head.hash;
-        let row = AccountRow { state, entry };
-        rows::put(self.kv, &rows::account_key(&account), &row)?;
-        let restricts = matches!(&payload, AccountPayload::Statement(s) if s.change.restricts());
-        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
-        Ok(Effect::Chained { chain, number, hash })
     }
 
     pub(super) fn chat_statement(
@@ -258,7 +187,7 @@ impl Run<'_> {
     fn append_link(
         &mut self,
         draft: &Draft<'_>,
-        (chain, number): (&ChainId, u64),
+        (chain, position): (&ChainId, u64),
         envelope: &Envelope,
         restricts: bool,
     ) -> Result<(), KvError> {
@@ -266,17 +195,17 @@ impl Run<'_> {
         if restricts {
             rows::put(self.kv, &rows::restricted_key(chain), &entry)?;
         }
-        if let Some(previous) = number.checked_sub(1)
+        if let Some(previous) = position.checked_sub(1)
             && let Some(before) = rows::get::<LinkRow>(self.kv, &rows::link_key(chain, previous))?
         {
             self.kv.delete(&rows::changed_key(before.entry))?;
         }
         let row = LinkRow { entry, time_ms: draft.time_ms(), envelope: envelope.clone() };
-        rows::put(self.kv, &rows::link_key(chain, number), &row)?;
+        rows::put(self.kv, &rows::link_key(chain, position), &row)?;
         rows::put(self.kv, &rows::changed_key(entry), chain)
     }
 
-    /// Handles a statement that does not follow the tip.
+    /// Handles a chat statement that does not follow the tip.
     ///
     /// A fork is marked only if another custodian committed the conflicting statement. Two clients
     /// that sign at the same time merely race, and the loser signs again.
@@ -312,7 +241,7 @@ impl Run<'_> {
 }
 
 fn forked(draft: &mut Draft<'_>) -> Effect {
-    draft.refuse("forked: this chain accepts no changes until officers resolve the fork");
+    draft.refuse("forked: this chat accepts no more changes");
     Effect::Forked { marked: true }
 }
 

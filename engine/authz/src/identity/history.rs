@@ -1,0 +1,346 @@
+//! All accepted statements of an account, and the state that follows from them.
+//!
+//! The statements form a tree, which is a single chain unless the account forked. The devices and
+//! the tip depend on the set of statements, not on their order of arrival, so custodians agree once
+//! they have exchanged them. No branch is ever dropped: a stolen device could otherwise undo
+//! changes by starting a branch before them.
+//!
+//! 1. Revocations, vetoes and renewals count on every branch. A revocation outweighs a renewal.
+//! 2. A revocation also covers devices that its target added on other branches.
+//! 3. Other changes are *disputed* if they are on different branches. A disputed device has no
+//!    access. Revoking it ends its dispute.
+//! 4. A revocation is disputed, but stays in force, if another branch revoked its signer.
+//! 5. Officers settle the remaining disputes by discarding statements.
+
+use super::state::{
+    AccountState, DeviceRecord, ForkStatus, ForkedStatement, Recovery, RevokedDevice,
+};
+use super::statement::{AccountChange, AccountGenesis, device_id};
+use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
+use quorate_core::refusal::require;
+use quorate_core::types::{AccountId, DeviceId, StatementHash, WallMs};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An accepted statement, without its signatures. The genesis counts as adding its device.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Link {
+    pub(super) tip: Tip,
+    pub(super) previous: Option<StatementHash>,
+    pub(super) change: AccountChange,
+    /// The devices that it relies on, other than the one that it is about.
+    pub(super) signers: BTreeSet<DeviceId>,
+    /// When this custodian accepted it.
+    pub(super) accepted_ms: WallMs,
+    /// This custodian's waiting period for recoveries at that time.
+    pub(super) recovery_wait_ms: u64,
+    pub(super) ruling: Option<Ruling>,
+}
+
+/// The officers' decision about a disputed statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Ruling {
+    Kept,
+    Discarded,
+}
+
+impl Link {
+    fn counts(&self) -> bool {
+        self.ruling != Some(Ruling::Discarded)
+    }
+
+    fn added(&self) -> Option<(DeviceId, DeviceRecord)> {
+        let (AccountChange::AddDevice { public, expires_ms }
+        | AccountChange::RecoverFinish { public, expires_ms }) = self.change
+        else {
+            return None;
+        };
+        Some((device_id(&public), DeviceRecord { public, expires_ms, added_ms: self.tip.at_ms }))
+    }
+
+    fn revoked(&self) -> Option<DeviceId> {
+        match self.change {
+            AccountChange::Revoke { device } if self.counts() => Some(device),
+            _ => None,
+        }
+    }
+}
+
+/// Why officers cannot settle a fork in the proposed way.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SettlementError {
+    #[error("no statement of this account is disputed here")]
+    NoDispute,
+    #[error("statement {0} is not disputed here; `quorate custodian status` lists those that are")]
+    NotDisputed(StatementHash),
+    #[error("statements on different branches would remain; discard all but those of one branch")]
+    Incomplete,
+}
+
+/// An account at one custodian. It dereferences to the resulting state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountHistory {
+    genesis: AccountGenesis,
+    /// In order of arrival.
+    links: Vec<Link>,
+    state: AccountState,
+}
+
+impl std::ops::Deref for AccountHistory {
+    type Target = AccountState;
+    fn deref(&self) -> &AccountState {
+        &self.state
+    }
+}
+
+impl AccountHistory {
+    pub(super) fn new(account: AccountId, genesis: AccountGenesis, hash: StatementHash) -> Self {
+        let AccountGenesis { device: public, expires_ms, created_ms, .. } = genesis;
+        let links = vec![Link {
+            tip: Tip { number: 0, hash, at_ms: created_ms },
+            previous: None,
+            change: AccountChange::AddDevice { public, expires_ms },
+            signers: BTreeSet::new(),
+            accepted_ms: created_ms,
+            recovery_wait_ms: 0,
+            ruling: None,
+        }];
+        let state = Tree::of(&links).state(account, &genesis);
+        Self { genesis, links, state }
+    }
+
+    fn with_links(&self, links: Vec<Link>) -> Self {
+        let state = Tree::of(&links).state(self.account, &self.genesis);
+        Self { genesis: self.genesis.clone(), links, state }
+    }
+
+    pub(super) fn with(&self, link: Link) -> Self {
+        self.with_links(self.links.iter().cloned().chain([link]).collect())
+    }
+
+    /// Returns the statements' hashes in order of arrival.
+    pub fn hashes(&self) -> impl ExactSizeIterator<Item = StatementHash> + '_ {
+        self.links.iter().map(|link| link.tip.hash)
+    }
+
+    /// Returns a hash of the set of statements, by which custodians compare them.
+    pub fn digest(&self) -> [u8; 32] {
+        let sorted: BTreeSet<[u8; 32]> = self.hashes().map(|hash| hash.0).collect();
+        blake3::hash(&sorted.into_iter().flatten().collect::<Vec<u8>>()).into()
+    }
+
+    /// Returns the chain from the genesis to `tip`, unless one of its statements is missing.
+    pub fn branch(&self, tip: &StatementHash) -> Option<Self> {
+        let tree = Tree::of(&self.links);
+        let end = tree.links.iter().position(|link| link.tip.hash == *tip)?;
+        let mut links: Vec<Link> = tree.path(end).map(|n| tree.links[n].clone()).collect();
+        links.reverse();
+        links[0].previous.is_none().then(|| self.with_links(links))
+    }
+
+    pub(super) fn without_revocations(&self) -> Self {
+        let mut links = self.links.clone();
+        for link in links.iter_mut().filter(|link| link.revoked().is_some()) {
+            link.ruling = Some(Ruling::Discarded);
+        }
+        self.with_links(links)
+    }
+
+    /// Whether any branch added this device.
+    pub fn ever_had(&self, device: &DeviceId) -> bool {
+        self.links.iter().filter_map(Link::added).any(|(id, _)| id == *device)
+    }
+
+    /// Discards some of the disputed statements and keeps the others.
+    pub fn settle(&self, discard: &BTreeSet<StatementHash>) -> Result<Self, SettlementError> {
+        let disputed: BTreeSet<StatementHash> = self.disputed().map(|s| s.hash).collect();
+        require(!disputed.is_empty(), SettlementError::NoDispute)?;
+        if let Some(other) = discard.difference(&disputed).next() {
+            return Err(SettlementError::NotDisputed(*other));
+        }
+        let mut links = self.links.clone();
+        for link in links.iter_mut().filter(|link| disputed.contains(&link.tip.hash)) {
+            let discarded = discard.contains(&link.tip.hash);
+            link.ruling = Some(if discarded { Ruling::Discarded } else { Ruling::Kept });
+        }
+        let next = self.with_links(links);
+        // Discarding a revocation can uncover another dispute, which needs its own decision.
+        let remains = next.disputed().any(|s| disputed.contains(&s.hash));
+        require(!remains, SettlementError::Incomplete)?;
+        Ok(next)
+    }
+}
+
+/// The statements sorted by number. All `usize` values are indexes into `links`.
+struct Tree<'a> {
+    links: Vec<&'a Link>,
+    /// `None` for the genesis, and for a revocation whose predecessor has not arrived.
+    parents: Vec<Option<usize>>,
+}
+
+impl<'a> Tree<'a> {
+    fn of(links: &'a [Link]) -> Self {
+        let mut links: Vec<&Link> = links.iter().collect();
+        // Under one number, a veto cancels a recovery that begins, and one that finishes.
+        let rank = |change: &AccountChange| match change {
+            AccountChange::RecoverFinish { .. } => 2,
+            other => u8::from(other.restricts()),
+        };
+        links.sort_by_key(|link| (link.tip.number, rank(&link.change), link.tip.hash));
+        let index: BTreeMap<_, usize> =
+            links.iter().enumerate().map(|(n, l)| ((l.tip.number, l.tip.hash), n)).collect();
+        let parent = |l: &&Link| index.get(&(l.tip.number.checked_sub(1)?, l.previous?)).copied();
+        Self { parents: links.iter().map(parent).collect(), links }
+    }
+
+    /// Returns `end` and its ancestors.
+    fn path(&self, end: usize) -> impl Iterator<Item = usize> {
+        std::iter::successors(Some(end), |n| self.parents[*n])
+    }
+
+    fn counting(&self) -> impl Iterator<Item = (usize, &'a Link)> {
+        self.links.iter().copied().enumerate().filter(|(_, link)| link.counts())
+    }
+
+    /// Returns each revoked device with the revocations that cover it.
+    fn revocations(&self) -> BTreeMap<DeviceId, Vec<usize>> {
+        let additions: Vec<_> =
+            self.counting().filter_map(|(n, link)| Some((n, link.added()?.0, link))).collect();
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (n, revocation) in self.counting() {
+            let Some(target) = revocation.revoked() else { continue };
+            let mut covered = BTreeSet::from([target]);
+            let earlier: BTreeSet<usize> = self.path(n).collect();
+            for (m, device, addition) in &additions {
+                let concurrent = match earlier.contains(&0) {
+                    true => !earlier.contains(m),
+                    // Its predecessors have not arrived, so only the numbers can tell.
+                    false => addition.tip.number >= revocation.tip.number,
+                };
+                if concurrent && !addition.signers.is_disjoint(&covered) {
+                    covered.insert(*device);
+                }
+            }
+            for device in covered {
+                all.entry(device).or_default().push(n);
+            }
+        }
+        all
+    }
+
+    /// Returns the tip, and the members of `ordered` that do not share a branch with all others.
+    ///
+    /// The tip is on the branch with most of them, so that its successor starts no dispute.
+    fn compare_branches(&self, ordered: &BTreeSet<usize>) -> (usize, BTreeSet<usize>) {
+        let count = self.links.len();
+        let weight = |n| usize::from(ordered.contains(&n));
+        // For each statement that descends from the genesis: the weight of its path.
+        let mut above = vec![None; count];
+        above[0] = Some(weight(0));
+        for (n, parent) in self.parents.iter().enumerate().skip(1) {
+            above[n] = parent.and_then(|parent| above[parent]).map(|sum| sum + weight(n));
+        }
+        let mut below = vec![0; count];
+        for (n, parent) in self.parents.iter().enumerate().rev() {
+            if let Some(parent) = *parent {
+                below[parent] += below[n] + weight(n);
+            }
+        }
+        let tip = (0..count).max_by_key(|n| (above[*n], *n)).unwrap_or(0);
+        let conflicts = |n: &usize| above[*n].unwrap_or(0) + below[*n] != ordered.len();
+        (tip, ordered.iter().copied().filter(conflicts).collect())
+    }
+
+    /// Whether other branches had revoked the signers of statement `n` when it arrived.
+    fn is_contested(&self, n: usize, revocations: &BTreeMap<DeviceId, Vec<usize>>) -> bool {
+        let link = self.links[n];
+        let latest_ms = link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX);
+        let rival = |other: &usize| {
+            self.links[*other].tip.at_ms <= latest_ms && self.path(*other).all(|m| m != n)
+        };
+        let revoked = |signer| revocations.get(signer).is_some_and(|by| by.iter().any(rival));
+        !link.signers.is_empty() && link.signers.iter().all(revoked)
+    }
+
+    fn state(&self, account: AccountId, genesis: &AccountGenesis) -> AccountState {
+        let revocations = self.revocations();
+        let adds_revoked = |l: &Link| l.added().is_some_and(|(d, _)| revocations.contains_key(&d));
+        let ordered = self.counting().filter(|(_, l)| !l.change.merges() && !adds_revoked(l));
+        let (tip, mut disputed) = self.compare_branches(&ordered.map(|(n, _)| n).collect());
+        let mut state = AccountState {
+            account,
+            head: self.links[tip].tip,
+            authorities: genesis.authorities.clone(),
+            devices: BTreeMap::new(),
+            revoked: BTreeMap::new(),
+            secret: genesis.secret,
+            recovery: None,
+            fork: Vec::new(),
+        };
+        let mut renewals = Vec::new();
+        for (n, link) in self.counting() {
+            let mut contested = false;
+            match &link.change {
+                AccountChange::AddDevice { .. } => {}
+                AccountChange::Renew { device, expires_ms } => {
+                    renewals.push((link.tip.at_ms, n, device, *expires_ms));
+                }
+                AccountChange::Revoke { .. } => contested = self.is_contested(n, &revocations),
+                AccountChange::RecoverBegin { public } => {
+                    let (begun_ms, wait_ms) = (link.accepted_ms, link.recovery_wait_ms);
+                    state.recovery = Some(Recovery { public: *public, begun_ms, wait_ms });
+                }
+                AccountChange::Veto => state.recovery = None,
+                AccountChange::RecoverFinish { public, .. } => {
+                    let vetoed = state.recovery.take().is_none_or(|r| r.public != *public);
+                    contested = vetoed && !adds_revoked(link);
+                }
+                // A device signed these two, so the account needs no recovery.
+                AccountChange::SetSecret { public } => {
+                    state.secret = *public;
+                    state.recovery = None;
+                }
+                AccountChange::SetAuthorities { authorities } => {
+                    state.authorities = match disputed.contains(&n) {
+                        true => &state.authorities & authorities,
+                        false => authorities.clone(),
+                    };
+                    state.recovery = None;
+                }
+            }
+            if contested && link.ruling.is_none() {
+                disputed.insert(n);
+            }
+            state.devices.extend(link.added().filter(|_| !disputed.contains(&n)));
+        }
+        renewals.sort_unstable();
+        for (_, _, device, expires_ms) in renewals {
+            state.devices.entry(*device).and_modify(|record| record.expires_ms = expires_ms);
+        }
+        for (device, added) in self.links.iter().filter_map(|link| link.added()) {
+            let by = revocations.get(&device).into_iter().flatten().map(|n| self.links[*n]);
+            // A backdated revocation must not invalidate chat statements from before it arrived.
+            if let Some(revoked_ms) = by.map(|link| link.tip.at_ms.max(link.accepted_ms)).min() {
+                let record = state.devices.remove(&device).unwrap_or(added);
+                state.revoked.entry(device).or_insert(RevokedDevice { record, revoked_ms });
+            }
+        }
+        state.fork = self.forked(tip, &disputed);
+        state
+    }
+
+    fn forked(&self, tip: usize, disputed: &BTreeSet<usize>) -> Vec<ForkedStatement> {
+        let chain: BTreeSet<usize> = self.path(tip).collect();
+        let describe = |(n, link): (usize, &&Link)| {
+            let status = match (link.counts(), disputed.contains(&n)) {
+                (false, _) => ForkStatus::Discarded,
+                (true, true) => ForkStatus::Disputed,
+                (true, false) if chain.contains(&n) => return None,
+                (true, false) => ForkStatus::Merged,
+            };
+            let Tip { number, hash, .. } = link.tip;
+            Some(ForkedStatement { number, hash, change: link.change.clone(), status })
+        };
+        self.links.iter().enumerate().filter_map(describe).collect()
+    }
+}

@@ -1,0 +1,101 @@
+//! The state of an account: its devices, authorities and pending recovery.
+
+use super::statement::AccountChange;
+use crate::chain::Tip;
+use crate::standing::DeviceStanding;
+use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum ForkStatus {
+    /// The rules settled it.
+    Merged,
+    /// It contradicts another branch. Until it is settled, the stricter of the two applies.
+    Disputed,
+    /// Officers decided that it has no effect.
+    Discarded,
+}
+
+/// A statement that is disputed, discarded, or not on the branch of the tip.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForkedStatement {
+    pub number: u64,
+    pub hash: StatementHash,
+    pub change: AccountChange,
+    pub status: ForkStatus,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceRecord {
+    pub public: PublicKey,
+    pub expires_ms: WallMs,
+    pub added_ms: WallMs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokedDevice {
+    pub record: DeviceRecord,
+    pub revoked_ms: WallMs,
+}
+
+/// A pending recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// The device to add.
+    pub public: PublicKey,
+    /// The time of the log entry that began the recovery at this custodian.
+    pub begun_ms: WallMs,
+    /// Fixed at the start, so that changing the setting cannot shorten a pending recovery.
+    pub wait_ms: u64,
+}
+
+/// A custodian's state of one account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountState {
+    pub account: AccountId,
+    pub head: Tip,
+    pub authorities: BTreeSet<AuthorityId>,
+    /// Unrevoked devices, including expired ones.
+    pub devices: BTreeMap<DeviceId, DeviceRecord>,
+    pub revoked: BTreeMap<DeviceId, RevokedDevice>,
+    /// The public key of the account secret, where one is set.
+    pub secret: Option<PublicKey>,
+    pub recovery: Option<Recovery>,
+    /// Empty if the account never forked.
+    pub fork: Vec<ForkedStatement>,
+}
+
+impl AccountState {
+    /// Returns the statements of a fork that is not settled.
+    pub fn disputed(&self) -> impl Iterator<Item = &ForkedStatement> {
+        self.fork.iter().filter(|s| s.status == ForkStatus::Disputed)
+    }
+
+    /// Returns the status of `device` at `now_ms`.
+    pub fn device(&self, device: &DeviceId, now_ms: WallMs) -> DeviceStanding {
+        if self.revoked.contains_key(device) {
+            return DeviceStanding::Revoked;
+        }
+        self.devices.get(device).map_or(DeviceStanding::Unknown, |d| standing_at(d, now_ms))
+    }
+
+    /// Returns the status of `device` at `at_ms`, ignoring a later revocation.
+    ///
+    /// Use it only for statements that a blocking set accepted at that time.
+    pub fn device_then(&self, device: &DeviceId, at_ms: WallMs) -> DeviceStanding {
+        match self.revoked.get(device) {
+            Some(r) if at_ms < r.revoked_ms => standing_at(&r.record, at_ms),
+            _ => self.device(device, at_ms),
+        }
+    }
+}
+
+fn standing_at(record: &DeviceRecord, at_ms: WallMs) -> DeviceStanding {
+    if at_ms < record.expires_ms {
+        DeviceStanding::Live { public: record.public.0 }
+    } else {
+        DeviceStanding::Expired
+    }
+}

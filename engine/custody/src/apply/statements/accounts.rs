@@ -1,0 +1,100 @@
+//! Stores account statements, and the officers' settlement of a fork.
+
+use super::{NO_DEPLOYMENT, behind};
+use crate::apply::decisions::{ActionResult, impossible};
+use crate::apply::{Draft, Run};
+use crate::command::Chained;
+use crate::command::reply::Effect;
+use crate::state::accounts::{account_history, check_account_statement};
+use crate::state::rows::{self, AccountRow};
+use quorate_authz::chain::{ChainId, SequenceError};
+use quorate_authz::identity::{
+    AccountHistory, AccountPayload, AccountState, IdentityRefusal, account_id, device_id,
+};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{AccountId, StatementHash};
+use quorate_log::DisclosedKind;
+use std::collections::BTreeSet;
+
+impl Run<'_> {
+    pub(in crate::apply) fn account_statement(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Chained,
+    ) -> Result<Effect, KvError> {
+        let Some(deployment) = self.custody.deployment else {
+            return Ok(draft.refuse(NO_DEPLOYMENT));
+        };
+        let (account, number, change, device, restricts) =
+            match c.envelope.read("account statement") {
+                Ok(AccountPayload::Genesis(g)) => {
+                    (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
+                }
+                Ok(AccountPayload::Statement(s)) => {
+                    (s.account, s.number, s.change.name(), s.change.device(), s.change.restricts())
+                }
+                Err(e) => return Ok(draft.refuse(e.to_string())),
+            };
+        draft.link(number, change);
+        draft.open(DisclosedKind::Account, account.0);
+        if let Some(device) = device {
+            draft.open(DisclosedKind::Device, device.0);
+        }
+        if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
+            return Ok(refused);
+        }
+        let now_ms = draft.time_ms();
+        let checked = check_account_statement(self.kv, &deployment, now_ms, c.source, &c.envelope);
+        let history = match checked? {
+            Ok(history) => history,
+            Err(e) if e.is_repetition() => return Ok(Effect::Unchanged),
+            Err(IdentityRefusal::SequenceError(SequenceError::Behind { have, got })) => {
+                return Ok(behind(draft, Some(have), got));
+            }
+            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
+        };
+        let chain = ChainId::Account(account);
+        let position = self.store_account(&history)?;
+        self.append_link(draft, (&chain, position), &c.envelope, restricts)?;
+        Ok(Effect::Chained { chain, number, hash: StatementHash(c.envelope.hash()) })
+    }
+
+    /// Returns the position of the statement that arrived last.
+    pub(in crate::apply) fn store_account(
+        &mut self,
+        history: &AccountHistory,
+    ) -> Result<u64, KvError> {
+        let (account, last) = (&history.account, history.hashes().len() as u64 - 1);
+        let row =
+            AccountRow { state: AccountState::clone(history), last, digest: history.digest() };
+        rows::put(self.kv, &rows::account_key(account), &row)?;
+        rows::put(self.kv, &rows::history_key(account), history)?;
+        match history.disputed().next() {
+            Some(_) => self.kv.put(&rows::disputed_key(account), &[])?,
+            None => self.kv.delete(&rows::disputed_key(account))?,
+        }
+        Ok(last)
+    }
+
+    /// Returns the account as it would be after the officers discarded these statements.
+    ///
+    /// The entry names the devices that are no longer revoked, so that audits accept their releases.
+    pub(in crate::apply) fn settled(
+        &self,
+        draft: &mut Draft<'_>,
+        account: &AccountId,
+        discard: &BTreeSet<StatementHash>,
+    ) -> ActionResult<AccountHistory> {
+        let before = account_history(self.kv, account)?;
+        let before = before.ok_or_else(|| impossible("the account is not known here"))?;
+        let after = before.settle(discard).map_err(impossible)?;
+        // One entry can check the action several times.
+        if draft.entry.change.replace("settle_fork".into()).is_none() {
+            draft.open(DisclosedKind::Account, account.0);
+            for device in before.revoked.keys().filter(|d| !after.revoked.contains_key(d)) {
+                draft.open(DisclosedKind::Device, device.0);
+            }
+        }
+        Ok(after)
+    }
+}

@@ -1,0 +1,74 @@
+//! Limits the log entries of statements that change nothing, because anybody can sign many.
+
+use crate::apply::{Draft, Run};
+use crate::command::Command;
+use crate::command::reply::Effect;
+use crate::state::budget::{REFUSAL_BUDGET, REPETITION_BUDGET};
+use crate::state::chains;
+use crate::state::rows::{self, ForkRow};
+use quorate_authz::chain::ChainId;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::device_id;
+use quorate_core::types::AccountId;
+use quorate_core::types::kv::KvError;
+use quorate_log::DisclosedKind;
+
+impl Run<'_> {
+    /// Decides whether a command gets its log entry.
+    ///
+    /// Refusals without one are counted, and the account's next logged refusal states their number.
+    pub(in crate::apply) fn admit_entry(
+        &mut self,
+        draft: &mut Draft<'_>,
+        command: &Command,
+        effect: &Effect,
+    ) -> Result<bool, KvError> {
+        let (Command::AccountStatement(c) | Command::ChatStatement(c)) = command else {
+            return Ok(true);
+        };
+        if matches!(effect, Effect::Chained { .. }) || self.marks_fork(draft)? {
+            return Ok(true);
+        }
+        let signer = self.signing_account(draft, &c.envelope)?;
+        let subject = signer.as_ref().map_or(&[][..], |account| &account.0[..]);
+        let time_ms = draft.time_ms();
+        let Some(reason) = &mut draft.entry.refused else {
+            return Ok(REPETITION_BUDGET.spend_for(self.kv, subject, time_ms, 1)?.is_ok());
+        };
+        let key = rows::unlogged_key(subject);
+        let unlogged: u64 = rows::get(self.kv, &key)?.unwrap_or(0);
+        if REFUSAL_BUDGET.spend_for(self.kv, subject, time_ms, 1)?.is_err() {
+            rows::put(self.kv, &key, &unlogged.saturating_add(1))?;
+            return Ok(false);
+        }
+        if unlogged > 0 {
+            *reason += &format!(" ({unlogged} earlier refusals were not logged)");
+            self.kv.delete(&key)?;
+        }
+        Ok(true)
+    }
+
+    fn marks_fork(&self, draft: &Draft<'_>) -> Result<bool, KvError> {
+        let Some(chat) = draft.chats.keys().next() else { return Ok(false) };
+        let row: Option<ForkRow> = rows::get(self.kv, &rows::fork_key(&ChainId::Chat(*chat)))?;
+        Ok(row.is_some_and(|row| row.entry == draft.entry.index))
+    }
+
+    /// Returns the entry's first account if one of its devices signed. The leader verified that.
+    ///
+    /// All other statements share one budget. So naming an account does not use up its budget, and
+    /// inventing accounts gains nothing.
+    fn signing_account(
+        &self,
+        draft: &Draft<'_>,
+        statement: &Envelope,
+    ) -> Result<Option<AccountId>, KvError> {
+        let named = draft.openings.iter().find(|o| o.kind == DisclosedKind::Account);
+        let Some(account) = named.map(|field| AccountId(field.value.0)) else { return Ok(None) };
+        let Some(state) = chains::account(self.kv, &account)? else { return Ok(None) };
+        let keys = statement.signatures.iter().filter_map(|s| s.key.parse().ok());
+        let mut devices = keys.map(|key| device_id(&key));
+        let own = devices.any(|d| state.devices.contains_key(&d) || state.revoked.contains_key(&d));
+        Ok(own.then_some(account))
+    }
+}
