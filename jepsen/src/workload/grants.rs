@@ -128,7 +128,13 @@ impl Workload for Grants {
         if of.f == "revoke" {
             let _guard = self.revoking.lock().await;
             let output = self.env.program(0, &["device", "revoke", id], PROGRAM_MAX).await;
-            output.and_then(|output| output.success()).map_err(Failure::unknown)?;
+            let confirmed = output.and_then(|output| {
+                let result: serde_json::Value = serde_json::from_str(&output.success()?)?;
+                // A home that was bypassed still serves the device from its cache for a while.
+                anyhow::ensure!(result["bypassed_home"] == false, "the home has not confirmed it");
+                Ok(())
+            });
+            confirmed.map_err(Failure::unknown)?;
             return Ok(of.value.clone());
         }
         let access = ChatAccess { id: self.own.chat(0), signer: signer.clone() };

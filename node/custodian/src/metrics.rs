@@ -29,7 +29,7 @@ define! {
     describe_gauge {
         UNAPPROVED = "unapproved", "Trusted descriptors that lack the officers' approval";
         BEHIND = "chains_behind", "Chains known to be longer at another custodian";
-        FORKED = "chains_forked", "Chains with two signed statements of the same number";
+        FORKED = "chains_forked", "Chats and accounts with a fork that is not settled";
         LOG_SIZE = "log_entries", "Entries in the log";
         FREEZES = "freezes", "Active freezes";
         LIVE = "shares", "Shares stored";

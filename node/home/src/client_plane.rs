@@ -3,10 +3,11 @@
 use crate::access::sessions::parse_token;
 use crate::access::{self, AuthorizedCaller, admit};
 use crate::admin::status::{Audience, is_available, status};
-use crate::error::{invalid, not_found, unavailable};
+use crate::error::{not_found, unavailable};
 use crate::events;
 use crate::forward::{Home, Request};
 use crate::objects::service::Chunks;
+use crate::operations::accounts::NumberAccountStatement;
 use crate::operations::chats::ListShardChats;
 use crate::operations::identify::{Identified, Identify};
 use crate::operations::leader::LeaderOperation;
@@ -16,7 +17,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
-use quorate_authz::identity::{AccountPayload, account_id};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::{
@@ -117,20 +117,15 @@ impl Perform<SubmitAccountStatement> for Home {
         caller: Caller,
         operation: SubmitAccountStatement,
     ) -> HomeResult<StatementAcks> {
-        self.admitted(&caller).await?;
-        let statement = Envelope::from(&operation.body.statement);
-        let about = match statement.read("account statement") {
-            Ok(AccountPayload::Genesis(_)) => account_id(&statement),
-            Ok(AccountPayload::Statement(s)) => s.account,
-            Err(e) => return Err(invalid(format!("malformed statement: {e}")).into()),
-        };
-        if about != operation.account {
-            return Err(invalid(format!("the statement is about account {about}")).into());
+        let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
+        let statement =
+            NumberAccountStatement::parse(&self.parts.config.deployment, account, signed)?;
+        let restricts = statement.payload.change.restricts();
+        let done = self.run(caller, statement).await?;
+        if restricts && !done.value.acks.is_empty() {
+            self.forget_everywhere(ChainId::Account(account)).await;
         }
-        let chain = ChainId::Account(about);
-        let replies = statements::broadcast(&self.parts, chain, &statement).await;
-        self.forget_everywhere(chain).await;
-        Ok(without_position(replies.to_api()))
+        Ok(done)
     }
 }
 

@@ -31,8 +31,8 @@ impl Home {
         let keys = Arc::new(DataKeys::new(access.clone(), requests));
         let objects = Arc::new(Objects::open(keys.clone())?);
         let events = Arc::new(Events::new(access));
-        let (writers, chains) = Default::default();
-        let parts = Arc::new(Parts { keys, objects: objects.clone(), writers, chains });
+        let (writers, chains, accounts) = Default::default();
+        let parts = Arc::new(Parts { keys, objects: objects.clone(), writers, chains, accounts });
         let mut tasks = vec![
             tokio::spawn(fetch::run(context.clone(), waiting)),
             tokio::spawn(journal::run(context.clone())),

@@ -3,11 +3,14 @@
 //! Checkpoints and hashes are public, because they identify nobody. Entries and disclosed fields need
 //! the token of an admitted auditor. Paths and formats follow C2SP tlog-tiles and tlog-witness, so
 //! tools for other transparency logs work with this one.
+//!
+//! This is the only plane of a custodian that devices can reach, so it also takes their revocations.
 
 use crate::input::{self, JsonBody};
 use crate::middleware::{Limits, wrap};
 use crate::places::Places;
 use crate::problem::{self, Failure, HttpResult};
+use crate::registry::{RegistryResult, StatementBody};
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::{StatusCode, header, request::Parts};
@@ -18,11 +21,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_core::types::AuditorId;
+use quorate_authz::envelope::Envelope;
 use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
 use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
+use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
 
 /// Concurrent requests. The limit is low, so that readers cannot slow down releases.
@@ -76,6 +81,8 @@ pub trait AuditApi: Send + Sync + 'static {
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>>;
     /// Returns all submitted disclosure orders with their signatures.
     fn orders(&self) -> AuditResult<SubmittedOrders>;
+    /// Submits a revocation or veto that bypasses the home. Idempotent.
+    fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>>;
 }
 
 type Api = State<Arc<dyn AuditApi>>;
@@ -92,6 +99,7 @@ pub fn router(api: Arc<dyn AuditApi>) -> Router {
         .route("/orders", get(orders))
         .route("/possession", post(possession))
         .route("/audited", post(audited))
+        .route("/revocations", post(revocation))
         .with_state(api);
     wrap("audit", limits, routes)
 }
@@ -200,6 +208,11 @@ async fn audited(api: Api, _: Auditor, body: Body) -> HttpResult<StatusCode> {
     })?;
     api.audit_signed(note).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// The statement's signatures are the only authentication.
+async fn revocation(api: Api, JsonBody(body): StatementBody) -> HttpResult<Json<AccountTip>> {
+    Ok(Json(api.revocation(Envelope::from(&body)).await?))
 }
 
 async fn orders(api: Api, _: Auditor) -> HttpResult<Response> {

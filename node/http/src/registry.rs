@@ -29,7 +29,7 @@ pub struct CallingAuthority {
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RegistryError {
-    /// The custodian refused the statement and logged the refusal.
+    /// The custodian refused the statement.
     #[error("{reason}")]
     Refused { code: String, reason: String },
     #[error("no account {0} that relies on this authority")]
@@ -41,7 +41,7 @@ pub enum RegistryError {
 }
 
 pub type RegistryResult<T> = Result<T, RegistryError>;
-type StatementBody = JsonBody<Statement, REGISTRY_BODY_BYTES_MAX>;
+pub(crate) type StatementBody = JsonBody<Statement, REGISTRY_BODY_BYTES_MAX>;
 
 pub trait RegistryApi: Send + Sync + 'static {
     /// Submits a statement about `account`, or a genesis if it is `None`. Idempotent.
@@ -114,7 +114,7 @@ async fn create(
     Ok(Json(registry.api.statement(by, None, Envelope::from(&statement)).await?))
 }
 
-/// Append a statement to an account chain. Repeating a statement returns the same reply.
+/// Submit a revocation or veto that the home ignored. Repeating it returns the same reply.
 #[utoipa::path(post, path = "/v1/accounts/{account}/statements", request_body = Statement, tag = "accounts",
     params(("account" = String, Path, description = "Account id, 64 hex characters")),
     responses((status = 200, body = AccountTip, description = "The tip, signed by the custodian"), RegistryProblems))]
@@ -150,7 +150,7 @@ async fn serve_registry() -> Json<utoipa::openapi::OpenApi> {
 #[openapi(
     info(
         title = "Quorate registry plane",
-        description = "Identity authorities register accounts and devices with a custodian here. \
+        description = "Identity authorities create accounts and revoke devices at a custodian here. \
 Callers need an authority's client certificate. Send each statement to every custodian. \
 Errors are problem documents (RFC 9457): branch on `code`."
     ),

@@ -99,6 +99,12 @@ pub fn statement_key(authority: &Entity) -> Result<SigningKey, Failure> {
     Ok(SigningKey::from_seed(&Secret::take(&mut key.to_bytes())))
 }
 
+fn sign_once(statement: &mut Envelope, deployment: &DeploymentId, key: &SigningKey) {
+    if statement.signatures.iter().all(|s| s.key != hex::encode(key.public())) {
+        statement.add(SIGN_ACCOUNT, deployment, key);
+    }
+}
+
 /// The identity authorities and custodians of a local deployment.
 pub struct LocalAuthorities {
     authorities: Vec<(AuthorityId, Entity)>,
@@ -141,7 +147,7 @@ impl LocalAuthorities {
             let missing =
                 || wrong(format!("{count} of the account's authorities must sign; {n} are here"));
             let (_, authority) = local.next().ok_or_else(missing)?;
-            statement.add(SIGN_ACCOUNT, self.trusted.deployment(), &statement_key(authority)?);
+            sign_once(statement, self.trusted.deployment(), &statement_key(authority)?);
         }
         Ok(())
     }
@@ -259,9 +265,7 @@ impl SigningRequest {
 
     /// Adds a signature of `key`, unless it has signed already.
     pub fn sign(&mut self, key: &SigningKey) {
-        if self.statement.signatures.iter().all(|s| s.key != hex::encode(key.public())) {
-            self.statement.add(SIGN_ACCOUNT, &self.deployment, key);
-        }
+        sign_once(&mut self.statement, &self.deployment, key);
     }
 
     /// Parses the statement. Fails for invalid signatures, and if it is about another account.

@@ -293,6 +293,17 @@ impl Keystore {
         }
     }
 
+    /// Starts again at the genesis, to follow another branch of a forked account.
+    pub fn restart_at(&mut self, genesis: &Envelope) {
+        self.tip = (0, StatementHash(genesis.hash()));
+        self.statements = vec![genesis.clone()];
+    }
+
+    /// Whether a statement with this hash is stored.
+    pub fn has_statement(&self, hash: &StatementHash) -> bool {
+        self.statements.iter().any(|statement| statement.hash() == hash.0)
+    }
+
     /// The account's genesis, unless the keystore came from a recovery.
     pub fn genesis(&self) -> Option<&Envelope> {
         self.statements.first()

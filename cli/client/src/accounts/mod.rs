@@ -3,7 +3,8 @@
 //! ```text
 //!  login ─▶ Keystore (device.json) ─▶ Signer ─ grants ─────▶ client ─▶ home
 //!             │                         └───── statements ─▶ client ─▶ home ─▶ custodians
-//!             └ account statements ─▶ RegistryClient (an authority's certificate) ─▶ custodians
+//!             ├ account statements ─▶ Submitter ─▶ home ─▶ custodians
+//!             └ a genesis, or a revocation that the home ignores ─▶ RegistryClient ─▶ custodians
 //!                             acknowledgements ─▶ TrustedCustodians::judge: in force, or what is missing
 //! ```
 //!
@@ -16,6 +17,7 @@ pub mod location;
 pub mod registry;
 pub mod service;
 pub mod signer;
+pub mod submission;
 pub mod trust;
 
 pub use card::{AccountCard, Tip};

@@ -1,12 +1,15 @@
 //! Custodians' registry planes, where identity authorities submit statements about accounts.
 //!
 //! Callers need an authority's certificate, so this works only for the authority itself, and in an embedded
-//! deployment, whose directory holds everybody's keys.
+//! deployment, whose directory holds everybody's keys. Devices can only submit revocations and vetoes, at the
+//! custodians' audit planes.
 
 use super::card::AccountCard;
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::exit::{Exit, Failure};
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId, DeploymentId};
 use quorate_net::layout::Layout;
@@ -15,18 +18,34 @@ use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::api::{StatementAck, StatementAcks};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// Most attempts for one request: enough to wait for an election.
 const ATTEMPTS_MAX: u32 = 12;
 /// A custodian that has just started may not have registered its authorities yet.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(20);
 const UNKNOWN_POLL: Duration = Duration::from_millis(500);
+/// Timeout for the custodians' answers to a revocation or veto.
+const RESTRICTION_WAIT: Duration = Duration::from_secs(10);
+/// Extra wait for the other custodians after the first has shown an account.
+const LATE_WAIT: Duration = Duration::from_secs(2);
 
-/// A client of every custodian's registry plane.
+/// An account as each custodian stores it, by the custodian's name.
+pub type AccountViews = BTreeMap<String, Account>;
+
+/// Returns a view with the tip that most custodians report.
+pub fn agreed_view(views: &AccountViews) -> Option<&Account> {
+    let (_, hash) = most_reported(views.values().map(|view| (view.number, &view.hash)))?;
+    views.values().find(|view| view.hash == *hash)
+}
+
+/// A client of every custodian's registry plane. The default reaches nobody.
+#[derive(Default)]
 pub struct RegistryClient {
     deployment: DeploymentId,
     custodians: BTreeMap<CustodianId, Client>,
+    is_authority: bool,
 }
 
 fn unusable(what: impl std::fmt::Display) -> Failure {
@@ -52,7 +71,22 @@ impl RegistryClient {
             let client = client.map_err(|e| unusable(format!("registry of {custodian}: {e}")))?;
             custodians.insert(custodian.clone(), client);
         }
-        Ok(Self { deployment: trust.own().deployment, custodians })
+        Ok(Self { deployment: trust.own().deployment, custodians, is_authority: true })
+    }
+
+    /// Connects as a device to the audit planes in `addresses`, for [`Self::submit_restriction`].
+    pub fn of_device(trust: &TrustStore, addresses: &BTreeMap<String, Vec<String>>) -> Self {
+        let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
+        let mut custodians = BTreeMap::new();
+        for (custodian, descriptor) in trust.custodians() {
+            let Some(endpoints) = addresses.get(custodian.as_str()) else { continue };
+            // One wrong address must not stop a revocation.
+            match Client::new(endpoints, descriptor.ca_pem.as_bytes(), None, options) {
+                Ok(client) => drop(custodians.insert(custodian, client)),
+                Err(e) => tracing::warn!(%custodian, "invalid audit plane in client.toml: {e}"),
+            }
+        }
+        Self { deployment: trust.own().deployment, custodians, is_authority: false }
     }
 
     /// Connects as an authority of a local deployment.
@@ -72,11 +106,40 @@ impl RegistryClient {
             None => "/v1/accounts".to_owned(),
             Some(account) => format!("/v1/accounts/{account}/statements"),
         };
-        let each = self.custodians.values().map(|client| submit_to(client, &path, statement));
-        let mut out =
-            StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable: Vec::new() };
-        for (custodian, answer) in self.custodians.keys().zip(join_all(each).await) {
-            let custodian = custodian.to_string();
+        self.post_to_all(&path, statement, None, |_| false).await
+    }
+
+    /// Submits a revocation or veto to every custodian. Returns as soon as the answers are `enough`.
+    pub async fn submit_restriction(
+        &self,
+        account: &AccountId,
+        statement: &Envelope,
+        enough: impl Fn(&StatementAcks) -> bool,
+    ) -> StatementAcks {
+        let path = match self.is_authority {
+            true => format!("/v1/accounts/{account}/statements"),
+            false => "/revocations".to_owned(),
+        };
+        self.post_to_all(&path, statement, Some(Instant::now() + RESTRICTION_WAIT), enough).await
+    }
+
+    async fn post_to_all(
+        &self,
+        path: &str,
+        statement: &Envelope,
+        until: Option<Instant>,
+        enough: impl Fn(&StatementAcks) -> bool,
+    ) -> StatementAcks {
+        let mut asked = FuturesUnordered::new();
+        for (id, client) in &self.custodians {
+            asked.push(async move { (id.to_string(), submit_to(client, path, statement).await) });
+        }
+        let unreachable = self.custodians.keys().map(ToString::to_string).collect();
+        let mut out = StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable };
+        while !enough(&out)
+            && let Some((custodian, answer)) = next_before(until, &mut asked).await
+        {
+            out.unreachable.retain(|other| *other != custodian);
             match answer {
                 Ok(AccountTip { number, hash, entry, time_ms, signature, .. }) => {
                     let ack = StatementAck { custodian, number, hash, entry, time_ms, signature };
@@ -91,6 +154,7 @@ impl RegistryClient {
                 }
             }
         }
+        out.acks.sort_by(|a, b| a.custodian.cmp(&b.custodian));
         out
     }
 
@@ -101,18 +165,50 @@ impl RegistryClient {
         Ok(())
     }
 
-    /// Makes the account's card from the newest record at any custodian.
+    /// Makes the account's card from the tip that most custodians report.
     pub async fn card(&self, account: AccountId) -> Result<AccountCard, Failure> {
-        AccountCard::of(account, self.deployment, &self.account(&account).await?)
+        self.card_of(account, &self.views(&account).await?)
     }
 
-    /// Gets the account from the custodian that has most statements about it.
-    pub async fn account(&self, account: &AccountId) -> Result<Account, Failure> {
-        let path = format!("/v1/accounts/{account}");
-        let each = self.custodians.values().map(|c| c.get::<Account>(&path));
-        let answers = join_all(each).await.into_iter();
-        let newest = answers.max_by_key(|answer| answer.as_ref().ok().map(|a| a.number));
-        Ok(newest.ok_or_else(|| unusable("no custodian's registry plane is known"))??)
+    /// Like [`Self::card`], from the result of [`Self::views`].
+    pub fn card_of(
+        &self,
+        account: AccountId,
+        views: &AccountViews,
+    ) -> Result<AccountCard, Failure> {
+        let view =
+            agreed_view(views).ok_or_else(|| unusable("no custodian's registry plane is known"))?;
+        AccountCard::of(account, self.deployment, view)
+    }
+
+    /// Gets the account from every custodian that answers. Fails if none does.
+    pub async fn views(&self, account: &AccountId) -> Result<AccountViews, Failure> {
+        let path = &format!("/v1/accounts/{account}");
+        let mut asked = FuturesUnordered::new();
+        for (id, client) in &self.custodians {
+            asked.push(async move { (id.to_string(), client.get::<Account>(path).await) });
+        }
+        let (mut views, mut error, mut until) = (AccountViews::new(), None, None);
+        while let Some((custodian, answer)) = next_before(until, &mut asked).await {
+            match answer {
+                Ok(view) => {
+                    views.insert(custodian, view);
+                    until.get_or_insert_with(|| Instant::now() + LATE_WAIT);
+                }
+                Err(e) => error = error.or(Some(e)),
+            }
+        }
+        error.filter(|_| views.is_empty()).map_or(Ok(views), |e| Err(e.into()))
+    }
+}
+
+async fn next_before<F: Future>(
+    until: Option<Instant>,
+    asked: &mut FuturesUnordered<F>,
+) -> Option<F::Output> {
+    match until {
+        Some(until) => timeout_at(until, asked.next()).await.ok()?,
+        None => asked.next().await,
     }
 }
 

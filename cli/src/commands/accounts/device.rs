@@ -1,22 +1,25 @@
 //! `quorate device`: the devices of an account.
 
 use super::session::{self, Sent, Session, request};
-use super::{NewDevice, show_request};
+use super::{NewDevice, forks, show_request};
 use crate::commands::Context;
 use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
 use quorate_client::accounts::enrolment::{SigningRequest, device_expiry_ms};
+use quorate_client::accounts::registry::agreed_view;
+use quorate_client::accounts::submission::PendingStatement;
 use quorate_client::accounts::{AccountCard, Keystore};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeviceId, PublicKey};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum DeviceCommand {
-    /// List the account's devices
+    /// List the account's devices and forks
     List,
     /// Fetch changes that other devices made to the account
     Fetch,
@@ -51,7 +54,7 @@ pub enum DeviceCommand {
     },
     /// Extend this device's access by 30 days
     Renew,
-    /// Revoke a device permanently
+    /// Revoke a device permanently; goes straight to the custodians if the home ignores it for 10 s
     Revoke {
         /// The device
         device: DeviceId,
@@ -62,7 +65,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
     let open = || Session::open(context);
     match command {
         DeviceCommand::Request { card, name, new } => ask(&card, &name, &new, context),
-        DeviceCommand::List => list(&open()?).await,
+        DeviceCommand::List => list(&mut open()?).await,
         DeviceCommand::Add { request: Some(file), device: Some(device), .. } => {
             approve(&mut open()?, &file, device).await
         }
@@ -74,10 +77,10 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let mut session = open()?;
             let (new, acceptance) = session.fetch().await?;
             let (number, account) = (session.keystore.tip.0, session.keystore.account);
-            let value = json!({"account": account, "number": number, "new": new, "custodians": acceptance.confirmed});
+            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "custodians": acceptance.confirmed});
             context.done(&value, || {
                 let by = acceptance.confirmed.join(", ");
-                format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}")
+                format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}{}", forks::describe(&session.views))
             })
         }
         DeviceCommand::Card { out } => {
@@ -89,7 +92,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
         DeviceCommand::Renew => {
             let mut session = open()?;
             let (device, expires_ms) = (session.keystore.device()?, device_expiry_ms());
-            let text = format!("Renewed device {device} until {}", time(expires_ms));
+            let text = format!("Renewed device {device} for 30 days");
             session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
         }
         DeviceCommand::Revoke { device } => {
@@ -153,7 +156,8 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
         return refuse("the new device did not sign its request".into(), next);
     }
     let (number, hash) = session.card().await?.tip();
-    if (s.number, s.previous) != (number + 1, hash) {
+    let is_retry = hash.0 == request.statement.hash();
+    if (s.number, s.previous) != (number + 1, hash) && !is_retry {
         let what = format!("the request is outdated: the account is at statement {number}");
         return refuse(what, "make it again from a fresh card (`quorate device card`)");
     }
@@ -163,26 +167,29 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
         return session::show(&Sent::Requested(file.to_owned()), "", session.context);
     };
     local.sign(&mut request.statement, &keystore.authorities, 1)?;
-    let acks = local.registry.submit(Some(&keystore.account), &request.statement).await;
-    request.acks.clone_from(&acks.acks);
+    let answer =
+        session.submitter()?.submit(&request.statement, tokio::time::Instant::now()).await?;
+    let sent = session.accept(&request.statement, &answer)?;
+    request.acks = answer.acks.acks;
     small_file::save(file, &request)?;
-    let acceptance = session.accept(s.number, &s.change, &request.statement, &acks)?;
     let file = file.display();
     let text =
         format!("Added device {device}. Take {file} back to it, for `quorate login --complete`");
-    session::show(&Sent::Done(acceptance), &text, session.context)
+    session::show(&sent, &text, session.context)
 }
 
-async fn list(session: &Session<'_>) -> CommandResult {
-    let keystore = &session.keystore;
+async fn list(session: &mut Session<'_>) -> CommandResult {
+    session.refresh().await?;
+    let Session { keystore, views, .. } = &*session;
     let own = keystore.device()?.to_string();
-    let devices: Vec<(String, (u64, bool))> = match &session.authorities {
-        Some(local) => {
-            let devices = local.registry.account(&keystore.account).await?.devices.into_iter();
-            devices.map(|d| (d.id, (d.expires_ms, d.revoked_ms.is_some()))).collect()
-        }
-        None => keystore.devices().into_iter().map(|(id, state)| (id.to_string(), state)).collect(),
-    };
+    // The keystore has one branch only, but a home cannot hide the devices in it.
+    let stored = keystore.devices().into_iter();
+    let mut devices: BTreeMap<_, _> = stored.map(|(id, state)| (id.to_string(), state)).collect();
+    for device in agreed_view(views).into_iter().flat_map(|view| &view.devices) {
+        let everywhere = views.values().flat_map(|view| &view.devices);
+        let revoked = everywhere.filter(|d| d.id == device.id && d.revoked_ms.is_some()).count();
+        devices.insert(device.id.clone(), (device.expires_ms, 2 * revoked >= views.len()));
+    }
     let (mut values, mut rows) = (Vec::new(), Vec::new());
     for (id, (expires_ms, revoked)) in devices {
         let this = id == own;
@@ -190,26 +197,40 @@ async fn list(session: &Session<'_>) -> CommandResult {
         let active = if this { "this device" } else { "" };
         rows.push([id, time(expires_ms), if revoked { "revoked" } else { active }.to_owned()]);
     }
-    session.context.done(&json!({"account": keystore.account, "devices": values}), || {
-        format!("account {}\n{}", keystore.account, table(["device", "expires", ""], rows))
-    })
+    session.context.done(
+        &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views)}),
+        || {
+            format!(
+                "account {}\n{}{}",
+                keystore.account,
+                table(["device", "expires", ""], rows),
+                forks::describe(views)
+            )
+        },
+    )
 }
 
 /// Adds a device whose keystore is made here.
 async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
-    if Keystore::exists(&to) {
+    let exists = Keystore::exists(&to);
+    let other = match exists {
+        true => Keystore::load(&to)?,
+        false => session.keystore.for_device(&to, SigningKey::generate(&mut rand::rng())),
+    };
+    let public = PublicKey(other.key()?.public());
+    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
+    let pending = PendingStatement::new(&session.keystore.dir, &session.keystore.account, &change);
+    // Only an attempt of this keystore is continued.
+    if exists && (other.enrolled || !pending.exists()) {
         let what = format!("{} already has a keystore", to.display());
         return Err(Failure::usage(what, "name a new directory"));
     }
-    let other = session.keystore.for_device(&to, SigningKey::generate(&mut rand::rng()));
     // Save the key first: a registered device whose key was lost would only take up room.
     other.save()?;
-    let public = PublicKey(other.key()?.public());
-    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
     let sent = session.send(change, &[other.key()?]).await?;
     let mut other = session.keystore.for_device(&to, other.key()?);
     match sent {
-        Sent::Done(_) => other.enrolled = true,
+        Sent::Done { .. } => other.enrolled = true,
         Sent::Requested(_) => other.awaited = session.keystore.awaited,
     }
     other.save()?;

@@ -4,6 +4,7 @@ use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::chain::ChainId;
 use quorate_client::accounts::enrolment::{self, SigningRequest};
+use quorate_client::accounts::submission::{PendingStatement, payload_of};
 use quorate_client::accounts::{Acceptance, Keystore, location};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -138,5 +139,8 @@ fn complete(
     }
     keystore.finish(&statement);
     keystore.save()?;
+    if let Ok(s) = payload_of(&statement) {
+        PendingStatement::new(&dir, &s.account, &s.change).finish();
+    }
     done(&keystore, acceptance.as_ref(), context)
 }

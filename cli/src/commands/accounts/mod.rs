@@ -1,6 +1,7 @@
 //! Log in, manage devices, recover an account.
 
 pub(crate) mod device;
+pub(crate) mod forks;
 pub(crate) mod login;
 pub(crate) mod recover;
 pub(crate) mod secrets;

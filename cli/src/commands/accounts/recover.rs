@@ -5,7 +5,8 @@ use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms};
-use quorate_client::accounts::{AccountCard, Keystore};
+use quorate_client::accounts::submission::PendingStatement;
+use quorate_client::accounts::{AccountCard, Keystore, location};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::account_secret;
 use quorate_core::crypto::sign::SigningKey;
@@ -75,7 +76,7 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
             let public = PublicKey(session.keystore.key()?.public());
             let change = AccountChange::RecoverFinish { public, expires_ms: device_expiry_ms() };
             let sent = session.send(change, &[]).await?;
-            if matches!(sent, Sent::Done(_)) {
+            if matches!(sent, Sent::Done { .. }) {
                 session.keystore.enrolled = true;
                 session.keystore.save()?;
             }
@@ -108,6 +109,24 @@ fn secret_key(account: &AccountId, fd: Option<u32>, new: bool) -> Result<Signing
     })
 }
 
+/// Returns the keystore of an earlier `recover begin` that was not confirmed.
+fn interrupted(
+    dir: &Path,
+    card: &AccountCard,
+    context: &Context,
+) -> Result<Option<Keystore>, Failure> {
+    let Some(mut keystore) = Keystore::load(dir).ok().filter(|k| !k.enrolled) else {
+        return Ok(None);
+    };
+    if keystore.is_sealed() {
+        keystore
+            .open(&secrets::keystore_passphrase(context.global.keystore_passphrase_fd, false)?)?;
+    }
+    let change = AccountChange::RecoverBegin { public: PublicKey(keystore.key()?.public()) };
+    keystore.follow(card);
+    Ok(PendingStatement::new(dir, &card.account, &change).exists().then_some(keystore))
+}
+
 async fn begin(args: &Begin, context: &Context) -> CommandResult {
     let deployment = match &args.card {
         Some(_) => context.deployment().ok(),
@@ -129,7 +148,11 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
     let secret =
         card.secret.then(|| secret_key(&card.account, args.secret_fd, false)).transpose()?;
     let make = |dir: &Path, key| Ok(Keystore::from_card(dir, &args.name, &card, key));
-    let mut keystore = args.new.keystore(&args.name, deployment.as_ref(), context, make)?;
+    let dir = location::of_name(&context.choice(), deployment.as_ref(), &args.name)?;
+    let mut keystore = match interrupted(&dir, &card, context)? {
+        Some(keystore) => keystore,
+        None => args.new.keystore(&args.name, deployment.as_ref(), context, make)?,
+    };
     let change = AccountChange::RecoverBegin { public: PublicKey(keystore.key()?.public()) };
     let keys = secret.as_slice();
     if let (None, Some(deployment)) = (&args.card, deployment) {

@@ -1,23 +1,36 @@
 //! Changes to an account: signed here, sent to the custodians, confirmed by them.
 
+use super::forks;
 use crate::commands::Context;
 use crate::output::remark;
-use quorate_authz::chain::ChainId;
+use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::AccountChange;
+use quorate_authz::identity::{AccountChange, account_id};
 use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
-use quorate_client::accounts::{Acceptance, AccountCard, Keystore, Tip};
+use quorate_client::accounts::registry::AccountViews;
+use quorate_client::accounts::submission::{
+    PendingStatement, Submitted, Submitter, payload_of, refusal_code,
+};
+use quorate_client::accounts::{Acceptance, AccountCard, Keystore, RegistryClient, Tip, now_ms};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::StatementHash;
-use quorate_protocol::api::{
-    ChainQuery, GetAccountChain, PostStatement, StatementAcks, SubmitAccountStatement,
-};
+use quorate_protocol::api::{AccountChain, ChainQuery, GetAccountChain, StatementAcks};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How often a change is signed again because another one got its number.
+const RACES_MAX: usize = 8;
+/// How long a revocation or veto waits for the account's tip. It then follows the keystore's.
+const TIP_WAIT: Duration = Duration::from_secs(7);
+
+/// Appended to the result of a revocation or veto that went straight to the custodians.
+pub(crate) const BYPASSED: &str = "\nThe home did not confirm it, so it went straight to the custodians. An honest home follows within 35 s.";
 
 /// The account that a keystore acts for.
 pub(crate) struct Session<'a> {
@@ -26,12 +39,14 @@ pub(crate) struct Session<'a> {
     pub(crate) keystore: Keystore,
     /// Identity authorities of a local deployment. Elsewhere they sign request files.
     pub(crate) authorities: Option<LocalAuthorities>,
+    /// The account at each custodian, as last read.
+    pub(crate) views: AccountViews,
 }
 
 /// The outcome of sending a change.
 pub(crate) enum Sent {
     /// Enough custodians signed that they know it.
-    Done(Acceptance),
+    Done { acceptance: Acceptance, bypassed_home: bool },
     /// An identity authority has to sign the request in this file.
     Requested(PathBuf),
 }
@@ -63,7 +78,19 @@ pub fn request(
     path: &Path,
 ) -> Result<(), Failure> {
     let Keystore { deployment, account, tip, .. } = *keystore;
-    let statement = sign(keystore, tip, change, keys)?;
+    let pending = PendingStatement::new(&keystore.dir, &account, &change);
+    // The authority needs time to submit it.
+    let usable = |saved: &Envelope| {
+        payload_of(saved).is_ok_and(|s| {
+            s.previous == tip.1 && now_ms().saturating_sub(s.at_ms) < STATEMENT_AGE_MS_MAX / 2
+        })
+    };
+    let statement = match pending.load(tip).filter(usable) {
+        // A mistyped account secret gives another key.
+        Some(saved) if keys.is_empty() => saved,
+        _ => sign(keystore, tip, change, keys)?,
+    };
+    pending.save(&statement)?;
     let request = SigningRequest::new(&keystore.name, deployment, Some(account), &statement);
     save_request(keystore, &request, tip.0 + 1, path)
 }
@@ -94,7 +121,7 @@ impl<'a> Session<'a> {
         keystore: Keystore,
     ) -> Result<Self, Failure> {
         let authorities = deployment.layout()?.map(|l| LocalAuthorities::of(&l)).transpose()?;
-        Ok(Self { context, deployment, keystore, authorities })
+        Ok(Self { context, deployment, keystore, authorities, views: AccountViews::new() })
     }
 
     fn client(&self) -> Result<Client, Failure> {
@@ -114,85 +141,158 @@ impl<'a> Session<'a> {
     pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
         let trusted = self.context.trusted(Some(&self.deployment))?;
         let trusted = trusted.ok_or_else(|| unverified("the account's statements"))?;
-        let (client, account) = (self.client()?, self.keystore.account);
-        let mut found: Vec<Envelope> = Vec::new();
-        let mut tip = self.keystore.tip;
-        // The loop ends because each page must advance the tip.
-        let page = loop {
-            let query = ChainQuery { from: Some(tip.0 + 1) };
-            let page = client.call(&GetAccountChain { account, query }).await?;
-            for statement in page.statements.iter().map(Envelope::from) {
-                tip = enrolment::follows(&self.keystore, tip, &statement)?;
-                found.push(statement);
-            }
-            if page.number <= tip.0 || page.statements.is_empty() {
-                break page;
-            }
+        let known = self.keystore.tip;
+        let (found, tip, page, restart) = match self.read_chain(Some(known)).await {
+            Ok((found, tip, page)) => (found, tip, page, false),
+            // After a fork, the custodians may continue another branch than this keystore.
+            Err(e) if e.code == "chain" => match self.read_chain(None).await? {
+                (_, tip, _) if self.keystore.has_statement(&tip.1) => return Err(e),
+                (found, tip, page) => (found, tip, page, true),
+            },
+            Err(e) => return Err(e),
         };
-        if page.number != tip.0 || page.hash != tip.1.to_string() {
-            let why = format!("they end at {}, the home's tip is {}", tip.0, page.number);
-            return Err(enrolment::not_linked(why));
-        }
         let acks =
             StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
-        let acceptance = trusted.judge(ChainId::Account(account), tip, &acks);
+        let acceptance = trusted.judge(ChainId::Account(self.keystore.account), tip, &acks);
         acceptance.require_done("the account's newest statement", false)?;
-        for (statement, number) in found.iter().zip(self.keystore.tip.0 + 1..) {
+        if restart {
+            self.keystore.restart_at(&found[0]);
+        }
+        for (statement, number) in found.iter().zip(if restart { 0 } else { known.0 + 1 }..) {
             self.keystore.keep(number, statement);
         }
         self.keystore.save()?;
         Ok((found.len(), acceptance))
     }
 
+    /// Reads the statements after `tip`, or all. Returns them with their tip and the last page.
+    async fn read_chain(
+        &mut self,
+        mut tip: Option<Tip>,
+    ) -> Result<(Vec<Envelope>, Tip, AccountChain), Failure> {
+        let (client, account) = (self.client()?, self.keystore.account);
+        let mut found = Vec::new();
+        // The loop ends because each page must advance the tip.
+        loop {
+            let query = ChainQuery { from: tip.map(|tip| tip.0 + 1) };
+            let page = client.call(&GetAccountChain { account, query }).await?;
+            self.views.clone_from(&page.custodians);
+            for statement in page.statements.iter().map(Envelope::from) {
+                tip = Some(match tip {
+                    Some(tip) => enrolment::follows(&self.keystore, tip, &statement)?,
+                    None if account_id(&statement) == account => {
+                        (0, StatementHash(statement.hash()))
+                    }
+                    None => return Err(enrolment::not_linked("the genesis of another account")),
+                });
+                found.push(statement);
+            }
+            match tip {
+                Some(tip) if page.hash == tip.1.to_string() => return Ok((found, tip, page)),
+                Some(tip) if tip.0 < page.number && !page.statements.is_empty() => {}
+                _ => {
+                    let why = format!("they do not end at the home's tip, number {}", page.number);
+                    return Err(enrolment::not_linked(why));
+                }
+            }
+        }
+    }
+
+    /// Reads the account from the custodians into [`Self::views`], and returns its tip.
+    pub async fn refresh(&mut self) -> Result<Tip, Failure> {
+        let account = self.keystore.account;
+        if let Some(local) = &self.authorities {
+            self.views = local.registry.views(&account).await?;
+            return Ok(local.registry.card_of(account, &self.views)?.tip());
+        }
+        // Another device may have changed the account. If none did, a failure here does no harm.
+        if self.keystore.enrolled
+            && let Err(e) = self.fetch().await
+        {
+            remark(format!("Could not look for newer statements of the account: {}", e.what));
+        }
+        Ok(self.keystore.tip)
+    }
+
+    pub fn submitter(&self) -> Result<Submitter, Failure> {
+        let trust = self.deployment.trust(self.context.global.trust.as_deref())?;
+        let direct = trust.map(|t| RegistryClient::of_device(&t, &self.deployment.file.audit));
+        let trusted = self.context.trusted(Some(&self.deployment))?;
+        Ok(Submitter {
+            home: self.deployment.client(None),
+            direct: direct.unwrap_or_default(),
+            trusted,
+        })
+    }
+
     /// Signs `change` with this device's key and `keys`, and sends it to the custodians.
+    ///
+    /// If an earlier attempt was not confirmed, sends its statement instead.
     pub async fn send(
         &mut self,
         change: AccountChange,
         keys: &[SigningKey],
     ) -> Result<Sent, Failure> {
-        // Another device may have changed the account. If none did, a failure here does no harm.
-        if self.authorities.is_none()
-            && self.keystore.enrolled
-            && let Err(e) = self.fetch().await
-        {
-            remark(format!("Could not look for newer statements of the account: {}", e.what));
-        }
-        let (account, tip) = (self.keystore.account, self.card().await?.tip());
-        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
-        let acks = match (&self.authorities, authorities_needed(&change)) {
-            (_, 0) => {
-                let body = PostStatement { statement: (&statement).into() };
-                self.client()?.call(&SubmitAccountStatement { account, body }).await?
+        let pending = PendingStatement::new(&self.keystore.dir, &self.keystore.account, &change);
+        let (submitter, started) = (self.submitter()?, Instant::now());
+        let mut races = 0;
+        loop {
+            let tip = match change.restricts() {
+                true => timeout(TIP_WAIT, self.refresh()).await.ok().and_then(Result::ok),
+                false => Some(self.refresh().await?),
+            };
+            let tip = tip.unwrap_or(self.keystore.tip);
+            if races == 0 && !self.context.global.json && forks::is_disputed(&self.views) {
+                remark("This account has a fork that is not settled; see `quorate device list`.");
             }
-            (Some(local), count) => {
-                local.sign(&mut statement, &self.keystore.authorities, count)?;
-                local.registry.submit(Some(&account), &statement).await
-            }
-            (None, _) => {
+            if self.authorities.is_none() && !change.restricts() {
                 let path = self.keystore.dir.join("request.json");
                 request(&mut self.keystore, change, keys, &path)?;
                 return Ok(Sent::Requested(path));
             }
-        };
-        self.accept(tip.0 + 1, &change, &statement, &acks).map(Sent::Done)
+            let earlier = pending.load(tip).filter(|_| races == 0);
+            let is_retry = earlier.is_some();
+            let statement = earlier.map_or_else(|| self.sign_fully(tip, &change, keys), Ok)?;
+            pending.save(&statement)?;
+            let result = submitter.submit(&statement, started).await;
+            if races < RACES_MAX
+                && refusal_code(&result).is_some_and(|code| is_retry || code == "fork")
+            {
+                races += 1;
+                continue;
+            }
+            let sent = self.accept(&statement, &result?)?;
+            pending.finish();
+            return Ok(sent);
+        }
+    }
+
+    /// Signs as this device, and as the local authorities that the change needs.
+    fn sign_fully(
+        &self,
+        tip: Tip,
+        change: &AccountChange,
+        keys: &[SigningKey],
+    ) -> Result<Envelope, Failure> {
+        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
+        if let Some(local) = &self.authorities {
+            local.sign(&mut statement, &self.keystore.authorities, authorities_needed(change))?;
+        }
+        Ok(statement)
     }
 
     /// Stores a statement in the keystore if enough custodians have confirmed it.
-    pub fn accept(
-        &mut self,
-        number: u64,
-        change: &AccountChange,
-        statement: &Envelope,
-        acks: &StatementAcks,
-    ) -> Result<Acceptance, Failure> {
+    pub fn accept(&mut self, statement: &Envelope, answer: &Submitted) -> Result<Sent, Failure> {
+        let s = payload_of(statement)?;
         let trusted = self.context.trusted(Some(&self.deployment))?;
-        let trusted = trusted.ok_or_else(|| unverified(&format!("the sent {}", change.name())))?;
-        let tip = (number, StatementHash(statement.hash()));
-        let acceptance = trusted.judge(ChainId::Account(self.keystore.account), tip, acks);
-        acceptance.require_done(change.name(), authorities_needed(change) > 0)?;
-        self.keystore.keep(number, statement);
+        let trusted =
+            trusted.ok_or_else(|| unverified(&format!("the sent {}", s.change.name())))?;
+        let tip = (s.number, StatementHash(statement.hash()));
+        let acceptance = trusted.judge(ChainId::Account(s.account), tip, &answer.acks);
+        acceptance.require_done(s.change.name(), !s.change.restricts())?;
+        self.keystore.keep(s.number, statement);
         self.keystore.save()?;
-        Ok(acceptance)
+        Ok(Sent::Done { acceptance, bypassed_home: answer.bypassed_home })
     }
 
     /// Sends a change and prints `text` once it is done.
@@ -206,7 +306,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// How many identity authorities must sign. Changes that give no access need none, and go through the home.
+/// How many identity authorities must sign. Changes that give no access need none.
 fn authorities_needed(change: &AccountChange) -> usize {
     match change {
         AccountChange::Revoke { .. } | AccountChange::Veto => 0,
@@ -217,9 +317,10 @@ fn authorities_needed(change: &AccountChange) -> usize {
 
 pub(crate) fn show(sent: &Sent, text: &str, context: &Context) -> CommandResult {
     match sent {
-        Sent::Done(acceptance) => {
-            let value = json!({"done": true, "custodians": acceptance.confirmed});
-            context.done(&value, || format!("{text}\nConfirmed by {}", acceptance.confirmed.join(", ")))
+        Sent::Done { acceptance, bypassed_home } => {
+            let value = json!({"done": true, "custodians": acceptance.confirmed, "bypassed_home": bypassed_home});
+            let note = if *bypassed_home { BYPASSED } else { "" };
+            context.done(&value, || format!("{text}\nConfirmed by {}{note}", acceptance.confirmed.join(", ")))
         }
         Sent::Requested(path) => context.done(&json!({"done": false, "request": path}), || {
             format!(

@@ -1,14 +1,18 @@
 //! `quorate identity`: an identity authority. It runs no node. On its own machine it signs
-//! statements about user accounts, and sends them to each custodian's registry plane.
+//! statements about user accounts. A genesis goes to each custodian's registry plane, and later
+//! statements go through the home.
 
 use crate::commands::Context;
 use crate::commands::accounts::device::save_card;
+use crate::commands::accounts::forks;
+use crate::commands::accounts::session::BYPASSED;
 use crate::commands::entity::{SEND_DESCRIPTOR, failed, open};
 use crate::output::time;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
 use quorate_client::accounts::enrolment::{SigningRequest, sign_statement, statement_key};
+use quorate_client::accounts::submission::{PendingStatement, Submitter, refusal_code};
 use quorate_client::accounts::{RegistryClient, TrustedCustodians};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
@@ -22,6 +26,7 @@ use quorate_protocol::api::StatementAcks;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use tokio::time::Instant;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IdentityCommand {
@@ -55,7 +60,7 @@ pub enum IdentityCommand {
         #[arg(long)]
         forget_old: bool,
     },
-    /// Sign a person's request and send it to the custodians
+    /// Sign a person's request and send it to the custodians; changes of an account go through the home of --deployment
     Enrol {
         #[command(flatten)]
         sign: SignArgs,
@@ -130,9 +135,11 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
         IdentityCommand::Attest(args) => attest(&args, context),
         IdentityCommand::Card { at, out } => {
             authority(&at.authority)?;
-            let (registry, _) = at.registry.open(&at.authority, context)?;
-            let next = "The person gives it to `quorate recover begin --card`";
-            save_card(&registry.card(at.account).await?, &out, next, context)
+            let registry = at.registry.open(&at.authority, context)?.direct;
+            let views = registry.views(&at.account).await?;
+            let fork = forks::describe(&views);
+            let next = format!("The person gives it to `quorate recover begin --card`{fork}");
+            save_card(&registry.card_of(at.account, &views)?, &out, &next, context)
         }
         IdentityCommand::Revoke { at, device } => revoke(&at, device, context).await,
         IdentityCommand::Init { dir, name, deployment_id, jurisdiction, entity } => {
@@ -175,19 +182,20 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
 }
 
 impl RegistryArgs {
-    /// Connects to the custodians' registry planes, and loads the keys to verify their answers.
-    fn open(
-        &self,
-        authority: &Path,
-        context: &Context,
-    ) -> Result<(RegistryClient, Option<TrustedCustodians>), Failure> {
+    /// Connects to the home and the custodians' registry planes, and loads the keys to verify their answers.
+    fn open(&self, authority: &Path, context: &Context) -> Result<Submitter, Failure> {
         let next = "give each custodian's as --registry NAME=HOST:PORT,HOST:PORT";
         let trusted = context.trusted(context.deployment().ok().as_ref())?;
+        let home = context.deployment().and_then(|deployment| deployment.client(None));
         if self.registry.is_empty() {
             let layout = context.deployment()?.layout()?;
             let layout =
                 layout.ok_or_else(|| Failure::usage("no registry plane is known", next))?;
-            return Ok((RegistryClient::of_layout(&layout, authority)?, trusted));
+            return Ok(Submitter {
+                home,
+                direct: RegistryClient::of_layout(&layout, authority)?,
+                trusted,
+            });
         }
         let mut addresses = BTreeMap::new();
         for text in &self.registry {
@@ -196,7 +204,7 @@ impl RegistryArgs {
             let list = list.split(',').map(|address| format!("https://{address}"));
             addresses.insert(CustodianId::new(name).map_err(|_| invalid())?, list.collect());
         }
-        Ok((RegistryClient::of(authority, &addresses)?, trusted))
+        Ok(Submitter { home, direct: RegistryClient::of(authority, &addresses)?, trusted })
     }
 }
 
@@ -230,12 +238,15 @@ async fn enrol(args: &SignArgs, registry: &RegistryArgs, context: &Context) -> C
     let mut request = SigningRequest::load(&args.request)?;
     let change = args.sign(&mut request)?;
     let account = request.account.unwrap_or_else(|| account_id(&request.statement));
-    let (registry, trusted) = registry.open(&args.authority, context)?;
-    let acks = registry.submit(request.account.as_ref(), &request.statement).await;
+    let submitter = registry.open(&args.authority, context)?;
+    let acks = match request.account {
+        None => submitter.direct.submit(None, &request.statement).await,
+        Some(_) => submitter.submit(&request.statement, Instant::now()).await?.acks,
+    };
     request.acks.clone_from(&acks.acks);
     let (device, out) = (args.device, args.out());
     small_file::save(out, &request)?;
-    let by = confirmed(trusted, account, &request.statement, &acks)?;
+    let by = confirmed(submitter.trusted, account, &request.statement, &acks)?;
     let value = json!({"account": account, "device": device, "change": change, "custodians": by, "answer": out});
     let (by, out) = (by.join(", "), out.display());
     context.done(&value, || {
@@ -285,13 +296,26 @@ fn confirmed(
 
 async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> CommandResult {
     let key = statement_key(&open(ClusterRole::Authority, &at.authority)?)?;
-    let (registry, trusted) = at.registry.open(&at.authority, context)?;
-    let (account, card) = (at.account, registry.card(at.account).await?);
+    let submitter = at.registry.open(&at.authority, context)?;
+    let (account, card) = (at.account, submitter.direct.card(at.account).await?);
     let change = AccountChange::Revoke { device };
-    let signed = sign_statement((card.deployment, account), card.tip(), change, &[&key]);
-    let by = confirmed(trusted, account, &signed, &registry.submit(Some(&account), &signed).await)?;
-    let value = json!({"account": account, "device": device, "custodians": by});
-    context.done(&value, || format!("Revoked device {device}\nConfirmed by {}", by.join(", ")))
+    let pending = PendingStatement::new(&at.authority, &account, &change);
+    let (mut earlier, started) = (pending.load(card.tip()), Instant::now());
+    let sign = || sign_statement((card.deployment, account), card.tip(), change.clone(), &[&key]);
+    let (signed, answer) = loop {
+        let is_retry = earlier.is_some();
+        let signed = earlier.take().unwrap_or_else(sign);
+        pending.save(&signed)?;
+        let result = submitter.submit(&signed, started).await;
+        if !is_retry || refusal_code(&result).is_none() {
+            break (signed, result?);
+        }
+    };
+    let by = confirmed(submitter.trusted, account, &signed, &answer.acks)?;
+    let value = json!({"account": account, "device": device, "custodians": by, "bypassed_home": answer.bypassed_home});
+    let note = if answer.bypassed_home { BYPASSED } else { "" };
+    context
+        .done(&value, || format!("Revoked device {device}\nConfirmed by {}{note}", by.join(", ")))
 }
 
 /// Prints an authority's descriptor and keys.

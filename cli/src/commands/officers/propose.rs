@@ -16,7 +16,8 @@ use quorate_authz::officers::{
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::types::{
-    AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, LogRoot, OfficerId, PublicKey,
+    AccountId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, LogRoot, OfficerId,
+    PublicKey, StatementHash,
 };
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, approvals};
@@ -173,6 +174,14 @@ pub enum ProposalArgs {
         /// Its root, hex
         root: LogRoot,
     },
+    /// Settle the fork of an account. First ask its owner, through an identity authority, what they signed
+    SettleFork {
+        /// The account
+        account: AccountId,
+        /// Hash of a disputed statement that is to have no effect; repeat for more. The others are kept
+        #[arg(long, value_name = "HASH")]
+        discard: Vec<StatementHash>,
+    },
     /// Destroy shares for good
     Shred {
         /// A key, as CHAT:KEY (both hex); repeat for more
@@ -308,6 +317,9 @@ impl ProposalArgs {
             }
             Self::ApproveHome { descriptor: path } => {
                 approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?
+            }
+            Self::SettleFork { account, discard } => {
+                Action::SettleFork { account, discard: discard.into_iter().collect() }
             }
             Self::WithdrawHome { home } => Action::WithdrawHome { home },
             Self::ApproveAuthority { descriptor: path } => {

@@ -179,6 +179,13 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::EndorseOfficers { appointment } => {
             format!("endorse this statement\n  {}", bootstrap(appointment))
         }
+        Action::SettleFork { account, discard } => {
+            let hashes: Vec<_> = discard.iter().map(|hash| format!("\n  except {hash}")).collect();
+            format!(
+                "settle the fork of account {account}: keep its disputed statements{}",
+                hashes.concat()
+            )
+        }
         Action::WithdrawHome { home } => format!("stop serving home {home}"),
         Action::ApproveAuthority { record } => format!(
             "accept accounts that identity authority {} of {} vouches for (identity key {})",

@@ -11,6 +11,7 @@ use quorate_custody::{
     Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, StartedRow,
 };
 use quorate_http::operator::OperatorError;
+use quorate_protocol::api::registry::AccountFork;
 use quorate_protocol::peer::FreezeScope;
 
 /// A committed change.
@@ -199,10 +200,18 @@ impl Custodian {
             }
             Some(_) => {}
         }
-        for (chain, fork) in forks {
+        for (chat, fork) in forks {
+            let number = fork.number;
+            warnings
+                .push(format!("chat {chat} forked at statement {number}: its members are refused"));
+        }
+        for state in self.view(quorate_custody::disputed_accounts).map_err(|e| e.0)? {
+            let disputed: Vec<_> =
+                state.disputed().map(|s| AccountFork::from(s).to_string()).collect();
             warnings.push(format!(
-                "{chain:?} forked at statement {}: nothing in it changes until officers settled it",
-                fork.number
+                "account {} forked; settle it with `quorate officer propose … settle-fork`. Disputed: {}",
+                state.account,
+                disputed.join("; ")
             ));
         }
         if overview.policies.is_empty() {

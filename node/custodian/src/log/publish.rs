@@ -11,15 +11,18 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
 use quorate_core::types::AuditorId;
+use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
+use quorate_http::registry::RegistryResult;
 use quorate_log::publish::{
     Checkpoint, PathHashes, Tile, TileKind, WIDTH, WitnessRefusal, encode_bundle, log_name,
     tile_hashes,
 };
 use quorate_log::{Log, NodeRows, entry_bytes, openings};
 use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
+use quorate_protocol::api::registry::AccountTip;
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,6 +146,10 @@ fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Bytes, KvError> {
 }
 
 impl AuditApi for Custodian {
+    fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
+        Box::pin(self.submit_restriction(statement))
+    }
+
     fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
         Box::pin(async move { self.served_checkpoint().await.map_err(unavailable) })
     }

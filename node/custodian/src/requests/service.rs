@@ -89,6 +89,7 @@ impl Custodian {
             CustodianRequest::Feed { .. } => "feed",
             CustodianRequest::ChatStatement(_) => "chat_statement",
             CustodianRequest::AccountStatement(_) => "account_statement",
+            CustodianRequest::CheckAccountStatement(_) => "check_account_statement",
             CustodianRequest::Lookup(_) => "lookup",
             CustodianRequest::OrderRelease(_) => "order_release",
             CustodianRequest::MandateRelease(_) => "mandate_release",
@@ -181,6 +182,10 @@ impl Custodian {
             CustodianRequest::AccountStatement(r) => {
                 approved(&r.home, r.deployment)?;
                 self.pass_statement(Kind::Account, r.statement).await
+            }
+            CustodianRequest::CheckAccountStatement(r) => {
+                approved(&r.home, r.deployment)?;
+                Ok(CustodianReply::Statement(self.check_submission(&r.statement).await?))
             }
             CustodianRequest::Lookup(r) => {
                 approved(&r.home, r.deployment)?;

@@ -8,21 +8,26 @@ use crate::custodian::{Custodian, RETRY_MS};
 use futures::future::BoxFuture;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountPayload, AccountState, DeviceRecord, account_id};
+use quorate_authz::identity::{AccountPayload, AccountState, IdentityRefusal, account_id};
 use quorate_authz::membership::{ChatPayload, chat_id};
 use quorate_core::crypto::labels;
-use quorate_core::types::{AccountId, CustodianId, DeviceId, Outcome};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{AccountId, CustodianId, Outcome, StatementHash};
 use quorate_custody::{ChainTip, Chained, Command, Effect};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use quorate_log::EntryRef;
-use quorate_protocol::api::registry::{Account, AccountDevice, AccountRecovery, AccountTip};
+use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, CustodianReply, LookupReply, LookupRequest,
-    SignedTip, StatementRefused, UNCONFIRMED,
+    ALREADY_APPLIED, CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, CustodianReply, LookupReply,
+    LookupRequest, SignedTip, StatementRefused, UNCONFIRMED,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const CODE_BYTES_MAX: usize = 40;
+/// How long an account statement waits for a new leader to compare its chains with its peers'.
+const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(3);
+const COMPARISON_POLL: Duration = Duration::from_millis(20);
 
 /// The peer custodians that sent a statement, with their identity key hashes.
 pub(crate) type Senders = BTreeMap<CustodianId, [u8; 32]>;
@@ -114,6 +119,15 @@ impl Custodian {
         };
         // Peer custodians do not need the signed tip, so only clients wait for cosignatures.
         let asked = source == Source::Client;
+        let hash = StatementHash(statement.hash());
+        if asked && kind == Kind::Account && place.previous.is_some() {
+            let term = self.wait_for_comparison().await?;
+            // Anybody who has seen a statement can repeat it, so that must not cause a write.
+            if self.check_account(source, &statement)?.is_err_and(|e| e.is_repetition()) {
+                let answer = self.acknowledge_again(&place, &hash)?;
+                return Ok(self.confirm_statement(kind, answer, term, asked).await);
+            }
+        }
         let chained = Chained { source, senders, envelope: statement };
         let command = match kind {
             Kind::Account => Command::AccountStatement(chained),
@@ -122,17 +136,12 @@ impl Custodian {
         let committed = self.submit(command).await?;
         let term = committed.position().term;
         let applied = committed.into_value();
+        let logged = applied.is_logged();
         let answer = match applied.effect {
             Effect::Chained { chain, number, hash } => {
                 Ok(self.sign_tip(chain, (number, hash.0), &applied.entry))
             }
-            Effect::Unchanged => {
-                match self.view(|kv| quorate_custody::chain_tip(kv, &place.chain)) {
-                    Ok(Some(tip)) => Ok(self.sign_stored_tip(&tip)),
-                    Ok(None) => Err(refused("refused", "the chain is unknown")),
-                    Err(e) => Err(refused("refused", e.0)),
-                }
-            }
+            Effect::Unchanged => self.acknowledge_again(&place, &hash)?,
             Effect::Behind { have, got } => {
                 let reason = match have {
                     Some(n) => format!("statement {got} cannot follow {n}"),
@@ -146,21 +155,137 @@ impl Custodian {
             )),
             Effect::Forked { marked: true } => Err(refused(
                 "forked",
-                "two statements have the same number; officers must resolve the fork first",
+                "two statements have the same number, so the chat accepts no more changes",
             )),
             Effect::Refused { reason } => Err(refused(code_of(&reason), reason.as_str())),
             _ => Err(refused("refused", "the state machine returned an unexpected result")),
         };
+        if logged && let Err(StatementRefused { code, reason, .. }) = &answer {
+            tracing::warn!(chain = kind.as_str(), code, "a statement was refused: {reason}");
+        }
+        Ok(self.confirm_statement(kind, answer, term, asked).await)
+    }
+
+    /// Counts an answer. Delays an acknowledgement until the statement is safely in force.
+    async fn confirm_statement(
+        &self,
+        kind: Kind,
+        answer: Result<SignedTip, StatementRefused>,
+        term: u64,
+        needs_cosignatures: bool,
+    ) -> Result<SignedTip, StatementRefused> {
         self.count_statement(kind, answer.as_ref().map(|_| ()));
-        if answer.is_ok() {
-            // The statement may revoke access. No affected share may be sent after the reply.
-            self.0.gate.confirmed(term).await;
-            if asked && let Some(missing) = self.chain_cosigned(&place.chain).await {
-                let reason = format!("it is in force here, but not confirmed yet: {missing}");
-                return Ok(Err(refused(UNCONFIRMED, reason)));
+        let tip = answer?;
+        // The statement may revoke access. No affected share may be sent after the reply.
+        self.0.gate.confirmed(term).await;
+        if needs_cosignatures && let Some(missing) = self.chain_cosigned(&tip.chain).await {
+            let reason = format!("it is in force here, but not confirmed yet: {missing}");
+            return Err(refused(UNCONFIRMED, reason));
+        }
+        Ok(tip)
+    }
+
+    /// Signs the tip of a chat, or the repeated statement of an account, which may be on any branch.
+    fn acknowledge_again(
+        &self,
+        place: &ChainPosition,
+        hash: &StatementHash,
+    ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
+        let ChainId::Account(account) = place.chain else {
+            return self.sign_present_tip(&place.chain);
+        };
+        let link = self.view(|kv| quorate_custody::account_link(kv, &account, hash))?;
+        let link = link.ok_or_else(|| KvError("an accepted statement is missing".into()))?;
+        let entry = EntryRef { index: link.entry, time_ms: link.time_ms, leaf: [0; 32] };
+        Ok(Ok(self.sign_tip(place.chain, (place.number, hash.0), &entry)))
+    }
+
+    fn sign_present_tip(
+        &self,
+        chain: &ChainId,
+    ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
+        let tip = self.view(|kv| quorate_custody::chain_tip(kv, chain))?;
+        let unknown = || refused("refused", "the chain is unknown");
+        Ok(tip.map(|tip| self.sign_stored_tip(&tip)).ok_or_else(unknown))
+    }
+
+    /// Waits until this leader has asked its peers for revocations that it missed. Returns its term.
+    async fn wait_for_comparison(&self) -> RequestResult<u64> {
+        let term = self.require_leader()?.term;
+        let until = tokio::time::Instant::now() + COMPARISON_WAIT_MAX;
+        while !self.0.exchange.compared(term) && tokio::time::Instant::now() < until {
+            tokio::time::sleep(COMPARISON_POLL).await;
+        }
+        self.require_current([], None)?;
+        Ok(term)
+    }
+
+    /// Decides about an account statement by this node's applied state, without proposing it.
+    pub(super) fn check_account(
+        &self,
+        source: Source,
+        statement: &Envelope,
+    ) -> Result<Result<(), IdentityRefusal>, KvError> {
+        let (deployment, now_ms) = (&self.0.place.deployment, self.now());
+        self.view(|kv| {
+            let now_ms = quorate_log::Log::load(kv)?.time_for(now_ms);
+            let checked =
+                quorate_custody::check_account_statement(kv, deployment, now_ms, source, statement);
+            Ok(checked?.map(drop))
+        })
+    }
+
+    /// Returns the account's tip if a client's statement would be accepted. Refusals are only counted.
+    pub(crate) async fn check_submission(
+        &self,
+        statement: &Envelope,
+    ) -> RequestResult<Result<SignedTip, StatementRefused>> {
+        self.wait_for_comparison().await?;
+        if let Err(why) = self.check_account(Source::Client, statement)? {
+            let refusal = StatementRefused::from(&why);
+            self.count_statement(Kind::Account, Err(&refusal));
+            return Ok(Err(refusal));
+        }
+        Ok(self.sign_present_tip(&position_of(Kind::Account, statement).map_err(invalid)?.chain)?)
+    }
+
+    /// Submits a revocation or veto that bypasses the home. Other changes get their number there.
+    pub(crate) async fn submit_restriction(
+        &self,
+        statement: Envelope,
+    ) -> RegistryResult<AccountTip> {
+        let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
+            return Err(registry_error(refused(
+                "malformed",
+                "not a later statement of an account",
+            )));
+        };
+        match self.check_submission(&statement).await? {
+            Err(why) if why.code != ALREADY_APPLIED => Err(registry_error(why)),
+            _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
+            _ => {
+                let reason = "only revocations and vetoes may bypass the home; submit it there";
+                Err(registry_error(refused("through_home", reason)))
             }
         }
-        Ok(answer)
+    }
+
+    async fn submit_directly(
+        &self,
+        account: AccountId,
+        statement: Envelope,
+    ) -> RegistryResult<AccountTip> {
+        let answer = self.submit_statement(Kind::Account, by_client(), statement).await?;
+        let head = answer.map_err(registry_error)?;
+        Ok(AccountTip {
+            account: account.to_string(),
+            custodian: head.custodian.to_string(),
+            number: head.number,
+            hash: hex::encode(head.hash),
+            entry: head.entry,
+            time_ms: head.time_ms,
+            signature: hex::encode(&head.signature),
+        })
     }
 
     /// Runs the checks that need no state: syntax and signatures.
@@ -176,9 +301,6 @@ impl Custodian {
     }
 
     fn count_statement(&self, kind: Kind, answer: Result<(), &StatementRefused>) {
-        if let Err(StatementRefused { code, reason, .. }) = answer {
-            tracing::warn!(chain = kind.as_str(), code, "a statement was refused: {reason}");
-        }
         let code = answer.map_or_else(|r| r.code.clone(), |()| "stands".into());
         self.0.metrics.statement(kind.as_str(), code);
     }
@@ -217,14 +339,17 @@ impl Custodian {
     pub(crate) async fn account_chain(&self, r: &ChainRequest) -> RequestResult<CustodianReply> {
         self.0.consensus.read_index().await?;
         let chain = ChainId::Account(r.account);
-        let read = self.view(|kv| {
-            Ok((
-                quorate_custody::chain_tip(kv, &chain)?,
-                quorate_custody::statements(kv, &chain, r.from)?,
-            ))
-        });
-        let (head, statements) = read?;
-        let reply = head.map(|tip| ChainReply { head: self.sign_stored_tip(&tip), statements });
+        let reply = self.view(|kv| {
+            let history = quorate_custody::account_history(kv, &r.account)?;
+            let Some((history, tip)) = history.zip(quorate_custody::chain_tip(kv, &chain)?) else {
+                return Ok(None);
+            };
+            Ok(Some(ChainReply {
+                head: self.sign_stored_tip(&tip),
+                state: Box::new(AccountState::clone(&history)),
+                statements: quorate_custody::account_branch(kv, &history, r.from)?,
+            }))
+        })?;
         Ok(CustodianReply::AccountChain(reply))
     }
 
@@ -232,19 +357,18 @@ impl Custodian {
         &self,
         by: &CallingAuthority,
         id: AccountId,
-    ) -> RegistryResult<(AccountState, ChainTip)> {
+    ) -> RegistryResult<AccountState> {
         self.0.consensus.read_index().await?;
-        let chain = ChainId::Account(id);
-        let found = self.view(|kv| {
-            Ok((quorate_custody::account(kv, &id)?, quorate_custody::chain_tip(kv, &chain)?))
-        });
-        match found.map_err(SubmitError::from)? {
-            // Other authorities must not learn that the account exists.
-            (Some(state), Some(head)) if state.authorities.contains(&by.authority) => {
-                Ok((state, head))
-            }
-            _ => Err(RegistryError::NotFound(id)),
-        }
+        let found = self.view(|kv| quorate_custody::account(kv, &id)).map_err(SubmitError::from)?;
+        // Other authorities must not learn that the account exists.
+        found.filter(|s| s.authorities.contains(&by.authority)).ok_or(RegistryError::NotFound(id))
+    }
+}
+
+fn registry_error(StatementRefused { code, reason, .. }: StatementRefused) -> RegistryError {
+    match code == UNCONFIRMED {
+        true => SubmitError::Unknown(reason).into(),
+        false => RegistryError::Refused { code, reason },
     }
 }
 
@@ -271,8 +395,8 @@ impl RegistryApi for Custodian {
             let no =
                 |code: &str, reason: String| RegistryError::Refused { code: code.into(), reason };
             let place = position_of(Kind::Account, &statement).map_err(|e| no("malformed", e))?;
-            match account {
-                None if place.number != 0 => {
+            let tip = match account {
+                None if place.previous.is_some() => {
                     let what = "this route takes the genesis of an account";
                     return Err(no("wrong_kind", what.into()));
                 }
@@ -280,28 +404,14 @@ impl RegistryApi for Custodian {
                     let what = "the statement and the path name different accounts";
                     return Err(no("other_account", what.into()));
                 }
-                _ => {}
-            }
-            let head = match self.submit_statement(Kind::Account, by_client(), statement).await? {
-                Ok(head) => head,
-                Err(r) if r.code == UNCONFIRMED => {
-                    return Err(SubmitError::Unknown(r.reason).into());
+                None => self.submit_directly(account_id(&statement), statement).await?,
+                Some(id) => {
+                    self.account_for(&by, id).await?;
+                    self.submit_restriction(statement).await?
                 }
-                Err(r) => return Err(no(&r.code, r.reason)),
             };
-            tracing::info!(authority = %by.authority, number = head.number, "accepted an account statement");
-            let ChainId::Account(id) = place.chain else {
-                return Err(no("wrong_kind", "not about an account".into()));
-            };
-            Ok(AccountTip {
-                account: id.to_string(),
-                custodian: head.custodian.to_string(),
-                number: head.number,
-                hash: hex::encode(head.hash),
-                entry: head.entry,
-                time_ms: head.time_ms,
-                signature: hex::encode(&head.signature),
-            })
+            tracing::info!(authority = %by.authority, number = tip.number, "accepted an account statement");
+            Ok(tip)
         })
     }
 
@@ -312,30 +422,7 @@ impl RegistryApi for Custodian {
     ) -> BoxFuture<'_, RegistryResult<Account>> {
         Box::pin(async move {
             self.approved_authority(&by)?;
-            let (state, head) = self.account_for(&by, account).await?;
-            let live = state.devices.iter().map(|(id, d)| (id, d, None));
-            let gone = state.revoked.iter();
-            let gone = gone.map(|(id, r)| (id, &r.record, Some(r.revoked_ms)));
-            let device = |(id, d, revoked_ms): (&_, &DeviceRecord, Option<u64>)| AccountDevice {
-                id: DeviceId::to_string(id),
-                public: d.public.to_string(),
-                added_ms: d.added_ms,
-                expires_ms: d.expires_ms,
-                revoked_ms,
-            };
-            Ok(Account {
-                id: account.to_string(),
-                number: head.number,
-                hash: head.hash.to_string(),
-                forked: head.forked,
-                authorities: state.authorities.iter().map(ToString::to_string).collect(),
-                devices: live.chain(gone).map(device).collect(),
-                secret: state.secret.is_some(),
-                recovery: state.recovery.map(|r| AccountRecovery {
-                    public: r.public.to_string(),
-                    begun_ms: r.begun_ms,
-                }),
-            })
+            Ok(Account::from(&self.account_for(&by, account).await?))
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The leader polls each peer custodian for changed tips, then fetches and proposes the statements
 //! that it lacks. Until it has them, it releases nothing for that chain. It also proposes a
-//! conflicting statement, so that `apply` marks the fork.
+//! conflicting statement of a chat, so that `apply` marks the fork. `accounts.rs` merges accounts.
 //!
 //! A tip is only a hint. A peer that claims one but cannot supply its statements blocks nothing.
 
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::ACCOUNT_STATEMENTS_MAX;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
@@ -41,7 +42,9 @@ const TIPS_MAX: usize = 256;
 /// Replies per peer and round.
 const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
-const STATEMENTS_MAX: usize = 4_096;
+const STATEMENTS_MAX: usize = 2 * ACCOUNT_STATEMENTS_MAX;
+/// Bytes of their payloads.
+const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 const AGED_MAX: usize = 4_096;
 /// The retry delay for a statement that a peer accepted and this custodian refused.
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
@@ -54,7 +57,7 @@ const CHAINS_MAX: usize = 4_096;
 pub enum ExchangeRequest {
     /// Asks for the tips that changed at or after this entry of the receiver's log.
     Changed { since: u64 },
-    /// Asks for a chain's statements, starting at number `from`.
+    /// Asks for a chain's statements, in order of arrival, starting at position `from`.
     Statements { chain: ChainId, from: u64 },
     /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
     AddCheckpoint(String),
@@ -113,10 +116,13 @@ impl Exchange {
     pub(crate) fn open(&self) -> BTreeSet<ChainId> {
         let mut open = self.behind.lock().clone();
         open.extend(self.disputed.lock().keys());
+        let (postponed, now) = (self.postponed.lock(), tokio::time::Instant::now());
+        let due = postponed.iter().filter(|(_, (at, _))| *at <= now);
+        open.extend(due.map(|(account, _)| ChainId::Account(*account)));
         open
     }
 
-    fn behind(&self, chain: ChainId, is: bool) {
+    pub(super) fn behind(&self, chain: ChainId, is: bool) {
         let mut behind = self.behind.lock();
         match is {
             true => behind.insert(chain),
@@ -228,18 +234,27 @@ impl Custodian {
         // Ask all peers about the chains that were behind or disputed in the last round.
         for chain in self.0.exchange.open() {
             let reported = tips.entry(chain).or_default();
+            if matches!(chain, ChainId::Account(_)) {
+                continue;
+            }
             let silent = others.iter().filter(|n| !reported.contains_key(&n.id));
             let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
             reported.extend(asked.into_iter().flatten());
         }
         for (chain, reported) in tips.into_iter().take(CHAINS_MAX) {
-            match self.catch_up(chain, &reported, &others).await {
+            let compared = match chain {
+                ChainId::Account(account) => self.merge_account(account, &reported, &others).await,
+                ChainId::Chat(_) => self.catch_up(chain, &reported, &others).await,
+            };
+            match compared {
                 Ok(current) => self.0.exchange.behind(chain, !current),
                 Err(e) => tracing::warn!("cannot compare a chain: {}", e.0),
             }
         }
         self.0.metrics.set(BEHIND, self.0.exchange.behind.lock().len() as f64);
-        self.0.metrics.set(FORKED, self.view(quorate_custody::forks).map_or(0, |f| f.len()) as f64);
+        let chats = self.view(quorate_custody::forks).map_or(0, |all| all.len());
+        let accounts = self.view(quorate_custody::disputed_accounts).map_or(0, |all| all.len());
+        self.0.metrics.set(FORKED, (chats + accounts) as f64);
     }
 
     /// Fetches the tips that changed at `other` since the last round.
@@ -275,7 +290,8 @@ impl Custodian {
         let last = statements.last()?;
         let number = position_of(Kind::of(&chain), last).ok()?.number;
         let hash = quorate_core::types::StatementHash(last.hash());
-        let head = ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false };
+        let head =
+            ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false, digest: hash.0 };
         Some((other.id.clone(), head))
     }
 
@@ -321,7 +337,7 @@ impl Custodian {
         None
     }
 
-    async fn fetch_statements(
+    pub(super) async fn fetch_statements(
         &self,
         other: &PeerCustodian,
         chain: ChainId,
@@ -329,7 +345,8 @@ impl Custodian {
     ) -> Vec<Envelope> {
         let mut out: Vec<Envelope> = Vec::new();
         let mut leader = self.0.exchange.at.lock().get(&other.id).and_then(|(_, leader)| *leader);
-        while out.len() < STATEMENTS_MAX {
+        let bytes = |all: &[Envelope]| all.iter().map(|s| s.payload.len()).sum::<usize>();
+        while out.len() < STATEMENTS_MAX && bytes(&out) < PAYLOADS_BYTES_MAX {
             let ask = ExchangeRequest::Statements { chain, from: from + out.len() as u64 };
             match self.ask_leader(other, &mut leader, &ask).await {
                 Some(ExchangeReply::Statements(more)) if !more.is_empty() => out.extend(more),
@@ -339,7 +356,7 @@ impl Custodian {
         out
     }
 
-    /// Applies the peers' statements of one chain. Returns whether this custodian is up to date.
+    /// Applies the peers' statements of one chat. Returns whether this custodian is up to date.
     async fn catch_up(
         &self,
         chain: ChainId,
@@ -348,7 +365,7 @@ impl Custodian {
     ) -> Result<bool, KvError> {
         let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         if own.is_some_and(|h| h.forked) {
-            return Ok(true); // Nobody can read or extend it until officers resolve the fork.
+            return Ok(true); // Nobody can read or extend it.
         }
         // Catch up with the longest chain first. Shorter ones are only checked for conflicts.
         let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();
@@ -401,10 +418,7 @@ impl Custodian {
     }
 
     /// Returns whether the signer's account is behind here, which could explain a refusal.
-    fn waits_for_signer(&self, kind: Kind, statement: &Envelope) -> bool {
-        if kind != Kind::Chat {
-            return false;
-        }
+    fn waits_for_signer(&self, statement: &Envelope) -> bool {
         let signer = match statement.read("statement about a chat") {
             Ok(ChatPayload::Genesis(g)) => g.creator,
             Ok(ChatPayload::Statement(s)) => s.account,
@@ -428,22 +442,26 @@ impl Custodian {
         }
         let same = reported.iter().filter(|(_, h)| h.hash == head.hash);
         let same: BTreeSet<CustodianId> = same.map(|(id, _)| id.clone()).collect();
-        let policies = self.view(|kv| {
-            let ids = quorate_custody::approved_policies(kv)?;
-            ids.iter()
-                .map(|id| quorate_custody::approved_policy(kv, id))
-                .collect::<Result<Vec<_>, _>>()
-        })?;
+        let policies = self.parsed_policies()?;
         let blocks = |policy: &Policy| {
             let all = policy.identities().keys();
             let rest: BTreeSet<_> = all.filter(|c| !same.contains(*c)).cloned().collect();
             !policy.satisfied_by(&rest)
         };
-        let parsed = policies.iter().flatten();
-        let mut parsed = parsed.filter_map(|row| Policy::from_canonical(&row.canonical).ok());
-        let first = parsed.next();
-        let vouched = first.is_some_and(|p| blocks(&p) && parsed.all(|p| blocks(&p)));
+        let vouched = !policies.is_empty() && policies.iter().all(blocks);
         Ok(vouched.then(|| same.iter().cloned().collect()))
+    }
+
+    /// Returns the policies that the officers approved.
+    pub(super) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
+        self.view(|kv| {
+            let mut policies = Vec::new();
+            for id in quorate_custody::approved_policies(kv)? {
+                let row = quorate_custody::approved_policy(kv, &id)?;
+                policies.extend(row.and_then(|row| Policy::from_canonical(&row.canonical).ok()));
+            }
+            Ok(policies)
+        })
     }
 
     /// Proposes statements until one is refused. Returns whether releases may continue.
@@ -464,7 +482,7 @@ impl Custodian {
             if !vouched && self.0.exchange.disputes(chain, &hash) {
                 return true;
             }
-            let waits = self.waits_for_signer(kind, &statement);
+            let waits = self.waits_for_signer(&statement);
             // An old statement waits for a blocking set. Retrying would add an entry per round.
             if !vouched && self.0.exchange.aged.lock().contains(&hash) {
                 return false;

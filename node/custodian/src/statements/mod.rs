@@ -1,4 +1,5 @@
 //! Signed statements about accounts and chats, and their exchange between custodians.
 
+mod accounts;
 pub(crate) mod chains;
 pub(crate) mod exchange;

@@ -171,8 +171,10 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let wrong = AccountId([3; 32]);
     let told = ch.c.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
     assert_eq!(code(told), "other_account");
+    let told = ch.c.statement(by("bank"), Some(account), elsewhere.clone()).await;
+    assert_eq!(code(told), "through_home");
     assert_eq!(ch.bench.log_size(), before);
-    // Control: with the device's signature it is accepted, also through the home.
+    // Control: with the device's signature it is accepted through the home.
     let head = ch.tell("account", &elsewhere).await.unwrap();
     let chain = ChainId::Account(account);
     let verified =
@@ -361,6 +363,7 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
                         entry: 7,
                         time_ms: T0,
                         forked: false,
+                        digest: [6; 32],
                     }])
                 }
                 ExchangeRequest::Changed { .. } => ExchangeReply::Changed(Vec::new()),

@@ -8,7 +8,7 @@ use crate::objects::Objects;
 use crate::operations::write_records::Writers;
 use crate::shard::{Shard, shard_of};
 use quorate_authz::grant::GrantAction;
-use quorate_core::types::ChatId;
+use quorate_core::types::{AccountId, ChatId};
 use quorate_http::home_api::{At, Caller};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,10 +33,11 @@ pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 
 /// Log index and reply of an operation.
 pub type Outcome<O> = Result<(u64, <O as LeaderOperation>::Reply)>;
 
-/// A shard, by its number or by one of its chats.
+/// A shard, by its number or by one of its chats or accounts.
 #[derive(Clone, Copy, Debug)]
 pub enum ShardRef {
     Chat(ChatId),
+    Account(AccountId),
     Shard(u32),
 }
 
@@ -44,6 +45,8 @@ impl ShardRef {
     pub fn number(self, shards: u32) -> u32 {
         match self {
             ShardRef::Chat(chat) => shard_of(&chat, shards),
+            // Accounts are divided by the same ranges of ids as chats.
+            ShardRef::Account(account) => shard_of(&ChatId(account.0), shards),
             ShardRef::Shard(number) => number,
         }
     }
@@ -60,6 +63,8 @@ pub struct Parts {
     /// Serialises each chat's statements. Holds the number of the newest one that a custodian
     /// accepted, which can no longer be undone.
     pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
+    /// Serialises each account's statements.
+    pub accounts: LockMap<AccountId, (), CHAINS_MAX>,
 }
 
 impl Deref for Parts {

@@ -3,6 +3,7 @@
 //! What a client sends and gets is defined in `quorate_protocol::api`. An operation that is listed
 //! here has a route, an entry in the OpenAPI document, and is forwarded to the shard's leader.
 
+pub mod accounts;
 pub mod admin;
 pub mod chats;
 pub mod deletions;
@@ -17,6 +18,7 @@ pub mod open_records;
 pub mod statements;
 pub mod write_records;
 
+use accounts::NumberAccountStatement;
 use admin::{ChangeService, ListServices, ReadJournal};
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
@@ -89,7 +91,7 @@ operations! {
     // Operations without a client route.
     internal:
         ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
-        EnterDisclosure, ListDisclosures, Identify;
+        EnterDisclosure, ListDisclosures, Identify, NumberAccountStatement;
 }
 
 async fn answer<O: LeaderOperation>(

@@ -10,6 +10,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatPayload;
@@ -17,10 +18,10 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey};
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
 use quorate_home::{Command, read};
-use quorate_protocol::api::registry::Statement;
+use quorate_protocol::api::registry::{Account, Statement};
 use quorate_protocol::api::{AccountChain, StatementAck, StatementAcks, SubmitChatStatement};
 use quorate_protocol::peer::{
-    ChainId, ChainReply, ChainRequest, CustodianReply, CustodianRequest, SignedTip,
+    ALREADY_APPLIED, ChainId, ChainRequest, CustodianReply, CustodianRequest, SignedTip,
     StatementRefused, StatementRequest, UNCONFIRMED,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,10 +149,19 @@ impl StatementReplies {
         self.acks.keys().cloned().collect()
     }
 
+    /// Returns the custodians that answered a check by saying that they have the statement.
+    fn holders(&self) -> impl Iterator<Item = CustodianId> {
+        self.refused.iter().filter(|(_, why)| why.code == ALREADY_APPLIED).map(|(id, _)| id.clone())
+    }
+
+    pub fn is_repetition(&self) -> bool {
+        self.holders().next().is_some()
+    }
+
     /// Whether the accepting custodians both satisfy the policy and form a blocking set.
     fn is_effective(&self, policy: &Policy) -> bool {
-        let others = &policy.custodians() - &self.accepted();
-        policy.satisfied_by(&self.accepted()) && !policy.satisfied_by(&others)
+        let accepted: BTreeSet<_> = self.holders().chain(self.accepted()).collect();
+        policy.satisfied_by(&accepted) && !policy.satisfied_by(&(&policy.custodians() - &accepted))
     }
 
     /// Whether any custodian has stored the statement, even without signing for it.
@@ -188,23 +198,41 @@ impl StatementReplies {
 }
 
 /// Sends a statement to every custodian, and invalidates the chain's cache before and after.
-///
-/// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
 pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
     cx.directory.forget(&chain);
-    let policy = &cx.config.policy;
+    let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
+    let replies = collect(&cx.config.policy, submit).await;
+    cx.directory.forget(&chain);
+    replies
+}
+
+/// Asks every custodian whether it would accept a statement. `acks` has the tips of those that would.
+pub async fn check_account_statement(
+    cx: &Access,
+    account: AccountId,
+    statement: &Envelope,
+) -> StatementReplies {
+    let request = &CustodianRequest::CheckAccountStatement(request_for(cx, statement));
+    let chain = &ChainId::Account(account);
+    let check = |id| async move { (ask(cx, &id, chain, request, STATEMENT_MS_MAX).await, id) };
+    collect(&cx.config.policy, check).await
+}
+
+/// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
+async fn collect<F>(policy: &Policy, ask: impl Fn(CustodianId) -> F) -> StatementReplies
+where
+    F: Future<Output = (Option<StatementReply>, CustodianId)>,
+{
     let mut replies =
         StatementReplies { silent: policy.custodians(), ..StatementReplies::default() };
-    let submit =
-        |id: CustodianId| async move { (id.clone(), submit_to(cx, &id, &chain, statement).await) };
-    let mut asked: FuturesUnordered<_> = policy.custodians().into_iter().map(submit).collect();
+    let mut asked: FuturesUnordered<_> = policy.custodians().into_iter().map(ask).collect();
     let mut late: Option<Instant> = None;
     loop {
         let next = match late {
             None => asked.next().await,
             Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
         };
-        let Some((custodian, reply)) = next else { break };
+        let Some((reply, custodian)) = next else { break };
         if let Some(reply) = reply {
             replies.silent.remove(&custodian);
             match reply {
@@ -216,11 +244,10 @@ pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> Sta
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
-    cx.directory.forget(&chain);
     replies
 }
 
-/// Returns the longest known chain of an account from number `from`, with each custodian's signed tip.
+/// Returns the most reported chain of an account from number `from`, with each custodian's signed tip.
 pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result<AccountChain> {
     let chain = ChainId::Account(account);
     let request = CustodianRequest::AccountChain(ChainRequest {
@@ -230,7 +257,8 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
         from,
     });
     let mut silent = cx.config.policy.custodians();
-    let (mut replies, mut longest) = (StatementReplies::default(), None::<ChainReply>);
+    let (mut replies, mut chains) = (StatementReplies::default(), BTreeMap::new());
+    let mut custodians = BTreeMap::new();
     for (custodian, reply) in join_all(cx.ask_all(&request, STATEMENT_MS_MAX)).await {
         let Ok(CustodianReply::AccountChain(reply)) = reply else {
             continue;
@@ -241,13 +269,12 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
             tracing::warn!(%custodian, "invalid signature on the tip of an account chain");
             continue;
         }
-        replies.acks.insert(custodian, reply.head.clone());
-        if longest.as_ref().is_none_or(|l| l.head.number < reply.head.number) {
-            longest = Some(reply);
-        }
+        custodians.insert(custodian.to_string(), Account::from(&*reply.state));
+        chains.insert((reply.head.number, reply.head.hash), reply.statements);
+        replies.acks.insert(custodian, reply.head);
     }
     replies.silent = silent;
-    let Some(longest) = longest else {
+    let Some(tip) = most_reported(replies.acks.values().map(|tip| (tip.number, tip.hash))) else {
         return Err(match replies.silent.is_empty() {
             true => not_found(format!("account {account}")),
             false => no_quorum(&cx.config.policy, replies.accepted(), replies.silent).into(),
@@ -255,10 +282,11 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
     };
     let shown = replies.to_api();
     Ok(AccountChain {
-        number: longest.head.number,
-        hash: hex::encode(longest.head.hash),
-        statements: longest.statements.iter().map(Statement::from).collect(),
+        number: tip.0,
+        hash: hex::encode(tip.1),
+        statements: chains[&tip].iter().map(Statement::from).collect(),
         acks: shown.acks,
+        custodians,
         unreachable: shown.unreachable,
     })
 }
@@ -303,17 +331,27 @@ async fn send(
     statement: &Envelope,
     deadline: u64,
 ) -> Option<StatementReply> {
-    let body = StatementRequest {
-        home: cx.config.home.clone(),
-        deployment: cx.config.deployment,
-        statement: statement.clone(),
-    };
+    let body = request_for(cx, statement);
     let request = match chain {
         ChainId::Chat(_) => CustodianRequest::ChatStatement(body),
         ChainId::Account(_) => CustodianRequest::AccountStatement(body),
     };
-    let left = deadline.saturating_sub(cx.clock.mono());
-    match cx.custodians.ask(custodian, &request, left).await {
+    ask(cx, custodian, chain, &request, deadline.saturating_sub(cx.clock.mono())).await
+}
+
+fn request_for(cx: &Access, statement: &Envelope) -> StatementRequest {
+    let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
+    StatementRequest { home, deployment, statement: statement.clone() }
+}
+
+async fn ask(
+    cx: &Access,
+    custodian: &CustodianId,
+    chain: &ChainId,
+    request: &CustodianRequest,
+    wait_ms: u64,
+) -> Option<StatementReply> {
+    match cx.custodians.ask(custodian, request, wait_ms).await {
         Ok(CustodianReply::Statement(Ok(head))) if verify_tip(cx, custodian, chain, &head) => {
             Some(Ok(head))
         }

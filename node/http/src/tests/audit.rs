@@ -2,13 +2,16 @@
 
 use super::fixture::request;
 use crate::audit::{AuditApi, AuditResult, router};
+use crate::registry::RegistryResult;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_core::types::AuditorId;
+use quorate_authz::envelope::Envelope;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
 use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
+use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
 use tower::ServiceExt;
 
@@ -20,6 +23,9 @@ struct FakeLog;
 impl AuditApi for FakeLog {
     fn admits(&self, _: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
         Ok(Ok(AuditorId([1; 32])))
+    }
+    fn revocation(&self, _: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
+        unreachable!()
     }
     fn tile(&self, _: Tile) -> Answer<'_, Bytes> {
         Box::pin(async { Ok(Bytes::new()) })

@@ -163,7 +163,6 @@ async fn a_grant_stands_once_behind_bearer() {
         ("GET", format!("/v1/chats/{chat}/members")),
         ("GET", format!("/v1/chats/{chat}/head")),
         ("POST", format!("/v1/chats/{chat}/statements")),
-        ("POST", format!("/v1/accounts/{chat}/statements")),
         ("GET", format!("/v1/accounts/{chat}/statements")),
         ("POST", format!("/v1/chats/{chat}/deletions")),
     ];

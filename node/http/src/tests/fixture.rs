@@ -282,6 +282,7 @@ impl Perform<GetAccountChain> for FakeHome {
                 number: from,
                 hash: account.to_string(),
                 statements: Vec::new(),
+                custodians: Default::default(),
                 acks: Vec::new(),
                 unreachable: Vec::new(),
             })

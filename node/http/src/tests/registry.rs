@@ -59,7 +59,7 @@ impl RegistryApi for FakeRegistry {
             id: account.to_string(),
             number: 0,
             hash: "h".into(),
-            forked: false,
+            fork: Vec::new(),
             authorities: vec![by.authority.to_string()],
             devices: Vec::new(),
             secret: false,

@@ -72,7 +72,7 @@ async fn a_cookie_reads_messages_and_does_nothing_else() {
         ("GET", format!("{base}/members")),
         ("GET", format!("{base}/head")),
         ("POST", format!("{base}/statements")),
-        ("POST", format!("/v1/accounts/{chat}/statements")),
+        ("GET", format!("/v1/accounts/{chat}/statements")),
     ];
     let before = bench.home.callers.lock().unwrap().len();
     for (method, path) in &calls {

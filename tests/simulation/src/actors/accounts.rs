@@ -24,7 +24,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, ChatId, CustodianId, DeviceId, EpochNo, GrantId, Nonce, PublicKey,
     StatementHash, WallMs,
 };
-use quorate_custody::{Chained, Command, chain_tip, statements};
+use quorate_custody::{Chained, Command, statements};
 use rand::RngExt;
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -441,13 +441,14 @@ impl World {
         let mut missing = Vec::new();
         for chain in self.accounts.chains() {
             let own = self.custodians[number].cluster.kv();
-            let head = chain_tip(own, &chain).expect("memory does not fail");
-            let next = head.map_or(0, |h| h.number + 1);
-            let (mut having, mut found) = (BTreeSet::new(), None);
+            let held = statements(own, &chain, 0).expect("memory does not fail");
+            let (mut having, mut found) = (BTreeSet::new(), None::<Envelope>);
             let others = self.custodians.iter().enumerate();
             for (_, c) in others.filter(|(n, c)| *n != number && !c.stopped) {
-                let more = statements(c.cluster.kv(), &chain, next).expect("memory does not fail");
-                if let Some(envelope) = more.into_iter().next() {
+                let theirs = statements(c.cluster.kv(), &chain, 0).expect("memory does not fail");
+                // Revocations can arrive out of order, so positions differ between custodians.
+                let wanted = |e: &Envelope| found.as_ref().map_or(!held.contains(e), |f| f == e);
+                if let Some(envelope) = theirs.into_iter().find(wanted) {
                     having.insert(c.place.custodian.clone());
                     found = Some(envelope);
                 }

@@ -87,7 +87,8 @@ judge! {
     }
 }
 judge! {
-    /// Every custodian command leaves exactly one log entry, refused ones too.
+    /// Every custodian command leaves exactly one log entry, refused ones too. Only a statement
+    /// that changes nothing may leave none.
     OneEntryPerCommand {} |me, fact| {
         if let Fact::LogGrew { custodian, commands, before, after } = fact {
             must(before + commands == *after, || {

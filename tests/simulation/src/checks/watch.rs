@@ -16,7 +16,7 @@ use quorate_core::types::{ChatId, CustodianId, KeyId, MessageId, OfficerId};
 use quorate_custody::{Command, LinkRow, Proposal, ShareRow, TABLES, Tombstone};
 use quorate_home::read;
 use quorate_home::rows::{self, EpochRow, IdempotencyRow, KeySplitRow, RecordRow, table};
-use quorate_log::{Entry, Log, entry_bytes};
+use quorate_log::{Entry, EntryKind, Log, entry_bytes};
 use quorate_protocol::peer::KeyRef;
 
 /// One changed row: key, value after, whether there was one before.
@@ -131,10 +131,24 @@ impl Side {
             let proposal = Proposal::decode(entry);
             let all = proposal.iter().flat_map(|p| &p.commands);
             // Commands about checkpoints create no log entry.
-            let recorded: Vec<_> = all.filter(|s| s.command.kind().is_some()).collect();
-            let commands = recorded.len() as u64;
+            let is_statement =
+                |kind| matches!(kind, EntryKind::AccountStatement | EntryKind::ChatStatement);
+            let recorded: Vec<_> =
+                all.filter(|s| s.command.kind().is_some_and(|k| !is_statement(k))).collect();
             let before = log.size() - grown;
-            for (at, stamped) in (before..).zip(recorded) {
+            let (of_statements, others): (Vec<u64>, Vec<u64>) =
+                (before..log.size()).partition(|at| {
+                    let json = entry_bytes(kv, *at).expect("memory does not fail");
+                    json.and_then(|json| Entry::from_json(&json).ok())
+                        .is_some_and(|e| is_statement(e.kind))
+                });
+            // A stored statement needs an entry. Others get one only within a budget.
+            let table = custody_table("statement");
+            let stored = changes.iter().filter(|(k, v, _)| k[0] == table && v.is_some()).count();
+            let kinds = proposal.iter().flat_map(|p| &p.commands).filter_map(|s| s.command.kind());
+            let submitted = kinds.filter(|kind| is_statement(*kind)).count();
+            let commands = (recorded.len() + of_statements.len().max(stored).min(submitted)) as u64;
+            for (at, stamped) in others.into_iter().zip(recorded) {
                 if let Command::Officers(c) = &stamped.command {
                     officer_fact(id, kv, at, &c.statement, recorder);
                 }

@@ -327,6 +327,7 @@ impl World {
             }
             CustodianRequest::ChatStatement(_)
             | CustodianRequest::AccountStatement(_)
+            | CustodianRequest::CheckAccountStatement(_)
             | CustodianRequest::Lookup(_)
             | CustodianRequest::OrderAccounts(_)
             | CustodianRequest::Prove(_)

@@ -1,0 +1,152 @@
+//! Submits account statements so that retries and concurrent changes cause no fork.
+//!
+//! The home gives each number to one statement. A statement is saved before it is sent, so a
+//! repeated command sends the same one. Revocations and vetoes can bypass the home.
+
+use super::card::Tip;
+use super::registry::RegistryClient;
+use super::signer::now_ms;
+use super::trust::TrustedCustodians;
+use crate::client::Client;
+use crate::exit::{Exit, Failure};
+use crate::small_file;
+use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
+use quorate_core::types::{AccountId, StatementHash};
+use quorate_net::pki::files;
+use quorate_protocol::api::{PostStatement, StatementAcks, SubmitAccountStatement};
+use quorate_protocol::peer::UNCONFIRMED;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long the home has to get a revocation or veto confirmed, before the client bypasses it.
+pub const HOME_WAIT: Duration = Duration::from_secs(10);
+
+/// The ways from this machine to the custodians.
+pub struct Submitter {
+    /// The home, or why it is not configured. It needs no signer.
+    pub home: Result<Client, Failure>,
+    /// The custodians themselves.
+    pub direct: RegistryClient,
+    /// Without the custodians' keys, the home's answer to a revocation is never enough.
+    pub trusted: Option<TrustedCustodians>,
+}
+
+/// The custodians' answers to a statement. The caller must verify them.
+pub struct Submitted {
+    /// The answers.
+    pub acks: StatementAcks,
+    /// Whether they came straight from the custodians.
+    pub bypassed_home: bool,
+}
+
+/// Parses a statement that is not a genesis.
+pub fn payload_of(statement: &Envelope) -> Result<AccountStatement, Failure> {
+    match statement.read("account statement").map_err(Failure::internal)? {
+        AccountPayload::Statement(s) => Ok(s),
+        AccountPayload::Genesis(_) => Err(Failure::internal("a genesis changes no account")),
+    }
+}
+
+impl Submitter {
+    /// Submits a statement. [`HOME_WAIT`] counts from `started`.
+    pub async fn submit(
+        &self,
+        statement: &Envelope,
+        started: Instant,
+    ) -> Result<Submitted, Failure> {
+        let AccountStatement { account, number, change, .. } = payload_of(statement)?;
+        let through_home = async {
+            let body = PostStatement { statement: statement.into() };
+            let acks = self.home.clone()?.call(&SubmitAccountStatement { account, body }).await?;
+            Ok(Submitted { acks, bypassed_home: false })
+        };
+        if !change.restricts() {
+            return through_home.await;
+        }
+        let answer = timeout_at(started + HOME_WAIT, through_home).await.unwrap_or_else(|_| {
+            let what = format!("neither the home nor a custodian confirmed the {}", change.name());
+            let next = "run the command again; to bypass the home, client.toml must name the custodians under [audit]";
+            Err(Failure::new(Exit::Unavailable, "outcome_unknown", what, next))
+        });
+        let (chain, tip) = (ChainId::Account(account), (number, StatementHash(statement.hash())));
+        let is_done = |acks: &StatementAcks| {
+            self.trusted.as_ref().is_some_and(|t| t.judge(chain, tip, acks).done)
+        };
+        if answer.as_ref().is_ok_and(|answer| is_done(&answer.acks)) {
+            return answer;
+        }
+        // A refusal from the home is not signed, so it counts as little as silence.
+        let acks = self.direct.submit_restriction(&account, statement, is_done).await;
+        match acks.acks.is_empty() && acks.refused.is_empty() {
+            true => answer,
+            false => Ok(Submitted { acks, bypassed_home: true }),
+        }
+    }
+}
+
+/// The file that keeps the statement for one change until it is confirmed.
+pub struct PendingStatement {
+    dir: PathBuf,
+    path: PathBuf,
+    change: AccountChange,
+}
+
+impl PendingStatement {
+    /// Names the file in the directory of a keystore or an identity authority.
+    pub fn new(dir: &Path, account: &AccountId, change: &AccountChange) -> Self {
+        let device = change.device().map_or_else(String::new, |device| format!("-{device}"));
+        let dir = dir.join("submitted");
+        let path = dir.join(format!("{account}-{}{device}.json", change.name()));
+        Self { dir, path, change: change.clone() }
+    }
+
+    /// Whether an earlier attempt saved a statement.
+    pub fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Returns the statement of an earlier attempt, if its confirmation would mean this change.
+    pub fn load(&self, tip: Tip) -> Option<Envelope> {
+        let saved = serde_json::from_slice(&small_file::read_limited(&self.path).ok()?).ok()?;
+        let s = payload_of(&saved).ok()?;
+        let applies = match s.change {
+            AccountChange::AddDevice { .. }
+            | AccountChange::RecoverFinish { .. }
+            | AccountChange::Revoke { .. } => true,
+            AccountChange::Renew { .. } => now_ms().saturating_sub(s.at_ms) < STATEMENT_AGE_MS_MAX,
+            // A later statement may have undone it.
+            _ => s.change == self.change && tip.0 <= s.number,
+        };
+        applies.then_some(saved)
+    }
+
+    /// Saves the statement. Call it before the statement is sent.
+    pub fn save(&self, statement: &Envelope) -> Result<(), Failure> {
+        let made = files::make_dir(&self.dir).map_err(Failure::from);
+        let saved = made.and_then(|()| small_file::save(&self.path, statement));
+        // A full disk must not stop a revocation, and signing that twice does no harm.
+        if self.change.restricts() { Ok(()) } else { saved }
+    }
+
+    /// Deletes a confirmed statement. A revocation stays, so that repeating it succeeds.
+    pub fn finish(&self) {
+        if !matches!(self.change, AccountChange::Revoke { .. }) {
+            // At worst, a file that stays is submitted again.
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+}
+
+/// Returns the code with which the home, or all custodians that answered, refused a statement.
+pub fn refusal_code(result: &Result<Submitted, Failure>) -> Option<&str> {
+    let acks = match result {
+        Ok(submitted) => &submitted.acks,
+        Err(failure) => return failure.code.strip_prefix("statement_"),
+    };
+    let mut codes = acks.refused.iter().map(|(_, code, _)| code.as_str());
+    let stored = !acks.acks.is_empty() || codes.clone().any(|code| code == UNCONFIRMED);
+    codes.find(|code| *code != "behind").filter(|_| !stored)
+}

@@ -1,0 +1,105 @@
+//! Merges the peers' statements about an account into this custodian's.
+//!
+//! Accounts can have several branches, so custodians compare sets of statements instead of tips.
+
+use crate::custodian::Custodian;
+use crate::statements::chains::{Kind, Senders, position_of};
+use crate::trust::PeerCustodian;
+use futures::future::join_all;
+use quorate_authz::chain::{ChainId, Source};
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{AccountId, CustodianId};
+use quorate_custody::ChainTip;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The delay before a refused statement is checked again doubles from the first to the second.
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const POSTPONED_MAX: usize = 4_096;
+
+impl Custodian {
+    /// Proposes the statements that only peers have. Returns whether releases may continue.
+    ///
+    /// Only a missing statement that is vouched for stops them. Any other is not in force yet, and
+    /// one custodian must not be able to lock an account out with it.
+    pub(super) async fn merge_account(
+        &self,
+        account: AccountId,
+        reported: &BTreeMap<CustodianId, ChainTip>,
+        others: &[PeerCustodian],
+    ) -> Result<bool, KvError> {
+        let (chain, exchange) = (ChainId::Account(account), &self.0.exchange);
+        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?.map(|tip| tip.digest);
+        let retry = exchange.postponed.lock().contains_key(&account);
+        let differs = |id| reported.get(id).is_some_and(|tip| Some(tip.digest) != own);
+        let peers: Vec<_> = others.iter().filter(|peer| retry || differs(&peer.id)).collect();
+        if peers.is_empty() {
+            return Ok(true);
+        }
+        if !retry {
+            exchange.behind(chain, true);
+        }
+        let lists = join_all(peers.iter().map(|peer| self.fetch_statements(peer, chain, 0))).await;
+        let unanswered = lists.iter().any(Vec::is_empty);
+
+        let history = self.view(|kv| quorate_custody::account_history(kv, &account))?;
+        let mut held: BTreeSet<_> = history.iter().flat_map(|h| h.hashes()).map(|h| h.0).collect();
+        let mut holders = BTreeMap::<[u8; 32], Senders>::new();
+        // Each peer's copy is tried, because a hash does not cover the signatures.
+        let mut missing: Vec<(Source, Envelope)> = Vec::new();
+        for (peer, list) in peers.iter().zip(lists) {
+            for statement in list.into_iter().filter(|s| !held.contains(&s.hash())) {
+                if position_of(Kind::Account, &statement).is_ok_and(|p| p.chain == chain) {
+                    let senders = holders.entry(statement.hash()).or_default();
+                    senders.insert(peer.id.clone(), peer.identity);
+                    missing.push((Source::Peer, statement));
+                }
+            }
+        }
+        let policies = self.parsed_policies()?;
+        for (source, statement) in &mut missing {
+            let set: BTreeSet<_> = holders[&statement.hash()].keys().cloned().collect();
+            // Peers that can open or block every key decide the account's access anyway.
+            let mut decisive = policies
+                .iter()
+                .map(|p| p.satisfied_by(&set) || !p.satisfied_by(&(&p.custodians() - &set)));
+            if !policies.is_empty() && decisive.all(|decides| decides) {
+                *source = Source::Vouched;
+            }
+        }
+        // A confirmed revocation must apply before anything that the revoked device signed.
+        missing.sort_by_key(|(source, _)| *source != Source::Vouched);
+        for (source, statement) in &missing {
+            let hash = statement.hash();
+            // Checking first keeps the retries out of the log.
+            if held.contains(&hash) || self.check_account(*source, statement)?.is_err() {
+                continue;
+            }
+            let by = (*source, holders[&hash].clone());
+            if let Ok(Ok(_)) = self.submit_statement(Kind::Account, by, statement.clone()).await {
+                held.insert(hash);
+            }
+        }
+        missing.retain(|(_, statement)| !held.contains(&statement.hash()));
+        if missing.is_empty() && !unanswered {
+            exchange.postponed.lock().remove(&account);
+        } else {
+            self.postpone(account);
+        }
+        // Statements about chats wait while their signer's genesis is missing.
+        Ok(!missing.iter().any(|(source, _)| *source == Source::Vouched || held.is_empty()))
+    }
+
+    fn postpone(&self, account: AccountId) {
+        let mut postponed = self.0.exchange.postponed.lock();
+        let (first, longest) = RETRY_DELAYS;
+        let delay = postponed.remove(&account).map_or(first, |(_, last)| longest.min(2 * last));
+        if postponed.len() >= POSTPONED_MAX {
+            // That account is compared again at its next change, or by the next leader.
+            postponed.pop_first();
+        }
+        postponed.insert(account, (Instant::now() + delay, delay));
+    }
+}

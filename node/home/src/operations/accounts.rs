@@ -1,0 +1,114 @@
+//! Orders the statements of an account at its shard, and relays them to the custodians.
+//!
+//! Authorities and expired devices have no grant, so a statement's signatures authenticate it. The
+//! custodians check them, without a log entry, before the shard stores anything.
+
+use crate::error::{Result, invalid, no_quorum, rejected};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::statements::{StatementReplies, broadcast, check_account_statement};
+use quorate_authz::chain::most_reported;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountPayload, AccountStatement, IdentityRefusal};
+use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_core::types::{AccountId, DeploymentId, StatementHash};
+use quorate_home::command::{NumberedStatement, Reply};
+use quorate_home::{Command, read};
+use quorate_protocol::api::StatementAcks;
+use quorate_protocol::peer::{ChainId, StatementRefused};
+use serde::{Deserialize, Serialize};
+
+/// A statement with valid signatures, by keys that are not checked yet.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct NumberAccountStatement {
+    signed: Envelope,
+    pub payload: AccountStatement,
+}
+
+impl NumberAccountStatement {
+    pub fn parse(deployment: &DeploymentId, account: AccountId, signed: Envelope) -> Result<Self> {
+        let malformed = |e| invalid(format!("malformed statement: {e}"));
+        let payload = signed.read("account statement").map_err(malformed)?;
+        let AccountPayload::Statement(payload) = payload else {
+            return Err(invalid("an identity authority submits a genesis to the custodians"));
+        };
+        if payload.account != account {
+            return Err(invalid(format!("the statement is about account {}", payload.account)));
+        }
+        signed.signers(SIGN_ACCOUNT, deployment).map_err(malformed)?;
+        Ok(Self { signed, payload })
+    }
+
+    async fn check(&self, leader: &Leader) -> StatementReplies {
+        check_account_statement(leader, self.payload.account, &self.signed).await
+    }
+
+    async fn commit(&self, leader: &Leader, replaces: Option<StatementHash>) -> Result<Reply> {
+        let numbered = NumberedStatement { statement: self.signed.clone(), replaces };
+        Ok(leader.shard.propose(Command::AccountStatement(numbered)).await?.1)
+    }
+
+    /// Relays the statement if it follows the custodians' tip and its number is free.
+    async fn append(&self, leader: &Leader) -> Result<StatementAcks> {
+        let AccountStatement { account, number, previous, .. } = self.payload;
+        let (chain, policy) = (ChainId::Account(account), &leader.config.policy);
+        let _turn = leader.accounts.get(account).lock_owned().await;
+        let newest = leader.shard.view(|kv| read::account_statement(kv, &account))?;
+        // The statement before this one may have reached only some custodians. If it is not their
+        // tip even after this delivery, they refuse it, and its number is free again.
+        let mut replaces = None;
+        if let Some((taken, statement)) = newest
+            && taken.saturating_add(1) >= number
+        {
+            broadcast(leader, chain, &statement).await;
+            replaces = Some(StatementHash(statement.hash()));
+        }
+        let checked = self.check(leader).await;
+        if !checked.is_repetition() {
+            if !policy.satisfied_by(&checked.accepted()) {
+                return refusals(leader, checked);
+            }
+            let tips = checked.acks.values().map(|tip| (tip.number, tip.hash));
+            if most_reported(tips).map(|(_, hash)| hash) != Some(previous.0) {
+                return Err(StatementRefused::from(&IdentityRefusal::Outdated).into());
+            }
+            match self.commit(leader, replaces).await? {
+                Reply::Chained { .. } => {}
+                other => return Err(rejected("statement", other)),
+            }
+        }
+        Ok(broadcast(leader, chain, &self.signed).await.to_api())
+    }
+}
+
+impl LeaderOperation for NumberAccountStatement {
+    type Reply = StatementAcks;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Account(self.payload.account)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        // Checked before the account's lock, so that strangers cannot delay its owner.
+        let checked = self.check(leader).await;
+        if !checked.is_repetition() {
+            if checked.acks.is_empty() {
+                return Ok((0, refusals(leader, checked)?));
+            }
+            if !self.payload.change.restricts() {
+                return Ok((0, self.append(leader).await?));
+            }
+            // A revocation or veto waits for no other statement, and is relayed even if its number
+            // is taken. Otherwise a stolen device could keep taking the next number.
+            self.commit(leader, None).await?;
+        }
+        let chain = ChainId::Account(self.payload.account);
+        Ok((0, broadcast(leader, chain, &self.signed).await.to_api()))
+    }
+}
+
+/// Reports a check that too few custodians passed. Their tips acknowledge nothing.
+fn refusals(leader: &Leader, checked: StatementReplies) -> Result<StatementAcks> {
+    if checked.refused.is_empty() {
+        return Err(no_quorum(&leader.config.policy, checked.accepted(), checked.silent).into());
+    }
+    Ok(StatementAcks { acks: Vec::new(), ..checked.to_api() })
+}
