@@ -1,0 +1,267 @@
+//! Attempts to fork an account, or to keep a stolen device from being revoked.
+
+use super::taken::{Hostile, home, now_ms, public, signing_key};
+use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
+use anyhow::ensure;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{
+    AccountChange, AccountPayload, AccountState, AccountStatement, device_id,
+};
+use quorate_client::accounts::Keystore;
+use quorate_client::deployment::Deployment;
+use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{AccountId, DeviceId};
+use quorate_custody::REFUSAL_BUDGET;
+use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
+use quorate_protocol::peer::{ChainReply, ChainRequest, CustodianReply, CustodianRequest};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const SETTLED_MAX: Duration = Duration::from_secs(60);
+const HOUR_MS: u64 = 60 * 60 * 1000;
+
+struct Device {
+    deployment: PathBuf,
+    dir: PathBuf,
+    account: AccountId,
+    id: DeviceId,
+    key: SigningKey,
+}
+
+impl Device {
+    fn load(world: &World, dir: &Path) -> Self {
+        let keystore = Keystore::load(dir).unwrap();
+        let (id, key) = (keystore.device().unwrap(), keystore.key().unwrap());
+        Self { deployment: world.dir().into(), dir: dir.into(), account: keystore.account, id, key }
+    }
+
+    /// Creates an account with a laptop and a phone.
+    fn pair(world: &World, name: &str) -> (Self, Self) {
+        let laptop = Self::load(world, &world.wait(world.d.log_in(name)).unwrap().dir);
+        let dir = world.scratch().join(name);
+        laptop.done(&["device", "add", "--to", dir.to_str().unwrap()]);
+        let phone = Self::load(world, &dir);
+        laptop.agreed(&Hostile::new(world));
+        (laptop, phone)
+    }
+
+    fn run(&self, args: &[&str]) -> Ran {
+        let (deployment, dir) = (self.deployment.to_str().unwrap(), self.dir.to_str().unwrap());
+        run("quorate", &[&["--deployment", deployment, "--keystore", dir], args].concat())
+    }
+
+    /// Runs a command, and repeats it while custodians are unavailable or behind.
+    fn done(&self, args: &[&str]) -> Value {
+        let attempt = || {
+            let ran = self.run(&[&["--json"], args].concat());
+            ensure!(ran.code == Some(0), "{args:?}: {ran:?}");
+            Ok(serde_json::from_str(&ran.out)?)
+        };
+        eventually(SETTLED_MAX, attempt).unwrap()
+    }
+
+    fn chain(&self, h: &Hostile<'_>, custodian: &str) -> anyhow::Result<ChainReply> {
+        let request =
+            ChainRequest { home: home(), deployment: h.deployment, account: self.account, from: 0 };
+        match h.ask(custodian, &CustodianRequest::AccountChain(request)) {
+            CustodianReply::AccountChain(Some(reply)) => Ok(reply),
+            other => anyhow::bail!("{custodian}: {other:?}"),
+        }
+    }
+
+    fn wait_for(
+        &self,
+        h: &Hostile<'_>,
+        custodians: &[&str],
+        holds: impl Fn(&AccountState) -> bool,
+    ) {
+        for custodian in custodians {
+            let look = || {
+                let state = self.chain(h, custodian)?.state;
+                ensure!(holds(&state), "{custodian}: {state:?}");
+                Ok(())
+            };
+            eventually(SETTLED_MAX, look).unwrap();
+        }
+    }
+
+    /// Waits until all custodians have the same tip and devices.
+    fn agreed(&self, h: &Hostile<'_>) -> AccountState {
+        let look = || {
+            let first = self.chain(h, "ch")?.state;
+            for custodian in ["is", "sg"] {
+                let other = self.chain(h, custodian)?.state;
+                ensure!(
+                    (first.head, &first.devices) == (other.head, &other.devices),
+                    "{first:?} {other:?}"
+                );
+            }
+            Ok(*first)
+        };
+        eventually(SETTLED_MAX, look).unwrap()
+    }
+
+    /// Signs the account's next statement with `keys`.
+    fn next(
+        &self,
+        h: &Hostile<'_>,
+        at_ms: u64,
+        change: AccountChange,
+        keys: &[&SigningKey],
+    ) -> Envelope {
+        let (account, tip) = (self.account, self.agreed(h).head);
+        let s =
+            AccountStatement { account, number: tip.number + 1, previous: tip.hash, at_ms, change };
+        Envelope::sign(SIGN_ACCOUNT, &h.deployment, &AccountPayload::Statement(s), keys)
+    }
+
+    fn renews(&self, h: &Hostile<'_>, at_ms: u64) -> Envelope {
+        let change = AccountChange::Renew { device: self.id, expires_ms: at_ms + 9 * HOUR_MS };
+        self.next(h, at_ms, change, &[&self.key, &h.authority])
+    }
+
+    fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
+        self.next(h, now_ms(), AccountChange::Revoke { device: other.id }, &[&self.key])
+    }
+
+    fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
+        let key = signing_key();
+        let change =
+            AccountChange::AddDevice { public: public(&key), expires_ms: now_ms() + HOUR_MS };
+        (device_id(&public(&key)), self.next(h, now_ms(), change, &[&self.key, &key, &h.authority]))
+    }
+}
+
+#[test]
+fn retries_races_and_stolen_phones_do_not_lock_an_account() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let h = Hostile::new(&world);
+    let (laptop, phone) = Device::pair(&world, "anna");
+
+    // Two devices renew at the same moment.
+    std::thread::scope(|scope| {
+        for device in [&laptop, &phone] {
+            scope.spawn(|| device.done(&["device", "renew"]));
+        }
+    });
+    let state = laptop.agreed(&h);
+    assert_eq!((state.head.number, state.fork), (3, Vec::new()));
+
+    // The home gives a number to one statement, and to none that a stranger signed.
+    let anonymous = Deployment::find(Some(world.dir())).unwrap().client(None).unwrap();
+    let submit = |statement: &Envelope| {
+        let body = PostStatement { statement: statement.into() };
+        world.wait(anonymous.call(&SubmitAccountStatement { account: laptop.account, body }))
+    };
+    let foreign =
+        laptop.next(&h, now_ms(), AccountChange::Revoke { device: laptop.id }, &[&signing_key()]);
+    assert_eq!(submit(&foreign).unwrap().refused[0].1, "stranger");
+    let (first, second) = (laptop.renews(&h, now_ms()), phone.renews(&h, now_ms()));
+    assert!(!submit(&first).unwrap().acks.is_empty());
+    assert!(submit(&second).unwrap_err().to_string().contains("sign the change again"));
+
+    // The phone is stolen, dates a statement ahead, and the home does not answer.
+    h.account_statement("ch", &phone.renews(&h, now_ms() + 119_000)).unwrap();
+    let retaliation = phone.revokes(&h, &laptop);
+    let home_node = &world.d.running[&node(HOME, 1)];
+    home_node.signal("STOP").unwrap();
+    let revoke = ["device", "revoke", &phone.id.to_string()];
+    assert_eq!(laptop.done(&revoke)["bypassed_home"], true);
+    home_node.signal("CONT").unwrap();
+    laptop.wait_for(&h, &CUSTODIANS, |s| s.revoked.contains_key(&phone.id));
+
+    // Its statements are refused and counted, but only some are logged.
+    let counted = || world.metric(&node("ch", 1), "quorate_custodian_statements_total");
+    let entry = || laptop.chain(&h, "ch").unwrap().head.entry;
+    let (before, attempts) = ((counted(), entry()), 4 * REFUSAL_BUDGET.capacity);
+    for _ in 0..attempts {
+        assert_eq!(h.account_statement("ch", &retaliation).unwrap_err().code, "unsigned");
+    }
+    assert!(counted() - before.0 >= attempts as f64);
+    laptop.done(&["device", "renew"]);
+    laptop.agreed(&h);
+    let logged = entry() - before.1;
+    assert!((REFUSAL_BUDGET.capacity..attempts / 2).contains(&logged), "{logged} entries");
+    assert_eq!(phone.run(&["device", "renew"]).code, Some(7));
+}
+
+#[test]
+fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
+    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    let [anna, boris, cy, dora, emil] =
+        ["anna", "boris", "cy", "dora", "emil"].map(|name| Device::pair(&world, name));
+    let h = Hostile::new(&world);
+    let ((_, by_thief), (kept, by_laptop), (unwanted, by_phone)) =
+        (boris.1.adds(&h), cy.0.adds(&h), cy.1.adds(&h));
+    let retaliation = dora.1.revokes(&h, &dora.0);
+    // Each pair has the same number. The first goes to `is` and `sg`, the second to `ch`.
+    let pairs = [
+        (anna.0.renews(&h, now_ms()), anna.1.renews(&h, now_ms())),
+        (boris.0.revokes(&h, &boris.1), by_thief),
+        (by_laptop, by_phone),
+        (dora.0.revokes(&h, &dora.1), retaliation.clone()),
+    ];
+    drop(h);
+    let [ch, is, sg] = CUSTODIANS.map(|name| node(name, 1));
+    world.d.kill(&ch);
+    let h = Hostile::new(&world);
+    for ((first, _), to) in pairs.iter().flat_map(|pair| [(pair, "is"), (pair, "sg")]) {
+        h.account_statement(to, first).unwrap();
+    }
+    drop(h);
+    world.d.kill(&is);
+    world.d.kill(&sg);
+    world.d.start_node(&ch).unwrap();
+    let h = Hostile::new(&world);
+    // A renewal fails, and reaches one custodian only.
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_ne!(emil.0.run(&["device", "renew"]).code, Some(0)));
+        for (_, second) in &pairs {
+            h.account_statement("ch", second).unwrap();
+        }
+    });
+    let saved = std::fs::read_dir(emil.0.dir.join("submitted")).unwrap().next().unwrap().unwrap();
+    let renewal: Envelope = serde_json::from_slice(&std::fs::read(saved.path()).unwrap()).unwrap();
+    h.account_statement("ch", &renewal).unwrap();
+    drop(h);
+    world.d.start_node(&is).unwrap();
+    world.d.start_node(&sg).unwrap();
+    world.wait_ready();
+    let h = Hostile::new(&world);
+
+    // The repeated command submits the same statement.
+    emil.0.done(&["device", "renew"]);
+    let state = emil.0.agreed(&h);
+    assert_eq!((state.head.hash.0, state.fork), (renewal.hash(), Vec::new()));
+    assert!(!emil.0.run(&["device", "list"]).out.contains("fork"));
+
+    // Renewals merge. A revocation wins, also over the device that the thief added meanwhile.
+    anna.0.wait_for(&h, &CUSTODIANS, |s| s.fork.len() == 1);
+    assert!(anna.0.run(&["device", "list"]).out.contains("The fork is settled"));
+    boris.0.wait_for(&h, &CUSTODIANS, |s| s.devices.keys().eq([&boris.0.id]));
+
+    // Neither of two new devices has access, until the owner revokes one.
+    cy.0.wait_for(&h, &CUSTODIANS, |s| s.disputed().count() == 2 && s.devices.len() == 2);
+    assert_eq!(cy.0.done(&["device", "list"])["fork"][0]["status"], "disputed");
+    cy.0.done(&["device", "revoke", &unwanted.to_string()]);
+    cy.0.wait_for(&h, &CUSTODIANS, |s| s.devices.contains_key(&kept));
+
+    // A revoked phone misleads only the custodian that missed its revocation, whose officers act.
+    let only_laptop = |s: &AccountState| s.devices.keys().eq([&dora.0.id]);
+    dora.0.wait_for(&h, &["ch"], |s| s.devices.is_empty());
+    dora.0.done(&["chat", "list"]);
+    let (account, hash) = (dora.0.account.to_string(), hex::encode(retaliation.hash()));
+    let status = || world.quorate(&["--json", "custodian", "status", "ch"]).out;
+    assert!(status().contains(&hash), "{}", status());
+    world.decide("ch", &["settle-fork", &account, "--discard", &hash]);
+    dora.0.wait_for(&h, &CUSTODIANS, only_laptop);
+    assert!(!status().contains(&hash));
+
+    for (laptop, _) in [&anna, &boris, &cy, &dora] {
+        laptop.done(&["device", "renew"]);
+        assert_eq!(laptop.agreed(&h).disputed().count(), 0);
+        laptop.done(&["device", "fetch"]);
+    }
+}
