@@ -20,8 +20,8 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
-use quorate_core::types::AuditorId;
 use quorate_authz::envelope::Envelope;
+use quorate_core::types::AuditorId;
 use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };

@@ -5,6 +5,7 @@ use crate::commands::accounts::session::Session;
 use crate::output::remark;
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::device_expiry_ms;
+use quorate_client::accounts::registry::agreed_view;
 use quorate_client::{Failure, Keystore, location, now_ms};
 use quorate_net::layout::Layout;
 use quorate_net::pki::entity::{Entity, EntityError};
@@ -91,7 +92,8 @@ async fn device(dir: &Path, until: Instant, context: &Context) -> Result<bool, F
     };
     // An encrypted keystore does not tell which of the account's devices it is.
     let own = keystore.device().ok().map(|device| device.to_string());
-    let mut devices = local.registry.account(&keystore.account).await?.devices;
+    let views = local.registry.views(&keystore.account).await?;
+    let mut devices = agreed_view(&views).map_or_else(Vec::new, |view| view.devices.clone());
     devices.retain(|d| d.revoked_ms.is_none() && own.as_ref().is_none_or(|own| *own == d.id));
     if !devices.iter().any(|d| is_due(d.expires_ms)) {
         return Ok(false);

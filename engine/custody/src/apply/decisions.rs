@@ -53,14 +53,19 @@ fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
         return;
     }
     // Chats and accounts appear in entries only as disclosed fields, which can be erased.
-    let names_chats = match Statement::read(envelope) {
+    let is_private = match Statement::read(envelope) {
         Ok(Statement::Bootstrap(_) | Statement::Decision(_)) => false,
         Ok(Statement::Proposal(p)) => {
-            matches!(p.act, Action::Shred { .. } | Action::Thaw { scope: ThawScope::Chat(_) })
+            matches!(
+                p.act,
+                Action::Shred { .. }
+                    | Action::SettleFork { .. }
+                    | Action::Thaw { scope: ThawScope::Chat(_) }
+            )
         }
         Ok(Statement::Order(_)) | Err(_) => return,
     };
-    draft.entry.signed = (!names_chats).then(|| envelope.payload.clone());
+    draft.entry.signed = (!is_private).then(|| envelope.payload.clone());
     let signatures = envelope.signatures.iter();
     draft.entry.signatures = signatures.map(|s| (s.key.clone(), s.signature.clone())).collect();
 }

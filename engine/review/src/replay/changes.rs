@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+pub(super) const FORK_SETTLED: &str = "settled the fork of an account";
+
 /// A decision of a custodian's officers or operators. It names no user and no chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -104,6 +106,7 @@ impl Names {
             },
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
+            Action::SettleFork { .. } => FORK_SETTLED.into(),
             Action::AdmitAuditor { auditor } => {
                 let (id, until) = (short(&auditor.id()), time(auditor.expires_ms));
                 format!("admitted auditor {} ({id}) until {until}", auditor.name)

@@ -4,7 +4,7 @@
 //! therefore allows both outcomes: it never accuses an honest custodian, and still notices a signer
 //! whom no quorum admitted.
 
-use super::changes::{Change, Names, appointed, decode_policy};
+use super::changes::{Change, FORK_SETTLED, Names, appointed, decode_policy};
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
     Action, Bootstrap, Decision, OFFICERS_MIN, OfficerKey, Statement, Subject, Verdict,
@@ -39,7 +39,7 @@ pub(crate) struct Recovery {
 #[derive(Clone, Debug)]
 struct LoggedProposal {
     kind: String,
-    /// `None` if it names chats, so that the log has only its hash.
+    /// `None` if it names chats or an account, so that the log has only its hash.
     action: Option<Action>,
     reason: String,
     approvals: BTreeSet<OfficerId>,
@@ -116,7 +116,8 @@ impl Governance {
                 self.propose(entry, (p.act.name(), p.reason), Some(p.act), signers)?;
             }
             (EntryKind::OfficerProposal, None) => {
-                let kind = ["thaw", "shred"].into_iter().find(|kind| has_act(entry, kind));
+                let kind =
+                    ["thaw", "shred", "settle_fork"].into_iter().find(|kind| has_act(entry, kind));
                 let kind = kind.ok_or("the entry lacks the signed proposal")?;
                 self.propose(
                     entry,
@@ -242,6 +243,7 @@ impl Governance {
             None if kind == "thaw" => {
                 ("ended the freeze of one chat".into(), Some(quorate_log::Subject::Chats))
             }
+            None if kind == "settle_fork" => (FORK_SETTLED.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
@@ -251,7 +253,8 @@ impl Governance {
             _ => None,
         };
         let as_signed = (entry.policy, entry.scope) == (policy, scope)
-            && (kind == "shred" || entry.keys.is_empty());
+            && (kind == "shred" || entry.keys.is_empty())
+            && (kind == "settle_fork" || entry.devices.is_empty());
         let mut by: Vec<String> = approvals.iter().map(|id| self.names.officer(id)).collect();
         by.sort();
         let waited = has_act(entry, "decided");
@@ -307,6 +310,7 @@ impl Governance {
             | Action::ApprovePolicy { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
+            | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveHome { .. }
             | Action::WithdrawHome { .. }
