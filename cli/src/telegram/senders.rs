@@ -3,6 +3,7 @@
 //! An export reproduces only the exporting account's own imports. Everywhere else, the sender comes
 //! from the record.
 
+use super::files::FILES;
 use quorate_client::{Client, Failure};
 use quorate_protocol::api::{Content, Message, sender_label};
 use serde_json::Value;
@@ -20,7 +21,9 @@ pub(super) async fn read_profile(client: &Client, chat: &str) -> Result<Content,
     let mut profile = client.message(chat, 0).await?;
     if !is_own(client, &profile) {
         let lists = ["messages", "chats", "left_chats"];
-        profile.content.retain(|key, _| !key.starts_with(RESERVED) && !lists.contains(&&**key));
+        profile.content.retain(|key, _| {
+            key == FILES || !(key.starts_with(RESERVED) || lists.contains(&&**key))
+        });
     }
     Ok(profile.content)
 }
