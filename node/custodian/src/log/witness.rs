@@ -32,14 +32,17 @@ impl Custodian {
         if self.closed()?.is_some() {
             return Err(busy("this custodian lost a part of its log and is closed"));
         }
-        let seen = self.view(|kv| quorate_custody::witnessed(kv, &log))?.map(|r| r.head);
+        let row = self.view(|kv| quorate_custody::witnessed(kv, &log))?;
+        let seen = row.as_ref().map(|row| row.head);
         // This check only saves a commit. `apply` makes the binding decision.
         if let Err(why) = decide_checkpoint(seen.as_ref(), asked.old, &asked.proof, &new) {
             return Ok(Err(why));
         }
         let fresh =
             |s: &SeenCheckpoint| s.size == new.size && s.time_s + FRESH_S > self.now() / 1000;
-        if let Some(seen) = seen.filter(fresh) {
+        // A checkpoint that officers accepted has no signed note yet, and auditors need one.
+        let signed = row.filter(|row| !row.note.is_empty());
+        if let Some(seen) = signed.map(|row| row.head).filter(fresh) {
             return self.cosignature(&seen, &asked.note);
         }
         let Submission { old, proof, note } = asked;
