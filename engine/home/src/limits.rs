@@ -6,8 +6,8 @@ pub const EPOCH_RECORDS_MAX: u32 = 4096;
 pub const EPOCH_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// How long an idempotency key is remembered, in entry time.
 pub const IDEMPOTENCY_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// How long receipts stay in the journal.
-pub const RECEIPT_MS_MAX: u64 = 90 * 24 * 3600 * 1000;
+/// How long receipts stay in the journal: enough for a yearly audit that runs late.
+pub const RECEIPT_MS_MAX: u64 = 400 * 24 * 3600 * 1000;
 /// Records in one `WriteMessages`.
 pub const WRITE_RECORDS_MAX: usize = 1024;
 /// An encrypted record: 1 MiB of content, plus nonce, tag and envelope.

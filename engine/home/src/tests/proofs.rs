@@ -66,6 +66,8 @@ fn a_receipt_waits_for_its_proof_and_keeps_it_as_long_as_itself() {
     }
     assert!(matches!(shard.apply(400, greedy), Reply::Invalid { .. }));
 
+    shard.apply(399 * 86_400_000, Command::Sweep);
+    assert!(proofs::proof(&shard.kv, &id("ch"), 17).unwrap().is_some());
     let late = 300 + RECEIPT_MS_MAX;
     shard.apply(late, Command::Sweep);
     assert_eq!(proofs::proof(&shard.kv, &id("ch"), 17).unwrap(), None);
