@@ -45,7 +45,7 @@ fn known(call: &str) -> Result<(), String> {
 fn commands_that_the_pages_name_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut pages = vec![root.join("README.md")];
-    for entry in std::fs::read_dir(root.join("docs")).unwrap() {
+    for entry in ["docs", "docs/audit"].iter().flat_map(|dir| root.join(dir).read_dir().unwrap()) {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|e| e == "md") {
             pages.push(path);
@@ -54,9 +54,9 @@ fn commands_that_the_pages_name_exist() {
     let readme = std::fs::read_to_string(&pages[0]).unwrap();
     let (mut tried, mut missing) = (0, Vec::new());
     for page in pages {
-        let name = page.file_name().unwrap().to_str().unwrap();
+        let name = page.strip_prefix(root).unwrap().to_str().unwrap();
         // Skip format.md: file headers also begin with the project's name.
-        if name != "format.md" {
+        if name != "docs/format.md" {
             for call in calls(&std::fs::read_to_string(&page).unwrap()) {
                 tried += 1;
                 missing.extend(known(&call).err());
@@ -64,8 +64,8 @@ fn commands_that_the_pages_name_exist() {
         }
         // The README must link to every page.
         assert!(
-            name == "README.md" || readme.contains(&format!("(docs/{name})")),
-            "README.md does not name docs/{name}"
+            name == "README.md" || readme.contains(&format!("({name})")),
+            "README.md does not name {name}"
         );
     }
     assert!(tried > 15, "found only {tried} calls");

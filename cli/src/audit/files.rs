@@ -25,6 +25,18 @@ fn private_file_beside(path: &Path) -> std::io::Result<NamedTempFile> {
     NamedTempFile::new_in(path.parent().unwrap_or(path))
 }
 
+/// Replaces a file atomically by one with mode 0600.
+pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    let failed = |e: &std::io::Error| Failure::file("write", path, e);
+    // A rename would replace a device such as /dev/stdout.
+    if path.parent().is_some_and(|dir| dir == "/dev" || dir == "/dev/fd") {
+        return std::fs::write(path, bytes).map_err(|e| failed(&e));
+    }
+    let mut file = private_file_beside(path).map_err(|e| failed(&e))?;
+    file.write_all(bytes).map_err(|e| failed(&e))?;
+    file.persist(path).map(drop).map_err(|e| failed(&e.error))
+}
+
 /// Makes the error for a kept file that cannot be read.
 pub fn damaged(why: String) -> Failure {
     Failure::usage(why, "restore the file, or begin with another directory")
@@ -110,9 +122,7 @@ impl Dir {
         if let Some(dir) = path.parent() {
             make_private_dir(dir).map_err(|e| failed(&e))?;
         }
-        let mut file = private_file_beside(&path).map_err(|e| failed(&e))?;
-        file.write_all(bytes).map_err(|e| failed(&e))?;
-        file.persist(&path).map(drop).map_err(|e| failed(&e.error))
+        write_private(&path, bytes)
     }
 
     /// Removes a file, and returns whether it existed.

@@ -7,6 +7,7 @@ use quorate_client::now_ms;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, PublicKey};
 use quorate_log::publish::{KeyName, Note, SignatureLine, auditor_name};
+use quorate_review::{Acknowledgement, Finding};
 use std::path::Path;
 
 /// Each request gets a new token.
@@ -44,6 +45,17 @@ impl AuditorKey {
     /// Signs a note. Tokens use the same key, but their prefix keeps the two apart.
     pub fn sign(&self, note: &Note, name: &KeyName) -> SignatureLine {
         note.sign(name, &self.0)
+    }
+
+    /// Signs who answers for a finding, and why.
+    pub fn acknowledge(
+        &self,
+        deployment: &DeploymentId,
+        finding: &Finding,
+        answer: (&str, &str),
+    ) -> Result<Acknowledgement, Failure> {
+        Acknowledgement::sign(&self.0, deployment, finding, answer, now_ms())
+            .map_err(|e| Failure::usage(e, "correct --by and --reason"))
     }
 
     /// Cosigns a checkpoint to state that the log was audited up to it.

@@ -4,7 +4,7 @@ use super::case::Case;
 use crate::output::time;
 use quorate_review::{
     Audit, Change, CheckState, Claim, DrillView, Finding, FindingState, Inconclusive,
-    ToleranceCount, TrackedFinding, span,
+    ToleranceCount, TrackedFinding, counted, one_line, short, span,
 };
 
 /// Findings printed per code and subject. `--json` has them all.
@@ -12,7 +12,7 @@ const SHOWN_MAX: usize = 5;
 /// An older audit says how old it is.
 const AGE_SHOWN_MS: u64 = 60 * 60 * 1000;
 
-pub(super) fn entries(f: &Finding) -> String {
+pub fn entries(f: &Finding) -> String {
     let entries: Vec<String> = f.entries.iter().map(u64::to_string).collect();
     if entries.is_empty() { String::new() } else { format!(", entry {}", entries.join(", ")) }
 }
@@ -20,7 +20,11 @@ pub(super) fn entries(f: &Finding) -> String {
 fn finding(f: &Finding) -> String {
     let at = entries(f);
     let Finding { severity, code, whom, claim, id, what, .. } = f;
-    format!("{severity} {code}  {whom}{at}  ({claim}, id {id})\n    {}", one_line(what))
+    let text = format!("{code}  {whom}{at}  ({claim}, id {id})\n    {}", one_line(what));
+    match &f.acknowledged {
+        Some(answer) => format!("{} {text}\n    {answer}", severity.to_string().to_lowercase()),
+        None => format!("{severity} {text}"),
+    }
 }
 
 /// Groups sorted findings by code and subject, each with its recommended action.
@@ -31,9 +35,13 @@ pub fn findings(all: &[Finding]) -> String {
             0 => String::new(),
             n => format!("\n    and {n} more of this kind"),
         };
-        format!("{}{more}\n    to do: {}", shown.collect::<String>(), group[0].next)
+        let next =
+            group[0].acknowledged.is_none().then(|| format!("\n    to do: {}", group[0].next));
+        shown.chain([more]).chain(next).collect::<String>()
     };
-    all.chunk_by(|a, b| a.code == b.code && a.whom == b.whom).map(group).collect()
+    all.chunk_by(|a, b| (a.code, &a.whom, a.is_open()) == (b.code, &b.whom, b.is_open()))
+        .map(group)
+        .collect()
 }
 
 pub fn audit(case: &Case, a: &Audit) -> String {
@@ -46,7 +54,7 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     if age_ms > AGE_SHOWN_MS {
         as_of += &format!(", {} ago by this machine's clock", span(age_ms));
     }
-    let mut out = format!("deployment {}, {as_of}\n  rule: {}", a.about.deployment, a.rule);
+    let mut out = format!("deployment {}, {as_of}\n  rule: {}", short(&a.about.deployment), a.rule);
     out.extend(case.id.as_ref().map(|id| format!("\n  bundle {id}")));
     for (name, fingerprint) in &case.to_compare {
         out += &format!("\n  compare with its owner: {name} has the fingerprint {fingerprint}");
@@ -58,6 +66,13 @@ pub fn audit(case: &Case, a: &Audit) -> String {
         let by = if by.is_empty() { "nobody".into() } else { by.join(", ") };
         out += &format!("\n  {custodian}: {} entries, {read}, cosigned by {by}", log.size);
         out.extend(log.since.map(|n| format!("\n    the first {n} are those of the last audit")));
+        let expired = |ms| {
+            format!(
+                "\n    who requested keys up to {} has expired, and was not checked again",
+                time(ms)
+            )
+        };
+        out.extend(log.retention.expired_ms.map(expired));
     }
     out += &margins(&a.margins);
     if let Some(p) = &a.possession {
@@ -73,11 +88,7 @@ pub fn audit(case: &Case, a: &Audit) -> String {
         out += &format!("\n  drill at {}: {}", time(d.made_ms), drill(d));
     }
     if !a.changes.is_empty() {
-        out += "\nchanges of who may do what:";
-        out.extend(a.changes.iter().map(|c| format!("\n  {}", change(c))));
-    }
-    if a.changes.iter().any(|c| c.waited) {
-        out += "\n  * in effect once the other custodians had cosigned it, unless it was cancelled before";
+        out += &format!("\nchanges of who may do what:{}", changes(&a.changes));
     }
     out += &checklist(a);
     if !a.findings.is_empty() {
@@ -86,27 +97,50 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     if a.more > 0 {
         out += &format!("\n  and {} more findings", a.more);
     }
+    out.extend(a.keep_until_ms().map(|ms| end_date(case, ms)));
     let impossible = a.checklist.iter().filter(|item| item.state == CheckState::NotPossible);
     match impossible.count() {
         0 if a.clean() => {
             out + &format!("\nclean: everything was checked, and nothing is wrong, {as_of}")
         }
-        0 => out,
+        0 if a.open() == 0 => {
+            out + &format!(
+                "\nsettled: everything was checked, and every finding is acknowledged, {as_of}"
+            )
+        }
+        0 => {
+            out + &format!(
+                "\n{}; see `quorate audit acknowledge --help`",
+                counted(a.open(), "open finding")
+            )
+        }
         n => out + &format!("\nincomplete: {n} of {} checks were not possible", a.checklist.len()),
     }
 }
 
-pub fn change(c: &Change) -> String {
-    let mut out = format!("{}  {}, entry {}: {}", time(c.time_ms), c.custodian, c.entry, c.what);
-    out.extend(c.waited.then_some('*'));
-    out.extend((!c.by.is_empty()).then(|| format!("; decided by {}", c.by.join(", "))));
-    out.extend((!c.reason.is_empty()).then(|| format!(" (\"{}\")", c.reason)));
-    one_line(&out)
+fn end_date(case: &Case, until_ms: u64) -> String {
+    let next = if case.id.is_some() { "delete this bundle" } else { "run `quorate audit expire`" };
+    let until = time(until_ms);
+    match quorate_client::now_ms() < until_ms {
+        true => format!(
+            "\nend date: {next} by {until}, because who read what may be kept for 12 months"
+        ),
+        false => {
+            format!("\nOVERDUE: {next}, because who read what could be kept only until {until}")
+        }
+    }
 }
 
-/// Keeps text from a custodian from passing for lines of the audit.
-fn one_line(text: &str) -> String {
-    text.replace('\n', " ")
+pub fn changes(all: &[Change]) -> String {
+    let line = |c: &Change| {
+        let mark = if c.waited { " *" } else { "" };
+        format!("\n  {}  {}, entry {}: {c}{mark}", time(c.time_ms), c.custodian, c.entry)
+    };
+    let mut out: String = all.iter().map(line).collect();
+    if all.iter().any(|c| c.waited) {
+        out += "\n  * in effect once the other custodians had cosigned it, unless it was cancelled before";
+    }
+    out
 }
 
 fn checklist(a: &Audit) -> String {
@@ -125,16 +159,16 @@ pub fn margins(all: &[ToleranceCount]) -> String {
         Some(margin) => {
             let meaning = " (the number of custodians that may be lost without losing messages)";
             let meaning = if n + 1 == all.len() { meaning } else { "" };
-            format!("\n  {} keys: fault tolerance {margin}{meaning}", m.keys)
+            format!("\n  {}: fault tolerance {margin}{meaning}", counted(m.keys, "key"))
         }
-        None => format!("\n  {} keys cannot be combined any more", m.keys),
+        None => format!("\n  {} cannot be combined any more", counted(m.keys, "key")),
     };
     all.iter().enumerate().map(line).collect()
 }
 
 pub fn drill(d: &DrillView) -> String {
     format!(
-        "{} of {} minimal authorised sets decrypted the chat (declared), {} of {} maximal unauthorised sets failed as they should",
+        "the test chat opened for {} of {} sets of custodians that are enough, and stayed closed for {} of {} that are not (declared)",
         d.authorised.1, d.authorised.0, d.unauthorised.1, d.unauthorised.0
     )
 }
@@ -151,9 +185,7 @@ pub fn inconclusive<'a>(all: impl IntoIterator<Item = &'a Inconclusive>) -> Stri
 pub fn tracked(k: &TrackedFinding) -> String {
     let state = match &k.state {
         FindingState::Open => "open".to_owned(),
-        FindingState::Acknowledged { by, why, at_ms } => {
-            format!("acknowledged by {} at {}: {}", by, time(*at_ms), why)
-        }
+        FindingState::Acknowledged => "acknowledged".to_owned(),
         FindingState::Remedied { at_ms } => format!("resolved at {}", time(*at_ms)),
     };
     let (first, last) = (time(k.first_ms), time(k.last_ms));

@@ -1,5 +1,6 @@
 //! Runs all checks of an audit and collects their results.
 
+use crate::acknowledgement::{self, admitted_auditor};
 use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
 use crate::checks::documents::{self, ExecutedOrders, OrderView};
 use crate::checks::drills::{self, DRILL, DrillReport, DrillView};
@@ -11,6 +12,7 @@ use crate::checks::register::{self, Metadata};
 use crate::checks::witnesses::{self, AuditDate};
 use crate::checks::{governance, placement, receipts};
 use crate::finding::{Code, Finding, Findings, Notes};
+use crate::input::expiry::METADATA_MS_MAX;
 use crate::input::{
     self, ABOUT, AuditInfo, AuditRequest, Files, HOME_POLICIES, HomePolicies, KnownPolicy,
     POLICY_FILE, Period, PolicyLine, Volume, log_file,
@@ -82,9 +84,24 @@ impl Audit {
     pub fn clean(&self) -> bool {
         self.inconclusive.is_empty() && self.more == 0 && !self.findings.iter().any(Finding::counts)
     }
+
+    /// Counts the findings that somebody has yet to answer for.
+    pub fn open(&self) -> u64 {
+        self.findings.iter().filter(|f| f.is_open()).count() as u64 + self.more
+    }
+
+    pub fn acknowledged(&self) -> usize {
+        self.findings.iter().filter(|f| f.acknowledged.is_some()).count()
+    }
+
+    /// Returns the end date of the audit's files: 12 months after their oldest request for keys.
+    pub fn keep_until_ms(&self) -> Option<WallMs> {
+        let oldest = self.logs.values().filter_map(|log| log.retention.oldest_ms).min();
+        oldest.map(|ms| ms.saturating_add(METADATA_MS_MAX))
+    }
 }
 
-/// Runs an audit. Fails only if `about.json` is missing or malformed.
+/// Runs an audit. Fails if `about.json` is missing, or if it or `acknowledgements.json` is malformed.
 pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let files = request.files;
     let mut notes = Notes::default();
@@ -172,7 +189,9 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let checklist = checklist(notes.outcomes, &mut notes.inconclusive);
     notes.inconclusive.sort();
     notes.inconclusive.dedup();
-    let more = notes.found.more;
+    let (more, mut findings) = (notes.found.more, notes.found.sorted());
+    let auditor = |key: &_| admitted_auditor(key, &all, request.parties);
+    acknowledgement::attach(files, &about.deployment, auditor, &mut findings)?;
     Ok(Audit {
         about,
         date,
@@ -190,7 +209,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         orders,
         possession,
         drill,
-        findings: notes.found.sorted(),
+        findings,
         more,
         inconclusive: notes.inconclusive,
     })
@@ -388,7 +407,7 @@ fn check_approved(known: &KnownPolicy, logs: &ReplayedLogs<'_>, found: &mut Find
         };
         if log.from == 0 && !log.policies.contains(&id) {
             let what = format!("the home uses policy {id}, which this custodian has not approved");
-            found.add(Code::PolicyNotApproved, custodian.as_str(), Vec::new(), what);
+            found.add_about(Code::PolicyNotApproved, custodian.as_str(), id, what);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Findings: their codes, severity, strength of evidence and recommended action.
 
 use crate::checklist::{Check, CheckState, Inconclusive};
-use quorate_core::types::CustodianId;
+use quorate_core::types::{CustodianId, PublicKey, WallMs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,6 +220,12 @@ impl Code {
         )
     }
 
+    /// False if the finding means that the audit did not see the true log.
+    pub fn can_be_acknowledged(self) -> bool {
+        matches!(self, Self::LogRewritten | Self::LogBackdated)
+            || !(self.is_of_logs() || self == Self::IdentityOther)
+    }
+
     pub fn is_of_possession(self) -> bool {
         matches!(
             self,
@@ -260,10 +266,33 @@ impl fmt::Display for Code {
     }
 }
 
+/// An auditor's signed record of who answers for a finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Acknowledgement {
+    pub by: String,
+    pub reason: String,
+    /// By the auditor's clock.
+    pub at_ms: WallMs,
+    pub key: PublicKey,
+    /// The name that the logs have for `key`. Each audit looks it up.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub auditor: String,
+    /// A C2SP signed note.
+    pub note: String,
+}
+
+impl fmt::Display for Acknowledgement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self { by, reason, auditor, .. }, at) = (self, crate::words::time(self.at_ms));
+        write!(f, "acknowledged by {by} on {at}: \"{reason}\" (signed by auditor {auditor})")
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Finding {
-    /// Stable across audits while the finding's content is unchanged.
+    /// A hash of code, subject and evidence, so every audit gives a fault the same id.
     pub id: String,
     pub code: Code,
     pub severity: Severity,
@@ -275,12 +304,20 @@ pub struct Finding {
     pub what: String,
     /// The recommended action.
     pub next: String,
+    /// Set only if the audit has verified it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<Acknowledgement>,
+}
+
+fn finding_id(code: Code, whom: &str, evidence: impl Serialize) -> String {
+    let key = serde_json::to_vec(&(code, whom, evidence)).expect("evidence is ids and numbers");
+    hex::encode(&Sha256::digest(key)[..ID_BYTES])
 }
 
 impl Finding {
+    /// Creates a finding that is identified by its log entries.
     pub fn new(code: Code, whom: &str, entries: Vec<u64>, what: String) -> Self {
-        let key = format!("{}|{whom}|{entries:?}|{what}", code.name());
-        let id = hex::encode(&Sha256::digest(key)[..ID_BYTES]);
+        let id = finding_id(code, whom, &entries);
         Self {
             id,
             code,
@@ -290,7 +327,21 @@ impl Finding {
             entries,
             what,
             next: code.next().to_owned(),
+            acknowledged: None,
         }
+    }
+
+    /// Identifies the finding by `evidence` instead of its entries.
+    ///
+    /// An acknowledgement covers every finding with this id. The evidence must therefore differ for
+    /// a new fault, and must not change with ordinary traffic.
+    pub(crate) fn identified_by(self, evidence: impl Serialize) -> Self {
+        Self { id: finding_id(self.code, &self.whom, evidence), ..self }
+    }
+
+    /// Whether somebody has yet to answer for it.
+    pub fn is_open(&self) -> bool {
+        self.counts() && self.acknowledged.is_none()
     }
 
     /// Whether it prevents a clean audit.
@@ -308,8 +359,34 @@ pub(crate) struct Findings {
 
 impl Findings {
     pub(crate) fn add(&mut self, code: Code, whom: &str, at: Vec<u64>, what: impl Into<String>) {
+        self.push(Finding::new(code, whom, at, what.into()));
+    }
+
+    /// Adds a finding about the entry with this index and time. A rollback reuses indexes.
+    pub(crate) fn add_at(
+        &mut self,
+        code: Code,
+        whom: &str,
+        entry: (u64, WallMs),
+        what: impl Into<String>,
+    ) {
+        self.push(Finding::new(code, whom, vec![entry.0], what.into()).identified_by(entry));
+    }
+
+    /// Adds a finding that cites no entry. See [`Finding::identified_by`].
+    pub(crate) fn add_about(
+        &mut self,
+        code: Code,
+        whom: &str,
+        evidence: impl Serialize,
+        what: String,
+    ) {
+        self.push(Finding::new(code, whom, Vec::new(), what).identified_by(evidence));
+    }
+
+    pub(crate) fn push(&mut self, finding: Finding) {
         if self.all.len() < FINDINGS_MAX {
-            self.all.push(Finding::new(code, whom, at, what.into()));
+            self.all.push(finding);
         } else {
             self.more += 1;
         }

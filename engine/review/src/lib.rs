@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  input ──▶ replay ──▶ checks ──▶ examine ─┬─▶ report
-//!  (bundle or directory)                    └─▶ lifecycle of findings
+//!  (bundle or directory)                    ├─▶ journal: accesses, sentences, events
+//!                                           └─▶ lifecycle of findings
 //! ```
 //!
 //! A custodian's log records its inputs and its releases, so [`Replay`] can apply the custodian's
@@ -13,17 +14,20 @@
 //! deciding which descriptors to trust are left to the `quorate` program.
 #![forbid(unsafe_code)]
 
+mod acknowledgement;
 mod checklist;
 mod checks;
 mod examine;
 mod finding;
 mod input;
+mod journal;
 mod lifecycle;
 mod proof;
 mod replay;
 mod report;
 mod words;
 
+pub use acknowledgement::{ACKNOWLEDGEMENTS, Acknowledgements, admitted_auditor};
 pub use checklist::{Check, CheckState, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive};
 pub use checks::documents::{DOCUMENTS, Document, OrderView};
 pub use checks::drills::{DRILL, DrillAttempt, DrillReport, DrillView, drill_sets, judge_drill};
@@ -39,17 +43,23 @@ pub use checks::receipts::PROOF_MS_MAX;
 pub use checks::register::Metadata;
 pub use checks::witnesses::{AuditDate, WitnessAnswer};
 pub use examine::{Audit, HeldKey, PolicyView, examine, held_keys};
-pub use finding::{Claim, Code, Finding, Severity, names};
+pub use finding::{Acknowledgement, Claim, Code, Finding, Severity, names};
 pub use input::bundle::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, ManifestEntry, Packer};
+pub use input::expiry::{EXPIRY_MS, Expiry, Retention, expiry_file};
 pub use input::*;
-pub use lifecycle::{FindingState, TrackedFinding, acknowledge, renew};
+pub use journal::access::{Access, AccessQuery, AccessRequest, Accesses, accesses};
+pub use journal::entries::gaps;
+pub use journal::events::{Delivered, Event};
+pub use journal::names::Labels;
+pub use journal::sentences::Narrator;
+pub use lifecycle::{FindingState, TrackedFinding, renew, select_open};
 pub use proof::{ProvenReceipt, ReceiptProof, ReceiptProofError};
 pub use replay::Replay;
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
 pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
 pub use report::{Figure, LogPosition, Report, report};
-pub use words::{span, time};
+pub use words::{counted, one_line, short, span, time};
 
 #[cfg(test)]
 mod tests;

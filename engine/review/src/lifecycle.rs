@@ -1,10 +1,11 @@
 //! Tracks findings across audits: open, acknowledged, remedied, and reopened if they recur.
 
+use crate::checklist::Check;
 use crate::examine::Audit;
-use crate::finding::Finding;
+use crate::finding::{Code, Finding};
 use quorate_core::types::WallMs;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// Shortest id prefix that selects a finding.
 const ID_CHARS_MIN: usize = 6;
@@ -14,11 +15,7 @@ const ID_CHARS_MIN: usize = 6;
 pub enum FindingState {
     Open,
     /// A person has taken responsibility. Later audits still check for it.
-    Acknowledged {
-        by: String,
-        why: String,
-        at_ms: WallMs,
-    },
+    Acknowledged,
     /// A later audit no longer found it.
     Remedied {
         at_ms: WallMs,
@@ -35,61 +32,68 @@ pub struct TrackedFinding {
 }
 
 impl TrackedFinding {
-    pub fn needs_attention(&self) -> bool {
-        self.state == FindingState::Open && self.finding.counts()
+    pub fn is_remedied(&self) -> bool {
+        matches!(self.state, FindingState::Remedied { .. })
     }
+}
+
+/// Whether `audit` would have reported a finding with this code.
+fn would_find(audit: &Audit, code: Code) -> bool {
+    let is_needed = |check| match check {
+        Check::OrderDocuments | Check::OrderResults => code.is_of_orders(),
+        Check::Possession => code.is_of_possession(),
+        Check::Drill => {
+            matches!(code, Code::DrillFailed | Code::DrillOpened | Code::DrillContradicted)
+        }
+        _ => true,
+    };
+    audit.more == 0
+        && audit.findings.iter().all(|f| f.code.can_be_acknowledged())
+        && !audit.inconclusive.iter().any(|u| is_needed(u.check))
 }
 
 /// Merges a new audit into the tracked findings.
 ///
-/// A finding does not become remedied while a check of its subject is inconclusive.
-pub fn renew(kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding> {
+/// A finding does not become remedied while a check that it depends on is inconclusive.
+pub fn renew(mut kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding> {
     let now_ms = audit.about.made_ms;
-    let mut found: BTreeSet<&str> = audit.findings.iter().map(|f| f.id.as_str()).collect();
-    let looked = |whom: &str| !audit.inconclusive.iter().any(|u| u.whom == whom);
-    let mut out = Vec::with_capacity(kept.len());
-    for mut one in kept {
-        let gone = matches!(one.state, FindingState::Remedied { .. });
-        if found.remove(one.finding.id.as_str()) {
-            one.last_ms = now_ms;
-            if gone {
-                one.state = FindingState::Open;
-            }
-        } else if !gone && looked(&one.finding.whom) {
+    let seen = |finding: &Finding, first_ms| TrackedFinding {
+        finding: finding.clone(),
+        first_ms,
+        last_ms: now_ms,
+        state: if finding.acknowledged.is_some() {
+            FindingState::Acknowledged
+        } else {
+            FindingState::Open
+        },
+    };
+    let mut found: BTreeMap<_, _> = audit.findings.iter().map(|f| (f.id.as_str(), f)).collect();
+    for one in &mut kept {
+        if let Some(finding) = found.remove(one.finding.id.as_str()) {
+            *one = seen(finding, one.first_ms);
+        } else if !one.is_remedied() && would_find(audit, one.finding.code) {
             one.state = FindingState::Remedied { at_ms: now_ms };
         }
-        out.push(one);
     }
-    let new = audit.findings.iter().filter(|f| found.remove(f.id.as_str()));
-    out.extend(new.map(|finding| TrackedFinding {
-        finding: finding.clone(),
-        first_ms: now_ms,
-        last_ms: now_ms,
-        state: FindingState::Open,
-    }));
-    out
+    let new = audit.findings.iter().filter_map(|f| found.remove(f.id.as_str()));
+    kept.extend(new.map(|finding| seen(finding, now_ms)));
+    kept
 }
 
-/// Acknowledges the open findings that match an id prefix or a code.
-///
-/// Returns their number, and fails if there are none.
-pub fn acknowledge(
-    kept: &mut [TrackedFinding],
-    which: &str,
-    (by, why): (&str, &str),
-    at_ms: WallMs,
-) -> Result<usize, String> {
+/// Selects the open findings that match an id prefix or a code. Fails if there is none.
+pub fn select_open<'a>(audit: &'a Audit, which: &str) -> Result<Vec<&'a Finding>, String> {
     let named = |f: &Finding| {
         f.code.name() == which || which.len() >= ID_CHARS_MIN && f.id.starts_with(which)
     };
-    let open = kept.iter_mut().filter(|k| k.state == FindingState::Open && named(&k.finding));
-    let mut count = 0;
-    for one in open {
-        count += 1;
-        one.state = FindingState::Acknowledged { by: by.to_owned(), why: why.to_owned(), at_ms };
-    }
-    match count {
-        0 => Err(format!("no open finding has the id or the code {which:?}")),
-        n => Ok(n),
+    let open: Vec<_> = audit.findings.iter().filter(|f| f.is_open() && named(f)).collect();
+    match open.iter().find(|f| !f.code.can_be_acknowledged()) {
+        Some(f) => Err(format!(
+            "{} cannot be acknowledged, because the audit has not seen the true log of {}",
+            f.code, f.whom
+        )),
+        None if open.is_empty() => {
+            Err(format!("no open finding has the id or the code \"{which}\""))
+        }
+        None => Ok(open),
     }
 }

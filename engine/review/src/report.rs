@@ -44,6 +44,8 @@ pub struct LogPosition {
     pub from: u64,
     pub read: bool,
     pub shares: u64,
+    /// The auditor erased who requested keys up to this time.
+    pub expired_ms: Option<WallMs>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub running: BTreeMap<NodeId, NodeSoftware>,
 }
@@ -68,6 +70,8 @@ pub struct Report {
     pub policies: Vec<PolicyView>,
     pub margins: Vec<ToleranceCount>,
     pub findings: Vec<Finding>,
+    /// Includes findings that are too many to list.
+    pub open_findings: u64,
     pub inconclusive: Vec<Inconclusive>,
 }
 
@@ -138,6 +142,7 @@ fn figures(audit: &Audit) -> Vec<Figure> {
         sum("stored", "shares stored", Proven, &|t| t.stored),
         sum("destroyed", "shares destroyed", Attested, &|t| t.destroyed),
         Figure { each, ..total("findings", "findings, from any period", Proven, all_findings) },
+        total("acknowledged", "… acknowledged", Attested, Some(audit.acknowledged() as u64)),
     ]
 }
 
@@ -162,6 +167,7 @@ pub fn report(audit: &Audit, parties: &[Party]) -> Report {
             from: log.from,
             read: log.read,
             shares: log.shares,
+            expired_ms: log.retention.expired_ms,
             running: log.tally.running.clone(),
         };
         (custodian.clone(), position)
@@ -182,6 +188,7 @@ pub fn report(audit: &Audit, parties: &[Party]) -> Report {
         policies: audit.policies.clone(),
         margins: audit.margins.clone(),
         findings: audit.findings.clone(),
+        open_findings: audit.open(),
         inconclusive: audit.inconclusive.clone(),
     }
 }

@@ -1,7 +1,24 @@
-//! Dates and durations as people read them.
+//! Dates, durations, counts and ids as people read them.
 
 use ::time::OffsetDateTime;
 use ::time::macros::format_description;
+use std::fmt::Display;
+
+/// Abbreviates an id or a hash.
+pub fn short(id: &impl Display) -> String {
+    format!("{:.12}", id.to_string())
+}
+
+/// Formats a count with its noun: `1 key`, `2 keys`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Keeps text from a custodian from passing for lines of the audit.
+pub fn one_line(text: &str) -> String {
+    text.replace('\n', " ")
+}
 
 /// Formats Unix milliseconds as `2026-11-21 02:15:00Z`.
 pub fn time(ms: u64) -> String {

@@ -22,9 +22,10 @@ use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_review::{
-    ABOUT, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES, HomePolicies, Inconclusive,
-    JournalPage, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine, descriptor_file, log_file,
-    log_files, possession_file, read_json, receipts, receipts_file, witness_file,
+    ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
+    HomePolicies, Inconclusive, JournalPage, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
+    descriptor_file, log_file, log_files, possession_file, read_json, receipts, receipts_file,
+    witness_file,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,6 +153,10 @@ impl Collector<'_> {
         unfinished.missing.extend(self.logs.places.keys().map(interrupted));
         dir.write_json(ABOUT, &unfinished)?;
         about.missing.extend(self.all_logs(&promised, dir).await);
+        // A custodian may still serve fields that have expired here.
+        for custodian in self.logs.places.keys() {
+            super::retention::erase(dir, custodian)?;
+        }
         dir.write_json(ABOUT, &about)?;
         record_inputs(dir)
     }
@@ -256,7 +261,10 @@ pub fn record_missing(dir: &Dir, gap: Inconclusive) -> Result<(), Failure> {
 pub fn bundle_files(dir: &Dir) -> Result<Vec<String>, Failure> {
     let about = about(dir)?.ok_or_else(|| damaged(format!("{ABOUT} is missing")))?;
     let mut names: BTreeSet<String> = about.inputs.into_keys().collect();
-    names.extend([ABOUT, POLICY_FILE, DOCUMENTS, HOME_POLICIES, REGISTER].map(str::to_owned));
+    names.extend(
+        [ABOUT, ACKNOWLEDGEMENTS, POLICY_FILE, DOCUMENTS, HOME_POLICIES, REGISTER]
+            .map(str::to_owned),
+    );
     names.extend(about.parties.iter().map(|name| descriptor_file(name)));
     for log in about.parties.iter().filter_map(|name| CustodianId::new(name).ok()) {
         let bytes = dir.read(&log_file(&log, "checkpoint")).map_err(damaged)?;

@@ -16,6 +16,8 @@ pub(super) const REASONS: [(&str, &str); 6] = [
     ("other", "other"),
 ];
 const WIDTH: f64 = 760.0;
+/// Room for one date on an axis.
+const DATE_WIDTH: f64 = 100.0;
 const FREEZES_MAX: usize = 24;
 const BARS_MAX: u64 = 60;
 
@@ -60,7 +62,7 @@ pub(super) fn bars(r: &Report) -> (u64, Vec<(u64, ByReason)>) {
     };
     let from = (r.period.from_ms / DAY_MS).max(first.saturating_sub(1));
     let to = (r.period.to_ms.saturating_sub(1) / DAY_MS).min(last + 1);
-    let days = (to - from + 1).div_ceil(BARS_MAX);
+    let days = (to.saturating_sub(from) + 1).div_ceil(BARS_MAX);
     let mut out: Vec<(u64, ByReason)> = Vec::new();
     let mut at = from;
     while at <= to {
@@ -80,7 +82,7 @@ pub(super) fn releases(r: &Report) -> String {
     let total = |b: &ByReason| b.values().sum::<u64>();
     let most = bars.iter().map(|(_, b)| total(b)).max().unwrap_or(0);
     if most == 0 {
-        return "<p class=\"none\">No share was released in this period.</p>".into();
+        return "<p class=\"none\">The logs show no release in this period.</p>".into();
     }
     let (left, top, height) = (64.0, 12.0, 220.0);
     let step = step(most);
@@ -91,7 +93,7 @@ pub(super) fn releases(r: &Report) -> String {
         let _ = write!(out, "<path d=\"M{left} {y:.1}H{WIDTH}\" class=\"grid\"/>");
         out += &text(left - 8.0, y + 4.0, "end", &grouped(tick));
     }
-    let slot = ((WIDTH - left) / bars.len() as f64).min(64.0);
+    let slot = ((WIDTH - left) / bars.len() as f64).min(DATE_WIDTH);
     let every = bars.len().div_ceil(6);
     for (n, (day, bar)) in bars.iter().enumerate() {
         let (x, day) = (left + slot * (n as f64 + 0.1), date(day * DAY_MS));
@@ -106,7 +108,7 @@ pub(super) fn releases(r: &Report) -> String {
             let bar = rect([x, y, slot * 0.8, h], 0, reason);
             let _ = write!(out, "<g><title>{day}: {} for {name}</title>{bar}</g>", grouped(count));
         }
-        if n % every == 0 {
+        if n % every == 0 && x + DATE_WIDTH * 0.8 <= WIDTH {
             out += &text(x, top + height + 20.0, "", &day);
         }
     }
@@ -125,7 +127,7 @@ pub(super) fn releases(r: &Report) -> String {
 pub(super) fn margins(all: &[ToleranceCount]) -> String {
     let most = all.iter().map(|m| m.keys).max().unwrap_or(0);
     if most == 0 {
-        return "<p class=\"none\">The fault tolerance is unknown.</p>".into();
+        return "<p class=\"none\">No key could be counted.</p>".into();
     }
     let rows = all.iter().map(|m| {
         let (label, class) = match m.margin {
@@ -133,9 +135,14 @@ pub(super) fn margins(all: &[ToleranceCount]) -> String {
             Some(0) => ("no custodian may be lost".to_owned(), "deletion"),
             Some(k) => (format!("any {k} may be lost"), "read"),
         };
-        (label, m.keys as f64 / most as f64 * 430.0, class, format!("{} keys", grouped(m.keys)))
+        (
+            label,
+            m.keys as f64 / most as f64 * 430.0,
+            class,
+            quorate_review::counted(grouped(m.keys), "key"),
+        )
     });
-    let description = "How many custodians may be lost before a key becomes unrecoverable.";
+    let description = "One bar for each fault tolerance, with its number of keys.";
     bar_chart("Keys by fault tolerance", description, rows.collect())
 }
 

@@ -4,11 +4,17 @@
 
 mod charts;
 mod markup;
+mod verify;
+
+pub use verify::{PageInputs, SignedStatement, difference};
 
 use crate::output::time;
 use charts::{REASONS, Tree};
 use markup::{date, esc, grouped, table};
-use quorate_review::{Claim, DAY_MS, Figure, FreezeSpan, Report, Severity};
+use quorate_review::{
+    CheckState, Claim, Code, DAY_MS, Figure, Finding, FreezeSpan, Period, Report, Severity,
+    counted, short,
+};
 use std::fmt::Write as _;
 use std::iter::once;
 
@@ -16,6 +22,7 @@ const STYLE: &str = include_str!("page.css");
 /// Further findings appear only in the JSON report.
 const FINDINGS_MAX: usize = 200;
 
+const EVIDENCE: &str = "<p class=\"none\"><b>Proven</b>: anyone can recompute it from signed logs. <b>Attested</b>: an accountable party signed it. <b>Declared</b>: a party reported it.</p>\n";
 const UNKNOWN: &str = "not known";
 
 fn claim(claim: Claim) -> String {
@@ -23,18 +30,40 @@ fn claim(claim: Claim) -> String {
 }
 
 /// Renders the page. `bundle` is the hash of the bundle that the report was computed from.
-pub fn render(r: &Report, bundle: Option<&str>) -> String {
-    let last = date(r.period.to_ms.saturating_sub(1));
-    let title = format!("Transparency report, {} to {last}", date(r.period.from_ms));
+///
+/// The result depends only on the arguments, so a page is verified by rendering it again.
+pub fn render(r: &Report, bundle: Option<&str>, signed: Option<SignedStatement>) -> String {
+    let Period { from_ms, to_ms } = r.period;
+    let period = match from_ms.is_multiple_of(DAY_MS) && to_ms.is_multiple_of(DAY_MS) {
+        true => format!("{} to {} (UTC)", date(from_ms), date(to_ms.saturating_sub(1))),
+        false => format!("{} to {}", time(from_ms), time(to_ms)),
+    };
+    let inputs = PageInputs { period: r.period, signed };
+    let (meta, as_of, proof) = (inputs.element(), time(r.date.ms), r.date.claim);
     let mut out = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>{STYLE}</style>\n</head>\n<body>\n<header>\n<h1>Transparency report</h1>\n<p>{} to {last}. How this deployment's custodians used their key shares, computed from their logs as of {} ({}). Rule: {}.</p>\n</header>\n<main>\n",
-        date(r.period.from_ms),
-        time(r.date.ms),
-        r.date.claim,
-        esc(&r.rule)
+        r#"<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+{meta}
+<title>Transparency report, {period}</title>
+<style>{STYLE}@page{{@bottom-left{{content:"Transparency report, {period}"}}}}</style>
+</head>
+<body>
+<header>
+<h1>Transparency report</h1>
+<p>{period}</p>
+<p>The keys of this service's chats are split into shares, which independent custodians hold. This report shows how the custodians used them, computed from their logs as of {as_of} ({proof}).</p>
+</header>
+<main>
+"#
     );
     verdict(r, &mut out);
     highlights(r, &mut out);
+    out.push_str(EVIDENCE);
+    findings(r, &mut out);
     out.push_str("<section>\n<h2>Keys released over time</h2>\n");
     out.push_str(&charts::releases(r));
     by_time(r, &mut out);
@@ -43,27 +72,41 @@ pub fn render(r: &Report, bundle: Option<&str>) -> String {
     figures(r, &mut out);
     custodians(r, &mut out);
     freezes(r, &mut out);
-    findings(r, &mut out);
-    basis(r, bundle, &mut out);
+    checklist(r, &mut out);
+    basis(r, &mut out);
+    signature(bundle, inputs.signed.as_ref(), &mut out);
     out.push_str("</main>\n</body>\n</html>\n");
     out
 }
 
 fn verdict(r: &Report, out: &mut String) {
-    let count = |s: Severity| r.findings.iter().filter(|f| f.severity == s).count();
-    let (breaches, warnings) = (count(Severity::Breach), count(Severity::Warning));
-    let (class, text) = match (breaches, warnings, r.inconclusive.len()) {
-        (0, 0, 0) => ("good", "Everything was checked, and nothing is wrong.".to_owned()),
-        (0, 0, 1) => {
-            ("open", "Nothing wrong was found, but one thing could not be checked.".into())
+    let is_breach = |f: &&Finding| f.severity == Severity::Breach;
+    let breaches = || r.findings.iter().filter(is_breach);
+    let acknowledged = r.findings.iter().filter(|f| f.acknowledged.is_some()).count();
+    let impossible = r.checklist.iter().filter(|c| c.state == CheckState::NotPossible).count();
+    let mut text = match impossible {
+        0 if r.open_findings == 0 && acknowledged == 0 => {
+            "Everything was checked, and nothing is wrong.".into()
         }
-        (0, 0, n) => {
-            ("open", format!("Nothing wrong was found, but {n} things could not be checked."))
-        }
-        (0, 1, _) => ("open", "No rule was broken. One finding has to be explained.".into()),
-        (0, w, _) => ("open", format!("No rule was broken. {w} findings have to be explained.")),
-        (1, _, _) => ("bad", "One finding shows that a rule was broken.".into()),
-        (b, _, _) => ("bad", format!("{b} findings show that rules were broken.")),
+        0 => "Everything was checked.".into(),
+        n => format!("{n} of {} checks could not be made.", r.checklist.len()),
+    };
+    if r.open_findings > 0 || acknowledged > 0 {
+        let broken = counted(breaches().count(), "broken rule");
+        let _ = write!(text, " Findings: {} open, {acknowledged} acknowledged", r.open_findings);
+        text += &if breaches().next().is_some() {
+            format!(", including {broken}.")
+        } else {
+            ".".into()
+        };
+    }
+    if r.date.ms < r.period.to_ms {
+        let _ = write!(text, " The period is covered only until {}.", time(r.date.ms));
+    }
+    let class = match (r.open_findings, impossible) {
+        _ if breaches().any(Finding::is_open) => "bad",
+        (0, 0) if breaches().next().is_none() => "good",
+        _ => "open",
     };
     let _ = writeln!(out, "<p class=\"verdict {class}\"><strong>{text}</strong></p>");
 }
@@ -87,12 +130,13 @@ fn highlights(r: &Report, out: &mut String) {
     out.push_str("</ul>\n");
 }
 
-/// Formats a figure's total, which is only a lower bound if a log was not read completely.
+/// Formats a figure's total, which is only a lower bound if a log was not read completely, or lost entries.
 fn total(r: &Report, f: &Figure) -> String {
-    let partly = !f.each.is_empty() && r.logs.values().any(|l| !l.read || l.from > 0);
+    let lost = r.findings.iter().any(|f| f.code == Code::LogRolledBack);
+    let partly = !f.each.is_empty() && (lost || r.logs.values().any(|l| !l.read || l.from > 0));
     match f.all {
         None => UNKNOWN.into(),
-        Some(n) if partly => format!("at least {}", grouped(n)),
+        Some(n) if partly => format!("<small>at&nbsp;least</small>&nbsp;{}", grouped(n)),
         Some(n) => grouped(n),
     }
 }
@@ -125,8 +169,9 @@ fn disclosed(r: &Report, out: &mut String) {
 fn freezes(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Freezes</h2>\n<p>The time from the first custodian's freeze until keys became unavailable, by the custodians' own clocks. The home then drops its cached keys within a second, or within 31 seconds if it is disconnected.</p>\n");
     if r.unavailable.is_empty() {
-        return out
-            .push_str("<p class=\"none\">Nothing was frozen in this period.</p>\n</section>\n");
+        return out.push_str(
+            "<p class=\"none\">The logs show no freeze in this period.</p>\n</section>\n",
+        );
     }
     let row = |span: &FreezeSpan| {
         let delay = charts::delay_s(span).map_or("never".into(), |s| format!("{s:.1} s"));
@@ -173,7 +218,9 @@ fn figures(r: &Report, out: &mut String) {
         [esc(&f.what), total(r, f)].into_iter().chain(each).chain([claim(f.claim)]).collect()
     });
     out.push_str(&table("figures", &head, rows));
-    out.push_str("<p>An order submitted to several custodians counts once in the total. <b>Proven</b>: anyone can recompute it from signed logs. <b>Attested</b>: an accountable party signed it. <b>Declared</b>: a party reported it.</p>\n</section>\n");
+    out.push_str(
+        "<p>An order submitted to several custodians counts once in the total.</p>\n</section>\n",
+    );
 }
 
 fn custodians(r: &Report, out: &mut String) {
@@ -196,16 +243,21 @@ fn findings(r: &Report, out: &mut String) {
     if r.findings.is_empty() {
         out.push_str("<p class=\"none\">None.</p>\n");
     }
-    for f in r.findings.iter().take(FINDINGS_MAX) {
+    let (open, rest): (Vec<_>, Vec<_>) = r.findings.iter().partition(|f| f.is_open());
+    for f in open.iter().chain(&rest).take(FINDINGS_MAX) {
         let at = super::text::entries(f);
-        let class = f.severity.to_string().to_lowercase();
+        let severity = f.severity.to_string().to_lowercase();
+        let (state, answer) = match &f.acknowledged {
+            Some(answer) => ("acknowledged ", format!("This was {answer}.")),
+            None => ("", format!("To do: {}.", f.next)),
+        };
         let _ = writeln!(
             out,
-            "<article class=\"{class}\"><h3>{class}: {}{at}</h3><p>{} {}</p><p>To do: {}.</p><p class=\"code\">{} {}</p></article>",
+            "<article class=\"{state}{severity}\"><h3>{state}{severity}: {}{at}</h3><p>{} {}</p><p>{}</p><p class=\"code\">{}, id {}</p></article>",
             esc(&f.whom),
             esc(&f.what),
             claim(f.claim),
-            esc(&f.next),
+            esc(&answer),
             f.code,
             esc(&f.id)
         );
@@ -214,7 +266,7 @@ fn findings(r: &Report, out: &mut String) {
         let _ = writeln!(out, "<p>And {} more.</p>", r.findings.len() - FINDINGS_MAX);
     }
     if !r.inconclusive.is_empty() {
-        out.push_str("<h3>Inconclusive checks</h3>\n<ul>\n");
+        out.push_str("<h3>Could not tell</h3>\n<ul>\n");
         for u in &r.inconclusive {
             let _ = writeln!(
                 out,
@@ -227,6 +279,34 @@ fn findings(r: &Report, out: &mut String) {
         out.push_str("</ul>\n");
     }
     out.push_str("</section>\n");
+}
+
+fn checklist(r: &Report, out: &mut String) {
+    let rows =
+        r.checklist.iter().map(|c| vec![esc(c.check.title()), c.state.to_string(), esc(&c.detail)]);
+    let table = table("checks", &["check", "state", "detail"], rows);
+    let _ = writeln!(
+        out,
+        "<section>\n<h2>What was checked</h2>\n{table}<p>Rule: {}.</p>\n</section>",
+        esc(&r.rule)
+    );
+}
+
+fn signature(bundle: Option<&str>, signed: Option<&SignedStatement>, out: &mut String) {
+    out.push_str("<section>\n<h2>Signature and verification</h2>\n");
+    let _ = match signed {
+        Some(signed) => writeln!(
+            out,
+            "<p>The evidence and its conclusion were signed by <b>{}</b>, with the public key<br><code>{}</code></p>",
+            esc(&signed.signer()),
+            signed.key
+        ),
+        None => writeln!(out, "<p>This page has no auditor's signature.</p>"),
+    };
+    out.extend(
+        bundle.map(|id| format!("<p>The evidence is the bundle<br><code>{id}</code></p>\n")),
+    );
+    out.push_str("<p>To check every word and figure of this page, run this command on the HTML file:<br><code>quorate audit report verify FILE --bundle BUNDLE</code></p>\n</section>\n");
 }
 
 fn running(r: &Report, out: &mut String) {
@@ -247,24 +327,33 @@ fn running(r: &Report, out: &mut String) {
 }
 
 fn hash(bytes: [u8; 32]) -> String {
-    format!("<code>{}</code>", hex::encode(bytes))
+    format!("<code>{}</code>", short(&hex::encode(bytes)))
 }
 
-fn basis(r: &Report, bundle: Option<&str>, out: &mut String) {
+fn basis(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Sources</h2>\n");
     let rows = r.logs.iter().map(|(custodian, log)| {
         let mut range = log.entries.map_or("none".into(), |(a, b)| format!("{a} to {b}"));
         if log.from > 0 {
             let _ = write!(range, "; entries before {} were pruned", log.from);
         }
-        let by = if log.cosigned.is_empty() { "nobody".into() } else { log.cosigned.join(", ") };
+        range.extend(
+            log.expired_ms.map(|ms| format!("; who requested keys up to {} has expired", time(ms))),
+        );
+        let by: Vec<_> = log.cosigned.iter().filter_map(|key| key.rsplit('/').next()).collect();
+        let by = if by.is_empty() { "nobody".into() } else { by.join(", ") };
         vec![custodian.to_string(), grouped(log.size), range, esc(&by), hash(log.root.0)]
     });
-    out.push_str(&table("basis", &["log", "entries", "in period", "cosigned by", "root"], rows));
+    out.push_str(&table(
+        "basis",
+        &["log", "entries", "in period", "cosigned by", "root hash"],
+        rows,
+    ));
     running(r, out);
-    let _ = writeln!(out, "<p>Deployment <code>{}</code>.", r.deployment);
-    if let Some(id) = bundle {
-        let _ = writeln!(out, " Computed from the bundle <code>{id}</code>.");
-    }
-    out.push_str("Anyone with the bundle and the JSON report can check it with <code>quorate audit report verify</code>.</p>\n<p>A log shows only recorded releases. Unrecorded ones are detected through the home's receipts, as far as the home keeps them.</p>\n</section>\n");
+    let _ = writeln!(
+        out,
+        "<p>Deployment <code>{}</code>. The JSON report has the full ids and hashes.</p>",
+        short(&r.deployment)
+    );
+    out.push_str("<p>A log shows only recorded releases. Unrecorded ones are detected through the home's receipts, as far as the home keeps them.</p>\n</section>\n");
 }

@@ -6,7 +6,10 @@ use crate::audit::{AuditorKey, Case, Collector, Dir, files, results};
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
 use quorate_client::exit::Failure;
-use quorate_review::{Audit, DOCUMENTS, Document, Files, Period, TrackedFinding, read_json, renew};
+use quorate_review::{
+    ACKNOWLEDGEMENTS, Acknowledgements, Audit, DOCUMENTS, Document, Files, Period, TrackedFinding,
+    read_json, renew,
+};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -102,20 +105,41 @@ fn read_journal(path: &Path) -> Result<Journal, Failure> {
 }
 
 /// Audits a directory, and saves the findings and checkpoints for the next audit.
-pub(crate) fn conclude(
-    dir: &Dir,
-    case: &Case,
-    policy: Option<&Path>,
-) -> Result<(Audit, Vec<TrackedFinding>), Failure> {
+pub(crate) fn conclude(dir: &Dir, case: &Case, policy: Option<&Path>) -> Result<Audit, Failure> {
     let audit = case.examine(policy, Period::ALL)?;
     let kept = renew(read_findings(dir)?, &audit);
     dir.write_json(FINDINGS, &kept)?;
-    // A log with findings keeps its old baseline, so that a rewrite stays visible.
-    let sound = |name: &str| !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs());
+    // A finding that returns needs a new acknowledgement.
+    let mut signed = read_acknowledgements(dir)?;
+    if kept.iter().filter(|k| k.is_remedied()).filter_map(|k| signed.remove(&k.finding.id)).count()
+        > 0
+    {
+        dir.replace(ACKNOWLEDGEMENTS, &files::to_json(&signed)?)?;
+    }
+    // A log with open findings keeps its old baseline, so that a rewrite stays visible.
+    let sound = |name: &str| {
+        !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs() && f.is_open())
+    };
     for (custodian, _) in audit.logs.iter().filter(|(c, log)| log.trusted && sound(c.as_str())) {
         save_baseline(dir, custodian)?;
     }
-    Ok((audit, kept))
+    Ok(audit)
+}
+
+/// Waits until no other command changes `dir`. The lock ends when the file is closed.
+pub(super) fn lock(dir: &Dir) -> Result<std::fs::File, Failure> {
+    let path = dir.path("");
+    let failed = |e| Failure::file("lock", &path, &e);
+    let file = std::fs::File::open(&path).map_err(failed)?;
+    if let Err(std::fs::TryLockError::WouldBlock) = file.try_lock() {
+        crate::output::remark(format!("Waiting for another audit in {}", path.display()));
+        file.lock().map_err(failed)?;
+    }
+    Ok(file)
+}
+
+pub(super) fn read_acknowledgements(dir: &Dir) -> Result<Acknowledgements, Failure> {
+    read_json(dir, ACKNOWLEDGEMENTS).map(Option::unwrap_or_default).map_err(files::damaged)
 }
 
 pub(crate) fn read_findings(dir: &Dir) -> Result<Vec<TrackedFinding>, Failure> {

@@ -1,22 +1,25 @@
 //! `quorate audit placement|orders|findings|acknowledge`.
 
-use super::fetch::{FINDINGS, conclude, read_findings, with_documents};
+use super::fetch::{
+    FINDINGS, conclude, lock, read_acknowledgements, read_findings, with_documents,
+};
 use super::{case, conclusion, examine, restrict};
 use crate::audit::case::party;
+use crate::audit::csv::{CsvArgs, optional};
 use crate::audit::files::to_json;
-use crate::audit::{Dir, text};
+use crate::audit::{AuditorKey, Dir, text};
 use crate::commands::Context;
 use crate::output::time;
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_core::policy::{Facts, Policy, declared_blocs, load};
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::facts;
 use quorate_review::{
-    Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView, Party, Period,
-    lint_placement, undeclared_placement,
+    ACKNOWLEDGEMENTS, Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView,
+    Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line,
+    select_open, short, undeclared_placement,
 };
 use serde_json::json;
 use std::path::PathBuf;
@@ -24,14 +27,14 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Args)]
 pub struct Placement {
     /// A bundle, or the directory that `audit run` keeps [default: the descriptors and policy file known here]
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, visible_alias = "keep", value_name = "PATH")]
     bundle: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Orders {
     /// A bundle, or the directory that `audit run` keeps
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, visible_alias = "keep", value_name = "PATH")]
     bundle: PathBuf,
     /// Directory of the served documents; each executed order must match one. A kept directory remembers their hashes
     #[arg(long, value_name = "DIR")]
@@ -39,6 +42,8 @@ pub struct Orders {
     /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -49,6 +54,8 @@ pub struct List {
     /// Include findings that are resolved
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -64,6 +71,12 @@ pub struct Acknowledge {
     /// Why it is acceptable, or what is being done
     #[arg(long, value_name = "TEXT")]
     reason: String,
+    /// Your auditor's key, which signs the acknowledgement
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// Log policy file that the audit used
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
 }
 
 fn listed(findings: &[Finding], inconclusive: &[Inconclusive]) -> String {
@@ -108,7 +121,7 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
         let parties = parties.iter().map(line).collect::<String>();
         format!("Signed by each cluster about itself (attested):{parties}{}", listed(&findings, &unknown))
     })?;
-    Ok(match (findings.iter().any(Finding::counts), unknown.is_empty()) {
+    Ok(match (findings.iter().any(Finding::is_open), unknown.is_empty()) {
         (true, _) => Exit::Failed,
         (false, false) => Exit::Usage,
         (false, true) => Exit::Ok,
@@ -148,6 +161,7 @@ fn local_policies(context: &Context) -> Result<LocalPolicies, Failure> {
 pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
     let mut case = case(&args.bundle, context)?;
     let dir = args.bundle.is_dir().then(|| Dir::open(&args.bundle)).transpose()?;
+    let _lock = dir.as_ref().map(lock).transpose()?;
     if let Some(documents) = &args.documents {
         let text = to_json(&with_documents(&case, documents)?)?;
         if let Some(dir) = &dir {
@@ -155,19 +169,12 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
         }
         case.overrides.insert(DOCUMENTS.into(), text);
     }
-    let of = |f: &Finding| f.code.is_of_orders();
-    let (mut audit, open) = match &dir {
-        Some(dir) => {
-            let (audit, kept) = conclude(dir, &case, args.policy.as_deref())?;
-            (audit, kept.iter().any(|k| k.needs_attention() && of(&k.finding)))
-        }
-        None => {
-            let audit = case.examine(args.policy.as_deref(), Period::ALL)?;
-            let open = audit.findings.iter().any(|f| f.counts() && of(f));
-            (audit, open)
-        }
+    let mut audit = match &dir {
+        Some(dir) => conclude(dir, &case, args.policy.as_deref())?,
+        None => case.examine(args.policy.as_deref(), Period::ALL)?,
     };
-    audit.findings.retain(of);
+    audit.findings.retain(|f| f.code.is_of_orders());
+    write_orders(&args.csv, &audit)?;
     restrict(&mut audit, &[Check::OrderDocuments, Check::OrderResults]);
     let at = |o: &OrderView| {
         let logs = audit.logs.iter();
@@ -181,24 +188,73 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
         json!({"orders": orders, "findings": audit.findings, "inconclusive": audit.inconclusive});
     context.show(&value, || {
         let orders = audit.orders.iter().map(|o| order_text(o, &audit)).collect::<String>();
-        let count = audit.orders.len();
-        format!("{count} disclosure orders{orders}{}", listed(&audit.findings, &audit.inconclusive))
+        let count = counted(audit.orders.len(), "disclosure order");
+        format!("{count}{orders}{}", listed(&audit.findings, &audit.inconclusive))
     })?;
-    Ok(conclusion(open, &audit))
+    Ok(conclusion(&audit))
+}
+
+/// Writes one row for each order at each custodian, also if its signed text is missing.
+fn write_orders(csv: &CsvArgs, audit: &Audit) -> Result<(), Failure> {
+    let head = [
+        "order",
+        "issuer",
+        "legal_basis",
+        "from",
+        "to",
+        "chats",
+        "accounts",
+        "document",
+        "custodian",
+        "received",
+        "approvals",
+        "approved",
+        "rejected",
+        "withdrawn",
+        "executed",
+        "keys_released",
+    ];
+    let mut rows = Vec::new();
+    for (custodian, log) in &audit.logs {
+        for (id, progress) in &log.tally.orders {
+            let order = audit.orders.iter().find(|o| o.order == *id);
+            rows.push([
+                id.to_string(),
+                optional(order.map(|o| &o.issuer)),
+                optional(order.map(|o| &o.legal_basis)),
+                optional(order.map(|o| time(o.from_ms))),
+                optional(order.map(|o| time(o.to_ms))),
+                optional(order.map(|o| o.chats)),
+                optional(order.map(|o| o.accounts)),
+                optional(order.and_then(|o| o.kept.as_ref())),
+                custodian.to_string(),
+                time(progress.received_ms),
+                progress.approvals.to_string(),
+                optional(progress.approved_ms.map(time)),
+                optional(progress.refused_ms.map(time)),
+                optional(progress.withdrawn_ms.map(time)),
+                optional(progress.executed_ms.map(time)),
+                progress.keys.to_string(),
+            ]);
+        }
+    }
+    rows.sort();
+    csv.write(head, rows)
 }
 
 fn order_text(o: &OrderView, audit: &Audit) -> String {
-    let OrderView { order, issuer, legal_basis, chats, accounts, .. } = o;
+    let (order, basis) = (short(&o.order), one_line(&format!("{}, {}", o.issuer, o.legal_basis)));
+    let (chats, accounts) = (counted(o.chats, "chat"), counted(o.accounts, "account"));
     let document = match &o.kept {
         Some(name) => format!("found: {name}"),
-        None => format!("not given; BLAKE3 {}", o.document),
+        None => format!("not given; its hash begins with {}", short(&o.document)),
     };
     let (from, to) = (time(o.from_ms), time(o.to_ms));
     let mut out = format!(
-        "\norder {order}\n  {issuer}, {legal_basis}: {chats} chats, {accounts} accounts, {from} to {to}\n  document {document}"
+        "\norder {order}\n  {basis}: {chats}, {accounts}, {from} to {to}\n  document {document}"
     );
     for (custodian, log) in &audit.logs {
-        let Some(fate) = log.tally.orders.get(order) else { continue };
+        let Some(fate) = log.tally.orders.get(&o.order) else { continue };
         out += &format!("\n  {custodian}: approved by {} officers", fate.approvals);
         if fate.withdrawn_ms.is_some() {
             out += ", withdrawn";
@@ -213,9 +269,59 @@ fn order_text(o: &OrderView, audit: &Audit) -> String {
     out
 }
 
+fn write_findings(csv: &CsvArgs, all: &[TrackedFinding]) -> Result<(), Failure> {
+    let head = [
+        "id",
+        "code",
+        "severity",
+        "evidence",
+        "subject",
+        "finding",
+        "to_do",
+        "first_found",
+        "last_found",
+        "state",
+        "acknowledged_by",
+        "acknowledged_at",
+        "reason",
+        "signed_by",
+    ];
+    let row = |TrackedFinding { finding: f, first_ms, last_ms, state }: &TrackedFinding| {
+        let answer = f.acknowledged.as_ref();
+        let state = match state {
+            FindingState::Open => "open",
+            FindingState::Acknowledged => "acknowledged",
+            FindingState::Remedied { .. } => "resolved",
+        };
+        [
+            f.id.clone(),
+            f.code.to_string(),
+            f.severity.to_string().to_lowercase(),
+            f.claim.to_string(),
+            f.whom.clone() + &text::entries(f),
+            f.what.clone(),
+            f.next.clone(),
+            time(*first_ms),
+            time(*last_ms),
+            state.to_owned(),
+            optional(answer.map(|a| &a.by)),
+            optional(answer.map(|a| time(a.at_ms))),
+            optional(answer.map(|a| &a.reason)),
+            optional(answer.map(|a| &a.auditor)),
+        ]
+    };
+    csv.write(head, all.iter().map(row))
+}
+
 pub(crate) fn list(args: &List, context: &Context) -> CommandResult {
+    // A mistyped directory must not look like an audit without findings.
+    if !args.keep.join(FINDINGS).exists() {
+        let what = format!("{} holds no completed audit", args.keep.display());
+        return Err(Failure::usage(what, "name the directory of `quorate audit run --keep DIR`"));
+    }
     let mut kept = read_findings(&Dir::open(&args.keep)?)?;
-    kept.retain(|k| args.all || !matches!(k.state, FindingState::Remedied { .. }));
+    kept.retain(|k| args.all || !k.is_remedied());
+    write_findings(&args.csv, &kept)?;
     context.done(&kept, || match kept.is_empty() {
         true => "No findings".into(),
         false => kept.iter().map(text::tracked).collect::<Vec<_>>().join("\n"),
@@ -223,14 +329,33 @@ pub(crate) fn list(args: &List, context: &Context) -> CommandResult {
 }
 
 pub(crate) fn acknowledge(args: &Acknowledge, context: &Context) -> CommandResult {
-    let dir = Dir::open(&args.keep)?;
-    let mut kept = read_findings(&dir)?;
-    let by = (args.by.as_str(), args.reason.as_str());
-    let n = quorate_review::acknowledge(&mut kept, &args.finding, by, now_ms());
-    let n = n.map_err(|e| {
-        Failure::new(Exit::Conflict, "finding_unknown", e, "`quorate audit findings` lists them")
+    let (dir, key) = (Dir::open(&args.keep)?, AuditorKey::load(&args.key)?);
+    let _lock = lock(&dir)?;
+    let (case, audit) = examine(&args.keep, args.policy.as_deref(), Period::ALL, context)?;
+    let open = select_open(&audit, &args.finding).map_err(|e| {
+        Failure::new(
+            Exit::Conflict,
+            "finding_unknown",
+            e,
+            "`quorate audit run` lists the findings, and what to do",
+        )
     })?;
-    dir.write_json(FINDINGS, &kept)?;
-    let value = json!({"acknowledged": n});
-    context.done(&value, || format!("Acknowledged {n} findings. The next audit checks them again"))
+    admitted_auditor(&key.public(), &audit.logs, &case.parties).map_err(|e| {
+        let next = "sign with a key that more than half of the custodians have admitted";
+        Failure::new(Exit::Denied, "auditor_unknown", e, next)
+    })?;
+    let mut signed = read_acknowledgements(&dir)?;
+    for finding in &open {
+        let answer = key.acknowledge(&audit.about.deployment, finding, (&args.by, &args.reason))?;
+        signed.insert(finding.id.clone(), answer);
+    }
+    dir.write_json(ACKNOWLEDGEMENTS, &signed)?;
+    let waiting = conclude(&dir, &case, args.policy.as_deref())?.open();
+    context.done(&json!({"acknowledged": open.len(), "waiting": waiting}), || {
+        let each: String = open
+            .iter()
+            .map(|f| format!("\n  {} {}  {}{}", f.id, f.code, f.whom, text::entries(f)))
+            .collect();
+        format!("Acknowledged {}:{each}\nStill open: {waiting}", counted(open.len(), "finding"))
+    })
 }

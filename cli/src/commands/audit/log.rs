@@ -1,6 +1,7 @@
 //! `quorate log`: the logs that custodians publish.
 
 use super::logs;
+use super::questions::NamesArgs;
 use crate::audit::collect::checkpoint::{self, WAIT_S};
 use crate::audit::logs::{clock, wrong_clock};
 use crate::audit::{AuditorKey, Dir, LogClient};
@@ -8,11 +9,11 @@ use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_log::publish::{
-    Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy, TrustedCheckpoint,
-    check_entries, check_growth, check_log, decode_bundle,
+    BundleOpenings, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy,
+    TrustedCheckpoint, check_entries, check_growth, check_log, decode_bundle,
 };
-use quorate_log::{inclusion_proof, leaf_hash, verify_inclusion};
-use quorate_review::{Files, entry_tiles, load_hashes, signed_checkpoint};
+use quorate_log::{Entry, inclusion_proof, leaf_hash, verify_inclusion};
+use quorate_review::{Files, Narrator, entry_tiles, load_hashes, short, signed_checkpoint};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,12 +21,14 @@ use std::time::Duration;
 
 /// Findings of one log that are printed; `--json` has them all.
 const SHOWN_MAX: usize = 20;
+/// `log show` looks for names in this many entries at the log's start, and before the shown ones.
+const CONTEXT_ENTRIES: u64 = 2048;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum LogCommand {
     /// Verify a custodian's newest checkpoint and print it
     Checkpoint(LogArgs),
-    /// Print entries of a custodian's log, and prove that they are in it
+    /// Print entries of a custodian's log as sentences, and prove that they are in it; --json prints all details
     Show {
         #[command(flatten)]
         args: LogArgs,
@@ -38,6 +41,8 @@ pub enum LogCommand {
         /// Number of entries
         #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
         count: u64,
+        #[command(flatten)]
+        names: NamesArgs,
     },
     /// Check a custodian's whole log: hashes, root, signature, and that nothing was rewritten
     Verify {
@@ -81,8 +86,9 @@ pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
             value["note"] = json!(note.to_string());
             context.done(&value, || note.to_string().trim_end().to_owned())
         }
-        LogCommand::Show { args, key, from, count } => {
-            show(&Log::open(&args, Some(&key), context)?, from, count, context).await
+        LogCommand::Show { args, key, from, count, names } => {
+            let narrator = Narrator::new(logs(context)?.deployment, names.load()?);
+            show(&Log::open(&args, Some(&key), context)?, from, count, narrator, context).await
         }
         LogCommand::Verify { args, key, keep, no_witnesses } => {
             let log = Log::open(&args, key.as_ref(), context)?;
@@ -169,7 +175,13 @@ fn head_value(TrustedCheckpoint { checkpoint, cosigned, .. }: &TrustedCheckpoint
     })
 }
 
-async fn show(log: &Log, from: Option<u64>, count: u64, context: &Context) -> CommandResult {
+async fn show(
+    log: &Log,
+    from: Option<u64>,
+    count: u64,
+    mut narrator: Narrator,
+    context: &Context,
+) -> CommandResult {
     let head = log.head().await?.1.checkpoint;
     let from = from.unwrap_or(head.size.saturating_sub(count));
     let to = head.size.min(from.saturating_add(count));
@@ -180,16 +192,39 @@ async fn show(log: &Log, from: Option<u64>, count: u64, context: &Context) -> Co
     }
     let source = load_hashes(&tiles, head.size);
     let wanted = |t: &Tile| t.start() < to && t.start() + u64::from(t.width) > from;
-    for tile in entry_tiles(head.size).filter(wanted) {
+    let json = context.output.json;
+    let near = |t: &Tile| t.start() < CONTEXT_ENTRIES || t.start() + CONTEXT_ENTRIES > from;
+    let read =
+        || entry_tiles(head.size).filter(|t| wanted(t) || (!json && t.start() < from && near(t)));
+    // Earlier entries may have been pruned.
+    log.client.download(&tiles, read()).await?;
+    for tile in read().filter(|t| wanted(t) || tiles.has_tile(t)) {
         let wrong = |e: &dyn std::fmt::Display| log.refused(format!("{tile}: {e}"));
         let bytes = tiles.tile(&tile).map_err(|e| wrong(&e))?;
-        let entries = decode_bundle(&tile, &bytes).map_err(|e| wrong(&e))?;
-        for (index, entry) in (tile.start()..).zip(entries) {
-            if (from..to).contains(&index) {
-                let proof = inclusion_proof(&source, index, head.size).map_err(|e| wrong(&e))?;
-                verify_inclusion(&leaf_hash(entry), index, head.size, &proof, &head.root)
-                    .map_err(|e| wrong(&format!("entry {index}: {e}")))?;
-                context.output.line(&plain(&String::from_utf8_lossy(entry)))?;
+        let mut fields = BundleOpenings::default();
+        if !json && wanted(&tile) {
+            let served = log.client.get(&format!("openings/{}", tile.index), true).await?;
+            fields = serde_json::from_slice(&served).map_err(|e| wrong(&e))?;
+        }
+        for (index, entry) in
+            (tile.start()..to).zip(decode_bundle(&tile, &bytes).map_err(|e| wrong(&e))?)
+        {
+            let proof = inclusion_proof(&source, index, head.size).map_err(|e| wrong(&e))?;
+            verify_inclusion(&leaf_hash(entry), index, head.size, &proof, &head.root)
+                .map_err(|e| wrong(&format!("entry {index}: {e}")))?;
+            let own =
+                fields.entries.iter().find(|f| f.entry == index).map_or(&[][..], |f| &f.openings);
+            let line = match Entry::from_json(entry) {
+                _ if json => String::from_utf8_lossy(entry).into_owned(),
+                Ok(entry) => format!(
+                    "{index:>6}  {}  {}",
+                    time(entry.time_ms),
+                    narrator.describe(&entry, own)
+                ),
+                Err(_) => format!("{index:>6}  this version cannot read the entry; see --json"),
+            };
+            if index >= from {
+                context.output.line(&plain(&line))?;
             }
         }
     }
@@ -251,13 +286,14 @@ async fn verify(
     }
     // The chaos harness matches the first sentence (jepsen/src/workload/log.rs).
     remark(
-        "The log has findings. Keep the directory and the checkpoint as evidence; docs/audit.md explains each finding.",
+        "The log has findings. Keep the directory and the checkpoint as evidence; docs/audit/reference.md explains each finding.",
     );
     Ok(Exit::Failed)
 }
 
 fn text(log: &Log, head: &TrustedCheckpoint, found: &[LocatedFault], value: &Value) -> String {
-    let (name, size, root) = (log.name(), head.checkpoint.size, hex::encode(head.checkpoint.root));
+    let (name, size, root) =
+        (log.name(), head.checkpoint.size, short(&hex::encode(head.checkpoint.root)));
     let mut lines = vec![format!("{name}: {size} entries, root {root}, signed by its log key")];
     let cosigned = head.cosigned.iter();
     lines.extend(

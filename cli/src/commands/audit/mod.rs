@@ -9,10 +9,12 @@ mod fetch;
 mod findings;
 pub(crate) mod log;
 mod possession;
+mod questions;
 pub(crate) mod receipt;
 mod report;
 mod run;
 mod statement;
+mod watch;
 
 use crate::audit::files::to_json;
 use crate::audit::{AuditorKey, Case, Logs, collect};
@@ -21,7 +23,7 @@ use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::policy::Policy;
-use quorate_review::{Audit, Check, Finding, Inconclusive, Period};
+use quorate_review::{Audit, Check, Inconclusive, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -38,6 +40,14 @@ pub enum AuditCommand {
     Credential(credential::CredentialCommand),
     /// Collect all evidence that can be reached, audit it, and print a checklist
     Run(run::Run),
+    /// Audit on a schedule, and report what is new as JSON lines, to syslog, and as metrics
+    Watch(watch::Watch),
+    /// List who requested the keys of which chat, when and why, and who released them; offline
+    Access(questions::AccessArgs),
+    /// List who was admitted and what officers decided; offline
+    Changes(questions::Question),
+    /// Erase from a kept directory who requested keys more than 12 months ago
+    Expire(watch::Expire),
     /// Check that custodians still have their shares, and verify their answers with decoy chats
     Possession(possession::PossessionArgs),
     /// Read a chat with every smallest set of custodians that may decrypt it, and with every largest set that may not
@@ -60,7 +70,7 @@ pub enum AuditCommand {
     },
     /// List findings of earlier audits and their state
     Findings(findings::List),
-    /// Acknowledge a finding: who is responsible, and why it is acceptable or what is being done
+    /// Sign who is responsible for a finding, and why it is acceptable or what is being done
     Acknowledge(findings::Acknowledge),
     /// Write the transparency report of a period, or verify one
     Report(Box<report::ReportArgs>),
@@ -75,6 +85,10 @@ pub async fn run(command: AuditCommand, context: &Context) -> CommandResult {
         AuditCommand::Findings(args) => return findings::list(&args, context),
         AuditCommand::Acknowledge(args) => return findings::acknowledge(&args, context),
         AuditCommand::Run(args) => run::run(&args, context).await,
+        AuditCommand::Watch(args) => watch::watch(&args, context).await,
+        AuditCommand::Access(args) => questions::access(&args, context),
+        AuditCommand::Changes(args) => questions::changes(&args, context),
+        AuditCommand::Expire(args) => return watch::expire(&args, context),
         AuditCommand::Possession(args) => possession::run(&args, context).await,
         AuditCommand::Drill(args) => drill::run(&args, context).await,
         AuditCommand::Placement(args) => findings::placement(&args, context),
@@ -155,12 +169,8 @@ fn restrict(audit: &mut Audit, checks: &[Check]) {
     }
 }
 
-fn has_findings(audit: &Audit) -> bool {
-    audit.more > 0 || audit.findings.iter().any(Finding::counts)
-}
-
-fn conclusion(open: bool, audit: &Audit) -> Exit {
-    match (open, audit.inconclusive.is_empty()) {
+fn conclusion(audit: &Audit) -> Exit {
+    match (audit.open() > 0, audit.inconclusive.is_empty()) {
         (true, _) => Exit::Failed,
         (false, false) => Exit::Usage,
         (false, true) => Exit::Ok,

@@ -1,6 +1,6 @@
 //! `quorate audit possession`: whether custodians still have their shares.
 
-use super::fetch::{Sources, begin, conclude};
+use super::fetch::{Sources, begin, conclude, lock};
 use super::{case, conclusion, known_policies, logs, restrict};
 use crate::audit::{Case, Dir, possession, text};
 use crate::commands::Context;
@@ -81,19 +81,18 @@ async fn check(
 
 pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResult {
     let client = (args.decoys > 0).then(|| context.client()).transpose()?;
+    let _lock = lock(&Dir::open(&args.keep)?)?;
     let (dir, sample) = (begin(&args.keep, context)?, (!args.all).then_some(args.sample));
     check(&args.fetch, &dir, sample, (client, args.decoys), context).await?;
     let case = case(&args.keep, context)?;
-    let (mut audit, kept) = conclude(&dir, &case, args.fetch.policy.as_deref())?;
-    let open =
-        kept.iter().filter(|k| k.needs_attention() && k.finding.code.is_of_possession()).count();
+    let mut audit = conclude(&dir, &case, args.fetch.policy.as_deref())?;
     audit.findings.retain(|f| f.code.is_of_possession());
     restrict(&mut audit, &[Check::Possession]);
     let value = json!({
-        "possession": audit.possession, "findings": audit.findings, "waiting": open, "inconclusive": audit.inconclusive,
+        "possession": audit.possession, "findings": audit.findings, "waiting": audit.open(), "inconclusive": audit.inconclusive,
     });
     context.show(&value, || text(&audit))?;
-    Ok(conclusion(open > 0, &audit))
+    Ok(conclusion(&audit))
 }
 
 /// Returns the home's policies, or else those of the local policy file.

@@ -73,7 +73,7 @@ async fn prove(
         |r: &&ReceiptLine| r.custodian == place.custodian && entry.is_none_or(|n| n == r.entry);
     let receipt = journal.receipts.iter().rfind(own).ok_or_else(|| {
         let what = format!("the home's journal has no such receipt of {custodian}");
-        Failure::new(Exit::Conflict, "not_found", what, "homes keep receipts for ninety days")
+        Failure::new(Exit::Conflict, "not_found", what, "homes keep receipts for 400 days")
     })?;
     let policy = logs.policy(None, 0)?;
     // The policy requires no cosignatures, so their dates do not matter.

@@ -1,11 +1,15 @@
 //! `quorate audit report`: the transparency report as JSON and HTML, and its verification.
 
-use super::{conclusion, examine, has_findings};
-use crate::audit::html;
+use super::statement::{self, StatementArgs};
+use super::{conclusion, examine};
+use crate::audit::files::write_private;
+use crate::audit::html::{self, PageInputs};
+use crate::audit::text;
 use crate::commands::Context;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_review::{Claim, Figure, Period, Report, report};
+use quorate_core::types::PublicKey;
+use quorate_review::{Claim, Figure, Period, Report, counted, one_line, report, short};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -15,7 +19,7 @@ pub struct ReportArgs {
     #[command(subcommand)]
     verify: Option<VerifyCommand>,
     /// A bundle, or a directory that `audit run` keeps
-    #[arg(long, value_name = "PATH", required = true)]
+    #[arg(long, visible_alias = "keep", value_name = "PATH", required = true)]
     bundle: Option<PathBuf>,
     /// First date: 2026-01-01, 2026-01-01T00:00:00Z or Unix milliseconds
     #[arg(long, value_parser = moment, required = true)]
@@ -23,35 +27,40 @@ pub struct ReportArgs {
     /// End date, which is not included
     #[arg(long, value_parser = moment, required = true)]
     to: Option<u64>,
-    /// Write the report as JSON, for `audit report verify`
+    /// Write the report as JSON
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Write the report as one HTML page with charts, which loads nothing
+    /// Write the report as one HTML page that loads nothing and can be printed
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
+    #[command(flatten)]
+    signed: StatementArgs,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum VerifyCommand {
     /// Compute a report again from its bundle, and compare
     Verify {
-        /// The report, as JSON
+        /// The report, as HTML or JSON
         report: PathBuf,
         /// The bundle that it was computed from
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, visible_alias = "keep", value_name = "PATH")]
         bundle: PathBuf,
         /// Log policy file that was used for it
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
+        /// Require that the HTML page has the signature of this auditor's public key
+        #[arg(long, value_name = "KEY")]
+        auditor: Option<PublicKey>,
     },
 }
 
 pub(crate) fn run(args: &ReportArgs, context: &Context) -> CommandResult {
-    if let Some(VerifyCommand::Verify { report, bundle, policy }) = &args.verify {
-        return verify(report, bundle, policy.as_deref(), context);
+    if let Some(VerifyCommand::Verify { report, bundle, policy, auditor }) = &args.verify {
+        return verify(report, bundle, policy.as_deref(), *auditor, context);
     }
     let (Some(bundle), Some(from_ms), Some(to_ms)) = (&args.bundle, args.from, args.to) else {
         return Err(Failure::usage("a period and a bundle are needed", "see --help"));
@@ -62,17 +71,15 @@ pub(crate) fn run(args: &ReportArgs, context: &Context) -> CommandResult {
     let period = Period { from_ms, to_ms };
     let (case, audit) = examine(bundle, args.policy.as_deref(), period, context)?;
     let made = report(&audit, &case.parties);
-    let write = |path: &PathBuf, text: &[u8]| {
-        std::fs::write(path, text).map_err(|e| Failure::file("write", path, &e))
-    };
+    let signed = args.signed.check(&case, &audit)?;
     if let Some(path) = &args.out {
-        write(path, &serde_json::to_vec_pretty(&made).map_err(Failure::internal)?)?;
+        write_private(path, &serde_json::to_vec_pretty(&made).map_err(Failure::internal)?)?;
     }
     if let Some(path) = &args.html {
-        write(path, html::render(&made, case.id.as_deref()).as_bytes())?;
+        write_private(path, html::render(&made, case.id.as_deref(), signed).as_bytes())?;
     }
     context.show(&made, || text(&made))?;
-    Ok(conclusion(has_findings(&audit), &audit))
+    Ok(conclusion(&audit))
 }
 
 fn figure(f: &Figure) -> String {
@@ -83,20 +90,22 @@ fn figure(f: &Figure) -> String {
 
 fn text(r: &Report) -> String {
     let (from, to) = (time(r.period.from_ms), time(r.period.to_ms));
-    let mut out = format!("{from} to {to}, deployment {}", r.deployment);
+    let mut out = format!("{from} to {to}, deployment {}", short(&r.deployment));
     out += &format!("\nas of {} ({})\nrule: {}", time(r.date.ms), r.date.claim, r.rule);
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {
-            let (binary, config) = (hex::encode(runs.binary.0), hex::encode(runs.config.0));
-            let (build, since, claim) = (&runs.build, time(runs.since_ms), Claim::Declared);
+            let (binary, config) = (short(&runs.binary), short(&runs.config));
+            let (build, since, claim) =
+                (one_line(&runs.build), time(runs.since_ms), Claim::Declared);
             out += &format!(
                 "\n{custodian} node {node} runs {build}, binary {binary}, configuration {config}, since {since} ({claim})"
             );
         }
     }
-    let found = r.findings.iter().filter(|f| f.counts()).count();
-    out + &format!("\n{found} findings, {} inconclusive checks", r.inconclusive.len())
+    out += &(text::findings(&r.findings) + &text::inconclusive(&r.inconclusive));
+    let (open, gaps) = (counted(r.open_findings, "open finding"), r.inconclusive.len());
+    out + &format!("\n{open}, {}", counted(gaps, "inconclusive check"))
 }
 
 fn differences(claimed: &Report, own: &Report) -> Vec<String> {
@@ -129,18 +138,49 @@ fn differences(claimed: &Report, own: &Report) -> Vec<String> {
     out
 }
 
-fn verify(path: &Path, bundle: &Path, policy: Option<&Path>, context: &Context) -> CommandResult {
-    let bytes = std::fs::read(path).map_err(|e| Failure::file("read", path, &e))?;
-    let claimed: Report = serde_json::from_slice(&bytes).map_err(|e| {
-        let what = format!("{} is not a report: {e}", path.display());
-        Failure::usage(what, "give the JSON that `audit report --out` wrote")
-    })?;
-    let (case, audit) = examine(bundle, policy, claimed.period, context)?;
-    let found = differences(&claimed, &report(&audit, &case.parties));
+fn verify(
+    path: &Path,
+    bundle: &Path,
+    policy: Option<&Path>,
+    auditor: Option<PublicKey>,
+    context: &Context,
+) -> CommandResult {
+    let text = std::fs::read_to_string(path).map_err(|e| Failure::file("read", path, &e))?;
+    let (mut found, signed) = match PageInputs::read(&text) {
+        Some(PageInputs { period, signed }) => {
+            let (case, audit) = examine(bundle, policy, period, context)?;
+            let signed = signed
+                .map(|s| statement::verify(s.note.as_bytes(), &s.key, &case, &audit))
+                .transpose()?;
+            let own =
+                html::render(&report(&audit, &case.parties), case.id.as_deref(), signed.clone());
+            (Vec::from_iter(html::difference(&text, &own)), signed)
+        }
+        None => {
+            let claimed: Report = serde_json::from_str(&text).map_err(|e| {
+                let what = format!("{} is not a report: {e}", path.display());
+                Failure::usage(
+                    what,
+                    "give the file that `audit report` wrote, not a copy that a browser saved",
+                )
+            })?;
+            let (case, audit) = examine(bundle, policy, claimed.period, context)?;
+            (differences(&claimed, &report(&audit, &case.parties)), None)
+        }
+    };
+    if auditor.is_some_and(|key| signed.as_ref().is_none_or(|s| s.key != key)) {
+        found.push("signature: this auditor did not sign the report".into());
+    }
+    let by = signed.as_ref().map_or("It has no signature".into(), |s| {
+        format!("Signed by {}, with the public key {}", s.signer(), s.key)
+    });
     let same = found.is_empty();
-    context.show(&json!({"same": same, "differences": found}), || match same {
-        true => "The bundle gives the same report".into(),
-        false => format!("The bundle gives another report:\n  {}", found.join("\n  ")),
-    })?;
+    context.show(
+        &json!({"same": same, "differences": found, "signed": signed}),
+        || match same {
+            true => format!("The bundle gives the same report\n{by}"),
+            false => format!("The bundle gives another report:\n  {}", found.join("\n  ")),
+        },
+    )?;
     Ok(if same { Exit::Ok } else { Exit::Failed })
 }

@@ -1,14 +1,14 @@
 //! `quorate audit run|export|verify`.
 
-use super::fetch::{Sources, begin, conclude};
+use super::fetch::{Sources, begin, conclude, lock};
 use super::statement::StatementArgs;
-use super::{conclusion, drill, examine, has_findings, possession};
+use super::{conclusion, drill, examine, possession};
 use crate::audit::{Case, Dir, collect, files, text};
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_review::{Audit, Check, DAY_MS, Inconclusive, Period, TrackedFinding};
+use quorate_review::{Audit, Check, DAY_MS, Inconclusive, Period};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -103,43 +103,37 @@ fn value(case: &Case, audit: &Audit) -> Value {
     let mut out = json!(audit);
     out["clean"] = json!(audit.clean());
     out["age_ms"] = json!(now_ms().saturating_sub(audit.date.ms));
+    out["waiting"] = json!(audit.open());
+    out["keep_until_ms"] = json!(audit.keep_until_ms());
     out["bundle"] = json!(case.id);
     out["to_compare"] = json!(case.to_compare);
     out
 }
 
-/// Makes a whole audit in the directory `keep`, and returns it with all tracked findings.
+/// Makes a whole audit in the directory `keep`, which the caller has locked.
 pub(crate) async fn audit(
     args: &Fetch,
     keep: &Path,
     context: &Context,
-) -> Result<(Case, Audit, Vec<TrackedFinding>), Failure> {
+) -> Result<(Case, Audit), Failure> {
     let dir = begin(keep, context)?;
     collect_all(args, &dir, context).await?;
     let case = super::case(keep, context)?;
-    let (audit, kept) = conclude(&dir, &case, args.sources.policy.as_deref())?;
-    Ok((case, audit, kept))
+    let audit = conclude(&dir, &case, args.sources.policy.as_deref())?;
+    Ok((case, audit))
 }
 
 pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
-    let (case, audit, kept) = audit(&args.fetch, &args.keep, context).await?;
-    let waiting = kept.iter().filter(|k| k.needs_attention()).count();
-    let mut value = value(&case, &audit);
-    value["waiting"] = json!(waiting);
-    context.show(&value, || {
-        let known = audit.findings.iter().filter(|f| f.counts()).count();
-        let acknowledged = match known.saturating_sub(waiting) {
-            0 => String::new(),
-            n => format!("\n{n} of the findings are acknowledged"),
-        };
-        text::audit(&case, &audit) + &acknowledged
-    })?;
-    Ok(conclusion(waiting > 0 || audit.more > 0, &audit))
+    let _lock = lock(&Dir::open(&args.keep)?)?;
+    let (case, audit) = audit(&args.fetch, &args.keep, context).await?;
+    context.show(&value(&case, &audit), || text::audit(&case, &audit))?;
+    Ok(conclusion(&audit))
 }
 
 pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
     let temporary = crate::commands::temporary_dir("quorate-audit-")?;
     let dir = Dir::open(args.keep.as_deref().unwrap_or(temporary.path()))?;
+    let _lock = lock(&dir)?;
     collect_all(&args.fetch, &dir, context).await?;
     let id = files::pack(&dir, collect::bundle_files(&dir)?, &args.out)?;
     let policy = args.fetch.sources.policy.as_deref();
@@ -154,5 +148,5 @@ pub(crate) fn verify(args: &Verify, context: &Context) -> CommandResult {
     let (case, audit) = examine(&args.bundle, args.policy.as_deref(), Period::ALL, context)?;
     args.signed.check(&case, &audit)?;
     context.show(&value(&case, &audit), || text::audit(&case, &audit))?;
-    Ok(conclusion(has_findings(&audit), &audit))
+    Ok(conclusion(&audit))
 }

@@ -3,7 +3,9 @@
 //! The statement is a C2SP signed note. It can be published, and anyone with the bundle can check
 //! it.
 
-use super::{conclusion, examine, has_findings};
+use super::{conclusion, examine};
+use crate::audit::files::write_private;
+use crate::audit::html::SignedStatement;
 use crate::audit::{AuditorKey, Case, LogClient};
 use crate::commands::Context;
 use crate::output::time;
@@ -12,7 +14,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, PublicKey};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
-use quorate_review::{Audit, Finding, Period, log_file};
+use quorate_review::{Audit, Finding, Period, admitted_auditor, log_file};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -62,8 +64,9 @@ fn statement(case: &Case, audit: &Audit) -> Result<Note, Failure> {
     let (deployment, made, inconclusive) =
         (audit.about.deployment, time(audit.date.ms), audit.inconclusive.len());
     let (claim, rule) = (audit.date.claim, &audit.rule);
+    let acknowledged = audit.acknowledged();
     let text = format!(
-        "quorate.audit/{deployment}\nbundle {id}\nas of {made} ({claim})\nrule: {rule}\n{findings} findings, {inconclusive} inconclusive checks\n"
+        "quorate.audit/{deployment}\nbundle {id}\nas of {made} ({claim})\nrule: {rule}\n{findings} findings, {inconclusive} inconclusive checks\n{acknowledged} of the findings acknowledged\n"
     );
     Note::unsigned(text).map_err(wrong)
 }
@@ -75,7 +78,7 @@ pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
     let mut note = statement(&case, &audit)?;
     note.add(auditor.sign(&note, &auditor_name(&auditor.id()))).map_err(wrong)?;
     let text = note.to_string();
-    std::fs::write(&args.out, &text).map_err(|e| Failure::file("write", &args.out, &e))?;
+    write_private(&args.out, text.as_bytes())?;
     let told = match args.tell {
         true => tell(auditor, &case, &audit, context).await?,
         false => BTreeMap::new(),
@@ -84,7 +87,7 @@ pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
         let told = told.iter().map(|(c, said)| format!("\n{c}: {said}"));
         text.trim_end().to_owned() + &told.collect::<String>()
     })?;
-    Ok(conclusion(has_findings(&audit), &audit))
+    Ok(conclusion(&audit))
 }
 
 /// Cosigns each log that was read completely and is intact, and sends that to its custodian.
@@ -117,23 +120,41 @@ async fn tell(
 }
 
 impl StatementArgs {
-    /// If a statement was given, checks that the auditor signed it and that it matches this audit.
-    pub(crate) fn check(&self, case: &Case, audit: &Audit) -> Result<(), Failure> {
+    /// Reads and verifies the statement, if one was given.
+    pub(crate) fn check(
+        &self,
+        case: &Case,
+        audit: &Audit,
+    ) -> Result<Option<SignedStatement>, Failure> {
         let (Some(path), Some(auditor)) = (&self.signed, &self.auditor) else {
-            return Ok(());
+            return Ok(None);
         };
         let bytes = read_limited(path).map_err(|e| Failure::file("read", path, &e))?;
-        let note = Note::parse(&bytes).map_err(wrong)?;
-        let name = auditor_name(&auditor_id(auditor));
-        let key = VerifierKey::new(name, SignatureKind::Ed25519, auditor.0);
-        if note.verify(&[key]).map_err(wrong)?.is_empty() {
-            return Err(wrong("this auditor did not sign it"));
-        }
-        match note.text() == statement(case, audit)?.text() {
-            true => Ok(()),
-            false => Err(wrong(
-                "it is about another bundle, or has another cosignature rule or conclusion",
-            )),
+        verify(&bytes, auditor, case, audit).map(Some)
+    }
+}
+
+/// Checks that the auditor signed a statement, and that it matches this audit.
+pub(super) fn verify(
+    bytes: &[u8],
+    auditor: &PublicKey,
+    case: &Case,
+    audit: &Audit,
+) -> Result<SignedStatement, Failure> {
+    let note = Note::parse(bytes).map_err(wrong)?;
+    let name = auditor_name(&auditor_id(auditor));
+    let key = VerifierKey::new(name, SignatureKind::Ed25519, auditor.0);
+    if note.verify(&[key]).map_err(wrong)?.is_empty() {
+        return Err(wrong("this auditor did not sign it"));
+    }
+    match note.text() == statement(case, audit)?.text() {
+        true => Ok(SignedStatement {
+            note: note.to_string(),
+            key: *auditor,
+            name: admitted_auditor(auditor, &audit.logs, &case.parties).ok(),
+        }),
+        false => {
+            Err(wrong("it is about another bundle, or has another cosignature rule or conclusion"))
         }
     }
 }

@@ -106,7 +106,7 @@ pub fn judge_drill(
                 }
                 _ => continue,
             };
-            found.push(Finding::new(code, &whom, Vec::new(), what));
+            found.push(Finding::new(code, &whom, Vec::new(), what).identified_by(&set));
         }
     }
     (view, found, inconclusive)

@@ -62,14 +62,15 @@ pub(crate) fn count(
         }
     }
     let settled_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
-    let mut sets: BTreeMap<u64, (u64, KeyId)> = BTreeMap::new();
+    let mut sets: BTreeMap<u64, Vec<KeyId>> = BTreeMap::new();
     for (key, held) in &keys {
         if !held.destroyed && held.first_ms < settled_ms {
-            sets.entry(held.by).or_insert((0, *key)).0 += 1;
+            sets.entry(held.by).or_default().push(*key);
         }
     }
     let mut out: BTreeMap<Option<u64>, u64> = BTreeMap::new();
-    for (by, (count, first)) in sets {
+    for (by, all) in sets {
+        let (count, first) = (all.len() as u64, all[0]);
         let bit = |n: usize| 1u64.checked_shl(n as u32).is_some_and(|bit| by & bit != 0);
         let holders = logs.keys().enumerate().filter(|(n, _)| bit(*n));
         let holders: BTreeSet<CustodianId> = holders.map(|(_, c)| (*c).clone()).collect();
@@ -83,11 +84,11 @@ pub(crate) fn count(
         match margin {
             None => {
                 let what = format!("{whose}: their data cannot be decrypted");
-                found.add(Code::KeyLost, &best.name(), Vec::new(), what);
+                found.add_about(Code::KeyLost, &best.name(), &all, what);
             }
             Some(m) if m < required => {
                 let what = format!("{whose}: fault tolerance is {m}, but {required} is required");
-                found.add(Code::MarginLost, &best.name(), Vec::new(), what);
+                found.add_about(Code::MarginLost, &best.name(), &holders, what);
             }
             Some(_) => {}
         }

@@ -20,7 +20,12 @@ pub(crate) fn check(
     }
     for erasure in &log.governance.erasures {
         let what = format!("{} {}", erasure.what, decided(erasure));
-        notes.found.add(Code::FieldsErased, custodian.as_str(), vec![erasure.entry], what);
+        notes.found.add_at(
+            Code::FieldsErased,
+            custodian.as_str(),
+            (erasure.entry, erasure.time_ms),
+            what,
+        );
     }
 }
 
@@ -54,7 +59,12 @@ fn rollbacks(
                     decided(change)
                 );
                 let witness = change.custodian.as_str();
-                notes.found.add(Code::LogRolledBack, witness, vec![change.entry], what);
+                notes.found.add_at(
+                    Code::LogRolledBack,
+                    witness,
+                    (change.entry, change.time_ms),
+                    what,
+                );
             }
         }
     }
@@ -71,7 +81,7 @@ fn rollbacks(
             "it was restored from an older copy, and lost at most entries {first} to {last}, written between {since} and {}; {accepted}",
             time(rollback.noticed_ms)
         );
-        notes.found.add(Code::LogRolledBack, whom, vec![rollback.entry], what);
+        notes.found.add_at(Code::LogRolledBack, whom, (rollback.entry, rollback.noticed_ms), what);
     }
 }
 
@@ -106,9 +116,9 @@ fn endorsements(
     if have < needed {
         lacking.push(format!("it cites {have} endorsements of {needed} required"));
     }
-    notes.found.add(Code::OfficersReplaced, whom, vec![entry], what);
+    notes.found.add_at(Code::OfficersReplaced, whom, (entry, recovery.change.time_ms), what);
     if !lacking.is_empty() {
         let what = format!("the officers were replaced, but {}", lacking.join(", and "));
-        notes.found.add(Code::EndorsementMissing, whom, vec![entry], what);
+        notes.found.add_at(Code::EndorsementMissing, whom, (entry, recovery.change.time_ms), what);
     }
 }

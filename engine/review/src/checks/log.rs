@@ -2,6 +2,7 @@
 
 use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Notes};
+use crate::input::expiry::{EXPIRY_MS, Expiry, Retention, expiry_file};
 use crate::input::{
     self, AuditInfo, AuditRequest, LogFiles, Party, entry_tiles, load_hashes, log_file,
 };
@@ -41,6 +42,7 @@ pub struct LogView {
     /// Number of shares held.
     pub shares: u64,
     pub tally: Tally,
+    pub retention: Retention,
     /// Names of all officers, including former ones.
     pub officers: BTreeMap<OfficerId, String>,
     /// Names of all admitted auditors, including former ones.
@@ -93,7 +95,19 @@ pub(crate) fn read(
     let provided = signed_orders.is_some();
     let mut replay =
         Replay::new(about.deployment, custodian, signed_orders.unwrap_or_default(), request.period);
-    let read = provided && entries(&files, head.size, &mut replay, notes);
+    let mut retention = Retention::default();
+    let read = provided && entries(&files, head.size, &mut replay, &mut retention, notes);
+    // Otherwise a bundle's author could hide whom a recent release was for.
+    if let Some(ms) =
+        retention.expired_ms.filter(|ms| about.made_ms.saturating_sub(*ms) < EXPIRY_MS)
+    {
+        let what = format!(
+            "the auditor erased who requested keys up to {}, less than 12 months before the audit",
+            crate::words::time(ms)
+        );
+        let next = format!("delete {}, and run `quorate audit run` again", expiry_file(custodian));
+        notes.inconclusive.push(Inconclusive::new(Check::Entries, whom, what).with_next(next));
+    }
     if !read {
         notes.missing(Check::Entries, whom, "its entries or its signed orders are not here");
     }
@@ -109,6 +123,7 @@ pub(crate) fn read(
         from: replay.from,
         shares: replay.shares.values().filter(|s| s.destroyed.is_none()).count() as u64,
         tally: std::mem::take(&mut replay.tally),
+        retention,
         officers: std::mem::take(&mut replay.governance.names.officers),
         auditors: std::mem::take(&mut replay.governance.names.auditors),
     };
@@ -146,7 +161,7 @@ fn check_consistency(
     match check_growth(&was, head, &load_hashes(files, head.size)) {
         Ok(()) => Some(was.size),
         Err(what) => {
-            notes.found.add(Code::LogRewritten, whom, Vec::new(), what);
+            notes.found.add_about(Code::LogRewritten, whom, HexBytes(was.root), what);
             None
         }
     }
@@ -155,11 +170,21 @@ fn check_consistency(
 /// Replays the entries with their disclosed fields. Returns whether it reached the end.
 ///
 /// The replay stops at the first gap, because later entries may depend on the missing ones.
-fn entries(files: &LogFiles<'_>, size: u64, replay: &mut Replay, notes: &mut Notes) -> bool {
+fn entries(
+    files: &LogFiles<'_>,
+    size: u64,
+    replay: &mut Replay,
+    retention: &mut Retention,
+    notes: &mut Notes,
+) -> bool {
     let whom = files.custodian.as_str();
     // Old entries may have been pruned.
     let Some(from) = entry_tiles(size).find(|t| files.tile(t).is_ok()).map(|t| t.start()) else {
         return size == 0;
+    };
+    let expiry = input::read_json::<Expiry>(files.files, &expiry_file(files.custodian));
+    let Some(expiry) = notes.ok(Check::Entries, whom, expiry.map(Option::unwrap_or_default)) else {
+        return false;
     };
     replay.begin_at(from);
     let range = LogRange { custodian: files.custodian, size, from, previous_ms: 0 };
@@ -172,7 +197,9 @@ fn entries(files: &LogFiles<'_>, size: u64, replay: &mut Replay, notes: &mut Not
             fields = notes.ok(Check::Entries, whom, openings(files, index / u64::from(WIDTH)));
         }
         if let Some(all) = &fields {
-            replay.entry(entry, leaf, Some(all.get(&index).map_or(&[][..], Vec::as_slice)));
+            let own = all.get(&index).map_or(&[][..], Vec::as_slice);
+            let expired = retention.record(&expiry, entry, !own.is_empty());
+            replay.entry(entry, leaf, (!expired).then_some(own));
             next += 1;
         }
     });
@@ -198,7 +225,7 @@ fn explain_missing(from: u64, replay: &Replay) -> String {
 
 type ByEntry = BTreeMap<u64, Vec<DisclosedField>>;
 
-fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
+pub(crate) fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
     let name = log_file(files.custodian, &format!("openings/{bundle}"));
     let read: BundleOpenings = input::required_json(files.files, &name)?;
     Ok(read.entries.into_iter().map(|e| (e.entry, e.openings)).collect())

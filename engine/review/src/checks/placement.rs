@@ -96,23 +96,24 @@ pub(crate) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, foun
             group.kind,
             GroupKind::Jurisdiction | GroupKind::Provider | GroupKind::Network
         );
+        let evidence = (group.kind.to_string(), &group.name, &group.members);
         let several = branches(policy, &group.members) > 1;
         if one && several {
             let what = format!("{what} and count {} times", branches(policy, &group.members));
-            found.add(Code::OneCustodian, &whom, Vec::new(), what);
+            found.add_about(Code::OneCustodian, &whom, &evidence, what);
         }
         if group.further_needed == 0 {
             let what = format!("{what} and can decrypt without the others");
-            found.add(Code::OpensTogether, &whom, Vec::new(), what);
+            found.add_about(Code::OpensTogether, &whom, &evidence, what);
         } else if shared && several {
-            found.add(Code::SharedGround, &whom, Vec::new(), what);
+            found.add_about(Code::SharedGround, &whom, &evidence, what);
         }
     }
     for (custodian, identity) in policy.identities() {
         let party = parties.iter().find(|p| p.name == custodian.as_str());
         if party.is_some_and(|p| p.identity != *identity) {
             let what = format!("its identity key in {whom} differs from its descriptor");
-            found.add(Code::IdentityOther, custodian.as_str(), Vec::new(), what);
+            found.add_about(Code::IdentityOther, custodian.as_str(), policy.id(), what);
         }
     }
     check_against_home(&whom, policy, parties, found);
@@ -126,7 +127,7 @@ fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mu
     let of = |p: &&Party| members.iter().any(|m| m.as_str() == p.name);
     for p in parties.iter().filter(of) {
         let same = |a: &str, b: &str| a != UNDECLARED && normal(a) == normal(b);
-        for (code, what, shared) in [
+        for (code, kind, shared) in [
             (Code::NearHome, "jurisdiction", same(&p.jurisdiction, &home.jurisdiction)),
             (Code::NearHome, "legal entity", same(&p.entity, &home.entity)),
             (Code::NearHome, "certificate authority", !p.ca.is_disjoint(&home.ca)),
@@ -134,8 +135,8 @@ fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mu
             (Code::SharedGround, "network", same(&p.network, &home.network)),
         ] {
             if shared {
-                let what = format!("{} and the home share a {what}", p.name);
-                found.add(code, whom, Vec::new(), what);
+                let what = format!("{} and the home share a {kind}", p.name);
+                found.add_about(code, whom, (&p.name, kind), what);
             }
         }
     }

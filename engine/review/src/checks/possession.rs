@@ -6,7 +6,7 @@
 
 use super::fault_tolerance::{ToleranceCount, best};
 use crate::checklist::Check;
-use crate::finding::{Code, Notes};
+use crate::finding::{Code, Finding, Notes};
 use crate::input::{self, AuditInfo, AuditRequest, KnownPolicy};
 use crate::replay::{ReplayedLogs, Share};
 use quorate_core::types::{CustodianId, KeyId, WallMs};
@@ -169,7 +169,9 @@ pub(crate) fn read(
     }
     for (whom, (count, key, entry)) in lost {
         let what = format!("it reports {count} shares as damaged or missing (first key: {key})");
-        notes.found.add(Code::ShareLost, whom.as_str(), vec![entry], what);
+        // Each check has a new entry and a new sample, so neither identifies the loss.
+        let finding = Finding::new(Code::ShareLost, whom.as_str(), vec![entry], what);
+        notes.found.push(finding.identified_by(()));
     }
     for (whom, (count, key, entry)) in &liars {
         let what = format!("it signed false proofs for {count} decoy shares (first key: {key})");

@@ -39,7 +39,7 @@ pub(crate) fn compare(
         };
         if receipt.verify(&about.deployment, by, &line.request, &key).is_err() {
             let what = format!("{by} did not sign the receipt for its entry {}", line.entry);
-            notes.found.add(Code::ReceiptInvented, "home", Vec::new(), what);
+            notes.found.add_about(Code::ReceiptInvented, "home", line, what);
             continue;
         }
         seen.insert((&line.custodian, line.entry));
@@ -48,7 +48,7 @@ pub(crate) fn compare(
         };
         match contradiction(line, log, *size, made_ms) {
             Some((code, what)) => {
-                notes.found.add(code, line.custodian.as_str(), vec![line.entry], what)
+                notes.found.add_at(code, line.custodian.as_str(), (line.entry, line.time_ms), what)
             }
             None if line.entry >= *size => *ahead.entry(&line.custodian).or_default() += 1,
             None => {}
@@ -61,7 +61,12 @@ pub(crate) fn compare(
             let due = complete && release.released && (from..to).contains(&release.time_ms);
             if due && log.is_to(release, home) && !seen.contains(&(*custodian, *entry)) {
                 let what = "shares were released, but the home has no receipt for them";
-                notes.found.add(Code::ReceiptHidden, custodian.as_str(), vec![*entry], what);
+                notes.found.add_at(
+                    Code::ReceiptHidden,
+                    custodian.as_str(),
+                    (*entry, release.time_ms),
+                    what,
+                );
             }
         }
     }

@@ -54,7 +54,7 @@ pub(crate) fn check(
             Ok(d) => out.count(&d, period),
             Err(why) => {
                 let what = format!("entry {number} of its register of metadata disclosures: {why}");
-                notes.found.add(Code::RegisterBroken, "home", Vec::new(), what);
+                notes.found.add_about(Code::RegisterBroken, "home", (number, &line.signed), what);
             }
         }
     }
@@ -85,7 +85,7 @@ pub(crate) fn check(
         if let (Some(first), n) = (missing.first(), missing.len()) {
             let what =
                 format!("{n} metadata disclosures (first: {first}) are unrecorded after a day");
-            notes.found.add(Code::RegisterUnwitnessed, custodian.as_str(), Vec::new(), what);
+            notes.found.add_about(Code::RegisterUnwitnessed, custodian.as_str(), first, what);
         }
     }
     out

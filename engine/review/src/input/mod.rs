@@ -10,11 +10,14 @@
 //! | `home/policies.json` | [`HomePolicies`] |
 //! | `home/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
 //! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
+//! | `logs/CUSTODIAN/expired` | [`Expiry`](crate::Expiry) |
+//! | `acknowledgements.json` | [`Acknowledgements`](crate::Acknowledgements) |
 //! | `drill.json` | [`DrillReport`](crate::DrillReport) |
 //! | `documents.json` | the [`Document`](crate::Document)s behind disclosure orders |
 //! | `home/register.json` | the home's register of metadata disclosures, as its nodes signed it |
 
 pub(crate) mod bundle;
+pub(crate) mod expiry;
 
 use crate::checklist::{Check, Inconclusive};
 use quorate_core::policy::Policy;
@@ -34,7 +37,7 @@ pub const POLICY_FILE: &str = "policy.toml";
 pub const HOME_POLICIES: &str = "home/policies.json";
 pub const REGISTER: &str = "home/register.json";
 pub const RECEIPTS_PER_FILE: usize = 4096;
-/// Enough for ninety days of a busy home.
+/// Enough for 400 days of a busy home.
 const RECEIPT_FILES_MAX: usize = 100_000;
 
 pub struct AuditRequest<'a> {
@@ -270,7 +273,7 @@ pub fn receipts_file(n: usize) -> String {
 
 /// Lists the file names that a log of `size` entries can have.
 pub fn log_files(custodian: &CustodianId, size: u64) -> impl Iterator<Item = String> {
-    let own = ["checkpoint", "former", "orders"].map(str::to_owned);
+    let own = ["checkpoint", "expired", "former", "orders"].map(str::to_owned);
     let entries = entry_tiles(size).flat_map(|t| [t.to_string(), format!("openings/{}", t.index)]);
     let hashes = tiles_of(size).map(|tile| tile.to_string());
     own.into_iter().chain(hashes).chain(entries).map(move |rest| log_file(custodian, &rest))

@@ -1,6 +1,6 @@
 //! Describes changes of who may do what at a custodian.
 
-use crate::words::{span, time};
+use crate::words::{one_line, short, span, time};
 use quorate_authz::officers::{Action, Bootstrap};
 use quorate_core::policy::Policy;
 use quorate_core::types::{AuditorId, CustodianId, OfficerId, WallMs};
@@ -44,6 +44,15 @@ impl Change {
     }
 }
 
+impl Display for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut out = self.what.clone();
+        out.extend((!self.by.is_empty()).then(|| format!("; decided by {}", self.by.join(", "))));
+        out.extend((!self.reason.is_empty()).then(|| format!(" (\"{}\")", self.reason)));
+        f.write_str(&one_line(&out))
+    }
+}
+
 /// Everybody whom a log has admitted at any time.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
@@ -51,11 +60,7 @@ pub(crate) struct Names {
     pub(crate) auditors: BTreeMap<AuditorId, String>,
 }
 
-fn short(id: &impl Display) -> String {
-    format!("{:.12}", id.to_string())
-}
-
-pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -63,18 +68,18 @@ pub(super) fn decode_policy(canonical: &str) -> Option<Policy> {
     Policy::from_canonical(&hex::decode(canonical).ok()?).ok()
 }
 
-pub(super) fn appointed(appointment: &Bootstrap) -> String {
+pub(crate) fn appointed(appointment: &Bootstrap) -> String {
     let names = list(appointment.officers.iter().map(|officer| &officer.name));
     format!("{names} ({} must agree)", appointment.quorum)
 }
 
 impl Names {
-    pub(super) fn officer(&self, id: &OfficerId) -> String {
+    pub(crate) fn officer(&self, id: &OfficerId) -> String {
         self.officers.get(id).cloned().unwrap_or_else(|| short(id))
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub(super) fn describe(&self, action: &Action) -> String {
+    pub(crate) fn describe(&self, action: &Action) -> String {
         match action {
             Action::AddOfficer { officer } => {
                 format!("added officer {} ({})", officer.name, short(&officer.public.id()))

@@ -5,7 +5,7 @@ use quorate_log::{DisclosedField, DisclosedKind, Entry, HexBytes};
 
 /// The values behind an entry's commitments, in their order; erased ones are `None`.
 #[derive(Debug, Default)]
-pub(super) struct DisclosedFields {
+pub(crate) struct DisclosedFields {
     accounts: Vec<Option<[u8; 32]>>,
     devices: Vec<Option<[u8; 32]>>,
     chats: Vec<Option<[u8; 32]>>,
@@ -13,7 +13,7 @@ pub(super) struct DisclosedFields {
 
 impl DisclosedFields {
     /// Returns the verified fields, and whether every opening matched a commitment.
-    pub(super) fn verify(entry: &Entry, openings: &[DisclosedField]) -> (Self, bool) {
+    pub(crate) fn verify(entry: &Entry, openings: &[DisclosedField]) -> (Self, bool) {
         let mut out = Self {
             accounts: vec![None; entry.accounts.len()],
             devices: vec![None; entry.devices.len()],
@@ -41,21 +41,21 @@ impl DisclosedFields {
         (out, all)
     }
 
-    pub(super) fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         let all = [&self.accounts, &self.devices, &self.chats];
         all.into_iter().flatten().any(Option::is_none)
     }
 
-    pub(super) fn account(&self, n: usize) -> Option<AccountId> {
+    pub(crate) fn account(&self, n: usize) -> Option<AccountId> {
         self.accounts.get(n).copied().flatten().map(AccountId)
     }
-    pub(super) fn device(&self, n: usize) -> Option<DeviceId> {
+    pub(crate) fn device(&self, n: usize) -> Option<DeviceId> {
         self.devices.get(n).copied().flatten().map(DeviceId)
     }
-    pub(super) fn chat(&self, n: usize) -> Option<ChatId> {
+    pub(crate) fn chat(&self, n: usize) -> Option<ChatId> {
         self.chats.get(n).copied().flatten().map(ChatId)
     }
-    pub(super) fn chats(&self) -> impl Iterator<Item = Option<ChatId>> + '_ {
+    pub(crate) fn chats(&self) -> impl Iterator<Item = Option<ChatId>> + '_ {
         self.chats.iter().map(|c| c.map(ChatId))
     }
 }

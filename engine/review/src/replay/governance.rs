@@ -81,12 +81,15 @@ fn has_act(entry: &Entry, act: &str) -> bool {
 }
 
 /// Whether the entry says that it completes a proposal's quorum.
-pub(super) fn completes_quorum(entry: &Entry) -> bool {
+pub(crate) fn completes_quorum(entry: &Entry) -> bool {
     has_act(entry, "carried") || has_act(entry, "decided")
 }
 
 /// Returns the entry's statement and its hash, if it has one, after verifying all signatures.
-fn verified(entry: &Entry, deployment: &DeploymentId) -> Result<Option<(Statement, Hash)>, String> {
+pub(crate) fn verified(
+    entry: &Entry,
+    deployment: &DeploymentId,
+) -> Result<Option<(Statement, Hash)>, String> {
     let Some(payload) = entry.signed.clone() else { return Ok(None) };
     let signatures = entry.signatures.iter().cloned();
     let signatures = signatures.map(|(key, signature)| Signature { key, signature }).collect();

@@ -2,7 +2,7 @@
 
 mod accounts;
 pub(crate) mod changes;
-mod disclosed_fields;
+pub(crate) mod disclosed_fields;
 pub(crate) mod governance;
 pub(crate) mod orders;
 pub(crate) mod tally;
@@ -143,7 +143,7 @@ impl Replay {
     }
 
     fn find(&mut self, code: Code, entry: &Entry, what: impl Into<String>) {
-        self.found.add(code, &self.name, vec![entry.index], what);
+        self.found.add_at(code, &self.name, (entry.index, entry.time_ms), what);
     }
 
     /// Interns the entry's home. An entry without a home has no keys and gets an unused index.
@@ -520,8 +520,9 @@ impl Replay {
         let signed = self.signed_orders.get(&id);
         let first = order.fate.executed_ms.is_none();
         order.fate.executed_ms.get_or_insert(entry.time_ms);
-        let mut find =
-            |code, what: String| self.found.add(code, &self.name, vec![entry.index], what);
+        let mut find = |code, what: String| {
+            self.found.add_at(code, &self.name, (entry.index, entry.time_ms), what)
+        };
         if let Some(why) = order.refusal(signed, entry.time_ms) {
             find(Code::OrderNotInForce, format!("shares were released under order {id}: {why}"));
         }

@@ -2,36 +2,107 @@
 
 use super::super::*;
 use super::world::*;
+use quorate_authz::auditor::Auditor;
+use quorate_authz::officers::{Action, testkit as kit};
+use quorate_core::types::PublicKey;
 use quorate_log::{EntryKind, HexBytes};
 use std::collections::BTreeSet;
 
 fn states(kept: &[TrackedFinding]) -> Vec<(&str, &'static str)> {
     let name = |s: &FindingState| match s {
         FindingState::Open => "open",
-        FindingState::Acknowledged { .. } => "acknowledged",
+        FindingState::Acknowledged => "acknowledged",
         FindingState::Remedied { .. } => "remedied",
     };
     let all = kept.iter().map(|k| (k.finding.code.name(), name(&k.state)));
     all.collect()
 }
 
+/// Admits the auditor at one custodian.
+fn admit(log: &mut Made) {
+    let auditor = Auditor {
+        name: "Treuhand".into(),
+        public: PublicKey(kit::key(9).public()),
+        expires_ms: NOW,
+    };
+    log.decide(T0 + 11 * DAY, Action::AdmitAuditor { auditor }, &[1, 2]);
+}
+
+/// Audits with an acknowledgement of `finding` that is filed under `id`.
+fn acknowledged(w: &World, finding: &Finding, id: &str) -> Audit {
+    let signed = Acknowledgement::sign(&kit::key(9), &D, finding, ("Ada", "known"), NOW).unwrap();
+    let mut files = w.files();
+    files.0.insert(ACKNOWLEDGEMENTS.into(), serde_json::json!({id: signed}).to_string().into());
+    w.audit_of(&files).unwrap()
+}
+
+#[test]
+fn an_acknowledgement_needs_an_auditor_of_most_custodians_and_covers_one_finding() {
+    let mut w = World::honest();
+    w.receipts = w.receipts.iter().skip(2).cloned().collect();
+    let found = w.audit().findings;
+    admit(&mut w.logs[0]);
+    assert_eq!(acknowledged(&w, &found[0], &found[0].id).open(), 2);
+    admit(&mut w.logs[1]);
+    assert_eq!(acknowledged(&w, &found[0], &found[0].id).open(), 1);
+    assert_eq!(acknowledged(&w, &found[0], &found[1].id).open(), 2);
+    assert!(Acknowledgement::sign(&kit::key(9), &D, &found[0], ("a\nreason b", "c"), NOW).is_err());
+}
+
+#[test]
+fn a_log_that_cannot_be_trusted_cannot_be_acknowledged() {
+    let mut w = World::honest();
+    w.logs.iter_mut().for_each(admit);
+    let mut files = w.files();
+    files.0.insert("logs/ch/checkpoint".into(), w.logs[1].checkpoint().to_string().into());
+    let finding = w.audit_of(&files).unwrap().findings.remove(0);
+    let signed = Acknowledgement::sign(&kit::key(9), &D, &finding, ("Ada", "known"), NOW).unwrap();
+    files.0.insert(
+        ACKNOWLEDGEMENTS.into(),
+        serde_json::json!({&finding.id: signed}).to_string().into(),
+    );
+    let audit = w.audit_of(&files).unwrap();
+    assert!(select_open(&audit, "log_not_believed").unwrap_err().contains("true log of ch"));
+}
+
+#[test]
+fn an_id_changes_with_new_evidence_and_not_with_more_traffic() {
+    let mut w = World::honest();
+    let rewrite = |w: &mut World| {
+        w.audited();
+        w.logs[2].lines[0].entry.blinding.0[0] ^= 1;
+    };
+    // Each call adds a key that two custodians hold, and one that is lost.
+    let findings = |w: &mut World, n: u8| {
+        w.logs[2].store(T0 + 11 * DAY, OTHER, &[n, n + 1]);
+        w.logs[1].store(T0 + 11 * DAY, OTHER, &[n]);
+        let all = w.audit().findings;
+        [Code::LogRewritten, Code::MarginLost, Code::KeyLost]
+            .map(|code| all.iter().find(|f| f.code == code).unwrap().clone())
+    };
+    rewrite(&mut w);
+    let (before, after) = (findings(&mut w, 80), findings(&mut w, 70));
+    assert!(before.iter().zip(&after).all(|(a, b)| a.what != b.what));
+    assert_eq!([0, 1, 2].map(|n| before[n].id == after[n].id), [true, true, false]);
+    rewrite(&mut w);
+    assert_ne!(findings(&mut w, 60)[0].id, before[0].id);
+}
+
 #[test]
 fn a_finding_is_open_acknowledged_remedied_and_open_again() {
     let mut w = World::honest();
+    w.logs.iter_mut().for_each(admit);
     let receipt = w.receipts.pop_first().unwrap();
     let hidden = w.audit();
-    let kept = renew(Vec::new(), &hidden);
+    let kept = renew(renew(Vec::new(), &hidden), &hidden);
     assert_eq!(states(&kept), [("release_without_receipt", "open")]);
-    let mut kept = renew(kept, &hidden);
-    assert!(kept[0].needs_attention() && kept.len() == 1);
-    let said = ("Ada", "an answer was lost");
-    assert!(acknowledge(&mut kept, "abc", said, NOW).is_err());
-    let id = kept[0].finding.id.clone();
-    assert_eq!(acknowledge(&mut kept, &id[..8], said, NOW), Ok(1));
-    assert!(acknowledge(&mut kept, "release_without_receipt", said, NOW).is_err());
-    let kept = renew(kept, &hidden);
+    let finding = &hidden.findings[0];
+    assert!(select_open(&hidden, &finding.id[..3]).is_err());
+    assert_eq!(select_open(&hidden, &finding.id[..8]), Ok(vec![finding]));
+    let answered = acknowledged(&w, finding, &finding.id);
+    assert!(select_open(&answered, "release_without_receipt").is_err());
+    let kept = renew(kept, &answered);
     assert_eq!(states(&kept), [("release_without_receipt", "acknowledged")]);
-    assert!(!kept[0].needs_attention());
 
     // A finding is not remedied while its custodian goes unaudited.
     w.receipts.insert(receipt.clone());

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod bundles;
+mod journal;
 mod lifecycle;
 mod possession;
 mod retention;

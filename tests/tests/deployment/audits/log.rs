@@ -172,7 +172,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let public = made["public"].as_str().unwrap();
     let show = |custodian: &'static str| {
-        world.quorate(&["log", "show", custodian, "--key", text(&key), "--count", "1000"])
+        world.quorate(&["--json", "log", "show", custodian, "--key", text(&key), "--count", "1000"])
     };
     let stranger = show("ch");
     assert_eq!(stranger.code, Some(7), "{stranger:?}");

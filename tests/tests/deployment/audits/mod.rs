@@ -2,8 +2,10 @@
 
 pub(crate) mod audit;
 mod forger;
+mod guide;
 pub(crate) mod interop;
 pub(crate) mod log;
 pub(crate) mod possession;
 pub(crate) mod retention;
+mod settling;
 pub(crate) mod verdicts;

@@ -18,12 +18,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const WAIT: Duration = Duration::from_secs(90);
+pub(super) const WAIT: Duration = Duration::from_secs(90);
 /// For audits that are expected to fail: they neither write nor wait.
 const QUICK: [&str; 2] = ["--read-only", "--wait=0"];
 
 /// Starts a deployment with one chat, and makes a clean audit in the returned directory.
-fn audited_world() -> (World, PathBuf) {
+pub(super) fn audited_world() -> (World, PathBuf) {
     let world = World::start(&topology(1, [1; 3], ""));
     world.send(&world.chat("audited"), &["a record".into()]);
     auditor(&world);
@@ -32,7 +32,7 @@ fn audited_world() -> (World, PathBuf) {
     (world, kept)
 }
 
-fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
+pub(super) fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
     let key = world.scratch().join("auditor.key");
     world.quorate(
         &[&["--json", "audit", "run", "--key", text(&key), "--keep", text(keep)], more].concat(),
@@ -40,7 +40,10 @@ fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
 }
 
 /// Repeats an audit until `expected` holds, because a busy machine can delay any input.
-fn until(audit: impl Fn() -> Ran, expected: impl Fn(Option<i32>, &Value) -> bool) -> Value {
+pub(super) fn until(
+    audit: impl Fn() -> Ran,
+    expected: impl Fn(Option<i32>, &Value) -> bool,
+) -> Value {
     let found = eventually(WAIT, || {
         let ran = audit();
         let out: Value = serde_json::from_str(&ran.out).unwrap_or_else(|e| panic!("{e}: {ran:?}"));
@@ -57,7 +60,7 @@ fn until(audit: impl Fn() -> Ran, expected: impl Fn(Option<i32>, &Value) -> bool
 }
 
 /// The control: an honest deployment has no finding at any time, and becomes clean.
-fn clean(world: &World, keep: &Path) -> Value {
+pub(super) fn clean(world: &World, keep: &Path) -> Value {
     until(
         || run(world, keep, &[]),
         |code, audit| {
@@ -67,7 +70,7 @@ fn clean(world: &World, keep: &Path) -> Value {
     )
 }
 
-fn select<'a>(list: &'a Value, field: &str, wanted: &str) -> Vec<&'a Value> {
+pub(super) fn select<'a>(list: &'a Value, field: &str, wanted: &str) -> Vec<&'a Value> {
     list.as_array().unwrap().iter().filter(|item| item[field] == wanted).collect()
 }
 
@@ -222,10 +225,14 @@ fn a_rollback_and_an_officer_written_into_the_database_are_reported() {
     );
 }
 
-type BundleFiles = BTreeMap<String, Vec<u8>>;
+pub(super) type BundleFiles = BTreeMap<String, Vec<u8>>;
 
 /// Edits a bundle, recomputes its hashes, and verifies the result.
-fn verify_edited(world: &World, bundle: &Path, edit: impl FnOnce(&mut BundleFiles)) -> Ran {
+pub(super) fn verify_edited(
+    world: &World,
+    bundle: &Path,
+    edit: impl FnOnce(&mut BundleFiles),
+) -> Ran {
     let open = Bundle::open(fs::read(bundle).unwrap()).unwrap();
     let file = |name: &str| (name.to_owned(), open.read(name).unwrap().unwrap());
     let mut files: BundleFiles = open.names().map(file).collect();
@@ -248,7 +255,7 @@ fn edit_about(files: &mut BundleFiles, edit: impl FnOnce(&mut Value)) {
     files.insert("about.json".into(), about.to_string().into());
 }
 
-fn assert_private(path: &Path) {
+pub(super) fn assert_private(path: &Path) {
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
     fs::read_dir(path)
         .into_iter()

@@ -291,6 +291,8 @@ fn audit_needs_result_and_document(world: &World, result: &Path) {
         assert_eq!(audit["disclosed"]["messages"]["records"].as_u64(), (n > 0).then_some(2));
         assert!(!ran.out.contains("\"breach\""), "{}", audit["findings"]);
     }
+    let listed = world.quorate(&["audit", "access", "--keep", text(&keep)]);
+    assert!(listed.out.contains("a court, "), "{listed:?}");
 }
 
 /// An account's order covers every chat it belonged to within the order's dates.

@@ -1,0 +1,56 @@
+//! Reads the entries of audited logs again, and says where they are incomplete.
+
+use crate::checklist::Check;
+use crate::checks::log::openings;
+use crate::examine::Audit;
+use crate::finding::Code;
+use crate::input::{Files, LogFiles};
+use quorate_log::publish::{LogRange, WIDTH, check_entries};
+use quorate_log::{DisclosedField, Entry};
+use std::collections::BTreeSet;
+
+/// Passes each entry to `each`, with its unverified fields. Skips logs whose hashes are wrong.
+pub(super) fn each_entry(
+    files: &dyn Files,
+    audit: &Audit,
+    mut each: impl FnMut(&Entry, &[DisclosedField]),
+) {
+    for (custodian, log) in &audit.logs {
+        if audit.findings.iter().any(|f| f.code == Code::LogBroken && f.whom == custodian.as_str())
+        {
+            continue;
+        }
+        let files = LogFiles { files, custodian };
+        let range = LogRange { custodian, size: log.size, from: log.from, previous_ms: 0 };
+        let mut fields = std::collections::BTreeMap::new();
+        check_entries(&range, &files, |index, entry, _| {
+            if index.is_multiple_of(WIDTH.into()) {
+                fields = openings(&files, index / u64::from(WIDTH)).unwrap_or_default();
+            }
+            each(entry, &fields.remove(&index).unwrap_or_default());
+        });
+    }
+}
+
+/// Lists the reasons why the logs of an audit may not show everything that happened.
+pub fn gaps(audit: &Audit) -> Vec<String> {
+    let needed = [Check::Entries, Check::Cosignatures, Check::Witnesses];
+    let missing = audit.inconclusive.iter().filter(|u| needed.iter().any(|c| c.needs(u.check)));
+    let mut out: BTreeSet<_> =
+        missing.map(|u| format!("{}: {}; {}", u.whom, u.what, u.next)).collect();
+    let doubtful = [
+        Code::LogRolledBack,
+        Code::ReceiptContradicted,
+        Code::ReceiptUnproven,
+        Code::ReleaseConcealed,
+        Code::DecisionUnauthorised,
+        Code::IdentityOther,
+    ];
+    // An acknowledgement does not bring lost entries back.
+    let found = audit.findings.iter().filter(|f| f.code.is_of_logs() || doubtful.contains(&f.code));
+    out.extend(
+        found.map(|f| format!("{} has the finding {}; see `quorate audit verify`", f.whom, f.code)),
+    );
+    out.extend((audit.more > 0).then(|| "the audit has too many findings to list".to_owned()));
+    out.into_iter().collect()
+}

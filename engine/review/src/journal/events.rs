@@ -1,0 +1,166 @@
+//! Turns successive audits into events for a SIEM. Events have no ids of accounts or chats.
+
+use super::entries::each_entry;
+use super::names::Labels;
+use super::sentences::Narrator;
+use crate::examine::Audit;
+use crate::finding::Severity;
+use crate::input::Files;
+use crate::lifecycle::{FindingState, TrackedFinding};
+use crate::words::one_line;
+use quorate_core::types::WallMs;
+use quorate_log::{Entry, EntryKind};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Keeps an event within one datagram, whatever a custodian wrote.
+const TEXT_CHARS_MAX: usize = 1_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Event {
+    /// `finding`, `acknowledged`, `resolved`, `inconclusive`, `entry`, `expired` or `failure`.
+    pub event: &'static str,
+    /// With `event`, identifies an event that is delivered twice.
+    pub id: String,
+    pub time_ms: WallMs,
+    pub severity: Severity,
+    /// A finding's code, a check, an officers' action, or an entry's kind.
+    pub kind: String,
+    pub whom: String,
+    pub entries: Vec<u64>,
+    pub what: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+fn limited(text: &str) -> String {
+    one_line(text).chars().take(TEXT_CHARS_MAX).collect()
+}
+
+impl Event {
+    /// Creates an event about the auditor's own program.
+    pub fn of_watch(event: &'static str, severity: Severity, time_ms: WallMs, what: &str) -> Self {
+        Self {
+            event,
+            id: time_ms.to_string(),
+            time_ms,
+            severity,
+            kind: event.into(),
+            whom: "auditor".into(),
+            entries: Vec::new(),
+            what: limited(what),
+            next: None,
+        }
+    }
+
+    /// Whether it reports a finding that needs an answer.
+    pub fn is_alert(&self) -> bool {
+        self.event == "finding" && self.severity != Severity::Note
+    }
+}
+
+/// Whether an entry is more than routine work. A new kind of entry is sensitive by default.
+fn is_sensitive(entry: &Entry) -> bool {
+    use EntryKind as K;
+    match entry.kind {
+        K::Store | K::Release | K::MandateRelease | K::Abandon | K::Expire | K::ChatStatement => {
+            false
+        }
+        K::AttestKey | K::Rewrap | K::Possession => false,
+        K::AccountStatement => {
+            entry.done
+                && matches!(
+                    entry.change.as_deref(),
+                    Some("recover_begin" | "recover_finish" | "veto")
+                )
+        }
+        _ => true,
+    }
+}
+
+/// Remembers which events were delivered.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Delivered {
+    entries: BTreeSet<String>,
+    /// The last event of each finding.
+    findings: BTreeMap<String, String>,
+    inconclusive: BTreeSet<String>,
+}
+
+impl Delivered {
+    /// Returns the events that are new in `audit`, and marks them as delivered.
+    pub fn advance(
+        &mut self,
+        files: &dyn Files,
+        audit: &Audit,
+        tracked: &[TrackedFinding],
+    ) -> Vec<Event> {
+        let mut out = self.new_entries(files, audit);
+        let now_ms = audit.about.made_ms;
+        for TrackedFinding { finding: f, state, .. } in tracked {
+            let (event, severity, what) = match (state, &f.acknowledged) {
+                (FindingState::Remedied { .. }, _) => ("resolved", Severity::Note, f.what.clone()),
+                (_, Some(answer)) => ("acknowledged", Severity::Note, answer.to_string()),
+                (_, None) => ("finding", f.severity, f.what.clone()),
+            };
+            if self.findings.insert(f.id.clone(), event.into()).as_deref() != Some(event) {
+                out.push(Event {
+                    id: f.id.clone(),
+                    kind: f.code.to_string(),
+                    whom: f.whom.clone(),
+                    entries: f.entries.clone(),
+                    next: (event == "finding").then(|| f.next.clone()),
+                    ..Event::of_watch(event, severity, now_ms, &what)
+                });
+            }
+        }
+        let before = std::mem::take(&mut self.inconclusive);
+        for gap in &audit.inconclusive {
+            let kind = serde_json::json!(gap.check).as_str().unwrap_or_default().to_owned();
+            let id = format!("{kind}/{}", gap.whom);
+            if self.inconclusive.insert(id.clone()) && !before.contains(&id) {
+                let event = Event::of_watch("inconclusive", Severity::Warning, now_ms, &gap.what);
+                out.push(Event {
+                    id,
+                    kind,
+                    whom: gap.whom.clone(),
+                    next: Some(limited(&gap.next)),
+                    ..event
+                });
+            }
+        }
+        out
+    }
+
+    fn new_entries(&mut self, files: &dyn Files, audit: &Audit) -> Vec<Event> {
+        let changes: BTreeMap<_, _> =
+            audit.changes.iter().map(|c| ((c.custodian.clone(), c.entry), c)).collect();
+        let mut narrator =
+            Narrator::new(audit.about.deployment, Labels::default().with_audit(audit));
+        let mut out = Vec::new();
+        each_entry(files, audit, |entry, _| {
+            if !is_sensitive(entry) {
+                return;
+            }
+            let sentence = narrator.describe(entry, &[]);
+            // After a rollback, another entry has the same index.
+            let leaf = quorate_log::leaf_hash(&entry.to_json().unwrap_or_default());
+            let id = hex::encode(&leaf[..16]);
+            if self.entries.insert(id.clone()) {
+                let change = changes.get(&(entry.custodian.clone(), entry.index));
+                let what = change.map_or(sentence, |change| change.to_string());
+                out.push(Event {
+                    id,
+                    kind: change
+                        .map_or_else(|| entry.kind.to_string(), |change| change.kind.clone()),
+                    whom: entry.custodian.to_string(),
+                    entries: vec![entry.index],
+                    ..Event::of_watch("entry", Severity::Note, entry.time_ms, &what)
+                });
+            }
+        });
+        out.sort_by_key(|event| event.time_ms);
+        out
+    }
+}

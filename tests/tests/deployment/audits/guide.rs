@@ -1,0 +1,136 @@
+//! Executes the commands of `docs/audit.md`, and compares their output with the page.
+
+use super::audit::{text, value};
+use super::settling::{lose_a_freeze, until_exit};
+use super::verdicts::{WAIT, assert_private};
+use crate::custody::officers::Officers;
+use crate::world::{HOME, World, eventually, node, topology};
+use quorate_cli::audit::AuditorKey;
+use quorate_tests::deployment::binary;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// Returns each `$` command of the page's `console` blocks, with the lines below it.
+fn steps(page: &str) -> Vec<(String, String)> {
+    let page = page.replace("\\\n", "");
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("console"));
+    let steps = blocks.flat_map(|block| block.split("\n$ ").skip(1));
+    let steps = steps.map(|step| step.split_once('\n').unwrap_or((step, "")));
+    steps.map(|(command, output)| (command.to_owned(), output.to_owned())).collect()
+}
+
+/// Keeps only the words of a text. Numbers, dates and ids differ in each run.
+fn words(text: &str) -> String {
+    let varies = |w: &str| {
+        w.contains(|c: char| c.is_ascii_digit())
+            || (w.len() >= 8 && w.bytes().all(|b| b.is_ascii_hexdigit()))
+    };
+    let all = text.split(|c: char| !c.is_alphanumeric()).filter(|w| !w.is_empty() && !varies(w));
+    all.map(|word| format!(" {word} ")).collect()
+}
+
+/// Returns a part of `expected` that is not in `output`. `…` stands for any text.
+fn missing<'a>(expected: &'a str, output: &str) -> Option<&'a str> {
+    let output = words(output);
+    expected.split(['\n', '…']).find(|part| !output.contains(&words(part)))
+}
+
+#[test]
+fn output_that_differs_from_the_guide_is_noticed() {
+    assert_eq!(missing("3 keys … read by Ada (3f2a)", "12 keys were read by Ada (99)"), None);
+    assert_eq!(missing("3 keys\nread by Ada", "3 keys were read by Adam"), Some("read by Ada"));
+}
+
+/// Plays the year that the guide audits, and puts the files that it mentions into `desk`.
+fn eventful_year(desk: &Path) -> World {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    lose_a_freeze(&mut world, |_| {});
+    let chat = world.chat("Board");
+    world.send(&chat, &["minutes".into()]);
+    // The drill passes once the home has reached `ch` again.
+    until_exit(&world, &["audit", "drill", "--chat", &chat], 0);
+    // A restart drops the home's leases, so the next read needs the custodians.
+    world.d.stop(&node(HOME, 1)).unwrap();
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    world.wait_ready();
+    until_exit(&world, &["message", "get", &chat, "1"], 0);
+
+    let officers = Officers::new(&world);
+    for name in ["anna", "bo"] {
+        fs::copy(officers.file(name), desk.join(format!("{name}.key"))).unwrap();
+    }
+    let names = format!("id,name\n{chat},Board\n{},Tess Keller\n", world.person().account());
+    fs::write(desk.join("names.csv"), names).unwrap();
+    let [ruling, court, order] =
+        ["served/ruling.pdf", "court.key", "order.json"].map(|f| desk.join(f));
+    fs::create_dir(desk.join("served")).unwrap();
+    fs::write(&ruling, "the ruling").unwrap();
+    world.quorate_ok(&["order", "recipient-key", "--out", text(&court)]);
+    let recipient = format!("--recipient={}.pub", text(&court));
+    let mut open = vec!["order", "open", "ch", "--key", officers.file("cy"), &recipient];
+    open.extend(["--issuer=District Court", "--legal-basis=file 7", "--reason=served"]);
+    open.extend(["--from=2020-01-01", "--to=2020-02-01", "--chat", &chat]);
+    open.extend(["--document", text(&ruling), "--out", text(&order)]);
+    world.quorate_ok(&open);
+    world
+}
+
+#[test]
+fn the_audit_guide_leads_from_the_credential_to_the_signed_report() {
+    let temporary = tempfile::tempdir().unwrap();
+    let desk = temporary.path();
+    let world = eventful_year(desk);
+    let public = || AuditorKey::load(&desk.join("auditor.key")).map(|key| key.public().to_string());
+    let steps = steps(&quorate_tests::source::read(Path::new("docs/audit.md")));
+    assert!(steps.len() > 15, "{steps:?}");
+    for (command, expected) in steps {
+        let code = command.split_once("# exit code ").map_or(0, |(_, n)| n.parse().unwrap());
+        // The page's year has to include today.
+        let script =
+            command.replace("2026-01-01", "2020-01-01").replace("2027-01-01", "2100-01-01");
+        let mut shell = std::process::Command::new("sh");
+        shell.arg("-c").arg(script.replacen("quorate", "timeout 120 \"$PROGRAM\"", 1));
+        shell.current_dir(desk).env("PROGRAM", binary("quorate").unwrap());
+        shell.env("QUORATE_DEPLOYMENT", world.dir()).env("AUDITOR", public().unwrap_or_default());
+        // A busy machine can delay the inputs of the commands that download.
+        let downloads =
+            ["audit run", "audit export", "log show"].iter().any(|c| command.contains(c));
+        let ran = eventually(if downloads { WAIT } else { Duration::ZERO }, || {
+            let ran = shell.output()?;
+            let output = String::from_utf8([ran.stdout, ran.stderr].concat())?;
+            let outcome = (ran.status.code(), missing(&expected, &output));
+            anyhow::ensure!(outcome == (Some(code), None), "{command}\n{outcome:?}\n{output}");
+            Ok(())
+        });
+        ran.unwrap();
+    }
+
+    for (file, content) in [
+        ("accesses.csv", "\"Tess Keller\""),
+        ("changes.csv", "\"admit_auditor\""),
+        ("orders.csv", "\"District Court\",\"file 7\""),
+        ("findings.csv", "\"acknowledged\",\"Ada Muster\""),
+        ("report.json", "\"by\": \"Ada Muster\""),
+        ("report.html", "acknowledged by Ada Muster"),
+        ("2026.signed", "1 of the findings acknowledged"),
+    ] {
+        assert!(fs::read_to_string(desk.join(file)).unwrap().contains(content), "{file}");
+        assert_private(&desk.join(file));
+    }
+    assert_private(&desk.join("audit"));
+
+    let [page, bundle] = ["report.html", "2026.bundle"].map(|name| desk.join(name));
+    let verify = ["--json", "audit", "report", "verify", text(&page), "--bundle", text(&bundle)];
+    let other = AuditorKey::create(&desk.join("other.key")).unwrap().public().to_string();
+    value(world.quorate(&[&verify[..], &["--auditor", &other]].concat()), 1);
+    let html = fs::read_to_string(&page).unwrap();
+    for (from, to, code) in [
+        ("\n", "\r\n", 0),
+        ("1</b> disclosure", "0</b> disclosure", 1),
+        ("</html>\n", "</html>\n<style>article{display:none}</style>", 1),
+    ] {
+        fs::write(&page, html.replace(from, to)).unwrap();
+        value(world.quorate(&verify), code);
+    }
+}
