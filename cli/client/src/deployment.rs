@@ -1,7 +1,8 @@
 //! Finds a deployment and connects to it.
 //!
 //! A deployment directory holds `client.toml`, or `layout.toml` if the whole deployment runs on this machine. Its
-//! folder `client/` keeps what this client must remember: a secret, and journals of imports.
+//! folder `client/` keeps what this client must remember: a secret, journals of imports, and which
+//! nodes answered last.
 
 use crate::accounts::keystore::Keystore;
 use crate::accounts::service::ServiceFile;
@@ -152,7 +153,8 @@ impl Deployment {
 
     /// Connects to a cluster's operator plane, with the operator's certificate.
     pub fn operator(&self, cluster: &str) -> Result<Client, Failure> {
-        self.operator_at(cluster, &self.operator_file(cluster)?.endpoints)
+        let client = self.operator_at(cluster, &self.operator_file(cluster)?.endpoints)?;
+        Ok(self.remembering(client, &format!("last-node-{cluster}")))
     }
 
     /// Connects to the operator plane of each node of a cluster separately.
@@ -251,7 +253,15 @@ impl Deployment {
     pub fn client(&self, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
         let ca = self.read("the CA file", &self.file.ca)?;
         let client = Client::new(&self.file.endpoints, &ca, signer, ClientOptions::default());
-        client.map_err(|e| self.invalid("client.toml", e))
+        Ok(self.remembering(client.map_err(|e| self.invalid("client.toml", e))?, "last-node"))
+    }
+
+    fn remembering(&self, client: Client, file: &str) -> Client {
+        // The deployment directory may be read-only.
+        if let Ok(dir) = self.state_dir() {
+            client.remember_node_in(dir.join(file));
+        }
+        client
     }
 
     /// Creates the directory for this client's state, with mode 0700.

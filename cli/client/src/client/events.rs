@@ -1,6 +1,6 @@
 //! Event streams: one connection that a home sends events over, reopened when it breaks.
 
-use super::transport::Stream;
+use super::transport::{SendError, Stream};
 use super::{Client, ClientError, Request, success};
 use hyper::Method;
 use quorate_core::types::ChatId;
@@ -46,7 +46,14 @@ impl Client {
     /// Watches these chats from now on.
     pub fn watch(&self, chats: Vec<ChatId>) -> EventStream {
         let (client, access) = (self.clone(), Access::read(chats));
-        EventStream { client, access, last: None, open: None, node: 0, failed: 0 }
+        EventStream {
+            client,
+            access,
+            last: None,
+            open: None,
+            node: self.choice.preferred(),
+            failed: 0,
+        }
     }
 }
 
@@ -113,7 +120,9 @@ impl EventStream {
         let (transport, id) = (&self.client.transport, hex::encode(rand::random::<[u8; 16]>()));
         let node = self.node % transport.nodes();
         let request = transport.request(node, &request, &id, Some(&grant));
-        let opening = transport.stream(node, request, self.last.as_deref());
+        let opening = Box::pin(transport.stream(node, request, self.last.as_deref()));
+        let opening =
+            self.client.choice.unless_unresponsive(transport, node, SendError::Unknown, opening);
         match self.client.in_time(node, opening).await.map_err(|e| ClientError::send(PATH, e))? {
             Ok(stream) => Ok(Open { stream, buffer: Vec::new(), grant, name: None }),
             Err(reply) => success(PATH, reply).and(Err(ClientError::malformed(PATH, "no stream"))),

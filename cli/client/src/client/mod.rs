@@ -6,6 +6,7 @@
 
 mod error;
 mod events;
+mod failover;
 mod operations;
 pub mod transport;
 
@@ -17,6 +18,7 @@ pub use transport::{Identity, SetupError, Transport};
 use crate::accounts::service::Service;
 use crate::accounts::signer::Signer;
 use bytes::Bytes;
+use failover::NodeChoice;
 use hyper::Method;
 use quorate_core::types::Outcome;
 use quorate_protocol::api::Problem;
@@ -24,7 +26,6 @@ use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use transport::{Reply, SendError};
 
@@ -66,8 +67,7 @@ enum Credentials {
 pub struct Client {
     transport: Arc<Transport>,
     credentials: Credentials,
-    /// The node that is asked first.
-    preferred: Arc<AtomicUsize>,
+    choice: Arc<NodeChoice>,
     options: ClientOptions,
 }
 
@@ -118,7 +118,12 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, SetupError> {
         let transport = Arc::new(Transport::over(endpoints, tls, options.connect_ms_max)?);
-        Ok(Self { transport, credentials: Credentials::None, preferred: Arc::default(), options })
+        Ok(Self { transport, credentials: Credentials::None, choice: Arc::default(), options })
+    }
+
+    /// Stores in `file` which node answered last, and begins with the node that it names.
+    pub fn remember_node_in(&self, file: std::path::PathBuf) {
+        self.choice.load(&self.transport, file);
     }
 
     /// The device that signs this client's grants.
@@ -213,9 +218,17 @@ impl Client {
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
         loop {
             let grant = self.authorization(request)?;
-            let node = self.preferred.load(Ordering::Relaxed) % self.transport.nodes();
+            let node = self.choice.preferred();
             let http = self.transport.request(node, request, &request_id, grant.as_deref());
-            let reply = self.in_time(node, self.transport.send(node, http)).await;
+            let last = attempt + 1 >= self.options.attempts_max;
+            let sending = Box::pin(self.transport.send(node, http));
+            let reply = match last {
+                true => self.in_time(node, sending).await,
+                false => self.in_time(node, self.with_failover(node, request, sending)).await,
+            };
+            if reply.as_ref().is_ok_and(|reply| !reply.status.is_server_error()) {
+                self.choice.answered(&self.transport, node);
+            }
             let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
             let error = match reply.and_then(|reply| success(&request.uri, reply)) {
                 Ok(body) => return Ok(body),
@@ -234,15 +247,29 @@ impl Client {
             sent |= error.outcome() == Outcome::Unknown;
             let wait_ms = retry_after(&error).filter(|_| attempt < self.options.attempts_max);
             let Some(wait_ms) = wait_ms else { return Err(error) };
-            // Another node may do better. If another task has changed it already, use that one.
-            let next = (node + 1) % self.transport.nodes();
-            let (old, relaxed) = (node, Ordering::Relaxed);
-            let _ = self.preferred.compare_exchange(old, next, relaxed, relaxed);
+            self.choice.leave(node, (node + 1) % self.transport.nodes());
             let rounds = (attempt - 1) / self.transport.nodes() as u32;
             let backoff = (BACKOFF_MS << rounds.min(10)).max(wait_ms).min(BACKOFF_MS_MAX);
             tracing::debug!(attempt, backoff, %error, "retrying a request");
             tokio::time::sleep(Duration::from_millis(backoff)).await;
         }
+    }
+
+    /// Sends a request, but gives up early on an unresponsive node.
+    async fn with_failover(
+        &self,
+        node: usize,
+        request: &Request,
+        sending: impl Future<Output = Result<Reply, SendError>>,
+    ) -> Result<Reply, SendError> {
+        let Self { transport, choice, .. } = self;
+        let connecting = Box::pin(transport.prepare(node));
+        choice.unless_unresponsive(transport, node, SendError::NotSent, connecting).await?;
+        // Operators' commands have no idempotency key, so a repetition may be refused.
+        if request.access.is_none() && request.method != Method::GET {
+            return sending.await;
+        }
+        choice.unless_unresponsive(transport, node, SendError::Unknown, sending).await
     }
 
     async fn in_time<T>(

@@ -284,6 +284,21 @@ impl Transport {
         Ok(Reply { status, body: body.to_bytes() })
     }
 
+    /// Checks that `node` accepts a new connection.
+    pub(super) async fn probe(&self, node: usize) -> Result<(), SendError> {
+        self.connect(node).await.map(drop)
+    }
+
+    /// Makes sure that a connection to `node` is ready for [`Self::send`].
+    pub(super) async fn prepare(&self, node: usize) -> Result<(), SendError> {
+        let sender = match self.idle(node) {
+            Some(sender) => sender,
+            None => self.connect(node).await?,
+        };
+        self.nodes[node].idle.lock().push(sender);
+        Ok(())
+    }
+
     fn idle(&self, node: usize) -> Option<Sender> {
         let mut idle = self.nodes[node].idle.lock();
         idle.retain(|s| !s.is_closed());
