@@ -26,6 +26,7 @@ pub mod telegram;
 use clap::Parser;
 use commands::{Cli, Context};
 use quorate_client::exit;
+use quorate_net::logging::{self, LogWriter};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -35,8 +36,7 @@ pub fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
     // Tests may have installed a subscriber already.
-    let _ =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
+    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).try_init();
     let json = cli.global.json;
     let result =
         tokio::runtime::Runtime::new().map_err(exit::Failure::internal).and_then(|runtime| {
@@ -44,6 +44,7 @@ pub fn main() -> ExitCode {
             runtime.shutdown_background();
             result
         });
+    logging::flush();
     let exit = result.unwrap_or_else(|e| {
         let text = if json { e.to_json().to_string() } else { output::plain(&e.to_string()) };
         let _ = writeln!(std::io::stderr(), "{text}");

@@ -93,6 +93,7 @@ struct Server {
 
 /// Accepts connections until the server is stopped, then drains them.
 async fn serve(listener: TcpListener, server: Arc<Server>) {
+    let _task = quorate_net::tasks::essential("http-listener");
     let Server { limits, stop, .. } = &*server;
     let listener = Acceptor::new(server.plane, listener, limits.connections_max, &limits.proxies);
     let mut tasks = JoinSet::new();

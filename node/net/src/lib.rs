@@ -13,6 +13,8 @@ pub mod locked;
 pub mod metrics;
 pub mod peer;
 pub mod pki;
+mod process;
 pub mod topology;
 
 pub use locked::disable_core_dumps;
+pub use process::{logging, tasks};

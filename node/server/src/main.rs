@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 use quorate_net::config::Config;
+use quorate_net::{logging, tasks};
 use quorate_node::server::{self, Node, StartError};
 use quorate_raft::dump;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -12,13 +13,14 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
+const EXIT_TASK_FAILED: u8 = 71;
 
 const AFTER_HELP: &str = "Exit codes:\n  \
     0   stopped cleanly\n  \
     1   failed\n  \
     2   wrong usage or configuration\n  \
     70  the disk is full, inaccessible or damaged; the last line says what to do\n  \
-    71  a raft group stopped unexpectedly; start the node again\n  \
+    71  a raft group or a background task stopped unexpectedly; start the node again\n  \
     72  another process runs under this node id; do not start this copy again\n\n\
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
     Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
@@ -66,25 +68,36 @@ enum Command {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
+    logging::capture_panics();
     quorate_net::failpoints::set_up();
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=warn"));
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| logging::LogWriter)
         .with_ansi(false)
         .init();
     if !quorate_net::disable_core_dumps() {
         tracing::warn!("cannot disable core files; they may contain messages");
     }
     let result = tokio::runtime::Runtime::new().map_err(failed).and_then(|runtime| {
-        let result = runtime.block_on(run(cli));
+        let result = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                why = tasks::fatal_failure() => {
+                    Err(Exit(EXIT_TASK_FAILED, format!("{why}; start this node again")))
+                }
+                result = run(cli) => result,
+            }
+        });
         runtime.shutdown_background();
         result
     });
-    let Err(Exit(code, message)) = result else { return ExitCode::SUCCESS };
-    // If stderr is closed, there is nowhere left to report that.
-    let _ = writeln!(std::io::stderr(), "quorate-node: {message}");
+    let Err(Exit(code, message)) = result else {
+        logging::flush();
+        return ExitCode::SUCCESS;
+    };
+    logging::write_and_flush(&format!("quorate-node: {message}"));
     ExitCode::from(code)
 }
 
@@ -133,6 +146,7 @@ async fn serve(config: Config) -> Result<(), Exit> {
     }
     tracing::info!("stopping");
     node.shutdown().await.map_err(|e| failed(format!("cannot close the storage: {e}")))?;
+    logging::flush();
     exit_without_handlers()
 }
 

@@ -114,6 +114,7 @@ impl PeerServer {
     ) -> tokio::task::JoinHandle<()> {
         let server = self.clone();
         tokio::spawn(async move {
+            let _task = crate::tasks::essential("peer-listener");
             let listener = Acceptor::new("peer", listener, server.handshakes_max, &[]);
             let acceptor = TlsAcceptor::from(tls::peer_server(&server.trust, &server.certs));
             loop {

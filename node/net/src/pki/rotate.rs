@@ -176,6 +176,7 @@ pub(super) fn poll<T: Send + Sync + 'static>(
 ) -> tokio::task::JoinHandle<()> {
     let weak = Arc::downgrade(target);
     tokio::spawn(async move {
+        let _task = crate::tasks::essential("reload-files");
         while let Some(target) = weak.upgrade() {
             // A few stat calls and small reads are not worth a blocking thread.
             reload(target);

@@ -4,7 +4,6 @@
 //! time ("fsyncgate", 2018).
 
 use super::advice::disk_advice;
-use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -36,7 +35,9 @@ impl Fatal {
         let handler = Arc::new(move |reason: &str| {
             let advice = advice(reason, shared.load(Ordering::Relaxed));
             tracing::error!(reason, "stopping: {summary}");
-            let _ = writeln!(std::io::stderr(), "quorate-node: stopping: {reason}\n{advice}");
+            quorate_net::logging::write_and_flush(&format!(
+                "quorate-node: stopping: {reason}\n{advice}"
+            ));
             std::process::exit(code);
         });
         Self { handler, voters }

@@ -129,6 +129,7 @@ impl Writer {
 
     /// Writes until the queue is closed and empty. The first failure ends it.
     pub fn run(mut self) {
+        let _task = quorate_net::tasks::essential("wal-writer");
         while let Some(mut batch) = self.shared.next_batch(BATCH_BYTES_MAX) {
             self.shared.turns.fetch_add(1, Ordering::AcqRel);
             if let Err(e) = self.batch(&mut batch) {
