@@ -206,7 +206,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
         peers: Arc::new(Nobody),
         homes: Arc::new(BTreeMap::new),
         trust_directory: Arc::new(Witnesses),
-        clock: system_clock(),
+        clock: Default::default(),
         vault: Vault::open(dir, &place(), 1, Secret::take(&mut [7; 32])).unwrap(),
         provider: None,
         config: None,

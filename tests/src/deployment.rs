@@ -118,8 +118,11 @@ impl Deployment {
     /// # Errors
     /// As [`lay_out`].
     pub fn lay_out(topology: &Topology, dir: &Path) -> anyhow::Result<Self> {
+        // Tests share a busy machine, and most of them do not expect elections.
+        let mut topology = topology.clone();
+        topology.options.slow_elections.get_or_insert(true);
         Ok(Self {
-            layout: lay_out(topology, dir)?,
+            layout: lay_out(&topology, dir)?,
             running: BTreeMap::new(),
             env: Vec::new(),
             logs: None,
@@ -200,9 +203,22 @@ impl Deployment {
     /// # Errors
     /// When the process cannot be started.
     pub fn start_node_with(&mut self, name: &NodeName, env: &[(&str, &str)]) -> anyhow::Result<()> {
+        let out = std::fs::OpenOptions::new().create(true).append(true).open(self.log_of(name))?;
+        self.start_node_logging_to(name, env, out.into())
+    }
+
+    /// Starts one node with `out` as its stdout and stderr.
+    ///
+    /// # Errors
+    /// When the process cannot be started.
+    pub fn start_node_logging_to(
+        &mut self,
+        name: &NodeName,
+        env: &[(&str, &str)],
+        out: std::os::fd::OwnedFd,
+    ) -> anyhow::Result<()> {
         let config = self.node(name).config.clone();
         let log = self.log_of(name);
-        let out = std::fs::OpenOptions::new().create(true).append(true).open(&log)?;
         let mut command = Command::new(binary("quorate-node")?);
         if let Some(dir) = &self.cores {
             command = Command::new("prlimit");

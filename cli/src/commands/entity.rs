@@ -181,7 +181,7 @@ fn init(role: ClusterRole, args: Init, context: &Context) -> CommandResult {
         network: args.network,
         nodes: args.nodes.iter().map(|n| node_spec(role, n)).collect(),
         store: StoreKind::Redb,
-        raft: RaftOptions::default(),
+        raft: RaftOptions::for_role(role),
         home: home.then(HomeOptions::default),
     };
     let made = entity::init(&args.dir, &spec).map_err(failed)?;

@@ -72,7 +72,7 @@ pub enum Command {
     RecordDeletion(RecordDeletion),
     /// Adds custodians' receipts to the journal.
     Journal(Vec<Receipt>),
-    /// Deletes expired rows.
+    /// Deletes expired rows. Only a leader whose time is undisputed may propose it.
     Sweep,
     /// Enrols or revokes a service credential. Idempotent.
     Service(ServiceChange),
@@ -81,6 +81,8 @@ pub enum Command {
     Prove(Prove),
     /// Updates the register of metadata disclosures.
     Register(RegisterStep),
+    /// Lowers an entry time that ran ahead to the time of this proposal.
+    SetTimeBack,
     /// Gives a number of an account's chain to a statement, unless it is taken. Idempotent.
     AccountStatement(NumberedStatement),
 }

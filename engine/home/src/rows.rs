@@ -108,6 +108,8 @@ pub mod table {
 pub struct Meta {
     /// Entry time of the last command.
     pub time_ms: WallMs,
+    /// The time of the last `Sweep`. Nothing that expires later is deleted for its age.
+    pub sweep_ms: WallMs,
     /// The policy for new epochs.
     pub policy: Option<PolicyId>,
     pub chats: u64,

@@ -307,6 +307,8 @@ async fn in_cluster(
         for at in cluster.custodian_nodes() {
             cluster.clock_control(at)?.set(later_s as f64)?;
         }
+        // A custodian's nodes accept the jump at their next comparison of clocks.
+        tokio::time::sleep(Duration::from_secs(3)).await;
     }
     let start = Instant::now();
     cluster.notes = Notes::since(start);

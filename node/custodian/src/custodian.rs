@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{HomeId, WallMs};
 use quorate_custody::{HANDOVER_MS_MIN, Place};
-use quorate_net::clock::WallClock;
+use quorate_net::clock::NodeClock;
 use quorate_net::grants::GrantCache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ pub(crate) struct Inner {
     pub trust_directory: Arc<dyn TrustDirectory>,
     pub exchange: Exchange,
     pub cosigning: Cosigning,
-    pub clock: WallClock,
+    pub clock: NodeClock,
     /// The latest clock comparison and its term.
     pub clock_state: RwLock<(u64, ClockState)>,
     pub vault: Mutex<Vault>,
@@ -140,7 +140,11 @@ impl Custodian {
     }
 
     pub(crate) fn now(&self) -> WallMs {
-        (self.0.clock)()
+        self.0.clock.now()
+    }
+
+    pub fn clock(&self) -> &NodeClock {
+        &self.0.clock
     }
 
     pub(crate) fn ring(&self) -> Arc<Ring> {

@@ -25,7 +25,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::{Custody, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
-use quorate_net::clock::{WallClock, system_clock};
+use quorate_net::clock::NodeClock;
 use quorate_net::config::{ClusterRole, Config, KeyProvider};
 use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
@@ -105,7 +105,7 @@ pub struct Parts {
     pub peers: Arc<dyn Peers>,
     pub homes: KnownHomes,
     pub trust_directory: Arc<dyn TrustDirectory>,
-    pub clock: WallClock,
+    pub clock: NodeClock,
     pub vault: Vault,
     /// Unlocks the node without an operator.
     pub provider: Option<Arc<dyn OwnProvider>>,
@@ -117,11 +117,19 @@ pub struct Parts {
 /// Limit for long-polling feed requests. Further ones are answered immediately.
 const FEEDS_HELD_MAX: usize = 256;
 
-fn spawn_until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
-}
-
 impl Custodian {
+    /// Keeps `task` running until `stop` cancels it.
+    fn supervise<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &'static str,
+        stop: &CancellationToken,
+        task: impl Fn(Self) -> F + Send + 'static,
+    ) {
+        let until = stop.clone();
+        let run = move |this| until.clone().run_until_cancelled_owned(task(this));
+        quorate_net::tasks::supervise(name, stop, self, run);
+    }
+
     /// Starts the custodian. Its background tasks run until `stop` is cancelled.
     pub fn start(parts: Parts, stop: CancellationToken) -> Self {
         metrics::describe();
@@ -162,14 +170,18 @@ impl Custodian {
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),
         }));
-        spawn_until(&stop, key_versions::maintenance::run(custodian.clone()));
-        spawn_until(&stop, statements::exchange::run(custodian.clone()));
-        spawn_until(&stop, log::publish::run(custodian.clone()));
-        spawn_until(&stop, log::cosigning::run(custodian.clone()));
+        custodian.supervise("key-maintenance", &stop, key_versions::maintenance::run);
+        custodian.supervise("statement-exchange", &stop, statements::exchange::run);
+        custodian.supervise("publish-log", &stop, log::publish::run);
+        custodian.supervise("cosigning", &stop, log::cosigning::run);
         if let Some(config) = parts.config {
-            spawn_until(&stop, log::started::run(custodian.clone(), config));
+            custodian.supervise("record-start", &stop, move |custodian| async move {
+                log::started::run(custodian, config).await;
+                // The work is done, so only a panic needs a restart.
+                std::future::pending().await
+            });
         }
-        spawn_until(&stop, consensus::clock::run(custodian.clone()));
+        custodian.supervise("clocks", &stop, consensus::clock::run);
         custodian
     }
 
@@ -232,7 +244,7 @@ impl Custodian {
             peers: Arc::new(ClusterPeers(client)),
             homes: Arc::new(homes),
             trust_directory: Arc::new(trust_directory),
-            clock: system_clock(),
+            clock: NodeClock::default(),
             vault,
             provider,
             options,
@@ -241,7 +253,8 @@ impl Custodian {
         let custodian = Self::start(parts, stop.clone());
         custodian.register(server);
         if let Some(webhook) = webhook {
-            spawn_until(&stop, webhook::run(custodian.clone(), webhook));
+            let webhook = Arc::new(webhook);
+            custodian.supervise("webhook", &stop, move |this| webhook::run(this, webhook.clone()));
         }
         Ok(custodian)
     }

@@ -124,6 +124,11 @@ impl Events {
         }
     }
 
+    /// Whether this node may miss events of one of these chats.
+    fn is_cut_off_from(&self, chats: &[ChatId]) -> bool {
+        chats.iter().any(|chat| self.shard(chat).is_cut_off())
+    }
+
     fn frozen(&self, chat: &ChatId) -> bool {
         self.table.lock().chats.get(chat).is_some_and(|f| f.frozen)
     }
@@ -171,6 +176,9 @@ pub async fn watch(cx: Arc<Events>) {
         }
         if polls == 0 {
             close_unread(&cx, cx.clock.mono());
+            if cx.shards.iter().any(|shard| shard.is_cut_off()) {
+                cx.table.lock().by_id.values().for_each(|stream| stream.wake.notify_one());
+            }
         }
     }
     cx.close();
@@ -321,6 +329,9 @@ impl Stream {
         if cx.closing.load(Ordering::Relaxed) {
             return Some(end("closing", "this node is shutting down"));
         }
+        if cx.is_cut_off_from(&self.subscription.chats) {
+            return Some(end("unavailable", cx.cut_off_reason()));
+        }
         if self.subscription.timed_out.load(Ordering::Relaxed) {
             return Some(end(
                 "unread",
@@ -440,6 +451,9 @@ pub async fn open(
     chats.sort_unstable();
     if chats.is_empty() {
         return Err(invalid("the grant names no chat to watch").into());
+    }
+    if cx.is_cut_off_from(&chats) {
+        return Err(unavailable(cx.cut_off_reason()).into());
     }
     let (account, device) = (who.account(), *who.grant.device());
     cx.directory.warm(cx, account, device, &chats).await;

@@ -1,22 +1,24 @@
 //! Runs operations on the shard's leader: locally, or by forwarding them to another node.
 //!
 //! Writes carry idempotency keys, so every operation is retried until its deadline. Only then does
-//! the caller get the outcome "unknown".
+//! the caller get the outcome "unknown", or earlier if this node is cut off.
 
 use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
 use crate::context::Context;
+use crate::context::availability::while_connected;
 use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
 use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
-use crate::shard::sleep_ms;
+use crate::shard::{Shard, sleep_ms};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
+use quorate_net::clock::NodeClock;
 use quorate_net::peer::{CallError, PeerIdentity, Service, ServiceError, services};
 use quorate_protocol::peer::ChainId;
 use serde::de::DeserializeOwned;
@@ -29,6 +31,8 @@ use tokio::task::JoinHandle;
 pub const OPERATION_MS_MAX: u64 = 20_000;
 /// Pause before an operation is tried again.
 const RETRY_PAUSE_MS: u64 = 50;
+/// How long a former leader may take to finish a forwarded operation.
+const FORMER_LEADER_MS: u64 = 100;
 /// Timeout for status and cache invalidation requests to another node.
 const PEER_STATUS_MS: u64 = 700;
 
@@ -56,12 +60,38 @@ pub struct NodeReport {
     pub leads: Vec<u32>,
     /// How many entries each follower lags, for every shard that this node leads.
     pub lags: Vec<(NodeId, Option<u64>)>,
+    pub clock_warning: Option<String>,
 }
 
 fn own_report(cx: &Context) -> NodeReport {
-    let led = cx.shards.iter().filter(|shard| shard.leading().here);
+    let led = cx.shards.iter().filter(|shard| shard.leading().here && !shard.is_cut_off());
     let leads = led.clone().map(|shard| shard.number).collect();
-    NodeReport { leads, lags: led.flat_map(|shard| shard.lags()).collect() }
+    NodeReport {
+        leads,
+        lags: led.flat_map(|shard| shard.lags()).collect(),
+        clock_warning: cx.clock.warning(),
+    }
+}
+
+/// Waits for an operation forwarded to `node`, but not beyond the election of another leader.
+async fn until_replaced<T>(
+    shard: &Shard,
+    node: NodeId,
+    forwarded: BoxFuture<'_, Result<T>>,
+) -> Result<T> {
+    let replaced = async {
+        let mut leading = shard.leading();
+        while leading.leader.is_none_or(|leader| leader == node) {
+            shard.changed(leading).await;
+            leading = shard.leading();
+        }
+        sleep_ms(FORMER_LEADER_MS).await;
+    };
+    tokio::select! {
+        biased;
+        done = forwarded => done,
+        () = replaced => Err(OperationError::Unknown(format!("node {node} lost its leadership"))),
+    }
 }
 
 /// Returns the caller of internal operations, which has no grant.
@@ -70,6 +100,11 @@ pub(crate) fn internal_caller() -> Caller {
 }
 
 impl Home {
+    /// Returns the clock, which is corrected to the custodians' median.
+    pub fn clock(&self) -> &NodeClock {
+        &self.parts.clock.node
+    }
+
     /// Ends all event streams. Call it before stopping the listeners, which wait for them.
     pub fn end_streams(&self) {
         self.events.close();
@@ -106,7 +141,7 @@ impl Home {
     /// Retries `attempt` until it succeeds, fails for good or runs out of time.
     ///
     /// Its arguments are the leader (`None` for this node) and the remaining milliseconds.
-    pub(crate) async fn at_leader<'a, T>(
+    pub(crate) async fn at_leader<'a, T: Send + 'a>(
         &'a self,
         number: u32,
         writes: bool,
@@ -121,10 +156,23 @@ impl Home {
         loop {
             let leading = shard.leading();
             let left = deadline.saturating_sub(parts.clock.mono()).max(1);
-            let done = match (leading.here, leading.leader.or(hint)) {
-                (true, _) => attempt(None, left).await,
-                (false, Some(node)) if node != parts.config.node => attempt(Some(node), left).await,
-                _ => Err(not_done("the shard currently has no leader")),
+            let work: BoxFuture<'_, _> = match (leading.here, leading.leader.or(hint)) {
+                (true, _) => attempt(None, left),
+                (false, Some(node)) if node != parts.config.node => {
+                    Box::pin(until_replaced(shard, node, attempt(Some(node), left)))
+                }
+                _ => Box::pin(async { Err(not_done("the shard currently has no leader")) }),
+            };
+            let mut started = false;
+            let work = async {
+                started = true;
+                work.await
+            };
+            let Some(done) = while_connected(std::slice::from_ref(shard), work).await else {
+                let unknown = unknown || (started && writes);
+                let outcome = if unknown { Outcome::Unknown } else { Outcome::NotDone };
+                let detail = parts.cut_off_reason();
+                return Err(HomeError::Unavailable { detail, retry_ms: RETRY_PAUSE_MS, outcome });
             };
             let why = match done {
                 Ok(at) => return Ok(at),
@@ -133,6 +181,15 @@ impl Home {
                     return Err(HomeError::Quorum { detail, problem, outcome: Outcome::Unknown });
                 }
                 Err(OperationError::Home(HomeError::DiskFull { detail })) if unknown => detail,
+                Err(OperationError::Home(HomeError::Unavailable { detail, retry_ms, .. }))
+                    if unknown =>
+                {
+                    return Err(HomeError::Unavailable {
+                        detail,
+                        retry_ms,
+                        outcome: Outcome::Unknown,
+                    });
+                }
                 Err(OperationError::Home(e)) => return Err(e),
                 Err(OperationError::NotLeader(leader)) => {
                     hint = leader.filter(|l| *l != parts.config.node);

@@ -1,7 +1,7 @@
 //! Assembles a home node and starts its tasks.
 
 use crate::access::Access;
-use crate::admin::maintenance::{self, feeds, journal};
+use crate::admin::maintenance::{self, clocks, feeds, journal};
 use crate::context::{Context, HomeConfig};
 use crate::custodians::Transport;
 use crate::data_keys::{DataKeys, fetch};
@@ -10,8 +10,9 @@ use crate::forward::Home;
 use crate::objects::{Objects, repair};
 use crate::operations::disclosure::register;
 use crate::operations::leader::Parts;
-use crate::shard::{Shard, ShardGroup};
+use crate::shard::ShardGroup;
 use parking_lot::Mutex;
+use quorate_net::tasks::supervise;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -24,8 +25,7 @@ impl Home {
         groups: Vec<Arc<dyn ShardGroup>>,
         transport: Arc<dyn Transport>,
     ) -> std::io::Result<Arc<Self>> {
-        let shards = (0..).zip(groups).map(|(number, group)| Shard::new(number, group));
-        let context = Arc::new(Context::new(config, shards.collect(), transport)?);
+        let context = Arc::new(Context::new(config, groups, transport)?);
         let access = Arc::new(Access::new(context.clone()));
         let (requests, waiting) = mpsc::channel(fetch::QUEUE_MAX);
         let keys = Arc::new(DataKeys::new(access.clone(), requests));
@@ -33,17 +33,22 @@ impl Home {
         let events = Arc::new(Events::new(access));
         let (writers, chains, accounts) = Default::default();
         let parts = Arc::new(Parts { keys, objects: objects.clone(), writers, chains, accounts });
+        let stop = &context.stop;
         let mut tasks = vec![
             tokio::spawn(fetch::run(context.clone(), waiting)),
-            tokio::spawn(journal::run(context.clone())),
-            tokio::spawn(register::run(context.clone())),
-            tokio::spawn(feeds::poll_all(context.clone())),
-            tokio::spawn(events::watch(events.clone())),
-            tokio::spawn(maintenance::sweep_leases(context.clone())),
+            supervise("clocks", stop, &context, clocks::run),
+            supervise("journal", stop, &context, journal::run),
+            supervise("disclosure-register", stop, &context, register::run),
+            supervise("feeds", stop, &context, feeds::poll_all),
+            supervise("events", stop, &events, events::watch),
+            supervise("expire-leases", stop, &context, maintenance::sweep_leases),
         ];
         for shard in &context.shards {
-            tasks.push(tokio::spawn(maintenance::lead(parts.clone(), shard.clone())));
-            tasks.push(tokio::spawn(repair::run(objects.clone(), shard.clone())));
+            let (parts, objects) = (parts.clone(), objects.clone());
+            let lead = move |shard| maintenance::lead(parts.clone(), shard);
+            tasks.push(supervise("shard-leader", stop, shard, lead));
+            let repair = move |shard| repair::run(objects.clone(), shard);
+            tasks.push(supervise("repair-chunks", stop, shard, repair));
         }
         let browsers = Default::default();
         Ok(Arc::new(Self { parts, events, browsers, tasks: Mutex::new(tasks) }))

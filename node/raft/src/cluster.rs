@@ -9,7 +9,7 @@ use super::network::known_nodes::{KnownNodes, KnownNodesError};
 use super::network::protocol::RequestError;
 use super::network::router::{Factory, Router};
 use super::network::service::{Groups, Member, RAFT_IN_FLIGHT_MAX, RaftService, log_end};
-use super::network::{presence, rejoin};
+use super::network::{partition, presence, rejoin};
 use super::recover::{self, Recovered};
 use crate::processes::{NoSpace, Processes};
 use crate::storage::OpenGroup;
@@ -209,6 +209,7 @@ impl Cluster {
             let raft = Raft::new(options.node, config.clone(), factory, open.log, open.state);
             let raft = raft.await.map_err(|e| start(e.to_string()))?;
             let group = Group::start(id, options.node, raft, open.reader, processes.clone());
+            router.contacts.lock().insert(id, group.contact().clone());
             let member = Member { group, log, incoming: tokio::sync::Mutex::new(None) };
             running.write().insert(id, Arc::new(member));
         }
@@ -233,6 +234,10 @@ impl Cluster {
         cluster.initialise();
         cluster.maintain();
         cluster.watch();
+        for group in cluster.groups() {
+            let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
+            cluster.spawn(partition::watch(group, router, options));
+        }
         Ok(cluster)
     }
 
@@ -301,6 +306,7 @@ impl Cluster {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.0.stop.clone();
         tokio::spawn(async move {
+            let _task = quorate_net::tasks::essential("raft-maintenance");
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
@@ -418,7 +424,7 @@ impl Cluster {
         }
     }
 
-    /// Transfers a group to its preferred leader, if that node is up and caught up.
+    /// Transfers a group to its preferred leader, or away from a node that avoids leading.
     async fn spread(
         &self,
         group: &Group,
@@ -431,25 +437,27 @@ impl Cluster {
         }
         let since = *leader_since.entry(s.group).or_insert_with(Instant::now);
         let groups = self.0.groups.read().len();
-        if groups < 2 || !self.0.options.raft.spread_leaders || since.elapsed() < SPREAD_AFTER {
-            return; // A single group needs no balancing, and a transfer costs a pause.
+        // A single group needs no balancing, and a transfer costs a pause.
+        let balance =
+            groups > 1 && self.0.options.raft.spread_leaders && since.elapsed() >= SPREAD_AFTER;
+        let count = if s.avoids_leading { s.voters.len() } else { usize::from(balance) };
+        let by_preference = s.voters.keys().copied().cycle().skip(s.group as usize);
+        for to in by_preference.take(count) {
+            if to == self.node() || !caught_up(s, to) || self.disk_low(to) {
+                continue;
+            }
+            // A matching log does not prove that the node is still up.
+            let router = &self.0.router;
+            let up = router.hello(to).await.is_ok();
+            if up && router.status(to, s.group).await.is_ok_and(|peer| !peer.avoids_leading) {
+                tracing::info!(group = s.group, to, "transferring leadership");
+                if let Err(e) = group.transfer_to(to).await {
+                    tracing::warn!(group = s.group, "leadership not transferred: {e}");
+                }
+                leader_since.insert(s.group, Instant::now());
+                return;
+            }
         }
-        let voters: Vec<NodeId> = s.voters.keys().copied().collect();
-        let Some(wanted) = voters.get(s.group as usize % voters.len().max(1)).copied() else {
-            return;
-        };
-        if wanted == self.node() || !caught_up(s, wanted) || self.disk_low(wanted) {
-            return;
-        }
-        // A matching log does not prove that the node is still up.
-        if self.0.router.hello(wanted).await.is_err() {
-            return;
-        }
-        tracing::info!(group = s.group, to = wanted, "transferring leadership for balance");
-        if let Err(e) = group.raft().trigger().transfer_leader(wanted).await {
-            tracing::warn!(group = s.group, "leadership not transferred: {e}");
-        }
-        leader_since.insert(s.group, Instant::now());
     }
 
     /// Hands every led group to another node, then stops all groups.

@@ -4,17 +4,18 @@ pub use crate::processes::NoSpace;
 
 use super::acknowledged::{LogEnd, Rollback};
 use super::{Command, GroupId, LogId, TypeConfig};
+use crate::contact::{Contact, Metrics};
 use crate::processes::Processes;
 use crate::storage::state_machine::{StateMachine, StateReader};
 use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{BasicNode, ChangeMembers, Instant, Raft, RaftMetrics, ReadPolicy};
+use openraft::{BasicNode, ChangeMembers, Raft, ReadPolicy};
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_core::types::{NodeId, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -92,8 +93,10 @@ pub struct GroupStatus {
     pub learners: BTreeMap<NodeId, String>,
     /// At the leader: entries each other node is behind. `None`: never heard from in this term.
     pub lag: BTreeMap<NodeId, Option<u64>>,
-    /// At the leader: milliseconds since a majority last answered.
-    pub quorum_ack_ms: Option<u64>,
+    /// Milliseconds since a majority last confirmed a leader, as far as this node knows.
+    pub confirmed_ms: Option<u64>,
+    /// See [`Group::avoid_leading`].
+    pub avoids_leading: bool,
     /// Why the group has stopped on this node.
     pub stopped: Option<String>,
 }
@@ -113,7 +116,6 @@ pub enum Change {
 }
 
 pub(super) type Proposed = Result<(Position, Vec<u8>), ProposeError>;
-pub(super) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 type RaftHandle = Raft<TypeConfig, StateMachine>;
 
 fn stopped(f: Fatal<TypeConfig>) -> ProposeError {
@@ -166,6 +168,8 @@ struct GroupState {
     leadership: watch::Receiver<Leadership>,
     reads: mpsc::Sender<oneshot::Sender<Result<u64, ReadError>>>,
     proposals: Semaphore,
+    contact: Arc<Contact>,
+    avoids_leading: AtomicBool,
 }
 
 /// One raft group on this node. Cheap to clone.
@@ -190,6 +194,7 @@ impl Group {
         let (reads, queue) = mpsc::channel(READS_MAX);
         tokio::spawn(confirm_reads(raft.clone(), queue));
         let proposals = Semaphore::new(PROPOSALS_MAX);
+        let contact = Arc::new(Contact::new(raft.metrics()));
         Self(Arc::new(GroupState {
             id,
             node,
@@ -199,6 +204,8 @@ impl Group {
             leadership,
             reads,
             proposals,
+            contact,
+            avoids_leading: AtomicBool::new(false),
         }))
     }
 
@@ -312,6 +319,20 @@ impl Group {
         self.raft().runtime_config().elect(may);
     }
 
+    /// Sets whether this node passes leadership on. It still leads if no other node can.
+    pub fn avoid_leading(&self, avoid: bool) {
+        self.0.avoids_leading.store(avoid, Ordering::Relaxed);
+    }
+
+    /// Whether this node reaches no majority, or not the leader that the others follow.
+    pub fn is_cut_off(&self) -> bool {
+        self.0.contact.is_cut_off()
+    }
+
+    pub(super) fn contact(&self) -> &Arc<Contact> {
+        &self.0.contact
+    }
+
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
@@ -360,6 +381,7 @@ impl Group {
     }
 
     pub fn status(&self) -> GroupStatus {
+        let confirmed_ms = self.0.contact.age_ms();
         let receiver = self.raft().metrics();
         let m = receiver.borrow_watched();
         let index = |l: &Option<LogId>| l.as_ref().map_or(0, |l| l.index());
@@ -381,10 +403,8 @@ impl Group {
             lag: lag
                 .map(|(id, at)| (*id, at.as_ref().map(|l| last_log.saturating_sub(l.index()))))
                 .collect(),
-            quorum_ack_ms: m
-                .last_quorum_acked
-                .as_ref()
-                .map(|at| u64::try_from(at.into_inner().elapsed().as_millis()).unwrap_or(u64::MAX)),
+            confirmed_ms,
+            avoids_leading: self.0.avoids_leading.load(Ordering::Relaxed),
             stopped: m.running_state.as_ref().err().map(ToString::to_string),
         }
     }
@@ -438,6 +458,7 @@ async fn confirm_reads(
     raft: RaftHandle,
     mut queue: mpsc::Receiver<oneshot::Sender<Result<u64, ReadError>>>,
 ) {
+    let _task = quorate_net::tasks::essential("raft-reads");
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, READS_MAX).await > 0 {
         let round = raft.ensure_linearizable(ReadPolicy::ReadIndex);
@@ -459,6 +480,7 @@ async fn confirm_reads(
 fn watch_leadership(node: NodeId, mut metrics: Metrics) -> watch::Receiver<Leadership> {
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {
+        let _task = quorate_net::tasks::essential("raft-leadership");
         loop {
             let now = {
                 let m = metrics.borrow_watched();

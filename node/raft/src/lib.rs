@@ -7,6 +7,7 @@
 
 pub mod acknowledged;
 pub mod cluster;
+mod contact;
 pub mod dump;
 pub mod group;
 pub mod membership;

@@ -5,7 +5,7 @@
 //! same way. `Err` means that the store failed or is damaged.
 //!
 //! *Entry time* is the greater of the previous entry time and the proposing leader's clock, so it
-//! never runs backwards when the leader changes.
+//! never runs backwards when the leader changes. Only [`Command::SetTimeBack`] lowers it.
 
 mod accounts;
 mod context;
@@ -74,6 +74,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::RecordDeletion(c) => deletions::record(&mut cx, &c)?,
         Command::Journal(c) => receipts::journal(&mut cx, &c)?,
         Command::Sweep => {
+            cx.meta.sweep_ms = before.sweep_ms.max(proposal.now_ms);
             sweep::sweep(&mut cx, SWEEP_PER_SWEEP)?;
             Reply::Done
         }
@@ -82,6 +83,11 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::Prove(c) => receipts::prove(&mut cx, c)?,
         Command::Register(c) => register::step(&mut cx, c)?,
         Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
+        Command::SetTimeBack => {
+            cx.meta.time_ms = proposal.now_ms;
+            cx.meta.sweep_ms = before.sweep_ms.min(proposal.now_ms);
+            Reply::Done
+        }
     };
     if at.index.is_multiple_of(SWEEP_EVERY) {
         sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;

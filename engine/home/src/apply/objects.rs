@@ -189,10 +189,10 @@ fn time_key(expires_ms: WallMs, of: &ObjectRef) -> Vec<u8> {
 /// Ends expired uploads, and deletes up to `limit` chunk rows of ended ones.
 pub(crate) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let mut left = limit;
-    for (key, _) in cx.older_than(table::UPLOAD_TIME, cx.now.saturating_add(1), limit)? {
+    for (key, _) in cx.older_than(table::UPLOAD_TIME, cx.meta.sweep_ms.saturating_add(1), limit)? {
         let of = read::object_ref(&key, 9)?;
         let upload = read::upload(cx.kv, &of)?;
-        if let Some(over) = upload.as_ref().filter(|row| row.expires_ms <= cx.now) {
+        if let Some(over) = upload.as_ref().filter(|row| row.expires_ms <= cx.meta.sweep_ms) {
             end(cx, &of, over)?;
         } else if upload.is_some() || read::object(cx.kv, &of)?.is_some() {
             // The id was reused, so the chunks belong to the newer upload.

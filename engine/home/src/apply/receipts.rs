@@ -60,7 +60,7 @@ pub(super) fn prove(cx: &mut Context<'_>, c: Prove) -> KvResult<Reply> {
 
 /// Deletes expired receipts and proofs.
 pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
-    let Some(before) = cx.now.checked_sub(RECEIPT_MS_MAX) else { return Ok(()) };
+    let Some(before) = cx.meta.sweep_ms.checked_sub(RECEIPT_MS_MAX) else { return Ok(()) };
     for table in [table::UNPROVEN, table::RECEIPT] {
         for (key, _) in cx.older_than(table, before, limit)? {
             cx.kv.delete(&key)?;

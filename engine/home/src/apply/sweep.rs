@@ -1,6 +1,7 @@
 //! Deletes expired idempotency keys, seal sessions with their outbox, receipts and uploads.
 //!
-//! Expiry follows entry time, so every node deletes the same rows at the same log index.
+//! Expiry follows the time of the last `Sweep` command. So every node deletes the same rows at the
+//! same log index, and an entry time that ran ahead deletes nothing.
 
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects, receipts};
@@ -17,7 +18,7 @@ pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
 }
 
 fn idempotency(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
-    let Some(before) = cx.now.saturating_add(1).checked_sub(IDEMPOTENCY_MS_MAX) else {
+    let Some(before) = cx.meta.sweep_ms.saturating_add(1).checked_sub(IDEMPOTENCY_MS_MAX) else {
         return Ok(());
     };
     for (time_key, value) in cx.older_than(table::IDEMPOTENCY_TIME, before, limit)? {
@@ -25,7 +26,7 @@ fn idempotency(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
         for key in list.0 {
             // The key may have been used again after it expired: keep the younger row.
             let row: Option<IdempotencyRow> = rows::get(cx.kv, &key)?;
-            if row.is_some_and(|r| cx.now.saturating_sub(r.at_ms) >= IDEMPOTENCY_MS_MAX) {
+            if row.is_some_and(|r| cx.meta.sweep_ms.saturating_sub(r.at_ms) >= IDEMPOTENCY_MS_MAX) {
                 cx.kv.delete(&key)?;
             }
         }
@@ -36,7 +37,9 @@ fn idempotency(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
 
 fn sessions(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let mut left = limit;
-    for (time_key, _) in cx.older_than(table::SESSION_TIME, cx.now.saturating_add(1), limit)? {
+    for (time_key, _) in
+        cx.older_than(table::SESSION_TIME, cx.meta.sweep_ms.saturating_add(1), limit)?
+    {
         let id: [u8; SessionId::LEN] = rows::field(&time_key, 9)?;
         let session_key = rows::key(table::SESSION, &[&id]);
         if let Some(session) = rows::get::<SealSession>(cx.kv, &session_key)? {

@@ -267,6 +267,22 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
 }
 
 #[test]
+fn an_entry_time_that_ran_ahead_deletes_nothing_and_can_be_set_back() {
+    let (mut shard, key) = ready();
+    shard.apply(30, write(key, 1, vec![record(1, "x", 1)]));
+    let rows = shard.kv.0.len();
+    for _ in 0..40 {
+        shard.apply(500 * IDEMPOTENCY_MS_MAX, Command::Journal(Vec::new()));
+    }
+    shard.apply(40, Command::Sweep);
+    assert_eq!(shard.kv.0.len(), rows);
+    let next = || write(key, 2, vec![record(2, "y", 2)]);
+    assert!(matches!(shard.apply(50, next()), Reply::Conflict(_)), "the epoch looks too old");
+    shard.apply(60, Command::SetTimeBack);
+    assert_eq!(written(shard.apply(70, next())), vec![(2, 0, 70, Repeat::First)]);
+}
+
+#[test]
 fn an_edit_needs_the_revision_and_is_sealed_under_the_open_key() {
     let (mut shard, key) = ready();
     shard.apply(30, write(key, 1, vec![record(1, "x", 1)]));

@@ -20,6 +20,7 @@ use quorate_net::pki::tls;
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -107,7 +108,7 @@ struct Delivery {
     next_try: Option<Instant>,
 }
 
-pub(crate) async fn run(custodian: Custodian, webhook: Webhook) {
+pub(crate) async fn run(custodian: Custodian, webhook: Arc<Webhook>) {
     let mut deliveries: BTreeMap<OrderId, Delivery> = BTreeMap::new();
     loop {
         match if custodian.serves() { custodian.open_orders() } else { Ok(Vec::new()) } {

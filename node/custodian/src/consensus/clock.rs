@@ -1,4 +1,4 @@
-//! Checks the leader's clock against the other nodes before it timestamps commands.
+//! Checks each node's clock against the other nodes of its custodian.
 //!
 //! Budgets and expiries use the entry time, which never decreases. A leader that is an hour ahead
 //! would age everything irreversibly.
@@ -7,13 +7,14 @@ use crate::consensus::internal::{NodeReply, NodeRequest};
 use crate::custodian::Custodian;
 use crate::metrics::CLOCK_OFF;
 use crate::task_state::ClockState;
+use quorate_net::clock::{Reading, agreed_offset, median_offset};
 use std::time::{Duration, Instant};
 
 /// A leader that is further from its peers' median proposes nothing but freezes.
 pub const CLOCK_OFF_MS_MAX: u64 = 5_000;
-const EVERY: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The minimum interval between leadership transfers because of a bad clock.
+/// The minimum interval between leadership transfers while only one peer answers.
+/// Two nodes that disagree cannot tell which clock is wrong.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
 
 impl ClockState {
@@ -21,20 +22,6 @@ impl ClockState {
     pub fn out(&self) -> bool {
         self.off_ms > CLOCK_OFF_MS_MAX
     }
-}
-
-/// Returns the distance of 0 from the median, which is a range for an even count.
-fn off(offsets: &mut [i64]) -> u64 {
-    if offsets.is_empty() {
-        return 0;
-    }
-    offsets.sort_unstable();
-    let n = offsets.len();
-    let (low, high) = (offsets[(n - 1) / 2], offsets[n / 2]);
-    if low <= 0 && high >= 0 {
-        return 0;
-    }
-    low.unsigned_abs().min(high.unsigned_abs())
 }
 
 impl Custodian {
@@ -52,25 +39,30 @@ impl Custodian {
         let term = self.0.consensus.lead().term;
         let others = self.other_nodes();
         let alone = others.is_empty();
-        let reply = futures::future::join_all(others.into_iter().map(|n| self.offset_of(n))).await;
-        let mut offsets: Vec<i64> = reply.into_iter().flatten().collect();
-        let state = ClockState { off_ms: off(&mut offsets), peers: offsets.len(), alone };
+        let (clock, voters) = (&self.0.clock, self.0.consensus.voters().len());
+        let reading = Reading::new(clock.system_ms());
+        let replies =
+            futures::future::join_all(others.into_iter().map(|n| self.offset_of(n, reading)));
+        let mut offsets: Vec<i64> = replies.await.into_iter().flatten().collect();
+        let off_ms = median_offset(&offsets).unsigned_abs();
+        let state = ClockState { off_ms, peers: offsets.len(), alone };
+        offsets.push(0);
+        match agreed_offset(&offsets, voters, CLOCK_OFF_MS_MAX) {
+            Some(offset) if !alone => clock.set(reading, offset),
+            // Without voters, the node has not joined its cluster yet.
+            Some(_) if voters == 1 => clock.trust_system(),
+            _ => {}
+        }
         self.0.metrics.set(CLOCK_OFF, state.off_ms as f64 / 1e3);
         *self.0.clock_state.write() = (term, state);
         state
     }
 
-    async fn offset_of(&self, node: u64) -> Option<i64> {
-        let began = Instant::now();
-        let before = self.now();
-        let Ok(NodeReply::Clock { now_ms }) =
-            self.ask_node(node, &NodeRequest::Clock, WAIT_MAX).await
-        else {
-            return None;
-        };
-        let half = u64::try_from(began.elapsed().as_millis() / 2).unwrap_or(0);
-        let own = i64::try_from(before.saturating_add(half)).ok()?;
-        Some(i64::try_from(now_ms).ok()?.saturating_sub(own))
+    async fn offset_of(&self, node: u64, reading: Reading) -> Option<i64> {
+        match self.ask_node(node, &NodeRequest::Clock, WAIT_MAX).await {
+            Ok(NodeReply::Clock { now_ms }) => reading.offset_ms(now_ms),
+            _ => None,
+        }
     }
 }
 
@@ -78,13 +70,14 @@ pub(crate) async fn run(custodian: Custodian) {
     let mut warned_alone = false;
     let mut handed_over: Option<Instant> = None;
     loop {
+        let state = custodian.compare_clocks().await;
         if custodian.0.consensus.lead().is_leader {
-            let state = custodian.compare_clocks().await;
             if state.alone && !warned_alone {
                 warned_alone = true;
                 tracing::warn!("a single-node cluster cannot check its clock");
             }
-            if state.out() && handed_over.is_none_or(|at| at.elapsed() > HAND_OVER_EVERY) {
+            let due = handed_over.is_none_or(|at| at.elapsed() > HAND_OVER_EVERY);
+            if state.out() && (state.peers > 1 || due) {
                 handed_over = Some(Instant::now());
                 tracing::error!(
                     off_ms = state.off_ms,
@@ -93,22 +86,6 @@ pub(crate) async fn run(custodian: Custodian) {
                 custodian.0.consensus.hand_over().await;
             }
         }
-        tokio::time::sleep(EVERY).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::off;
-
-    #[test]
-    fn the_median_decides_and_the_middle_is_a_range() {
-        assert_eq!(off(&mut []), 0);
-        assert_eq!(off(&mut [-7_000]), 7_000);
-        assert_eq!(off(&mut [9_000, 1]), 1);
-        assert_eq!(off(&mut [9_000, -1]), 0, "between its peers");
-        assert_eq!(off(&mut [9_000, 8_000]), 8_000);
-        assert_eq!(off(&mut [9_000, 10, 20]), 20);
-        assert_eq!(off(&mut [-6_000, -9_000, 7_000]), 6_000);
+        tokio::time::sleep(custodian.0.clock.compare_after()).await;
     }
 }

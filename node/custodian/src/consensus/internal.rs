@@ -124,7 +124,7 @@ impl Custodian {
             return Err(format!("node {from} is not a member of this cluster").into());
         }
         Ok(match request {
-            NodeRequest::Clock => NodeReply::Clock { now_ms: self.now() },
+            NodeRequest::Clock => NodeReply::Clock { now_ms: self.0.clock.system_ms() },
             NodeRequest::Prove { kind, version, challenge } => {
                 let proof =
                     self.key_proof(self.0.consensus.node(), from, kind, version, &challenge);

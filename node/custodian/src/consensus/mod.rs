@@ -91,6 +91,10 @@ pub trait Consensus: Send + Sync + 'static {
     fn check_space(&self) -> Result<(), SubmitError> {
         Ok(())
     }
+    /// See [`Group::is_cut_off`].
+    fn is_cut_off(&self) -> bool {
+        false
+    }
 }
 
 pub(crate) fn view<T>(
@@ -178,6 +182,9 @@ impl Consensus for GroupConsensus {
     }
     fn check_space(&self) -> Result<(), SubmitError> {
         self.group.check_space().map_err(busy)
+    }
+    fn is_cut_off(&self) -> bool {
+        self.group.is_cut_off()
     }
 }
 

@@ -17,6 +17,10 @@ impl Custodian {
     }
 
     pub(crate) fn require_leader(&self) -> Result<Lead, SubmitError> {
+        if self.0.consensus.is_cut_off() {
+            // The others may have a new leader, so send the caller to them.
+            return Err(SubmitError::NotLeader { leader: None });
+        }
         let lead = self.0.consensus.lead();
         if lead.is_leader { Ok(lead) } else { Err(SubmitError::NotLeader { leader: lead.leader }) }
     }

@@ -167,7 +167,8 @@ impl Custodian {
     /// Destroys keys that were dropped, have expired, or lost their version number to another
     /// key.
     async fn destroy_obsolete(&self, state: &Snapshot) -> TaskResult {
-        let (ring, now) = (self.ring(), self.now());
+        // An unchecked clock must not expire a key.
+        let (ring, now) = (self.ring(), self.0.clock.checked().unwrap_or(0));
         for (&(kind, version), row) in &state.versions {
             let obsolete =
                 row.state == VersionState::Dropped || expired(row, now, SEALING_GRACE_MS);

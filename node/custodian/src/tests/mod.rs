@@ -32,6 +32,7 @@ use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
 use quorate_core::types::*;
 use quorate_custody::{Custody, KeyKind, Operator, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
+use quorate_net::clock::NodeClock;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
 use quorate_protocol::peer::*;
@@ -340,7 +341,7 @@ impl Bench {
                 all
             }),
             trust_directory: self.around.clone(),
-            clock: Arc::new(move || clock.load(Ordering::SeqCst)),
+            clock: NodeClock::manual(Arc::new(move || clock.load(Ordering::SeqCst))),
             vault,
             provider: None,
             options: CustodianOptions {

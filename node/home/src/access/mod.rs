@@ -161,6 +161,7 @@ async fn admit_under(
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
     let claims = grant.claims();
+    cx.require_checked_clock().await?;
     // Run the local checks first, so that an expired grant causes no load on custodians.
     check_claims(cx, &grant, action)?;
     if let Some(chat) = &chat {
@@ -173,7 +174,8 @@ async fn admit_under(
         meanwhile(&grant);
     }
     // Readers often go on to the grant's other chats, so look those up too.
-    let standing = cx.directory.standing(cx, who, &claims.chats).await?;
+    let standing =
+        cx.unless_cut_off(Box::pin(cx.directory.standing(cx, who, &claims.chats))).await?;
     cx.grants.verify(&grant, &standing.public).map_err(denied)?;
     // The role does not affect access to keys.
     let role = Role::Member;
@@ -252,6 +254,7 @@ async fn admit_service(
     chat: &ChatId,
 ) -> Result<Author> {
     let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
+    cx.require_checked_clock().await?;
     // A revocation must take effect as soon as it is confirmed.
     shard.read_index().await?;
     let member = shard.view(|kv| read::member(kv, chat, &token.claims().account))?.is_some();

@@ -1,6 +1,6 @@
 //! The deployment as seen from this node.
 
-use crate::admin::maintenance::proofs;
+use crate::admin::maintenance::{clocks, proofs};
 use crate::context::Context;
 use crate::custodians::custodian_node;
 use crate::forward::Home;
@@ -26,7 +26,7 @@ pub enum Audience {
 
 /// Whether the service works. Asks no other node, because anybody can call it.
 pub fn is_available(cx: &Context) -> bool {
-    cx.shards.iter().all(|shard| shard.leading().leader.is_some())
+    cx.shards.iter().all(|shard| shard.leading().leader.is_some() && !shard.is_cut_off())
         && cx.config.policy.satisfied_by(&available_custodians(cx))
 }
 
@@ -85,6 +85,9 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         if report.is_none() {
             warnings.push(format!("node {node} of this home does not answer"));
         }
+        if let Some(warning) = report.as_ref().and_then(|r| r.clock_warning.as_ref()) {
+            warnings.push(format!("node {node} of this home: {warning}"));
+        }
         let leads = report.as_ref().map_or_else(Vec::new, |w| w.leads.clone());
         leaderless.retain(|shard| !leads.contains(shard));
         out.push(NodeStatus {
@@ -102,6 +105,9 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
     }
     warnings.extend(cx.shards.first().map(|s| s.warnings()).unwrap_or_default());
+    if let Some(ms) = cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s)).max() {
+        warnings.push(format!("new messages are dated {} s ahead, or refused, until all nodes of this home answer and agree on the time", ms / 1_000));
+    }
     if !leaderless.is_empty() {
         warnings.push(format!("shards without a leader: {leaderless:?}"));
     }

@@ -8,13 +8,14 @@
 //!               └─ Events
 //! ```
 
+pub mod availability;
 pub mod leases;
 pub mod locks;
 mod receipts;
 
 use crate::custodians::{AskError, Custodians, Transport};
 use crate::error::{Result, no_quorum, not_done};
-use crate::shard::{Clock, Shard, shard_of, sleep_ms};
+use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
 use leases::LeasedKey;
 use leases::Leases;
 use parking_lot::Mutex;
@@ -74,13 +75,15 @@ pub struct Context {
 impl Context {
     pub fn new(
         config: HomeConfig,
-        shards: Vec<Shard>,
+        groups: Vec<Arc<dyn ShardGroup>>,
         transport: Arc<dyn Transport>,
     ) -> std::io::Result<Self> {
         let clock = Clock::default();
+        let shards =
+            (0..).zip(groups).map(|(n, group)| Shard::new(n, group, clock.clone())).collect();
         Ok(Self {
-            leases: Leases::new(config.leases, clock)?,
-            custodians: Custodians::new(config.deployment, transport.clone(), clock),
+            leases: Leases::new(config.leases, clock.clone())?,
+            custodians: Custodians::new(config.deployment, transport.clone(), clock.clone()),
             transport,
             receipts: ReceiptQueue::default(),
             poll_feeds: Notify::new(),

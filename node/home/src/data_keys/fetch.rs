@@ -49,6 +49,7 @@ type Batches = BTreeMap<(GrantHash, Reason), Batch>;
 
 /// Serves key requests until the node stops.
 pub async fn run(cx: Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>) {
+    let _task = quorate_net::tasks::essential("fetch-keys");
     let mut lease_key: Option<(u64, Arc<RecipientKey>)> = None;
     let mut waiting: HashMap<FetchId, Vec<KeyRequest>> = HashMap::new();
     let mut jobs: JoinSet<(GrantHash, Results)> = JoinSet::new();

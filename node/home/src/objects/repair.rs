@@ -143,7 +143,7 @@ async fn delete_unnamed(cx: &Arc<Objects>, shard: &Shard) -> Result<()> {
             for chunk in store.chunks(&of).map_err(not_done)? {
                 let (named, time) = shard.view(|kv| {
                     let named = read::tag(kv, &of, chunk.index)?;
-                    Ok((named, read::meta(kv)?.time_ms))
+                    Ok((named, read::meta(kv)?.sweep_ms))
                 })?;
                 if named != Some(chunk.tag) {
                     let before = time.saturating_sub(CHUNK_RECORD_MS_MAX);

@@ -33,6 +33,7 @@ impl LeaderOperation for Identify {
         use GrantRefusal::{ChatForked, ChatNotGranted, ChatUnknown, NotMember, ServiceCredential};
         let who = match leader.reader(self.0).await {
             Err(OperationError::Home(HomeError::Denied { why: ServiceCredential, .. })) => {
+                leader.require_checked_clock().await?;
                 let id = access::identify_service(leader, &leader.shard, &leader.caller)?.0;
                 return Ok((leader.index, Identified { id, public: None }));
             }

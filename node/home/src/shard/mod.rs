@@ -1,6 +1,9 @@
 //! Typed access to one shard's raft group, and the node's clocks.
 
+mod clock;
 mod raft;
+
+pub use clock::{CLOCK_OFF_MS_MAX, Clock};
 
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
@@ -15,7 +18,6 @@ use quorate_protocol::peer::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leading {
@@ -61,6 +63,12 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Whether this node reaches no majority, or not the leader that the others follow.
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+    /// Sets whether this node passes leadership to another one that can take it.
+    fn avoid_leading(&self, _avoid: bool) {}
 }
 
 /// A numbered [`ShardGroup`] with typed commands and replies.
@@ -68,6 +76,7 @@ pub trait ShardGroup: Send + Sync + 'static {
 pub struct Shard {
     pub number: u32,
     group: Arc<dyn ShardGroup>,
+    clock: Clock,
 }
 
 impl Deref for Shard {
@@ -78,13 +87,15 @@ impl Deref for Shard {
 }
 
 impl Shard {
-    pub fn new(number: u32, group: Arc<dyn ShardGroup>) -> Self {
-        Self { number, group }
+    pub fn new(number: u32, group: Arc<dyn ShardGroup>, clock: Clock) -> Self {
+        Self { number, group, clock }
     }
 
     /// Commits a command with the current time. Returns its log index and the reply.
     pub async fn propose(&self, command: Command) -> Result<(u64, Reply)> {
-        self.propose_at(Clock::default().wall(), command).await
+        // Operators' commands must work without custodians, so go on if the wait is in vain.
+        self.clock.wait_checked().await;
+        self.propose_at(self.clock.wall(), command).await
     }
 
     pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
@@ -160,29 +171,6 @@ pub fn shard_of(chat: &ChatId, shards: u32) -> u32 {
 
 pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
     tokio::time::sleep(std::time::Duration::from_millis(ms))
-}
-
-/// A monotonic clock for timers and leases, and a wall clock for replicated timestamps.
-#[derive(Clone, Copy, Debug)]
-pub struct Clock(Instant);
-
-impl Default for Clock {
-    fn default() -> Self {
-        Self(Instant::now())
-    }
-}
-
-impl Clock {
-    /// Milliseconds since this clock was made.
-    pub fn mono(&self) -> u64 {
-        u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-    /// Unix milliseconds.
-    pub fn wall(&self) -> u64 {
-        SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
-    }
 }
 
 #[cfg(test)]

@@ -79,6 +79,14 @@ impl ShardGroup for Group {
         Group::warnings(self)
     }
 
+    fn is_cut_off(&self) -> bool {
+        Group::is_cut_off(self)
+    }
+
+    fn avoid_leading(&self, avoid: bool) {
+        Group::avoid_leading(self, avoid);
+    }
+
     fn members(&self) -> Members {
         let status = self.status();
         Members {

@@ -2,6 +2,7 @@
 
 pub mod accounts;
 mod calls;
+mod clocks;
 mod deletions;
 mod events;
 mod grants;

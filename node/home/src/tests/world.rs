@@ -74,6 +74,7 @@ pub struct FakeCustodian {
     log_key: SigningKey,
     sealing: RecipientKey,
     pub mode: Mode,
+    pub clock_ahead_ms: u64,
     pub position: u64,
     pub freezes: BTreeMap<FreezeScope, u64>,
     pub stored: BTreeMap<KeyId, Stored>,
@@ -101,6 +102,7 @@ impl FakeCustodian {
             log_key: SigningKey::generate(&mut rng),
             sealing: RecipientKey::generate(&mut rng),
             mode: Mode::Honest,
+            clock_ahead_ms: 0,
             position: 1,
             freezes: BTreeMap::new(),
             stored: BTreeMap::new(),
@@ -344,7 +346,7 @@ pub fn wall() -> u64 {
 pub struct Net {
     custodians: BTreeMap<CustodianId, Mutex<FakeCustodian>>,
     descriptors: BTreeMap<CustodianId, Arc<Descriptor>>,
-    homes: Mutex<BTreeMap<NodeId, Weak<Home>>>,
+    pub homes: Mutex<BTreeMap<NodeId, Weak<Home>>>,
     /// Lookups are answered only after so many releases in all, or after [`PATIENCE`].
     pub lookups_wait: AtomicU64,
 }
@@ -364,15 +366,16 @@ impl Transport for Link {
     ) -> BoxFuture<'a, Result<Vec<u8>, CallError>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
-            if [services::HOME, services::HOME_CHUNKS].contains(&service) {
+            if to.role == ClusterRole::Home {
                 let home = self.0.homes.lock().unwrap().get(&to.node).and_then(Weak::upgrade);
                 let home = home.ok_or_else(|| CallError::NotSent("no such node".into()))?;
                 let from =
                     PeerIdentity { role: ClusterRole::Home, cluster: "ae".into(), node: self.1 };
                 let body = Bytes::from(body);
-                let answer = match service == services::HOME {
-                    true => Service::call(&*home, from, body).await,
-                    false => home.chunks().call(from, body).await,
+                let answer = match service {
+                    services::HOME => Service::call(&*home, from, body).await,
+                    services::CLOCK => home.clock().call(from, body).await,
+                    _ => home.chunks().call(from, body).await,
                 };
                 return answer.map_err(CallError::Refused);
             }
@@ -381,6 +384,9 @@ impl Transport for Link {
             if down {
                 tokio::time::sleep(timeout.min(Duration::from_millis(20))).await;
                 return Err(CallError::NotSent("connection refused".into()));
+            }
+            if service == services::CLOCK {
+                return Ok((wall() + self.0.get(&custodian).clock_ahead_ms).to_be_bytes().to_vec());
             }
             let request = codec::decode("request", PROTOCOL_VERSION, &body).unwrap();
             if matches!(request, CustodianRequest::Lookup(_)) {

@@ -46,6 +46,8 @@ pub mod services {
     pub const CUSTODIAN_EXCHANGE: ServiceId = 6;
     /// Between the nodes of one home: chunks of large objects.
     pub const HOME_CHUNKS: ServiceId = 7;
+    /// A node's time, for homes.
+    pub const CLOCK: ServiceId = 9;
 }
 
 /// A peer's identity, taken from its certificate.

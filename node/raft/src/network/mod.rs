@@ -1,6 +1,7 @@
 //! Raft over the peer plane. All groups of a node share one connection per peer.
 
 pub mod known_nodes;
+pub mod partition;
 pub mod presence;
 pub mod protocol;
 pub mod rejoin;

@@ -17,7 +17,8 @@ pub const WIRE_VERSION: u8 = 2;
 #[derive(Serialize, Deserialize)]
 pub enum Message {
     Hello,
-    Append(GroupId, AppendEntriesRequest<TypeConfig>),
+    /// The last field is the milliseconds since a majority confirmed the leader.
+    Append(GroupId, AppendEntriesRequest<TypeConfig>, Option<u64>),
     Vote(GroupId, VoteRequest<TypeConfig>),
     PreVote(GroupId, VoteRequest<TypeConfig>),
     Transfer(GroupId, TransferLeaderRequest<TypeConfig>),

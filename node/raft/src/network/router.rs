@@ -6,6 +6,7 @@ use super::protocol::{
 };
 use super::transfer::{CHUNK_BYTES, blocking, hash_file};
 use crate::acknowledged::{Acknowledged, LogEnds, Standing};
+use crate::contact::Contact;
 use crate::group::GroupStatus;
 use crate::processes::{Process, Processes};
 use crate::{GroupId, LogId, Snapshot, SnapshotFile, TypeConfig, Vote};
@@ -45,6 +46,7 @@ pub struct Router {
     own: PeerIdentity,
     pub known: Arc<KnownNodes>,
     pub acknowledged: Arc<Acknowledged>,
+    pub contacts: Arc<Mutex<BTreeMap<GroupId, Arc<Contact>>>>,
     pub processes: Arc<Processes>,
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     refused: Arc<Mutex<Option<String>>>,
@@ -53,8 +55,8 @@ pub struct Router {
 impl Router {
     pub fn new(client: PeerClient, known: Arc<KnownNodes>, processes: Arc<Processes>) -> Self {
         let (own, acknowledged) = (client.own(), processes.acknowledged.clone());
-        let (addresses, refused) = Default::default();
-        Self { own, client, known, acknowledged, processes, addresses, refused }
+        let (contacts, addresses, refused) = Default::default();
+        Self { own, client, known, acknowledged, processes, contacts, addresses, refused }
     }
 
     /// Encodes a message or reply together with the description of this process.
@@ -308,7 +310,9 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
         let upto = rpc.entries.last().map(|e| e.log_id).or(before);
         let wait = option.soft_ttl().max(APPEND_WAIT_MIN);
         let known = &self.acknowledged;
-        let answer = match self.ask_raft(target, Message::Append(group, rpc), wait).await? {
+        let confirmed_ms = self.contacts.lock().get(&group).and_then(|contact| contact.age_ms());
+        let message = Message::Append(group, rpc, confirmed_ms);
+        let answer = match self.ask_raft(target, message, wait).await? {
             Answer::Append(AppendEntriesResponse::Success) if cut_at.is_some() => {
                 AppendEntriesResponse::PartialSuccess(cut_at)
             }

@@ -221,13 +221,17 @@ impl RaftService {
                     .collect();
                 Answer::Hello { initialized }
             }
-            Message::Append(g, r) => {
+            Message::Append(g, r, confirmed_ms) => {
                 check_sender(&r.vote)?;
                 let group = self.group(g)?;
                 if !r.entries.is_empty() && group.check_space() == Err(NoSpace::Here) {
                     return Ok(Answer::Failed(NoSpace::Here.to_string()));
                 }
-                Answer::Append(group.raft().append_entries(r).await.map_err(failed)?)
+                let reply = group.raft().append_entries(r).await.map_err(failed)?;
+                if let Some(ms) = confirmed_ms {
+                    group.contact().confirm(std::time::Duration::from_millis(ms));
+                }
+                Answer::Append(reply)
             }
             Message::Vote(g, r) => {
                 check_sender(&r.vote)?;

@@ -159,7 +159,8 @@ fn entity_of(
     let store = options.store.as_deref().unwrap_or("redb");
     let unknown = |_| LayoutError::Option(format!("store {store:?}: choose redb, sled or memory"));
     let store: StoreKind = store.parse().map_err(unknown)?;
-    let mut raft = RaftOptions::default();
+    let slow = options.slow_elections == Some(true);
+    let mut raft = if slow { RaftOptions::default() } else { RaftOptions::for_role(role) };
     if let Some(n) = options.snapshot_entries {
         raft.snapshot_entries = n;
         raft.keep_entries = n / 4;

@@ -5,8 +5,12 @@ use quorate_http::health::{GroupHash, HealthApi};
 use quorate_raft::acknowledged::{Standing, advice};
 use quorate_raft::group::NoSpace;
 
+/// A node is ready if a majority confirmed its leaders within this many election timeouts.
+const CONFIRMED_TIMEOUTS_MAX: u64 = 2;
+
 pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
-    let mut reasons = Vec::new();
+    let mut reasons = quorate_net::tasks::failures();
+    let confirmed_ms_max = CONFIRMED_TIMEOUTS_MAX * node.config.raft.election_ms_max;
     let status = node.cluster.status();
     match node.cluster.standing() {
         Standing::Member => {}
@@ -23,6 +27,8 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
             reasons.push(format!("group {} stopped: {why}", g.group));
         } else if g.leader.is_none() {
             reasons.push(format!("group {} has no leader", g.group));
+        } else if g.confirmed_ms.is_none_or(|ms| ms > confirmed_ms_max) {
+            reasons.push(format!("group {} has no leader that a majority confirms", g.group));
         } else if g.last_applied == 0 {
             reasons.push(format!("group {} has applied nothing yet", g.group));
         }

@@ -45,6 +45,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Most concurrent requests from one home node to another.
 const HOME_IN_FLIGHT_MAX: usize = 1_024;
+/// Most concurrent requests for the time from one home node.
+const CLOCK_IN_FLIGHT_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -155,6 +157,16 @@ impl Node {
             }
             ClusterRole::Authority => return Err(no_node(&config.cluster)),
         };
+        let clock = match &role {
+            Role::Custodian(custodian) => custodian.clock(),
+            Role::Home(home) => home.clock(),
+        };
+        server.register(
+            services::CLOCK,
+            Allow::Homes,
+            CLOCK_IN_FLIGHT_MAX,
+            Arc::new(clock.clone()),
+        );
         let peer_task = server.serve(listener, stop.clone());
         let mut tasks = vec![certs.watch(config.limits.cert_warn_days), trust.watch()];
         let state = Arc::new(NodeState { config, cluster, certs, role });

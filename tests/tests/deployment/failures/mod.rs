@@ -1,10 +1,12 @@
 //! Crashes, broken disks and bad input.
 
 pub(crate) mod bad_disks;
+mod clocks_and_partitions;
 pub(crate) mod crashes;
 pub(crate) mod disk_space;
 pub(crate) mod failpoints;
 pub(crate) mod faults;
 pub(crate) mod greedy;
+mod logs_and_tasks;
 pub(crate) mod old_disks;
 pub(crate) mod started_twice;

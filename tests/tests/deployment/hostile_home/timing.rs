@@ -149,17 +149,20 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
     for off_ms in [60_000, -60_000, TEN_YEARS_MS] {
         let at = node("ch", 1);
         world.d.stop(&at).unwrap();
+        let logged = std::fs::read(world.d.log_of(&at)).unwrap().len();
         let failpoint = format!("custodian-clock=return({off_ms})");
         let env = [("FAILPOINTS", failpoint.as_str())];
         world.d.start_node_with(&at, &env).unwrap();
         world.wait_ready();
         // The skewed node is made leader, and steps down after comparing clocks with its peers.
         let seen = eventually(SETTLED_MAX, || {
-            let off = world.metric(&at, "quorate_custodian_clock_off_seconds");
-            if off < 50.0 {
+            let log = std::fs::read_to_string(world.d.log_of(&at))?;
+            if !log[logged..].contains("the clock is off its peers' median") {
                 world.quorate(&["cluster", "transfer-leader", "ch", "--to", "1"]);
-                anyhow::bail!("it says it is {off} s off");
+                anyhow::bail!("it has not led yet");
             }
+            let off = world.metric(&at, "quorate_custodian_clock_off_seconds");
+            anyhow::ensure!(off > 50.0, "it says it is {off} s off");
             Ok(())
         });
         seen.unwrap();

@@ -1,10 +1,9 @@
 //! Polls custodians for their freezes and the health of their nodes.
 
 use crate::context::Context;
-use futures::future::join_all;
 use quorate_core::types::CustodianId;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,19 +18,20 @@ const NODES_EVERY: u64 = 8;
 const NODE_WAIT_MS: u64 = 1_000;
 
 /// Starts a polling task for each trusted custodian, including those added later.
+///
+/// Returns if one of them ends, so that all are restarted.
 pub async fn poll_all(cx: Arc<Context>) {
-    let mut tasks: BTreeMap<CustodianId, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    let (mut polled, mut tasks) = (BTreeSet::new(), tokio::task::JoinSet::new());
     loop {
         for custodian in cx.transport.custodians().into_keys() {
-            tasks
-                .entry(custodian.clone())
-                .or_insert_with(|| tokio::spawn(poll_feed(cx.clone(), custodian)));
+            if polled.insert(custodian.clone()) {
+                tasks.spawn(poll_feed(cx.clone(), custodian));
+            }
         }
-        if !cx.pause(5 * FEED_MS).await {
-            break;
+        if !cx.pause(5 * FEED_MS).await || tasks.try_join_next().is_some() {
+            return tasks.shutdown().await;
         }
     }
-    join_all(tasks.into_values()).await;
 }
 
 async fn poll_feed(cx: Arc<Context>, custodian: CustodianId) {

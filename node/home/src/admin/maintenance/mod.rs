@@ -1,5 +1,6 @@
 //! Background tasks: expire leases and rows, deliver the outbox, resume other leaders' intents.
 
+pub mod clocks;
 pub mod feeds;
 pub mod journal;
 pub mod proofs;
@@ -86,7 +87,8 @@ async fn lead_term(cx: &Arc<Parts>, shard: &Shard) {
     let tidy = async {
         loop {
             sleep_ms(SWEEP_ROWS_MS).await;
-            if let Err(e) = shard.propose(Command::Sweep).await {
+            let Some(now) = cx.clock.undisputed() else { continue };
+            if let Err(e) = shard.propose_at(now, Command::Sweep).await {
                 tracing::debug!("could not delete expired rows: {e}");
             }
         }
@@ -94,7 +96,7 @@ async fn lead_term(cx: &Arc<Parts>, shard: &Shard) {
     let custodians = cx.transport.custodians().into_keys();
     let outboxes = join_all(custodians.map(|c| outbox(cx, shard, c)));
     let proofs = proofs::prove(cx, shard);
-    tokio::join!(tidy, outboxes, intents(cx, shard), proofs);
+    tokio::join!(tidy, outboxes, intents(cx, shard), proofs, clocks::repair_entry_time(cx, shard));
 }
 
 async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
@@ -104,7 +106,8 @@ async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
         return Ok(());
     }
     let command = Command::SetPolicy(SetPolicy { canonical: policy.canonical(), margins });
-    match shard.propose(command).await?.1 {
+    // The clock may be unchecked. Time 0 leaves the entry time unchanged.
+    match shard.propose_at(0, command).await?.1 {
         Reply::Done => tracing::info!(shard = shard.number, policy = %policy.id(), "policy set"),
         other => return Err(rejected("policy", other)),
     }

@@ -136,7 +136,7 @@ async fn record_disclosure(
             home: HomeId::new(&node.config.cluster).map_err(|e| problem::INVALID.because(e))?,
             number,
             previous: newest.hash,
-            entered_ms: (quorate_net::clock::system_clock())(),
+            entered_ms: home.clock().now(),
             by: by.name.clone(),
             told: metadata.clone(),
         };

@@ -1,0 +1,112 @@
+//! Compares this node's clock with the custodians', and repairs entry times that ran ahead.
+
+use crate::context::Context;
+use crate::custodians::custodian_node;
+use crate::shard::{CLOCK_OFF_MS_MAX, Shard, sleep_ms};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use quorate_core::types::CustodianId;
+use quorate_home::{Command, read};
+use quorate_net::clock::{ANSWER_WAIT_MAX, Reading, agreed_offset, median_offset};
+use quorate_net::peer::{PeerTarget, services};
+use rand::seq::IteratorRandom;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// How long a clock must be right before its node leads again. It may be jumping back and forth.
+const PROBATION_MS: u64 = 15_000;
+/// Corrected clocks can differ by this much, so an entry time that is less ahead is left alone.
+const AHEAD_MS_MAX: u64 = 2_000;
+const CHECK_ENTRY_TIME_MS: u64 = 1_000;
+
+/// Compares clocks until the node stops.
+pub async fn run(cx: Arc<Context>) {
+    let mut wrong_until = 0;
+    while cx.stop.run_until_cancelled(compare(&cx)).await.is_some() {
+        let now = cx.clock.mono();
+        if let Some(warning) = cx.clock.warning() {
+            if now >= wrong_until {
+                tracing::error!("node {}: {warning}", cx.config.node);
+            }
+            wrong_until = now + PROBATION_MS;
+        }
+        for shard in &cx.shards {
+            shard.avoid_leading(now < wrong_until);
+        }
+        cx.stop.run_until_cancelled(tokio::time::sleep(cx.clock.node.compare_after())).await;
+    }
+}
+
+async fn compare(cx: &Context) {
+    let (clock, policy) = (&cx.clock.node, &cx.config.policy);
+    let reading = Reading::new(clock.system_ms());
+    let mut answers: FuturesUnordered<_> =
+        policy.custodians().into_iter().map(|id| ask_custodian(cx, id, reading)).collect();
+    let count = answers.len();
+    let (mut answered, mut offsets, mut agreed) = (BTreeSet::new(), Vec::new(), None);
+    while let Some(answer) = answers.next().await {
+        let Some((id, offset)) = answer else { continue };
+        answered.insert(id);
+        offsets.push(offset);
+        agreed = agreed_offset(&offsets, count, CLOCK_OFF_MS_MAX);
+        // Requests wait for the first result, so a silent custodian must not delay it.
+        if let (Some(offset), None) = (agreed, clock.checked()) {
+            clock.set(reading, offset);
+        }
+    }
+    if let Some(offset) = agreed {
+        clock.set(reading, offset);
+        metrics::gauge!("quorate_home_clock_off_seconds", "node" => cx.config.node.to_string())
+            .set(offset.unsigned_abs() as f64 / 1e3);
+    } else if clock.checked().is_none() && policy.satisfied_by(&answered) {
+        // These custodians can open keys, so the node has to serve. Its own clock gets a vote.
+        offsets.push(0);
+        clock.set(reading, median_offset(&offsets));
+    }
+    *cx.clock.offset_ms.lock() = agreed;
+}
+
+async fn ask_custodian(
+    cx: &Context,
+    id: CustodianId,
+    reading: Reading,
+) -> Option<(CustodianId, i64)> {
+    let descriptor = cx.custodians.descriptor(&id).ok()?;
+    let leader = cx.custodians.state(&id).leader;
+    let node = leader.or_else(|| descriptor.endpoints.keys().copied().choose(&mut rand::rng()))?;
+    let offset = offset_of(cx, custodian_node(&id, node), reading).await?;
+    Some((id, offset))
+}
+
+async fn offset_of(cx: &Context, peer: PeerTarget, reading: Reading) -> Option<i64> {
+    let reply =
+        cx.transport.call(&peer, services::CLOCK, Vec::new(), ANSWER_WAIT_MAX).await.ok()?;
+    reading.offset_ms(u64::from_be_bytes(reply.try_into().ok()?))
+}
+
+/// Returns how far a shard's entry time is in the future, if it is.
+pub fn entry_time_ahead_ms(cx: &Context, shard: &Shard) -> Option<u64> {
+    let entry_ms = shard.view(read::meta).ok()?.time_ms;
+    entry_ms.checked_sub(cx.clock.node.checked()?).filter(|ms| *ms > AHEAD_MS_MAX)
+}
+
+/// Sets the entry time back whenever it is ahead and all voters agree. Runs on the leader.
+pub async fn repair_entry_time(cx: &Context, shard: &Shard) {
+    loop {
+        sleep_ms(CHECK_ENTRY_TIME_MS).await;
+        if let Some(ahead_ms) = entry_time_ahead_ms(cx, shard)
+            && let Some(now) = cx.clock.undisputed()
+            && voters_agree(cx, shard, Reading::new(now)).await
+            && shard.propose(Command::SetTimeBack).await.is_ok()
+        {
+            tracing::warn!(shard = shard.number, ahead_ms, "set the entry time back");
+        }
+    }
+}
+
+async fn voters_agree(cx: &Context, shard: &Shard, reading: Reading) -> bool {
+    let others = shard.members().voters.into_iter().filter(|node| *node != cx.config.node);
+    let offsets = join_all(others.map(|node| offset_of(cx, cx.peer(node), reading))).await;
+    offsets.iter().all(|offset| offset.is_some_and(|ms| ms.unsigned_abs() <= AHEAD_MS_MAX))
+}

@@ -1,0 +1,208 @@
+//! Nodes with wrong clocks, and nodes that are cut off from their cluster.
+
+use crate::world::{HOME, World, eventually, message, node, topology};
+use anyhow::ensure;
+use quorate_client::client::{Client, ClientError, ClientOptions};
+use quorate_core::types::Outcome;
+use quorate_net::clock::system_clock;
+use quorate_tests::deployment::{NodeName, http_get};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const WAIT: Duration = Duration::from_secs(60);
+const MONTH_S: i64 = 30 * 86_400;
+const CLOCK_OFF: &str = "quorate_home_clock_off_seconds";
+
+/// Makes a client that can only ask this node.
+fn client_of(world: &World, name: &NodeName, attempts_max: u32) -> Client {
+    let endpoint = format!("https://{}", world.d.node(name).client.unwrap());
+    let ca = std::fs::read(&world.d.layout.home().ca).unwrap();
+    let options = ClientOptions { attempts_max, ..ClientOptions::default() };
+    Client::new(&[endpoint], &ca, Some(world.person()), options).unwrap()
+}
+
+fn clock_file(world: &World, name: &NodeName) -> PathBuf {
+    world.d.node(name).config.with_file_name("clock")
+}
+
+fn shift_clock(world: &World, name: &NodeName, seconds: i64) {
+    let new = world.scratch().join("clock");
+    std::fs::write(&new, format!("{seconds:+}s\n")).unwrap();
+    std::fs::rename(new, clock_file(world, name)).unwrap();
+}
+
+fn start_shifted(world: &mut World, library: &str, name: &NodeName, seconds: i64) {
+    shift_clock(world, name, seconds);
+    let file = clock_file(world, name);
+    let env = [
+        ("LD_PRELOAD", library),
+        ("FAKETIME_TIMESTAMP_FILE", file.to_str().unwrap()),
+        ("FAKETIME_NO_CACHE", "1"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ];
+    world.d.start_node_with(name, &env).unwrap();
+}
+
+fn json(world: &World, command: &[&str]) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&world.quorate(&[&["--json"], command].concat()).out)?)
+}
+
+fn make_leader(world: &World, name: &NodeName, groups: usize) {
+    for group in 0..groups {
+        let (number, to) = (group.to_string(), name.1.to_string());
+        let moved = eventually(WAIT, || {
+            world.quorate(&[
+                "cluster",
+                "transfer-leader",
+                &name.0,
+                "--group",
+                &number,
+                "--to",
+                &to,
+            ]);
+            let view = json(world, &["cluster", "show", &name.0])?;
+            ensure!(view["groups"][group]["leader"] == name.1, "{view}");
+            Ok(())
+        });
+        moved.unwrap();
+    }
+}
+
+fn assert_correctly_dated_write(world: &World, client: &Client, chat: &str) {
+    let before = system_clock()();
+    let at_ms = world.wait(client.append(chat, vec![message("x")])).unwrap().messages[0].at_ms;
+    assert!((before - 3_000..system_clock()() + 3_000).contains(&at_ms), "{at_ms} at {before}");
+}
+
+fn wait_unready(world: &World, name: &NodeName) {
+    let unready = eventually(WAIT, || {
+        let (status, body) = http_get(&world.d.node(name).health.to_string(), "/readyz")?;
+        ensure!(status == 503 && body.contains("no leader"), "{name:?}: {body}");
+        Ok(())
+    });
+    unready.unwrap();
+}
+
+/// Waits until the node refuses a write because it is cut off, and for no other reason.
+fn wait_refusing(world: &World, name: &NodeName, chat: &str) {
+    let client = client_of(world, name, 1);
+    let refusing = eventually(WAIT, || {
+        let error = world.wait(client.append(chat, vec![message("refused")])).unwrap_err();
+        let ClientError::Problem(p) = error else { anyhow::bail!(error) };
+        assert_eq!(p.status, 503, "{p:?}");
+        ensure!(p.detail.contains("cut off") && p.outcome == Outcome::NotDone, "{p:?}");
+        Ok(())
+    });
+    refusing.unwrap();
+}
+
+#[test]
+fn wrong_clocks_cause_no_refusals_and_no_wrong_dates() {
+    let arch = std::env::consts::ARCH;
+    let library = format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");
+    if !Path::new(&library).exists() {
+        return quorate_tests::shared::skip("wrong clocks", "libfaketime is not installed");
+    }
+    let mut world = World::lay_out(&topology(3, [3, 1, 1], ""));
+    let (home, custodian) = (node(HOME, 1), node("ch", 1));
+    start_shifted(&mut world, &library, &home, 0);
+    start_shifted(&mut world, &library, &custodian, 0);
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let (chat, client) = (world.chat("clocks"), client_of(&world, &home, 6));
+    make_leader(&world, &custodian, 1);
+    make_leader(&world, &home, 2);
+    assert!(world.metric(&home, CLOCK_OFF) < 3.0, "control");
+
+    // The clocks of both leaders jump between two comparisons.
+    for seconds in [MONTH_S, -600, 20, -MONTH_S, 600] {
+        shift_clock(&world, &home, seconds);
+        shift_clock(&world, &custodian, seconds);
+        assert_correctly_dated_write(&world, &client, &chat);
+        world.chat("new");
+    }
+    shift_clock(&world, &custodian, 0);
+    let noticed = eventually(WAIT, || {
+        ensure!((world.metric(&home, CLOCK_OFF) - 600.0).abs() < 3.0);
+        let view = json(&world, &["cluster", "show", HOME])?;
+        ensure!((0..2).all(|g| view["groups"][g]["leader"].as_u64() > Some(1)), "{view}");
+        let status = world.quorate(&["status"]).out;
+        ensure!(status.contains("node 1 of this home: its clock is"), "{status}");
+        Ok(())
+    });
+    noticed.unwrap();
+    assert_correctly_dated_write(&world, &client, &chat);
+    let status = json(&world, &["custodian", "status", "ch"]).unwrap();
+    assert!(status[0]["log"]["time_ms"].as_u64().unwrap() < system_clock()() + 3_000, "{status}");
+
+    // A node that starts in the past accepts no certificate. It sends clients to the others.
+    world.d.kill(&home);
+    start_shifted(&mut world, &library, &home, -MONTH_S);
+    wait_refusing(&world, &home, &chat);
+    assert_correctly_dated_write(&world, &world.client(), &chat);
+    shift_clock(&world, &home, MONTH_S);
+    world.wait_ready();
+    assert_correctly_dated_write(&world, &client, &chat);
+}
+
+/// Pauses the leader of all shards, and returns how much longer the next command takes.
+fn delay_by_paused_leader(world: &World, chat: &str) -> Duration {
+    let send = || {
+        let began = Instant::now();
+        world.quorate_ok(&["message", "send", chat, "hello"]);
+        began.elapsed()
+    };
+    make_leader(world, &node(HOME, 1), 2);
+    let usual = send();
+    world.d.running[&node(HOME, 1)].signal("STOP").unwrap();
+    send().saturating_sub(usual)
+}
+
+#[test]
+fn a_node_that_is_cut_off_is_not_ready_and_clients_avoid_it() {
+    let mut world = World::start(&topology(3, [2, 1, 1], ""));
+    let chat = world.chat("partition");
+    let delay = delay_by_paused_leader(&world, &chat);
+    assert!(delay < Duration::from_secs(19), "waited for a timeout: {delay:?}");
+
+    // The next command does not even connect to the first node.
+    let first = node(HOME, 1);
+    world.d.kill(&first);
+    let listener = std::net::TcpListener::bind(world.d.node(&first).client.unwrap()).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let asks_first = || {
+        world.quorate_ok(&["message", "get", &chat, "1"]);
+        std::iter::from_fn(|| listener.accept().ok()).count() > 0
+    };
+    // A slow command probes all nodes, so one quiet command is enough.
+    assert!((0..10).any(|_| !asks_first()));
+    std::fs::remove_file(world.dir().join("client/last-node")).unwrap();
+    assert!(asks_first(), "control");
+    drop(listener);
+
+    // A custodian's leader and a home node lose their majority.
+    let leader = world.leader("ch");
+    let paused = [node(HOME, 2), node("ch", 3 - leader)];
+    let signal = |name| paused.iter().try_for_each(|n| world.d.running[n].signal(name)).unwrap();
+    signal("STOP");
+    wait_unready(&world, &node("ch", leader));
+    wait_unready(&world, &node(HOME, 3));
+    wait_refusing(&world, &node(HOME, 3), &chat);
+    signal("CONT");
+    world.wait_ready();
+    assert_eq!(world.texts(&chat)[..2], ["hello", "hello"]);
+}
+
+#[test]
+#[ignore = "nightly: measures time, which needs a quiet machine"]
+fn losing_the_leader_delays_a_command_by_at_most_two_seconds() {
+    let measure = |_| {
+        let world = World::start(&topology(3, [1; 3], "slow_elections = false\n"));
+        delay_by_paused_leader(&world, &world.chat("failover"))
+    };
+    let mut delays: Vec<_> = (0..3).map(measure).collect();
+    delays.sort();
+    println!("delays: {delays:?}");
+    assert!(delays[1] <= Duration::from_secs(2));
+}
