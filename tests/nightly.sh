@@ -18,10 +18,16 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source .ci/common.sh
 
-run_tests() { cargo test --locked -p quorate-tests --test "$@"; }
-harness() { target/debug/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"; }
+run_tests() {
+    cargo build --locked --workspace --bins
+    cargo test --locked -p quorate-tests --test "$@"
+}
+harness() {
+    cargo build --locked --profile nightly -p quorate -p quorate-node -p quorate-jepsen
+    target/nightly/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"
+}
 
-part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --release -p quorate-simulation; }
+part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --profile nightly -p quorate-simulation; }
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored
@@ -48,5 +54,4 @@ done
 
 trap summary EXIT
 phase "tools" install_tools
-phase "build" cargo build --locked --workspace --bins
 for part in "$@"; do phase "$part" "part_$part"; done

@@ -177,13 +177,15 @@ async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
     let chat = w.chat("a").await;
     w.drop_leases();
     w.net.set(&["ch", "is", "sg"], Mode::Down);
-    let e = w.home().message(caller(), chat, 0).await.unwrap_err();
-    let HomeError::Quorum { problem, .. } = &e else { panic!("{e:?}") };
+    let home = w.home();
+    let (read, written) =
+        tokio::join!(home.message(caller(), chat, 0), home.append(caller(), chat, append(&["x"])));
+    let Err(HomeError::Quorum { problem, .. }) = &read else { panic!("{read:?}") };
     assert!(!problem.would_suffice.is_empty());
     for set in &problem.would_suffice {
         assert!(set.iter().any(|c| ["ch", "is", "sg"].contains(&c.as_str())), "{problem:?}");
     }
-    let e = w.home().append(caller(), chat, append(&["x"])).await.unwrap_err();
+    let e = written.unwrap_err();
     assert!(matches!(e, HomeError::Quorum { outcome: Outcome::NotDone, .. }), "{e:?}");
     w.net.set(&["ch"], Mode::Honest);
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
