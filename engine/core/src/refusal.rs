@@ -72,7 +72,7 @@ refusals! {
     EpochBeforeRange, "epoch_before_range", "the key's epoch is before the range granted for its chat";
     EpochAfterRange, "epoch_after_range", "the key's epoch is after the range granted for its chat";
     ChatUnknown, "chat_unknown", "this custodian has not received the chat's genesis statement";
-    ChatForked, "chat_forked", "the chat's membership chain has forked; no keys are released until the fork is resolved";
+    ChatForked, "chat_forked", "the chat's membership chain has forked; this custodian releases none of its keys";
     NotMember, "not_member", "the account is not a member of the chat";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
     CeilingSpent, "ceiling_spent", "the grant's key ceiling is exhausted at this custodian; sign a new grant";
@@ -94,7 +94,7 @@ refusals! {
     ChatNotNamed, "chat_not_named", "the deletion statement does not name the key's chat";
     EpochNotNamed, "epoch_not_named", "the deletion statement does not name the key's epoch";
     ChatUnknown, "chat_unknown", "this custodian has not received the chat's genesis statement";
-    ChatForked, "chat_forked", "the chat's membership chain has forked; no keys are released until the fork is resolved";
+    ChatForked, "chat_forked", "the chat's membership chain has forked; this custodian releases none of its keys";
     NotMember, "not_member", "the account is not a member of the chat";
     RoleMissing, "role_missing", "only an admin of the chat can delete other members' messages";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";

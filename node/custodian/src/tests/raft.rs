@@ -48,6 +48,7 @@ async fn node(
     let (trust, certs) = (trust(ch, others), certs(ch, n));
     let server = PeerServer::new(trust.clone(), certs.clone(), ServerOptions::default());
     let client = PeerClient::new(trust, certs, PeerClientOptions::default());
+    let listen = listener.local_addr().unwrap();
     server.serve(listener, stop.clone());
     let config = Config::load(&ch.config_path(n)).unwrap();
     let storage = StorageOptions { store: StoreKind::Redb, ..StorageOptions::default() };
@@ -58,6 +59,8 @@ async fn node(
         name: "ch".into(),
         node: n,
         nodes: all.clone(),
+        endpoints: Default::default(),
+        listen,
         raft: RaftOptions {
             heartbeat_ms: 150,
             election_ms_min: 500,
@@ -66,6 +69,7 @@ async fn node(
         },
         data_dir: None,
         ended: Fatal::new(|_| {}),
+        duplicate: Fatal::new(|_| {}),
         asks: true,
     };
     let started = Cluster::start(options, vec![(GROUP, group)], client.clone(), &server).await;
