@@ -20,6 +20,7 @@ use self::state_machine::{StateError, StateMachine, StateReader};
 use crate::GroupId;
 use crate::store::{self, StoreError, StoreKind};
 use crate::wal::disk::create_dir_durably;
+use crate::wal::recovery::LEDGER_FILE;
 use crate::wal::{Wal, WalError, WalOptions};
 use parking_lot::Mutex;
 use quorate_core::types::kv::Machine;
@@ -55,6 +56,11 @@ pub enum StorageError {
          back"
     )]
     OtherStore { dir: PathBuf, was: String, now: &'static str },
+    #[error(
+        "data directory {dir} has state, but its write-ahead log is missing; restore wal/ if it \
+         was moved away"
+    )]
+    MissingLog { dir: PathBuf },
     #[error(transparent)]
     Wal(#[from] WalError),
     #[error(transparent)]
@@ -67,7 +73,7 @@ impl StorageError {
     /// Whether the disk or its data is at fault, and not the configuration or the build.
     pub fn is_disk_error(&self) -> bool {
         match self {
-            Self::Io { .. } => true,
+            Self::Io { .. } | Self::MissingLog { .. } => true,
             Self::Wal(e) => !matches!(e, WalError::Newer { .. } | WalError::Stray { .. }),
             Self::Store(e) => !matches!(e, StoreError::Newer { .. }),
             Self::State(e) => !matches!(e, StateError::Snapshot(SnapshotError::Newer { .. })),
@@ -116,7 +122,14 @@ impl Storage {
         create_dir_durably(dir).map_err(io("create it"))?;
         let held = lock(dir)?;
         check_format(dir, options.store)?;
-        let wal = Wal::open(&dir.join("wal"), options.wal.clone())?;
+        let wal_dir = dir.join("wal");
+        // The log is created before any group. A new one would lack votes and the newest writes.
+        if !wal_dir.join(LEDGER_FILE).try_exists().map_err(io("read wal/"))?
+            && !groups_in(dir).map_err(io("list it"))?.is_empty()
+        {
+            return Err(StorageError::MissingLog { dir: dir.to_owned() });
+        }
+        let wal = Wal::open(&wal_dir, options.wal.clone())?;
         let report = wal.report();
         if report.cut_bytes > 0 {
             tracing::warn!(bytes = report.cut_bytes, "truncated an unfinished tail of the log");
@@ -247,6 +260,21 @@ mod tests {
 
     fn open(dir: &Path, store: StoreKind) -> Result<Storage, StorageError> {
         Storage::open(dir, StorageOptions { store, ..StorageOptions::default() })
+    }
+
+    #[test]
+    fn state_without_its_log_is_refused_until_the_log_is_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let s = open(dir.path(), StoreKind::Redb).unwrap();
+        s.group(0, Arc::new(Echo)).unwrap();
+        s.close().unwrap();
+        drop(s);
+        let (wal, moved) = (dir.path().join("wal"), dir.path().join("moved"));
+        std::fs::rename(&wal, &moved).unwrap();
+        let e = open(dir.path(), StoreKind::Redb).err().unwrap();
+        assert!(matches!(e, StorageError::MissingLog { .. }) && e.is_disk_error(), "{e}");
+        std::fs::rename(&moved, &wal).unwrap();
+        open(dir.path(), StoreKind::Redb).unwrap();
     }
 
     #[test]
