@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DATA/FORMAT              format version and kind of store
+//! DATA/OWNER               the node that it belongs to
 //! DATA/LOCK                held while a process uses it
 //! DATA/wal/                the log of all groups
 //! DATA/group-N/state.*     the store of group N
@@ -36,6 +37,7 @@ pub const FORMAT_VERSION: u32 = 1;
 pub const OBJECTS_DIR: &str = "objects";
 pub const VAULT_FILE: &str = "keys.vault";
 const FORMAT_FILE: &str = "FORMAT";
+const OWNER_FILE: &str = "OWNER";
 const LOCK_FILE: &str = "LOCK";
 const FORMAT_TITLE: &str = "quorate data directory";
 
@@ -61,6 +63,11 @@ pub enum StorageError {
          was moved away"
     )]
     MissingLog { dir: PathBuf },
+    #[error(
+        "data directory {dir} belongs to {was}, but the configuration is for {now}; delete \
+         nothing, and correct data_dir or the setting that differs"
+    )]
+    OtherOwner { dir: PathBuf, was: String, now: String },
     #[error(transparent)]
     Wal(#[from] WalError),
     #[error(transparent)]
@@ -80,6 +87,7 @@ impl StorageError {
             Self::InUse { .. }
             | Self::Foreign { .. }
             | Self::Newer { .. }
+            | Self::OtherOwner { .. }
             | Self::OtherStore { .. } => false,
         }
     }
@@ -136,6 +144,24 @@ impl Storage {
         }
         tracing::info!(records = report.records, "log recovered");
         Ok(Self { dir: dir.to_owned(), wal, options, readers: Mutex::default(), _lock: held })
+    }
+
+    /// Records `owner` in the directory, or fails if it already has another one.
+    pub fn claim(&self, owner: &str) -> Result<(), StorageError> {
+        let (dir, path) = (self.dir.clone(), self.dir.join(OWNER_FILE));
+        match std::fs::read_to_string(&path) {
+            Ok(was) if was.trim_end() == owner => Ok(()),
+            Ok(was) => {
+                Err(StorageError::OtherOwner { dir, was: was.trim_end().into(), now: owner.into() })
+            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                let tmp = path.with_extension("tmp");
+                std::fs::write(&tmp, format!("{owner}\n"))
+                    .and_then(|()| files::rename_durably(&tmp, &path))
+                    .map_err(|source| StorageError::Io { dir, what: "write OWNER", source })
+            }
+            Err(source) => Err(StorageError::Io { dir, what: "read OWNER", source }),
+        }
     }
 
     pub fn group(&self, id: GroupId, machine: Arc<dyn Machine>) -> Result<OpenGroup, StorageError> {

@@ -239,7 +239,19 @@ pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
     let options =
         StorageOptions { store, groups: config.groups() as usize, ..StorageOptions::default() };
     options.wal.fatal.set_voters(count_known_nodes(&config.data_dir));
-    Storage::open(&config.data_dir, options)
+    let storage = Storage::open(&config.data_dir, options)?;
+    storage.claim(&data_owner(config))?;
+    Ok(storage)
+}
+
+/// Names the settings that are fixed for a data directory. The text is a stored format.
+fn data_owner(config: &Config) -> String {
+    let Config { role, cluster, node, deployment, .. } = config;
+    let name = format!("{role} {cluster} node {node} of deployment {deployment}");
+    match &config.home {
+        Some(home) => format!("{name} with {} shards", home.shards),
+        None => name,
+    }
 }
 
 /// Makes a stopped node the only member of its cluster, after a majority is permanently lost.

@@ -80,6 +80,18 @@ fn a_node_that_is_set_up_wrongly_says_why_and_does_not_start() {
     refused(&run_node(&ch.config), FAILED, &[&port, "listen.peer"]);
     drop(taken);
 
+    // Another node's data directory, and another number of shards than at the first start.
+    let mut config = Config::load(&home.config).unwrap();
+    let taken = TcpListener::bind(home.peer).unwrap();
+    refused(&run_node(&home.config), FAILED, &["listen.peer"]);
+    drop(taken);
+    config.home.as_mut().unwrap().shards += 1;
+    std::fs::write(&home.config, config.to_toml()).unwrap();
+    refused(&run_node(&home.config), FAILED, &["belongs to home ae node 1", "shards"]);
+    config.data_dir = here.join("data");
+    std::fs::write(&home.config, config.to_toml()).unwrap();
+    refused(&run_node(&home.config), FAILED, &["belongs to custodian ch node 1"]);
+
     let mark = here.join("data/FORMAT");
     std::fs::write(&mark, "quorate data directory\nformat 9\nstore redb\n").unwrap();
     refused(&run_node(&ch.config), FAILED, &["format 9", "newer build"]);
