@@ -32,7 +32,9 @@ pub enum RotateError {
     Identity { path: PathBuf, source: IdentityError },
     #[error("{path}: {reason}; replace certificate and key together")]
     Pair { path: PathBuf, reason: String },
-    #[error("{path}: the certificate expired {ago_s} s ago; issue a new one with the CA key")]
+    #[error(
+        "{path}: the certificate expired {ago_s} s ago; if this machine's clock is right, issue a new one with the CA key"
+    )]
     Expired { path: PathBuf, ago_s: u64 },
     #[error("{path}: issued for {got}, but this is {known}; rotation cannot change the identity")]
     Another { path: PathBuf, known: Box<CertIdentity>, got: Box<CertIdentity> },

@@ -47,7 +47,10 @@ pub enum StorageError {
     Io { dir: PathBuf, what: &'static str, source: io::Error },
     #[error("data directory {dir} is in use by another process; stop it, or use another directory")]
     InUse { dir: PathBuf },
-    #[error("{dir} is not empty and not a data directory of Quorate; use an empty one")]
+    #[error(
+        "{dir} is not empty and has no valid FORMAT file; restore that file if this is the node's \
+         data, otherwise correct data_dir"
+    )]
     Foreign { dir: PathBuf },
     #[error(
         "data directory {dir} has format {version}, this build reads up to {FORMAT_VERSION}; start the newer build again"

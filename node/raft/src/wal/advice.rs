@@ -24,6 +24,11 @@ pub fn disk_advice(reason: &str, voters: usize) -> String {
         "the file system is read-only. Look for disk errors in the kernel's log, mount it writable"
     } else if is(&[Errno::MFILE, Errno::NFILE]) {
         "too many files are open. Raise the limit (ulimit -n, LimitNOFILE)"
+    } else if is(&[Errno::AGAIN, Errno::NOMEM]) && !reason.contains("cannot sync") {
+        "this process cannot get more threads or memory. Raise the limit (ulimit -u, TasksMax, \
+         MemoryMax)"
+    } else if is(&[Errno::NOENT, Errno::NOTDIR]) && reason.contains("cannot take its lock") {
+        "data_dir does not lead to a directory. Mount its volume or correct the path"
     } else {
         return format!(
             "the disk failed, or the data on it is damaged. Keep the data directory, and check the \
@@ -63,9 +68,11 @@ mod tests {
             (Errno::ACCESS, "no permission"),
             (Errno::ROFS, "read-only"),
             (Errno::MFILE, "too many files"),
+            (Errno::AGAIN, "threads"),
+            (Errno::NOENT, "Mount its volume"),
             (Errno::IO, "damaged"),
         ] {
-            let reason = format!("cannot write: {}", std::io::Error::from(errno));
+            let reason = format!("cannot take its lock: {}", std::io::Error::from(errno));
             for voters in 1..=3 {
                 let advice = disk_advice(&reason, voters);
                 assert!(advice.contains(cause), "{advice}");

@@ -67,7 +67,7 @@ pub enum StartError {
     #[error(transparent)]
     OpenFiles(#[from] TooFewFiles),
     #[error(
-        "cannot listen on {address} ({plane} plane): {source}; free the port, or change listen.{plane}"
+        "cannot listen on {address} ({plane} plane): {source}; listen.{plane} must be an address of this machine with a free port"
     )]
     Listen { address: SocketAddr, plane: &'static str, source: std::io::Error },
     #[error("cannot allocate memory for keys, or create the directory for chunks: {0}")]
