@@ -293,6 +293,7 @@ fn deployments_that_are_not_there() {
     let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
     assert_eq!(code, 3);
     assert!(err.contains("TLS: invalid peer certificate"), "{err}");
+    assert!(err.contains("this machine's clock"), "{err}");
     assert_eq!(s.home.shared.requests.load(Ordering::SeqCst), before);
 }
 

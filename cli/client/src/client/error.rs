@@ -75,9 +75,16 @@ impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
         let unavailable = |code, next| Self::new(Exit::Unavailable, code, &e, next);
         match &e {
-            ClientError::NotSent { .. } => {
-                unavailable("unreachable", "check with `quorate status` that the deployment runs")
+            ClientError::NotSent { detail } if detail.contains("invalid peer certificate") => {
+                unavailable(
+                    "unreachable",
+                    "check this machine's clock, `ca` in client.toml, and the node's certificate",
+                )
             }
+            ClientError::NotSent { .. } => unavailable(
+                "unreachable",
+                "check that the nodes run, and that their addresses are right",
+            ),
             ClientError::Unknown { .. } => {
                 unavailable("outcome_unknown", "look at `quorate status`; it may have been done")
             }
