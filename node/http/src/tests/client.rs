@@ -145,7 +145,15 @@ async fn bodies_are_refused_with_what_and_where() {
     // Deep nesting must be an error, not a stack overflow.
     let open = "[".repeat(200_000);
     let deep = format!(r#"{{"messages":[{{"idempotency_key":"a","content":{{"a":{open}"#);
-    bench.call("POST", &path, &deep).await.problem(400, "json_invalid");
+    bench.call("POST", &path, &deep).await.problem(400, "body_invalid");
+    // Readers could not parse these again.
+    let nested = format!("{}{}", "[".repeat(112), "]".repeat(112));
+    for value in [nested.as_str(), r#"{"\u0024serde_json::private::RawValue":"1"}"#] {
+        let item = format!(r#"{{"idempotency_key":"a","content":{{"a":{value}}}}}"#);
+        assert!(serde_json::from_str::<quorate_protocol::api::Edit>(&item).is_err());
+        let body = format!(r#"{{"messages":[{item}]}}"#);
+        bench.call("POST", &path, &body).await.problem(400, "body_invalid");
+    }
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ pub struct CreateChat {
     pub idempotency_key: String,
     /// The title and any other fields. Stored encrypted, as message 0.
     #[schema(value_type = Object)]
+    #[serde(deserialize_with = "super::content::deserialize_content")]
     pub profile: Content,
     /// The chat's genesis, signed by the creating device. The chat's id is the hash of its payload.
     pub genesis: registry::Statement,

@@ -2,6 +2,7 @@
 
 use crate::operation::InvalidRequest;
 use quorate_core::types::content::ContentView;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 /// Largest message content, in bytes of its JSON.
@@ -15,6 +16,85 @@ pub const ONE_CONTENT_BODY_BYTES_MAX: usize = CONTENT_BYTES_MAX + (64 << 10);
 
 /// A message's or profile's content: a JSON object, kept verbatim, unknown fields included.
 pub type Content = Map<String, Value>;
+
+/// Most levels of objects and arrays in a content.
+///
+/// Readers stop at 128 levels, and replies wrap the content in a few more.
+const CONTENT_DEPTH_MAX: usize = 112;
+/// Prefix of the keys that `serde_json` interprets. Content may not have them.
+pub const PARSER_KEY_PREFIX: &str = "$serde_json::";
+
+/// Deserializes untrusted content, and refuses it if readers could not parse it again.
+///
+/// [`Value`] is not safe for this: it parses the string under one of the [`PARSER_KEY_PREFIX`] keys
+/// as JSON with a new depth limit, so nested strings overflow the stack.
+pub fn deserialize_content<'de, D: Deserializer<'de>>(input: D) -> Result<Content, D::Error> {
+    let seed = BoundedValue { levels: CONTENT_DEPTH_MAX };
+    match seed.deserialize(input)? {
+        Value::Object(content) => Ok(content),
+        _ => Err(Error::custom("content must be a JSON object")),
+    }
+}
+
+/// Deserializes a value with at most `levels` levels of objects and arrays.
+#[derive(Clone, Copy)]
+struct BoundedValue {
+    levels: usize,
+}
+
+impl BoundedValue {
+    fn descend<E: Error>(self) -> Result<Self, E> {
+        let too_deep = || E::custom(format!("content has more than {CONTENT_DEPTH_MAX} levels"));
+        Ok(Self { levels: self.levels.checked_sub(1).ok_or_else(too_deep)? })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for BoundedValue {
+    type Value = Value;
+    fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Value, D::Error> {
+        input.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for BoundedValue {
+    type Value = Value;
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a JSON value")
+    }
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+    fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+    fn visit_i64<E: Error>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+    fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+    fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let inner = self.descend::<A::Error>()?;
+        std::iter::from_fn(|| items.next_element_seed(inner).transpose()).collect()
+    }
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let inner = self.descend::<A::Error>()?;
+        let mut map = Map::new();
+        while let Some(key) = members.next_key::<String>()? {
+            if key.starts_with(PARSER_KEY_PREFIX) {
+                return Err(Error::custom(format!("no key may begin with {PARSER_KEY_PREFIX}")));
+            }
+            map.insert(key, members.next_value_seed(inner)?);
+        }
+        Ok(Value::Object(map))
+    }
+}
 
 /// Longest name that [`sender_label`] shows.
 const SENDER_CHARS_MAX: usize = 64;

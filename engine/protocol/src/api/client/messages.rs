@@ -25,6 +25,7 @@ pub struct NewMessage {
     /// 1 to 64 printable characters, unique per device and chat for seven days.
     pub idempotency_key: String,
     #[schema(value_type = Object)]
+    #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
 }
 
@@ -55,6 +56,7 @@ pub struct Edit {
     pub idempotency_key: String,
     /// The whole new content.
     #[schema(value_type = Object)]
+    #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
 }
 
