@@ -9,6 +9,7 @@ use quorate_core::refusal::{GrantRefusal, require};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
@@ -136,15 +137,19 @@ struct Header {
 /// Checks that a header has exactly `alg`, `typ` and `kid`, and returns `kid`.
 fn read_kid(header: &[u8], typ: &str) -> Result<String, GrantRefusal> {
     /// A lenient view of a bad header, to report two common mistakes precisely.
+    ///
+    /// It avoids `serde_json::Value`, whose depth limit an attacker can evade with nested strings.
     #[derive(Deserialize)]
     struct Peek {
-        alg: Option<serde_json::Value>,
-        crit: Option<serde_json::Value>,
+        alg: Option<Box<RawValue>>,
+        crit: Option<serde::de::IgnoredAny>,
     }
+    let is_other =
+        |alg: &RawValue| !serde_json::from_str::<String>(alg.get()).is_ok_and(|a| a == ALG);
     let Ok(Object(read)) = serde_json::from_slice::<Object<Header>>(header) else {
         return Err(match serde_json::from_slice::<Object<Peek>>(header) {
             Ok(Object(p)) if p.crit.is_some() => GrantRefusal::Critical,
-            Ok(Object(p)) if p.alg.as_ref().is_some_and(|a| a != ALG) => GrantRefusal::Algorithm,
+            Ok(Object(p)) if p.alg.as_deref().is_some_and(is_other) => GrantRefusal::Algorithm,
             _ => GrantRefusal::Header,
         });
     };

@@ -122,6 +122,11 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
             R::Algorithm,
         ),
         ("crit", with_header("crit", json!(["exp"])), R::Critical),
+        (
+            "alg, JSON in a string",
+            with_header("alg", json!({"$serde_json::private::RawValue": "["})),
+            R::Algorithm,
+        ),
         ("crit, empty", with_header("crit", json!([])), R::Critical),
         ("typ JWT", with_header("typ", json!("JWT")), R::Type),
         ("typ of a manifest", with_header("typ", json!("quorate-manifest+jwt")), R::Type),
