@@ -13,7 +13,7 @@
 use super::scan::{ScanError, Scanner};
 use super::survey::{Item, Span, read_item};
 use super::value::{Notes, VALUE};
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, deserialize_content};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -88,7 +88,9 @@ impl Joiner {
         if self.next < self.parts {
             return Ok(None);
         }
-        match serde_json::from_str(&std::mem::take(self).text) {
+        let joined = std::mem::take(self).text;
+        let mut parser = serde_json::Deserializer::from_str(&joined);
+        match deserialize_content(&mut parser).and_then(|content| parser.end().map(|()| content)) {
             Ok(content) => Ok(Some(unwrap(content))),
             Err(e) => fail(&format!("cannot reassemble a long message: {e}")),
         }
@@ -173,6 +175,10 @@ mod tests {
         let mut joiner = Joiner::default();
         assert_eq!(joiner.push(1, parse(0)).unwrap(), None);
         assert!(joiner.push(2, Content::new()).is_err());
+        // The home cannot check the JSON inside a part.
+        let text = r#"{"a":{"$serde_json::private::RawValue":"1"}}"#;
+        let piece = json!({"part": 0, "parts": 1, "json": text});
+        assert!(Joiner::default().push(1, Content::from_iter([(PART.to_owned(), piece)])).is_err());
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | a number past u64 or f64 | `{"quorate:number": "its text"}` |
 //! | a key twice in one object | the last value in place, earlier ones in `"quorate:duplicates": {key: […]}` |
-//! | a key that begins with `quorate:` | the same behind `quorate:key:` |
+//! | a key that begins with `quorate:` or `$serde_json::` | the same behind `quorate:key:` |
 //! | a value that is no JSON at all | `{"quorate:unreadable": {reason, offset, base64}}` |
 //!
 //! `\xNN` in a string becomes the character itself, a byte that is not UTF-8 is escaped, and text without
@@ -17,6 +17,7 @@ use super::number;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::directory::escape;
+use quorate_protocol::api::PARSER_KEY_PREFIX;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -29,7 +30,7 @@ pub const UNREADABLE: &str = "quorate:unreadable";
 pub const VALUE: &str = "quorate:value";
 const RESERVED: &str = "quorate:";
 const ESCAPED_KEY: &str = "quorate:key:";
-/// Deepest nesting: the home's parser stops at 128, and an append wraps four levels around.
+/// Deepest nesting: the home accepts 112 levels, and reserved keys add some.
 pub const DEPTH_MAX: usize = 96;
 
 /// Counts nonstandard JSON that was imported anyway.
@@ -178,7 +179,11 @@ pub fn unreadable(text: &[u8], reason: &str, offset: u64) -> Value {
 
 /// Escapes a key of the file that looks like a reserved one.
 pub fn keep_key(key: String) -> String {
-    if key.starts_with(RESERVED) { format!("{ESCAPED_KEY}{key}") } else { key }
+    if key.starts_with(RESERVED) || key.starts_with(PARSER_KEY_PREFIX) {
+        format!("{ESCAPED_KEY}{key}")
+    } else {
+        key
+    }
 }
 
 /// Inserts a member, and moves an earlier value of the same key to `quorate:duplicates`.
@@ -291,6 +296,7 @@ mod tests {
     fn what_exporters_write_is_read() {
         assert_eq!(read(r#""a\x01b\u00e9\ud83d\ude00\/""#), json!("a\u{1}bé😀/"));
         assert_eq!(read(r#""\xd0\x96""#), json!("Ж"));
+        assert_eq!(read(r#"{"$serde_json::a":1}"#), json!({"quorate:key:$serde_json::a": 1}));
         let big = read(r#"{"document_id": 123456789012345678901234567890}"#);
         assert_eq!(big, json!({"document_id": {NUMBER: "123456789012345678901234567890"}}));
         let mut notes = Notes::default();
