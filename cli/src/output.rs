@@ -103,7 +103,9 @@ pub fn remark(text: impl Display) {
 
 /// Replaces control characters, so that untrusted content cannot control the terminal.
 pub fn plain(text: &str) -> String {
-    let visible = |c: char| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
+    // U+202D and U+202E override the direction of text, which disguises names and senders.
+    let controls = |c: char| c.is_control() || matches!(c, '\u{202d}' | '\u{202e}');
+    let visible = |c: char| if controls(c) && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
     text.chars().map(visible).collect()
 }
 
@@ -148,6 +150,7 @@ mod tests {
         assert_eq!(time(951_827_696_000), "2000-02-29 12:34:56Z");
         assert_eq!(time(1_100_521_080_000), "2004-11-15 12:18:00Z");
         assert_eq!(time(u64::MAX), format!("Unix time {} ms", u64::MAX));
+        assert_eq!(plain("a\u{202e}gpj.sh"), "a\u{fffd}gpj.sh");
         assert_eq!(plain("a\u{1b}[31mb\n"), "a\u{fffd}[31mb\n");
     }
 
