@@ -96,7 +96,9 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
         }
         DeviceCommand::Revoke { device } => {
-            let text = format!("Revoked device {device}");
+            let text = format!(
+                "Revoked device {device}. Invites and members that it added remain; check `quorate chat invites` and `quorate chat members`"
+            );
             open()?.change(AccountChange::Revoke { device }, &[], &text).await
         }
     }
