@@ -25,7 +25,7 @@ use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
     HomePolicies, Inconclusive, JournalPage, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
     descriptor_file, log_file, log_files, possession_file, read_json, receipts, receipts_file,
-    witness_file,
+    signed_checkpoint, witness_file,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,6 +185,10 @@ impl Collector<'_> {
         let checkpoints = join_all(self.logs.places.values().map(|place| async move {
             let client = LogClient::new(place, self.logs.deployment, self.key.clone())?;
             let least = promised.get(&place.custodian).copied().unwrap_or(0);
+            // A node that waits for cosignatures can lag behind the one that the last audit asked.
+            let former = dir.read(&log_file(&place.custodian, "former")).ok().flatten();
+            let former = former.and_then(|bytes| signed_checkpoint(&bytes, place.log.clone()));
+            let least = least.max(former.map_or(0, |head| head.size));
             let fetched =
                 checkpoint::fetch(&client, (self.logs, self.policy), least, self.wait).await?;
             Ok::<_, Failure>((client, fetched))

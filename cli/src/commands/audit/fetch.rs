@@ -7,8 +7,8 @@ use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
 use quorate_client::exit::Failure;
 use quorate_review::{
-    ACKNOWLEDGEMENTS, Acknowledgements, Audit, DOCUMENTS, Document, Files, Period, TrackedFinding,
-    read_json, renew,
+    ACKNOWLEDGEMENTS, Acknowledgements, Audit, Code, DOCUMENTS, Document, Files, Period,
+    TrackedFinding, read_json, renew,
 };
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -116,11 +116,13 @@ pub(crate) fn conclude(dir: &Dir, case: &Case, policy: Option<&Path>) -> Result<
     {
         dir.replace(ACKNOWLEDGEMENTS, &files::to_json(&signed)?)?;
     }
-    // A log with open findings keeps its old baseline, so that a rewrite stays visible.
+    // A rewritten or damaged log keeps its old baseline, so that the finding stays visible.
+    // Cosignatures are not needed: without them, only this copy can reveal a later rollback.
+    let damage = [Code::LogRewritten, Code::LogBroken, Code::LogBackdated];
     let sound = |name: &str| {
-        !audit.findings.iter().any(|f| f.whom == name && f.code.is_of_logs() && f.is_open())
+        !audit.findings.iter().any(|f| f.whom == name && damage.contains(&f.code) && f.is_open())
     };
-    for (custodian, _) in audit.logs.iter().filter(|(c, log)| log.trusted && sound(c.as_str())) {
+    for custodian in audit.logs.keys().filter(|c| sound(c.as_str())) {
         save_baseline(dir, custodian)?;
     }
     Ok(audit)

@@ -173,6 +173,9 @@ fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log(
         log.extend(vec![filler; 20]);
     });
     until(deceived, |_, audit| uncosigned(audit) && accuses(audit, "log_forked", &[]));
+    // The custodian cannot withdraw entries that only the auditor has seen.
+    let withdrawn = value(run(&world, &kept.with_file_name("deceived"), &QUICK), 1);
+    assert!(accuses(&withdrawn, "log_rewritten", &[]), "{withdrawn}");
 }
 
 #[test]
