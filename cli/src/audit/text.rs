@@ -11,6 +11,8 @@ use quorate_review::{
 const SHOWN_MAX: usize = 5;
 /// An older audit says how old it is.
 const AGE_SHOWN_MS: u64 = 60 * 60 * 1000;
+/// The journal is fetched before the logs, so it is always a little older.
+const JOURNAL_LAG_SHOWN_MS: u64 = 60 * 1000;
 
 pub fn entries(f: &Finding) -> String {
     let entries: Vec<String> = f.entries.iter().map(u64::to_string).collect();
@@ -42,6 +44,16 @@ pub fn findings(all: &[Finding]) -> String {
     all.chunk_by(|a, b| (a.code, &a.whom, a.is_open()) == (b.code, &b.whom, b.is_open()))
         .map(group)
         .collect()
+}
+
+/// Returns a line of warning if the home's journal is clearly older than the logs.
+pub fn receipts_limit(a: &Audit) -> Option<String> {
+    let ms =
+        a.about.journal_ms.filter(|ms| a.date.ms.saturating_sub(*ms) > JOURNAL_LAG_SHOWN_MS)?;
+    Some(format!(
+        "\nThe home's receipts end at {}. If a log hides a later release, only a newer journal shows it.",
+        time(ms)
+    ))
 }
 
 pub fn audit(case: &Case, a: &Audit) -> String {
@@ -98,6 +110,7 @@ pub fn audit(case: &Case, a: &Audit) -> String {
         out += &format!("\n  and {} more findings", a.more);
     }
     out.extend(a.keep_until_ms().map(|ms| end_date(case, ms)));
+    out.extend(receipts_limit(a));
     let impossible = a.checklist.iter().filter(|item| item.state == CheckState::NotPossible);
     match impossible.count() {
         0 if a.clean() => {

@@ -146,6 +146,7 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
         let (why, by) = (one_line(&a.request.reason), quorate_review::names(&a.released_by));
         [time(a.time_ms), who, chat, why, by, refusals(a)]
     };
+    let limit = text::receipts_limit(&audit).unwrap_or_default();
     let text = || {
         let head = ["when", "who", "chat", "why", "released by", "refused by"];
         let list = match found.accesses.is_empty() {
@@ -153,6 +154,7 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
             false => table(head, found.accesses.iter().map(row)),
         };
         list + "\nThe home keeps a key for up to 10 minutes. Other reads by members in that time are in no log."
+            + limit.as_str()
     };
     answer(json!(found), text, (&audit, &found.gaps), context)
 }

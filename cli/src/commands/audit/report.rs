@@ -92,6 +92,9 @@ fn text(r: &Report) -> String {
     let (from, to) = (time(r.period.from_ms), time(r.period.to_ms));
     let mut out = format!("{from} to {to}, deployment {}", short(&r.deployment));
     out += &format!("\nas of {} ({})\nrule: {}", time(r.date.ms), r.date.claim, r.rule);
+    if r.date.ms < r.period.to_ms {
+        out += &format!("\nThe period is covered only until {}.", time(r.date.ms));
+    }
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {

@@ -1,6 +1,7 @@
 //! Finds out who had the keys of which chat released, when, why and by whom.
 
 use super::entries::{each_entry, gaps};
+use crate::checklist::Check;
 use crate::examine::Audit;
 use crate::input::{Files, Period};
 use crate::replay::disclosed_fields::DisclosedFields;
@@ -166,6 +167,13 @@ pub fn accesses(files: &dyn Files, audit: &Audit, query: &AccessQuery) -> Access
         search.entry(entry, &DisclosedFields::verify(entry, fields).0);
     });
     let mut gaps = gaps(audit);
+    // Only a receipt reveals a release that a custodian removed from its log.
+    let unchecked =
+        audit.inconclusive.iter().find(|u| matches!(u.check, Check::Policies | Check::Receipts));
+    gaps.extend(
+        unchecked
+            .map(|u| format!("the home's receipts were not all checked: {}; {}", u.what, u.next)),
+    );
     if !search.undisclosed.is_empty() {
         let releases = crate::words::counted(search.undisclosed.len(), "release");
         gaps.push(format!("the account or chat of {releases} was erased or not disclosed"));

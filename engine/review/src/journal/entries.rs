@@ -51,6 +51,9 @@ pub fn gaps(audit: &Audit) -> Vec<String> {
     out.extend(
         found.map(|f| format!("{} has the finding {}; see `quorate audit verify`", f.whom, f.code)),
     );
+    if audit.period.from_ms > audit.date.ms {
+        out.insert("the period begins after the audit; run `quorate audit run` again".to_owned());
+    }
     out.extend((audit.more > 0).then(|| "the audit has too many findings to list".to_owned()));
     out.into_iter().collect()
 }
