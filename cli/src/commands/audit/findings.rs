@@ -9,7 +9,7 @@ use crate::audit::csv::{CsvArgs, optional};
 use crate::audit::files::to_json;
 use crate::audit::{AuditorKey, Dir, text};
 use crate::commands::Context;
-use crate::output::time;
+use crate::output::{remark, time};
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
@@ -18,7 +18,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::pki::facts;
 use quorate_review::{
     ACKNOWLEDGEMENTS, Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView,
-    Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line,
+    Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line, renew,
     select_open, short, undeclared_placement,
 };
 use serde_json::json;
@@ -54,6 +54,9 @@ pub struct List {
     /// Include findings that are resolved
     #[arg(long)]
     all: bool,
+    /// Log policy file that the audit used
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
     #[command(flatten)]
     csv: CsvArgs,
 }
@@ -319,13 +322,22 @@ pub(crate) fn list(args: &List, context: &Context) -> CommandResult {
         let what = format!("{} holds no completed audit", args.keep.display());
         return Err(Failure::usage(what, "name the directory of `quorate audit run --keep DIR`"));
     }
-    let mut kept = read_findings(&Dir::open(&args.keep)?)?;
+    // Nobody signs the kept list, so findings and acknowledgements are checked again.
+    let dir = Dir::open(&args.keep)?;
+    let _lock = lock(&dir)?;
+    let (_, audit) = examine(&args.keep, args.policy.as_deref(), Period::ALL, context)?;
+    let mut kept = renew(read_findings(&dir)?, &audit);
     kept.retain(|k| args.all || !k.is_remedied());
     write_findings(&args.csv, &kept)?;
-    context.done(&kept, || match kept.is_empty() {
+    context.show(&kept, || match kept.is_empty() {
         true => "No findings".into(),
         false => kept.iter().map(text::tracked).collect::<Vec<_>>().join("\n"),
-    })
+    })?;
+    if audit.inconclusive.is_empty() {
+        return Ok(Exit::Ok);
+    }
+    remark(format!("This may be incomplete:{}", text::inconclusive(&audit.inconclusive)));
+    Ok(Exit::Usage)
 }
 
 pub(crate) fn acknowledge(args: &Acknowledge, context: &Context) -> CommandResult {

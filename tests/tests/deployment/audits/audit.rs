@@ -140,11 +140,13 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let say = ["--by", "Ada", "--reason", "a test", "--key", text(&key), "--keep", text(&keep)];
     world.quorate_ok(&[&["audit", "acknowledge", "receipt_invented"][..], &say].concat());
     value(world.quorate(&with), 0);
+    std::fs::write(keep.join("findings.json"), "[]").unwrap();
     let listed = world.quorate_ok(&["audit", "findings", "--keep", text(&keep)]);
     assert!(listed.contains("acknowledged by Ada"), "{listed}");
     // Without the entries the audit is inconclusive.
     let blind = scratch.join("blind");
     value(world.quorate(&["--json", "audit", "run", "--keep", text(&blind)]), 2);
+    assert_eq!(world.quorate(&["audit", "findings", "--keep", text(&blind)]).code, Some(2));
 }
 
 /// A patched node releases shares, then overwrites the record with the next entry. Its log is
