@@ -149,7 +149,7 @@ fn verify(
     context: &Context,
 ) -> CommandResult {
     let text = std::fs::read_to_string(path).map_err(|e| Failure::file("read", path, &e))?;
-    let (mut found, signed) = match PageInputs::read(&text) {
+    let (mut found, signed, case, audit) = match PageInputs::read(&text) {
         Some(PageInputs { period, signed }) => {
             let (case, audit) = examine(bundle, policy, period, context)?;
             let signed = signed
@@ -157,7 +157,7 @@ fn verify(
                 .transpose()?;
             let own =
                 html::render(&report(&audit, &case.parties), case.id.as_deref(), signed.clone());
-            (Vec::from_iter(html::difference(&text, &own)), signed)
+            (Vec::from_iter(html::difference(&text, &own)), signed, case, audit)
         }
         None => {
             let claimed: Report = serde_json::from_str(&text).map_err(|e| {
@@ -168,7 +168,7 @@ fn verify(
                 )
             })?;
             let (case, audit) = examine(bundle, policy, claimed.period, context)?;
-            (differences(&claimed, &report(&audit, &case.parties)), None)
+            (differences(&claimed, &report(&audit, &case.parties)), None, case, audit)
         }
     };
     if auditor.is_some_and(|key| signed.as_ref().is_none_or(|s| s.key != key)) {
@@ -177,11 +177,21 @@ fn verify(
     let by = signed.as_ref().map_or("It has no signature".into(), |s| {
         format!("Signed by {}, with the public key {}", s.signer(), s.key)
     });
+    let (open, gaps) = (audit.open(), audit.inconclusive.len());
+    let mut state = format!(
+        "It reports {}, {}",
+        counted(open, "open finding"),
+        counted(gaps, "inconclusive check")
+    );
+    // Without trusted descriptors, the custodians and their auditor could all be invented.
+    for (name, fingerprint) in &case.to_compare {
+        state += &format!("\nCompare with its owner: {name} has the fingerprint {fingerprint}");
+    }
     let same = found.is_empty();
     context.show(
-        &json!({"same": same, "differences": found, "signed": signed}),
+        &json!({"same": same, "differences": found, "signed": signed, "to_compare": case.to_compare}),
         || match same {
-            true => format!("The bundle gives the same report\n{by}"),
+            true => format!("The bundle gives the same report\n{by}\n{state}"),
             false => format!("The bundle gives another report:\n  {}", found.join("\n  ")),
         },
     )?;

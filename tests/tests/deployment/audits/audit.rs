@@ -102,7 +102,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let html = std::fs::read_to_string(&page).unwrap();
     assert!(html.contains("nothing is wrong") && !html.contains("src=") && !html.contains("href="));
     let again = ["audit", "report", "verify", text(&report), "--bundle", text(&bundle)];
-    value(alone(&again), 0);
+    assert_eq!(value(alone(&again), 0)["to_compare"], offline["to_compare"]);
     let lie = std::fs::read_to_string(&report).unwrap();
     let lie = lie.replacen("\"all\": 0", "\"all\": 1", 1);
     std::fs::write(&report, lie).unwrap();
