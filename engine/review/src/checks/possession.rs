@@ -118,6 +118,7 @@ pub(crate) fn read(
     let decoys: BTreeMap<_, _> = decoys.map(|d| ((&d.custodian, d.key), d)).collect();
     // By custodian: the number of affected shares, and the key and entry of the first.
     let (mut lost, mut liars) = (BTreeMap::new(), BTreeMap::new());
+    let mut signed_ms: Option<WallMs> = None;
     for answer in reports.iter().flat_map(|p| &p.answers) {
         let whom = &answer.custodian;
         let party = request.parties.iter().find(|p| p.name == whom.as_str());
@@ -130,6 +131,7 @@ pub(crate) fn read(
             );
             continue;
         }
+        signed_ms = signed_ms.max(Some(answer.time_ms));
         check_recorded(answer, logs, notes);
         for share in &answer.shares {
             let whole = match share.found {
@@ -183,6 +185,8 @@ pub(crate) fn read(
             *whole &= !liars.contains_key(custodian);
         }
     }
+    // Nobody signs the date of the file, so it must not make old answers look recent.
+    out.made_ms = out.made_ms.min(signed_ms.unwrap_or(WallMs::MAX));
     Some(out)
 }
 

@@ -98,6 +98,15 @@ fn audited((w, paper): (World, PossessionReport)) -> Audit {
 }
 
 #[test]
+fn a_possession_check_is_no_newer_than_its_signed_answers() {
+    let w = World::honest();
+    let name = possession_file(0);
+    let mut report: PossessionReport = read_json(&w.files(), &name).unwrap().unwrap();
+    report.made_ms += 100 * DAY;
+    assert_eq!(with(&w, &name, &report).possession.unwrap().made_ms, NOW);
+}
+
+#[test]
 fn custodians_that_have_their_shares_are_clean() {
     let audit = audited(checked(&honest, decoys()));
     assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
