@@ -106,10 +106,10 @@ codes! {
     LogBackdated: "log_backdated", Breach, Proven,
         "ask the officers why an entry was written after the fact";
     /// A disclosed field does not match the entry's commitment.
-    OpeningFalse: "opening_false", Breach, Proven,
-        "the custodian disclosed a different account or chat than it recorded; ask its officers for the right one";
+    OpeningFalse: "opening_false", Breach, Declared,
+        "fetch the log again, because your copy may have been changed; if the finding stays, ask the officers for the right account or chat";
     /// Disclosed fields are missing, but no entry records their erasure.
-    OpeningWithheld: "opening_withheld", Warning, Proven,
+    OpeningWithheld: "opening_withheld", Warning, Declared,
         "ask the custodian for the fields; without them the entry cannot be checked";
     /// A release has no grant, mandate or order.
     ReleaseUnjustified: "release_unjustified", Breach, Proven,
@@ -146,8 +146,8 @@ codes! {
     OfficersReplaced: "officers_replaced", Warning, Proven,
         "ask the former officers and the endorsing custodians to confirm that the quorum was lost";
     /// A receipt lacks its custodian's signature.
-    ReceiptInvented: "receipt_invented", Breach, Proven,
-        "the home forged this receipt: ask its operator, and do not trust its unverified statements";
+    ReceiptInvented: "receipt_invented", Breach, Declared,
+        "get the journal again from the home's operator: if it has this receipt, the home forged it; otherwise your copy was changed";
     ReceiptContradicted: "receipt_contradicted", Breach, Proven,
         "the custodian released without this entry, or rewrote it: keep the receipt as evidence";
     /// A receipt's entry was not published in time.

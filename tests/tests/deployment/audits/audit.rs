@@ -137,6 +137,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let with = [&run[..], &["--journal", text(&forged)]].concat();
     let found = value(world.quorate(&with), 1);
     assert_eq!(found["findings"][0]["code"], "receipt_invented");
+    assert_eq!(found["findings"][0]["claim"], "declared");
     let say = ["--by", "Ada", "--reason", "a test", "--key", text(&key), "--keep", text(&keep)];
     world.quorate_ok(&[&["audit", "acknowledge", "receipt_invented"][..], &say].concat());
     value(world.quorate(&with), 0);
