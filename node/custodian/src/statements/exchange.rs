@@ -345,13 +345,16 @@ impl Custodian {
     ) -> Vec<Envelope> {
         let mut out: Vec<Envelope> = Vec::new();
         let mut leader = self.0.exchange.at.lock().get(&other.id).and_then(|(_, leader)| *leader);
-        let bytes = |all: &[Envelope]| all.iter().map(|s| s.payload.len()).sum::<usize>();
-        while out.len() < STATEMENTS_MAX && bytes(&out) < PAYLOADS_BYTES_MAX {
+        let mut bytes = 0;
+        while out.len() < STATEMENTS_MAX && bytes < PAYLOADS_BYTES_MAX {
             let ask = ExchangeRequest::Statements { chain, from: from + out.len() as u64 };
-            match self.ask_leader(other, &mut leader, &ask).await {
-                Some(ExchangeReply::Statements(more)) if !more.is_empty() => out.extend(more),
-                _ => break,
+            let reply = self.ask_leader(other, &mut leader, &ask).await;
+            let Some(ExchangeReply::Statements(more)) = reply else { break };
+            if more.is_empty() || more.last() == out.last() {
+                break;
             }
+            bytes += more.iter().map(|s| s.payload.len()).sum::<usize>();
+            out.extend(more);
         }
         out
     }
