@@ -239,14 +239,14 @@ fn a_waiting_permission_is_checked_again_when_it_takes_effect() {
     let remove = |n| Action::RemoveOfficer { officer: kit::id(n) };
     // The permission, who signs it, the later restriction, and the outcome.
     let cases: [(Action, &[_], Action, ProposalOutcome); 8] = [
-        (thaw(), &[1, 2, 3], remove(1), Failed),
-        (thaw(), &[1, 2, 3, 4], remove(1), Carried),
+        (thaw(), &[1, 2, 3], remove(2), Failed),
+        (thaw(), &[1, 2, 3, 4], remove(2), Carried),
         (thaw(), &[1, 2, 3], quorum(4), Failed),
         (thaw(), &[1, 2, 3, 4], quorum(4), Carried),
-        (Action::AddOfficer { officer: kit::officer(6) }, &[1, 2, 3, 6], remove(1), Failed),
+        (Action::AddOfficer { officer: kit::officer(6) }, &[1, 2, 3, 6], remove(2), Failed),
         (quorum(2), &[1, 2, 3, 4], quorum(4), Failed),
         (cool_off(1), &[1, 2, 3], cool_off(7), Failed),
-        (cool_off(1), &[2, 3, 4], remove(1), Carried),
+        (cool_off(1), &[1, 3, 4], remove(2), Carried),
     ];
     for (permission, signers, restriction, outcome) in cases {
         let case = format!("{permission:?} by {signers:?}, then {restriction:?}");
@@ -254,7 +254,7 @@ fn a_waiting_permission_is_checked_again_when_it_takes_effect() {
         let signed = signed_statement(3, permission, signers);
         let id = ProposalId(signed.hash());
         waits(&b.effect(submit_signed(signed)));
-        assert!(carried(&b.effect(submit_signed(signed_statement(4, restriction, &[3, 4, 5])))));
+        assert!(carried(&b.effect(submit_signed(signed_statement(4, restriction, &[1, 4, 5])))));
         let rules = |b: &Bench| (roster(&b.kv).unwrap(), freezes(&b.kv).unwrap().len());
         let before = rules(&b);
         cosign(&mut b, &["br", "is"]);
