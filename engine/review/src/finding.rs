@@ -140,7 +140,7 @@ codes! {
     /// A release is within the order's dates only if a share was delivered late.
     OrderDatesDoubtful: "order_dates_doubtful", Warning, Attested,
         "ask the home for the epoch's number, and compare";
-    SignedOrderMissing: "order_paper_missing", Warning, Proven,
+    SignedOrderMissing: "signed_order_missing", Warning, Proven,
         "ask the custodian for the signed order; its hash must equal the order id in the log";
     /// New officers were appointed without the quorum of the former ones.
     OfficersReplaced: "officers_replaced", Warning, Proven,

@@ -56,7 +56,7 @@ impl Client {
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
             match self.call(&AddChat { body }).await {
                 // The genesis is too old: no custodian took it in time.
-                Err(ClientError::Problem(p)) if again && p.code == "statement_untimely" => {
+                Err(ClientError::Problem(p)) if again && p.code == "statement_bad_date" => {
                     again = false;
                     signer.forget_genesis(key);
                 }

@@ -83,7 +83,7 @@ pub enum IdentityRefusal {
     Envelope(#[from] EnvelopeError),
     #[error(transparent)]
     SequenceError(#[from] SequenceError),
-    #[strum(serialize = "untimely")]
+    #[strum(serialize = "bad_date")]
     #[error(transparent)]
     BadDate(#[from] BadDate),
     #[strum(serialize = "wrong_kind")]

@@ -176,8 +176,8 @@ fn a_genesis_needs_its_device_an_authority_and_the_secret_it_names() {
     };
     assert_eq!(genesis(|g| g.expires_ms += 1), Some("life"));
     assert_eq!(genesis(|g| g.expires_ms = T0), Some("life"));
-    assert_eq!(genesis(|g| g.created_ms = T0 + DAY_MS), Some("untimely"));
-    assert_eq!(genesis(|g| g.created_ms = T0 - DAY_MS), Some("untimely"));
+    assert_eq!(genesis(|g| g.created_ms = T0 + DAY_MS), Some("bad_date"));
+    assert_eq!(genesis(|g| g.created_ms = T0 - DAY_MS), Some("bad_date"));
     assert_eq!(genesis(|g| g.authorities.clear()), Some("authorities"));
     let unknown = genesis(|g| {
         g.authorities.insert(name("nobody"));
@@ -408,16 +408,16 @@ fn statements_dated_back_or_ahead_do_not_count() {
     let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS };
     let held = T0 + DAY_MS - 1;
     let by = [100, 2, 3];
-    assert_eq!(back(&w, add.clone(), held, &by).err(), Some("untimely"));
-    assert_eq!(back(&w, add.clone(), T0 - 1, &by).err(), Some("untimely"));
+    assert_eq!(back(&w, add.clone(), held, &by).err(), Some("bad_date"));
+    assert_eq!(back(&w, add.clone(), T0 - 1, &by).err(), Some("bad_date"));
     let ahead = w.now + 10 * 365 * DAY_MS;
-    assert_eq!(back(&w, add.clone(), ahead, &[100, 1, 3]).err(), Some("untimely"));
+    assert_eq!(back(&w, add.clone(), ahead, &[100, 1, 3]).err(), Some("bad_date"));
     // A revocation is never too old.
     let revoke = AccountChange::Revoke { device: id(1) };
     assert!(back(&w, revoke, T0, &[1]).is_ok());
     // A lagging custodian accepts an old statement only if a blocking set acknowledged it in time.
     w.source = Source::Peer;
-    assert_eq!(back(&w, add.clone(), held, &by).err(), Some("untimely"));
+    assert_eq!(back(&w, add.clone(), held, &by).err(), Some("bad_date"));
     w.source = Source::Vouched;
     assert!(back(&w, add, held, &by).is_ok());
 }

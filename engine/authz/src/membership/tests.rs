@@ -350,7 +350,7 @@ fn only_a_device_that_may_act_signs() {
     let back = sign(&ChatPayload::Statement(s), &[1]);
     assert!(w.offer(&back).is_ok(), "within the hour");
     w.now += 2 * 60 * 60 * 1000;
-    assert_eq!(w.offer(&back).unwrap_err().code(), "untimely");
+    assert_eq!(w.offer(&back).unwrap_err().code(), "bad_date");
     w.rows.revoked.insert(account(1), T0 + DAY + 1);
     assert_eq!(w.offer(&back).unwrap_err().code(), "device", "revoked");
     // A lagging custodian accepts statements that a blocking set accepted before the revocation.
@@ -420,7 +420,7 @@ fn a_genesis_is_the_creators_and_of_this_deployment() {
     };
     assert_eq!(other(|g| g.deployment = DeploymentId([2; 16])), Some("other_deployment"));
     assert_eq!(other(|g| g.creator = account(2)), Some("device"));
-    assert_eq!(other(|g| g.created_ms += DAY), Some("untimely"));
+    assert_eq!(other(|g| g.created_ms += DAY), Some("bad_date"));
     assert_eq!(other(|g| g.kind = ChatKind::Dialogue { with: account(1) }), Some("no_partner"));
     assert_eq!(other(|g| (g.kind, g.public) = (ChatKind::Own, true)), Some("fixed_members"));
     assert_eq!(other(|g| (g.kind, g.public) = (ChatKind::Channel, true)), None);

@@ -279,7 +279,7 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
     // Two hours later, old statements need confirmation from a blocking set, not just one peer.
     behind.b.clock += 2 * HOUR;
     let late = behind.b.effect(of_chat(sent[0].clone(), Source::Peer));
-    assert!(refused(&late, "untimely"), "{late:?}");
+    assert!(refused(&late, "bad_date"), "{late:?}");
     for e in &sent {
         let effect = behind.b.effect(of_chat(e.clone(), Source::Vouched));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");

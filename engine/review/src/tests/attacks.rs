@@ -171,7 +171,7 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
     for (n, attack) in not_in_force.into_iter().enumerate() {
         assert_eq!(after(attack), ["order_not_in_force"], "case {n}");
     }
-    assert_eq!(after(|w| w.orders.clear()), ["order_paper_missing"]);
+    assert_eq!(after(|w| w.orders.clear()), ["signed_order_missing"]);
     let unknown = after(|w| {
         give(w, LATE, CHAT, &[1]);
         w.logs[0].lines.last_mut().unwrap().entry.order = Some(OrderId([9; 32]));

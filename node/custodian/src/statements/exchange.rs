@@ -492,7 +492,7 @@ impl Custodian {
             }
             match self.submit_statement(kind, by.clone(), statement).await {
                 Ok(Ok(_)) => _ = self.0.exchange.disputed.lock().remove(chain),
-                Ok(Err(refusal)) if refusal.code == "untimely" => {
+                Ok(Err(refusal)) if refusal.code == "bad_date" => {
                     let mut aged = self.0.exchange.aged.lock();
                     if aged.len() >= AGED_MAX {
                         aged.clear();

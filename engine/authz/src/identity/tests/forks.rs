@@ -48,7 +48,7 @@ fn a_revocation_counts_whatever_its_predecessor_is() {
     let ahead = w.renews(2, 30);
     w.now = T0;
     w.accept(&[ahead]);
-    assert_eq!(w.offer(&w.renews(1, 5)).unwrap_err().code(), "untimely");
+    assert_eq!(w.offer(&w.renews(1, 5)).unwrap_err().code(), "bad_date");
     let (after, next) = (w.state.clone(), w.revokes(1, 2));
     // It is dated later; it has another successor; it is unknown here.
     for (state, revocation) in [(&after, &next), (&after, &stale), (&before, &next)] {
