@@ -54,7 +54,7 @@ impl Logs {
         let store = deployment.trust(trust)?.ok_or_else(|| {
             Failure::usage("the custodians' descriptors are not known here", trust::TRUST_NEXT)
         })?;
-        let custodians: Vec<_> = store.custodians().into_iter().map(|(_, d)| d).collect();
+        let custodians: Vec<_> = store.custodians().into_values().collect();
         let mut out = Self::described(store.own().deployment, custodians.iter().map(|d| &**d));
         for (custodian, place) in &mut out.places {
             place.endpoints =

@@ -72,7 +72,7 @@ pub(crate) fn results(
                 continue;
             };
             if *entry >= log.from
-                && !log.releases.get(entry).is_some_and(|r| r.order == Some(part.order))
+                && log.releases.get(entry).is_none_or(|r| r.order != Some(part.order))
             {
                 let what = format!(
                     "the result of order {} cites an entry that released nothing under it",
