@@ -10,7 +10,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use quorate_authz::chain::most_reported;
+use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, most_reported};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatPayload;
@@ -34,6 +34,11 @@ const BEHIND: &str = "behind";
 const LATE_MS: u64 = 400;
 /// Timeout for one custodian.
 const STATEMENT_MS_MAX: u64 = 5_000;
+/// Age limit for a chat's next statement, well below the custodians' limit.
+///
+/// A statement that becomes too old on its way is accepted by only some custodians. The home can
+/// then neither complete nor undo it.
+const NEW_STATEMENT_AGE_MS_MAX: u64 = STATEMENT_AGE_MS_MAX / 2;
 
 impl LeaderOperation for SubmitChatStatement {
     type Reply = StatementAcks;
@@ -61,6 +66,11 @@ impl LeaderOperation for SubmitChatStatement {
         // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
             settle(leader, &chat, &mut settled).await?;
+            if leader.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
+                let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
+                let reason = format!("the statement is over {minutes} minutes old; sign it again");
+                return Err(StatementRefused { code: "untimely".into(), reason, have: None }.into());
+            }
         }
         // Bypass the cache, or the shard might commit a statement that custodians then refuse.
         leader.directory.forget(&ChainId::Account(s.account));

@@ -106,12 +106,18 @@ impl Scene {
         let tip = world.wait(mallory.tip(*chat));
         let change = ChatChange::Add { account, role, from_epoch: u32::MAX };
         let honest = mallory.signer.chat_statement(*chat, tip, change, None);
-        let Ok(ChatPayload::Statement(mut ahead)) = honest.read("statement") else { panic!() };
-        ahead.at_ms += 119_000;
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
-        let ahead =
-            Envelope::sign(SIGN_MEMBERSHIP, deployment, &ChatPayload::Statement(ahead), &[&key]);
-        assert_eq!(world.wait(mallory.submit(*chat, &ahead)), OK);
+        for (shift_ms, expected) in [(-50 * 60_000, "statement_untimely"), (119_000, OK)] {
+            let Ok(ChatPayload::Statement(mut dated)) = honest.read("statement") else { panic!() };
+            dated.at_ms = dated.at_ms.saturating_add_signed(shift_ms);
+            let dated = Envelope::sign(
+                SIGN_MEMBERSHIP,
+                deployment,
+                &ChatPayload::Statement(dated),
+                &[&key],
+            );
+            assert_eq!(world.wait(mallory.submit(*chat, &dated)), expected);
+        }
         self.json(ANNA, "chat remove CHAT mallory");
 
         let left = &self.json(ANNA, "chat invites CHAT")["invites"];
