@@ -20,7 +20,7 @@ pub(super) fn is_own(client: &Client, record: &Message) -> bool {
 pub(super) async fn read_profile(client: &Client, chat: &str) -> Result<Content, Failure> {
     let mut profile = client.message(chat, 0).await?;
     if !is_own(client, &profile) {
-        let lists = ["messages", "chats", "left_chats"];
+        let lists = ["messages", "chats", "left_chats", "root"];
         profile.content.retain(|key, _| {
             key == FILES || !(key.starts_with(RESERVED) || lists.contains(&&**key))
         });

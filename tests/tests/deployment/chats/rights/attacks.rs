@@ -90,7 +90,8 @@ impl Scene {
         };
         assert_attributed(MALLORY);
         // Nor does it help to make the chat look like an import.
-        let profile = json!({"quorate:chat": {}, "messages": [{"from": "Anna"}]});
+        let forged = json!([{"from": "Anna"}]);
+        let profile = json!({"quorate:chat": {}, "messages": forged, "root": {"messages": forged}});
         self.json(MALLORY, &format!("message edit CHAT 0 --content {profile}"));
         assert_attributed(ANNA);
     }
