@@ -103,10 +103,36 @@ pub fn remark(text: impl Display) {
 
 /// Replaces control characters, so that untrusted content cannot control the terminal.
 pub fn plain(text: &str) -> String {
-    // U+202D and U+202E override the direction of text, which disguises names and senders.
-    let controls = |c: char| c.is_control() || matches!(c, '\u{202d}' | '\u{202e}');
-    let visible = |c: char| if controls(c) && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
+    let visible = |c: char| if controls_terminal(c) { '\u{fffd}' } else { c };
     text.chars().map(visible).collect()
+}
+
+fn controls_terminal(c: char) -> bool {
+    // U+202D and U+202E override the direction of text, which disguises names and senders.
+    (c.is_control() && c != '\n' && c != '\t') || matches!(c, '\u{202d}' | '\u{202e}')
+}
+
+/// Escapes the characters in JSON strings that could control a terminal.
+///
+/// Each write must consist of whole UTF-8 characters.
+pub struct TerminalJsonWriter<W>(pub W);
+
+impl<W: Write> Write for TerminalJsonWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut text = String::with_capacity(bytes.len());
+        for c in String::from_utf8_lossy(bytes).chars() {
+            if controls_terminal(c) {
+                text += &format!("\\u{:04x}", u32::from(c));
+            } else {
+                text.push(c);
+            }
+        }
+        self.0.write_all(text.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// A plain-text table.
@@ -152,6 +178,9 @@ mod tests {
         assert_eq!(time(u64::MAX), format!("Unix time {} ms", u64::MAX));
         assert_eq!(plain("a\u{202e}gpj.sh"), "a\u{fffd}gpj.sh");
         assert_eq!(plain("a\u{1b}[31mb\n"), "a\u{fffd}[31mb\n");
+        let mut json = TerminalJsonWriter(Vec::<u8>::new());
+        json.write_all("\"é\u{9b}\u{202e}\"\n".as_bytes()).unwrap();
+        assert_eq!(json.0, "\"é\\u009b\\u202e\"\n".as_bytes());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `quorate export telegram ARCHIVE|CHAT --out FILE`.
 
 use crate::commands::Context;
-use crate::output::{StdoutWriter, list, remark, until_reader_leaves};
+use crate::output::{StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves};
 use crate::progress::Progress;
 use crate::telegram::export::{ExportSummary, export};
 use crate::telegram::files::download::MediaWriter;
@@ -9,6 +9,7 @@ use quorate_client::client::ClientOptions;
 use quorate_client::directory::Directory;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
+use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;
 
 /// Attempts for each request of an export.
@@ -51,8 +52,10 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let report = |messages: u64| progress.advance(messages, 0);
     if to_stdout {
         let stream = async {
-            let summary =
-                export(&client, &chat, args.partial, &mut StdoutWriter, None, &report).await?;
+            let (mut exact, mut escaped) = (StdoutWriter, TerminalJsonWriter(StdoutWriter));
+            let out: &mut dyn Write =
+                if stdout().is_terminal() { &mut escaped } else { &mut exact };
+            let summary = export(&client, &chat, args.partial, out, None, &report).await?;
             for skipped in &summary.skipped {
                 remark(format!("Skipped {skipped}"));
             }
