@@ -141,8 +141,9 @@ fn part(
         } else {
             return Ok(None);
         };
+    let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
-    Ok(Some(ResultPart { order, made_ms, volumes, releases }))
+    Ok(Some(ResultPart { order, made_ms, volumes, keys, releases }))
 }
 
 /// Fails unless `path` is the directory of an order's result.

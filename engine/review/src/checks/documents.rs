@@ -4,9 +4,10 @@ use crate::checklist::Check;
 use crate::finding::{Code, Notes};
 use crate::input::{Files, KnownPolicy, ResultPart, read_json};
 use crate::replay::ReplayedLogs;
+use crate::words::counted;
 use quorate_authz::officers::DocumentHash;
 use quorate_authz::orders::Order;
-use quorate_core::types::{CustodianId, OrderId, WallMs};
+use quorate_core::types::{CustodianId, KeyId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,24 @@ fn record_outcome(check: Check, orders: usize, notes: &mut Notes) {
     }
 }
 
+/// Finds the keys that were released under an order and are in no part, with who released them.
+fn unlisted_keys(
+    order: &OrderId,
+    parts: &[ResultPart],
+    logs: &ReplayedLogs<'_>,
+) -> BTreeMap<KeyId, BTreeSet<CustodianId>> {
+    let mut out: BTreeMap<KeyId, BTreeSet<CustodianId>> = BTreeMap::new();
+    for (&custodian, (log, _)) in logs {
+        for key in log.order_keys.get(order).into_iter().flatten() {
+            out.entry(*key).or_default().insert(custodian.clone());
+        }
+    }
+    for key in parts.iter().filter(|part| part.order == *order).flat_map(|part| &part.keys) {
+        out.remove(key);
+    }
+    out
+}
+
 /// Checks that each executed order has a result, and that the entries it cites released shares.
 ///
 /// Returns whether no result is missing.
@@ -59,11 +78,21 @@ pub(crate) fn results(
     notes: &mut Notes,
 ) -> bool {
     // Too few custodians open nothing, so their order has no result.
-    let opens = |by| policies.is_empty() || policies.iter().any(|p| p.policy.satisfied_by(by));
-    let due: Vec<_> = executed.iter().filter(|(_, by)| opens(*by)).map(|(id, _)| id).collect();
+    let opens = |by: &BTreeSet<CustodianId>| {
+        policies.is_empty() || policies.iter().any(|p| p.policy.satisfied_by(by))
+    };
+    let due: Vec<_> = executed.iter().filter(|(_, by)| opens(by)).map(|(id, _)| id).collect();
     record_outcome(Check::OrderResults, due.len(), notes);
-    for id in due.into_iter().filter(|id| !parts.iter().any(|part| part.order == **id)) {
-        let what = format!("order {id} was executed, and its result is not here");
+    for id in due {
+        let missing = unlisted_keys(id, parts, logs).values().filter(|by| opens(by)).count();
+        let what = if !parts.iter().any(|part| part.order == *id) {
+            format!("order {id} was executed, and its result is not here")
+        } else if missing > 0 {
+            let keys = counted(missing, "key");
+            format!("order {id} opened {keys} that no part of its result here lists")
+        } else {
+            continue;
+        };
         notes.inconclusive(Check::OrderResults, "home", what);
     }
     for part in parts {

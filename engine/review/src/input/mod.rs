@@ -22,7 +22,7 @@ pub(crate) mod expiry;
 use crate::checklist::{Check, Inconclusive};
 use quorate_core::policy::Policy;
 use quorate_core::types::{
-    CustodianId, DeploymentId, HomeId, OrderId, PolicyId, RequestId, WallMs,
+    CustodianId, DeploymentId, HomeId, KeyId, OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_log::HexBytes;
 use quorate_log::publish::{PublishedLog, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
@@ -78,6 +78,8 @@ pub struct ResultPart {
     pub made_ms: WallMs,
     /// By record category.
     pub volumes: BTreeMap<String, Volume>,
+    /// The keys that were opened for it.
+    pub keys: BTreeSet<KeyId>,
     /// The log entries that released its keys.
     pub releases: BTreeSet<(CustodianId, u64)>,
 }

@@ -93,6 +93,8 @@ pub struct Replay {
     pub(crate) found: Findings,
     pub(crate) shares: BTreeMap<KeyId, Share>,
     pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
+    /// The keys whose shares were released under each order.
+    pub(crate) order_keys: BTreeMap<OrderId, BTreeSet<KeyId>>,
     pub(crate) policies: BTreeSet<PolicyId>,
     /// The request hash of each possession check, by entry.
     pub(crate) checks: BTreeMap<u64, [u8; 32]>,
@@ -391,6 +393,9 @@ impl Replay {
                 .filter(|_| entry.kind == EntryKind::OrderRelease && !lines.is_empty()),
             home: self.home(entry),
         };
+        if let Some(order) = seen.order {
+            self.order_keys.entry(order).or_default().extend(lines.iter().map(|line| line.key));
+        }
         self.releases.insert(entry.index, seen);
         if lines.is_empty() {
             return;

@@ -18,6 +18,24 @@ fn after(attack: impl FnOnce(&mut Made)) -> Vec<&'static str> {
 }
 
 #[test]
+fn a_result_that_lacks_an_opened_key_is_inconclusive() {
+    let w = World::honest();
+    let mut part = w.result();
+    part.keys.pop_last().unwrap();
+    let audit = examine(&AuditRequest {
+        files: &w.files(),
+        parties: &w.parties,
+        trust: &w.trust(),
+        results: Some(&[part]),
+        register: Some(&[]),
+        period: Period::ALL,
+    })
+    .unwrap();
+    assert!(audit.inconclusive.iter().any(|gap| gap.check == Check::OrderResults));
+    assert!(audit.findings.is_empty() && audit.disclosed.is_none());
+}
+
+#[test]
 fn every_file_of_a_clean_audit_is_missed_and_blames_nobody() {
     let mut w = World::honest();
     w.audited();

@@ -510,7 +510,10 @@ impl World {
 
     pub(super) fn result(&self) -> ResultPart {
         let (volumes, releases) = Default::default();
-        ResultPart { order: self.order, made_ms: T0 + 8 * DAY, volumes, releases }
+        let lines = self.logs.iter().flat_map(|log| &log.lines);
+        let released = lines.filter(|line| line.entry.kind == EntryKind::OrderRelease);
+        let keys = released.flat_map(|line| &line.entry.keys).map(|line| line.key).collect();
+        ResultPart { order: self.order, made_ms: T0 + 8 * DAY, volumes, keys, releases }
     }
 
     pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Audit, String> {
