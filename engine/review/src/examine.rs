@@ -22,7 +22,7 @@ use crate::words::{span, time};
 use quorate_authz::officers::Statement;
 use quorate_authz::orders::{Order, order_id};
 use quorate_core::crypto::labels;
-use quorate_core::policy::{Policy, declared_blocs};
+use quorate_core::policy::{Policy, declared_blocs, load};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, KeyId, OrderId, PolicyId, Structure, WallMs,
 };
@@ -121,7 +121,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let answers = possession::read(request, &about, &logs, &mut notes);
     let (mut counted, mut metadata, mut margins) = (None, None, Vec::new());
     if let Some(home) = &home {
-        let blocs = blocs(files, &mut notes);
+        let blocs = blocs(request, &mut notes);
         for policy in known.iter().filter(|p| p.in_use) {
             placement::judge(policy, request.parties, &blocs, &mut notes.found);
             check_approved(policy, &logs, &mut notes.found);
@@ -369,9 +369,14 @@ fn read_orders(
     Some(out)
 }
 
-fn blocs(files: &dyn Files, notes: &mut Notes) -> BTreeMap<String, BTreeSet<CustodianId>> {
-    let text = input::required(files, POLICY_FILE).and_then(|bytes| {
+fn blocs(request: &AuditRequest<'_>, notes: &mut Notes) -> BTreeMap<String, BTreeSet<CustodianId>> {
+    let text = input::required(request.files, POLICY_FILE).and_then(|bytes| {
         let text = String::from_utf8(bytes).map_err(|e| e.to_string())?;
+        // A refused file still counts: dependent custodians must become findings.
+        let loaded = load(&text, &placement::facts(request.parties));
+        if loaded.is_ok_and(|file| file.policies.is_empty()) {
+            return Err(format!("{POLICY_FILE} defines no policy"));
+        }
         declared_blocs(&text).map_err(|e| e.to_string())
     });
     notes.ok(Check::Placement, "auditor", text).unwrap_or_default()

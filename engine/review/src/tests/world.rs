@@ -461,7 +461,8 @@ impl World {
         let told = HomePolicies { home: home(), policies };
         out.insert(HOME_POLICIES.into(), json(&told));
         out.insert(receipts_file(0), json(&self.receipts));
-        out.insert(POLICY_FILE.into(), self.blocs.clone().into());
+        let default = "[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']\n";
+        out.insert(POLICY_FILE.into(), format!("{default}{}", self.blocs).into());
         let served = Document { hash: DocumentHash([1; 32]), name: "ruling.pdf".into() };
         out.insert(DOCUMENTS.into(), json(&[served]));
         let answers = self.logs.iter().map(Made::empty_answer).collect();

@@ -312,6 +312,8 @@ fn missing_inputs_and_wrong_dates_are_never_clean_and_blame_nobody() {
         let remove = |files: &mut BundleFiles| files.retain(|name, _| !name.starts_with(removed));
         could_not_tell(verify_edited(&world, &bundle, remove), check, words);
     }
+    let emptied = verify_edited(&world, &bundle, |f| f.get_mut("policy.toml").unwrap().clear());
+    could_not_tell(emptied, "placement", "policy.toml defines no policy");
     let without_sg = verify_edited(&world, &bundle, |files| {
         files.retain(|name, _| !name.contains("/sg"));
         edit_about(files, |about| {
