@@ -140,7 +140,7 @@ codes! {
     /// A release is within the order's dates only if a share was delivered late.
     OrderDatesDoubtful: "order_dates_doubtful", Warning, Attested,
         "ask the home for the epoch's number, and compare";
-    SignedOrderMissing: "signed_order_missing", Warning, Proven,
+    SignedOrderMissing: "signed_order_missing", Warning, Declared,
         "ask the custodian for the signed order; its hash must equal the order id in the log";
     /// New officers were appointed without the quorum of the former ones.
     OfficersReplaced: "officers_replaced", Warning, Proven,
@@ -199,10 +199,10 @@ codes! {
     PrunedUnaudited: "pruned_unaudited", Breach, Proven,
         "the custodian runs modified software: have it inspected, and ask for the entries";
     /// The register of metadata disclosures is not a hash chain signed by the home.
-    RegisterBroken: "register_broken", Breach, Proven,
+    RegisterBroken: "register_broken", Breach, Declared,
         "ask the home's operator for the original register; until then do not trust its numbers";
-    RegisterWithdrawn: "register_withdrawn", Breach, Proven,
-        "the home removed or changed an entry: ask what was disclosed, and to whom";
+    RegisterWithdrawn: "register_withdrawn", Breach, Declared,
+        "get the journal again; if the finding stays, the home removed or changed an entry: ask what was disclosed, and to whom";
     RegisterUnwitnessed: "register_unwitnessed", Warning, Proven,
         "check that the home can reach this custodian; until the entry is recorded there, the home could remove it";
 }
