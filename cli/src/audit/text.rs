@@ -127,6 +127,10 @@ pub fn audit(case: &Case, a: &Audit) -> String {
                 counted(a.open(), "open finding")
             )
         }
+        n if a.open() > 0 => {
+            let (open, all) = (counted(a.open(), "open finding"), a.checklist.len());
+            out + &format!("\n{open}, and {n} of {all} checks were not possible")
+        }
         n => out + &format!("\nincomplete: {n} of {} checks were not possible", a.checklist.len()),
     }
 }

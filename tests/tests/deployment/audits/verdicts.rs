@@ -314,6 +314,14 @@ fn missing_inputs_and_wrong_dates_are_never_clean_and_blame_nobody() {
     }
     let emptied = verify_edited(&world, &bundle, |f| f.get_mut("policy.toml").unwrap().clear());
     could_not_tell(emptied, "placement", "policy.toml defines no policy");
+    let both = verify_edited(&world, &bundle, |files| {
+        files.get_mut("logs/ch/checkpoint").unwrap().clear();
+        files.remove("drill.json");
+    });
+    value(both, 1);
+    let shown = world.quorate(&["audit", "verify", text(&bundle.with_extension("edited"))]).out;
+    let last = shown.lines().last().unwrap();
+    assert!(last.contains("open finding") && last.contains("not possible"), "{shown}");
     let without_sg = verify_edited(&world, &bundle, |files| {
         files.retain(|name, _| !name.contains("/sg"));
         edit_about(files, |about| {
