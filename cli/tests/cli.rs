@@ -275,9 +275,7 @@ fn deployments_that_are_not_there() {
     let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
     assert_eq!(code, 3, "{err}");
     assert!(
-        err.starts_with(&format!(
-            "error: no home node can be reached: {closed}: Connection refused"
-        )),
+        err.starts_with(&format!("error: no node can be reached: {closed}: Connection refused")),
         "{err}"
     );
     // The client sends nothing to a server with another deployment's CA.

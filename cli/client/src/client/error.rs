@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// No node could be reached; nothing was sent.
-    #[error("no home node can be reached: {detail}")]
+    #[error("no node can be reached: {detail}")]
     NotSent {
         /// What happened at the last attempt.
         detail: String,

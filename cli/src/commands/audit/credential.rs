@@ -102,7 +102,8 @@ async fn list(mut custodians: Vec<String>, context: &Context) -> CommandResult {
     }
     let mut all = Vec::new();
     for custodian in custodians {
-        let view = officers(&custodian, context).await?;
+        let named = |e: Failure| Failure { what: format!("{custodian}: {}", e.what), ..e };
+        let view = officers(&custodian, context).await.map_err(named)?;
         let open = view.proposals.iter().filter_map(|p| {
             let Statement::Proposal(proposal) =
                 Statement::read(&Envelope::from(&p.statement)).ok()?

@@ -126,8 +126,8 @@ mod tests {
         let program = r#"exit code 5: {"error":{"code":"grant_expired"}}"#;
         // The fault, the seconds from its end to the request, the error, and the verdict.
         for (fault, later_s, error, verdict) in [
-            ("kill", 1, "no home node can be reached: refused", True),
-            ("kill", 16, "no home node can be reached: refused", False),
+            ("kill", 1, "no node can be reached: refused", True),
+            ("kill", 16, "no node can be reached: refused", False),
             ("kill", 1, "unavailable: no leader", True),
             ("rotate", 1, "unavailable: no leader", False),
             ("freeze-all", 1, "quorum_refused: frozen", True),
