@@ -16,12 +16,11 @@ mod run;
 mod statement;
 mod watch;
 
-use crate::audit::files::to_json;
+use crate::audit::files::{to_json, write_private};
 use crate::audit::{AuditorKey, Case, Logs, collect};
 use crate::commands::Context;
 use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::private_file;
 use quorate_core::policy::Policy;
 use quorate_review::{Audit, Check, Inconclusive, Period};
 use serde_json::json;
@@ -64,7 +63,7 @@ pub enum AuditCommand {
     Sign(statement::Sign),
     /// Write the home's journal to a file, for an auditor who does not operate the home
     Journal {
-        /// New file
+        /// File to write, mode 0600; an earlier journal is replaced
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
@@ -120,8 +119,13 @@ fn init_key(out: &Path, context: &Context) -> CommandResult {
 
 /// Writes the home's journal for its owner only: it shows which log entries belong together.
 async fn journal(out: &Path, context: &Context) -> CommandResult {
+    let is_journal = |bytes: Vec<u8>| serde_json::from_slice::<collect::Journal>(&bytes).is_ok();
+    if out.is_file() && !std::fs::read(out).is_ok_and(is_journal) {
+        let what = format!("{} exists and is not a journal", out.display());
+        return Err(Failure::usage(what, "name another file with --out"));
+    }
     let journal = collect::journal(&context.deployment()?).await?;
-    private_file::create(out, &to_json(&journal)?, "write the journal to")?;
+    write_private(out, &to_json(&journal)?)?;
     let n = journal.receipts.len();
     let value = json!({"file": out, "receipts": n});
     context.done(&value, || format!("Wrote {n} receipts to {}", out.display()))

@@ -113,6 +113,9 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     std::fs::write(&policy, world.quorate_ok(&["log", "policy"])).unwrap();
     let journal = scratch.join("journal.json");
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
+    // A journal replaces an earlier one, but no other file.
+    world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
+    assert_eq!(world.quorate(&["audit", "journal", "--out", text(&policy)]).code, Some(2));
     let mut told: Value = serde_json::from_slice(&std::fs::read(&journal).unwrap()).unwrap();
     let of = told["receipts"][0]["custodian"].as_str().unwrap().to_owned();
     world.quorate_ok(&["receipt", "save", &of, "--out", text(&proof)]);
