@@ -265,7 +265,7 @@ fn order_text(o: &OrderView, audit: &Audit) -> String {
         if let Some(at) = fate.executed_ms {
             let (at, keys, beyond) = (time(at), fate.keys, fate.beyond);
             out += &format!(
-                "; keys of {keys} epochs released since {at}, {beyond} of them also cover other dates"
+                "; {keys} shares released since {at}, {beyond} of them for epochs that also cover other dates"
             );
         }
     }

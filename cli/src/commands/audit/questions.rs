@@ -146,7 +146,10 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
         let (why, by) = (one_line(&a.request.reason), quorate_review::names(&a.released_by));
         [time(a.time_ms), who, chat, why, by, refusals(a)]
     };
-    let limit = text::receipts_limit(&audit).unwrap_or_default();
+    let mut limit = text::receipts_limit(&audit).unwrap_or_default();
+    if args.person.is_some() && !audit.orders.is_empty() {
+        limit += "\nOnly this person's own requests are listed. For disclosure orders, use --order or --chat.";
+    }
     let text = || {
         let head = ["when", "who", "chat", "why", "released by", "refused by"];
         let list = match found.accesses.is_empty() {
