@@ -69,7 +69,7 @@ impl LeaderOperation for SubmitChatStatement {
             if leader.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
                 let reason = format!("the statement is over {minutes} minutes old; sign it again");
-                return Err(StatementRefused { code: "untimely".into(), reason, have: None }.into());
+                return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
             }
         }
         // Bypass the cache, or the shard might commit a statement that custodians then refuse.

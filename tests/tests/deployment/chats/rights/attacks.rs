@@ -108,7 +108,7 @@ impl Scene {
         let change = ChatChange::Add { account, role, from_epoch: u32::MAX };
         let honest = mallory.signer.chat_statement(*chat, tip, change, None);
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
-        for (shift_ms, expected) in [(-50 * 60_000, "statement_untimely"), (119_000, OK)] {
+        for (shift_ms, expected) in [(-50 * 60_000, "statement_bad_date"), (119_000, OK)] {
             let Ok(ChatPayload::Statement(mut dated)) = honest.read("statement") else { panic!() };
             dated.at_ms = dated.at_ms.saturating_add_signed(shift_ms);
             let dated = Envelope::sign(
