@@ -424,7 +424,12 @@ pub struct LookupRequest {
     pub device: DeviceId,
     /// At most [`CHATS_PER_LOOKUP_MAX`].
     pub chats: Vec<ChatId>,
+    /// A chat statement by this device that follows. Changes of the account wait for it.
+    pub reserve: Option<quorate_core::types::StatementHash>,
 }
+
+/// How long a custodian waits for the statement in [`LookupRequest::reserve`].
+pub const RESERVATION_MS: u64 = 3_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LookupReply {

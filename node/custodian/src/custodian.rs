@@ -88,6 +88,7 @@ pub(crate) struct Inner {
     pub homes: KnownHomes,
     pub trust_directory: Arc<dyn TrustDirectory>,
     pub exchange: Exchange,
+    pub reservations: crate::statements::reservations::Reservations,
     pub cosigning: Cosigning,
     pub clock: NodeClock,
     /// The latest clock comparison and its term.

@@ -147,6 +147,7 @@ impl Custodian {
             homes: parts.homes,
             trust_directory: parts.trust_directory,
             exchange: Default::default(),
+            reservations: Default::default(),
             cosigning: Default::default(),
             clock: parts.clock,
             clock_state: RwLock::default(),

@@ -399,6 +399,7 @@ fn large_and_forbidden(h: &Hostile<'_>, ch: &Dealt, good: &str, chat: ChatId) {
             account: AccountId([1; 32]),
             device: device_id(&public(&h.authority)),
             chats: vec![chat; CHATS_PER_LOOKUP_MAX + 1],
+            reserve: None,
         }),
     );
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
@@ -411,6 +412,7 @@ fn large_and_forbidden(h: &Hostile<'_>, ch: &Dealt, good: &str, chat: ChatId) {
             account: AccountId([1; 32]),
             device: device_id(&public(&h.authority)),
             chats: vec![chat],
+            reserve: None,
         }),
     );
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");

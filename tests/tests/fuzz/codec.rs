@@ -156,6 +156,7 @@ pub(crate) fn custodian_request() -> Target {
             account: AccountId([2; 32]),
             device: DeviceId([3; 32]),
             chats: vec![ChatId([1; 32]), ChatId([2; 32])],
+            reserve: None,
         }),
     ];
     let corpus = requests.iter().map(|r| encode(PROTOCOL_VERSION, r)).collect();

@@ -1,7 +1,7 @@
 //! The state of an account: its devices, authorities and pending recovery.
 
 use super::statement::AccountChange;
-use crate::chain::Tip;
+use crate::chain::{STATEMENT_AHEAD_MS_MAX, Tip};
 use crate::standing::DeviceStanding;
 use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
@@ -83,10 +83,13 @@ impl AccountState {
 
     /// Returns the status of `device` at `at_ms`, ignoring a later revocation.
     ///
-    /// Use it only for statements that a blocking set accepted at that time.
+    /// Use it only for statements that a blocking set accepted at that time. They may be dated
+    /// ahead, and the revocation may have reached that set a little later than this custodian.
     pub fn device_then(&self, device: &DeviceId, at_ms: WallMs) -> DeviceStanding {
         match self.revoked.get(device) {
-            Some(r) if at_ms < r.revoked_ms => standing_at(&r.record, at_ms),
+            Some(r) if at_ms < r.revoked_ms.saturating_add(2 * STATEMENT_AHEAD_MS_MAX) => {
+                standing_at(&r.record, at_ms)
+            }
             _ => self.device(device, at_ms),
         }
     }

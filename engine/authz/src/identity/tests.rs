@@ -227,10 +227,10 @@ fn a_revoked_device_never_comes_back() {
     assert_eq!(w.act(revoke(1), &[103]), "ok");
     assert_eq!(w.act(revoke(2), &[2]), "ok");
     assert_eq!(w.act(revoke(9), &[100]), "no_device");
-    // The device counts as live at times before its revocation.
-    let then = w.state.device_then(&id(2), w.now - 1);
+    // The device counts as live for what it signed before its revocation, even dated ahead.
+    let then = w.state.device_then(&id(2), w.now + 119_000);
     assert_eq!(then.live(), Some(&public(2).0));
-    assert_eq!(w.state.device_then(&id(2), w.now), DeviceStanding::Revoked);
+    assert_eq!(w.state.device_then(&id(2), w.now + 240_000), DeviceStanding::Revoked);
 }
 
 #[test]

@@ -133,7 +133,11 @@ impl Custodian {
             Kind::Account => Command::AccountStatement(chained),
             Kind::Chat => Command::ChatStatement(chained),
         };
+        if let ChainId::Account(account) = place.chain {
+            self.0.reservations.wait_for_turn(account, hash).await;
+        }
         let committed = self.submit(command).await?;
+        self.0.reservations.finish(&hash);
         let term = committed.position().term;
         let applied = committed.into_value();
         let logged = applied.is_logged();
@@ -323,6 +327,9 @@ impl Custodian {
             return Err(invalid(format!("{n} chats, a lookup has at most {CHATS_PER_LOOKUP_MAX}")));
         }
         self.0.consensus.read_index().await?;
+        if let Some(statement) = r.reserve {
+            self.0.reservations.reserve(r.account, statement)?;
+        }
         let now = self.now();
         let reply = self.view(|kv| {
             let chats = r.chats.iter().map(|c| quorate_custody::member(kv, c, &r.account));

@@ -3,3 +3,4 @@
 mod accounts;
 pub(crate) mod chains;
 pub(crate) mod exchange;
+pub(crate) mod reservations;

@@ -114,6 +114,7 @@ impl Site {
             account,
             device: device_id(&public(device)),
             chats: vec![chat],
+            reserve: None,
         });
         match self.c.answer(&home_node(), request).await {
             CustodianReply::Lookup(reply) => reply,
@@ -378,6 +379,40 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     bench.elect(1).await;
     bench.node(1).exchange_round().await;
     assert_eq!(bench.node(1).why_behind([ChatId([5; 32])], None), None);
+}
+
+#[tokio::test]
+async fn a_revocation_waits_for_a_reserved_statement_and_for_no_later_one() {
+    for is_reserved in [true, false] {
+        let ch = Site::start(&Arc::new(World::default()), "ch", T0).await;
+        ch.tell("account", &founded(1)).await.unwrap();
+        ch.tell("chat", &chat_of(1)).await.unwrap();
+        let (account, device) = (account_id(&founded(1)), device_id(&public(1)));
+        let reserve = async |statement: Envelope| {
+            let (home, deployment) = (HomeId::new("ae").unwrap(), place().deployment);
+            let (chats, reserve) = (Vec::new(), Some(StatementHash(statement.hash())));
+            ch.c.lookup(&LookupRequest { home, deployment, account, device, chats, reserve }).await
+        };
+        let (previous, change) =
+            (StatementHash(founded(1).hash()), AccountChange::Revoke { device });
+        let s = AccountStatement { account, number: 1, previous, at_ms: T0 + 1_000, change };
+        let revocation = signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), &[100]);
+        let statement = added(2);
+        ch.bench.until(|| ch.c.why_behind([], None).is_none()).await;
+        if is_reserved {
+            assert!(reserve(statement.clone()).await.is_ok());
+        }
+        let (revoked, submitted) = tokio::join!(ch.tell("account", &revocation), async {
+            // Wait until the revocation is either applied, or waiting and refusing reservations.
+            while ch.head(ChainId::Account(account)) == Some((0, false))
+                && (!is_reserved || reserve(statement.clone()).await.is_ok())
+            {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
+            ch.tell("chat", &statement).await
+        });
+        assert_eq!((revoked.is_ok(), submitted.is_ok()), (true, is_reserved), "{submitted:?}");
+    }
 }
 
 impl Custodian {

@@ -7,19 +7,20 @@
 
 use crate::context::Context;
 use crate::context::locks::LockMap;
-use crate::error::{OperationError, Result, no_quorum};
+use crate::error::{OperationError, Result, no_quorum, not_done};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_authz::grant::{ChatRange, GrantRefusal};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, EpochNo};
+use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, EpochNo, StatementHash};
 use quorate_home::FEED_GRACE_MS;
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::peer::{
     CHATS_PER_LOOKUP_MAX, ChainId, CustodianReply, CustodianRequest, LookupReply, LookupRequest,
+    RESERVATION_MS,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -216,7 +217,7 @@ impl Directory {
         let chats: Vec<ChatId> = who.chat.into_iter().chain(others).collect();
         // The extra chats must not delay the caller.
         let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
-        let replies = look_up(cx, who.account, who.device, &chats, wait_ms, enough).await;
+        let replies = look_up(cx, who.account, who.device, &chats, None, wait_ms, enough).await;
         let answered = cx.clock.mono();
         let result = evaluate(cx, &replies, 0);
         let silence = matches!(result, Err(HomeError::Quorum { .. }));
@@ -241,7 +242,7 @@ impl Directory {
                 |chat: &ChatId| self.slots.get(Subject { account, device, chat: Some(*chat) });
             let slots: Vec<_> = chats.iter().map(slot).collect();
             let now = cx.clock.mono();
-            let replies = look_up(cx, account, device, chats, LOOKUP_MS_MAX, |replies| {
+            let replies = look_up(cx, account, device, chats, None, LOOKUP_MS_MAX, |replies| {
                 (0..chats.len()).all(|n| is_decided(&cx.config.policy, replies, n))
             });
             let replies = replies.await;
@@ -257,6 +258,27 @@ impl Directory {
     }
 }
 
+/// Looks up the signer of a chat statement, and has a quorum keep it live until the statement arrives.
+pub async fn reserve_signer(
+    cx: &Context,
+    account: AccountId,
+    device: DeviceId,
+    statement: StatementHash,
+) -> Result<Standing> {
+    let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
+    // After a slow lookup, the first reservations could end too early.
+    for _ in 0..3 {
+        let asked = cx.clock.mono();
+        let replies =
+            look_up(cx, account, device, &[], Some(statement), LOOKUP_MS_MAX, enough).await;
+        let standing = evaluate(cx, &replies, 0)?;
+        if cx.clock.mono().saturating_sub(asked) < RESERVATION_MS / 2 {
+            return Ok(standing);
+        }
+    }
+    Err(not_done("the custodians answer too slowly to accept a statement safely"))
+}
+
 type LookupReplies = BTreeMap<CustodianId, LookupReply>;
 
 /// Collects answers until they are `enough`, or every custodian has answered or timed out.
@@ -265,6 +287,7 @@ async fn look_up(
     account: AccountId,
     device: DeviceId,
     chats: &[ChatId],
+    reserve: Option<StatementHash>,
     wait_ms: u64,
     enough: impl Fn(&LookupReplies) -> bool,
 ) -> LookupReplies {
@@ -274,6 +297,7 @@ async fn look_up(
         account,
         device,
         chats: chats.to_vec(),
+        reserve,
     });
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, wait_ms));
     let mut replies = LookupReplies::new();

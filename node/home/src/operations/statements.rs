@@ -3,7 +3,7 @@
 //! The shard commits a chat's statement first, so an honest home never relays two with the same
 //! number. The client need not trust the home: it counts the custodians' signed acknowledgements.
 
-use crate::access::directory::Subject;
+use crate::access::directory::reserve_signer;
 use crate::access::{self, Access};
 use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
@@ -15,7 +15,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey};
+use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey, StatementHash};
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
 use quorate_home::{Command, read};
 use quorate_protocol::api::registry::{Account, Statement};
@@ -72,10 +72,8 @@ impl LeaderOperation for SubmitChatStatement {
                 return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
             }
         }
-        // Bypass the cache, or the shard might commit a statement that custodians then refuse.
-        leader.directory.forget(&ChainId::Account(s.account));
-        let signer = Subject { account: s.account, device: s.device, chat: None };
-        let signer = leader.directory.standing(leader, signer, &[]).await?;
+        let hash = StatementHash(statement.hash());
+        let signer = reserve_signer(leader, s.account, s.device, hash).await?;
         let command = Command::ChatStatement(ChatStatement {
             deployment: leader.config.deployment,
             statement: statement.clone(),

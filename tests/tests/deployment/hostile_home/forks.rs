@@ -7,13 +7,16 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AccountChange, AccountPayload, AccountState, AccountStatement, device_id,
 };
+use quorate_authz::membership::ChatChange;
 use quorate_client::accounts::Keystore;
 use quorate_client::deployment::Deployment;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, DeviceId};
 use quorate_custody::REFUSAL_BUDGET;
-use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
+use quorate_protocol::api::{
+    GetChatHead, HeadQuery, PostStatement, SubmitAccountStatement, SubmitChatStatement,
+};
 use quorate_protocol::peer::{ChainReply, ChainRequest, CustodianReply, CustodianRequest};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -264,4 +267,40 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
         assert_eq!(laptop.agreed(&h).disputed().count(), 0);
         laptop.done(&["device", "fetch"]);
     }
+}
+
+#[test]
+#[ignore = "nightly: needs many attempts to hit the race"]
+fn revoking_a_device_while_it_leaves_a_chat_does_not_block_the_chat() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let (h, id) = (Hostile::new(&world), world.chat("title"));
+    let (chat, owner) =
+        (id.parse().unwrap(), Device::load(&world, &world.dir().join("keystores/tester")));
+    let mut senders = ["is", "sg"].map(|custodian| (custodian, Hostile::new(&world)));
+    for attempt in 0..25 {
+        let name = format!("member{attempt}");
+        let keystore = world.wait(world.d.log_in(&name)).unwrap();
+        // This fails if the previous attempt has blocked the chat.
+        owner.done(&["chat", "add", &id, &name]);
+        let device = Device::load(&world, &keystore.dir);
+        let revocation = device.revokes(&h, &device);
+        let signer = Deployment::find(Some(world.dir())).unwrap().signer(&keystore).unwrap();
+        let client = world.client().with_signer(signer.clone());
+        let tip =
+            world.wait(client.call(&GetChatHead { chat, query: HeadQuery::default() })).unwrap();
+        let leave = signer.chat_statement(chat, (tip.number, tip.hash), ChatChange::Leave, None);
+        let body = PostStatement { statement: (&leave).into() };
+        std::thread::scope(|scope| {
+            for (custodian, h) in &mut senders {
+                let revocation = &revocation;
+                scope.spawn(move || {
+                    std::thread::sleep(Duration::from_micros(attempt * attempt * 100));
+                    h.account_statement(custodian, revocation)
+                });
+            }
+            // Either the statement or the revocation may win.
+            let _ = world.wait(client.call(&SubmitChatStatement { chat, body }));
+        });
+    }
+    owner.done(&["chat", "invite", &id]);
 }
