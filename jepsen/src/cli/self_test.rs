@@ -1,7 +1,6 @@
 //! Planted faults, each of which a run must find.
 
 use super::{Common, SelfTest, child, print};
-use crate::run::PATIENCE_S;
 use crate::verdict::Verdict;
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -13,7 +12,6 @@ struct Planted {
     nemesis: &'static str,
     time_s: u64,
     rate: u64,
-    patience_s: u64,
 }
 
 const fn planted(
@@ -22,7 +20,7 @@ const fn planted(
     nemesis: &'static str,
     (time_s, rate): (u64, u64),
 ) -> Planted {
-    Planted { name, workload, nemesis, time_s, rate, patience_s: PATIENCE_S }
+    Planted { name, workload, nemesis, time_s, rate }
 }
 
 /// The first three are found fastest.
@@ -45,8 +43,7 @@ const PLANTED: &[Planted] = &[
     planted("apply-skips", "append", "kill", (40, 40)),
     // A leader that is cut off from its peers alone still has clients, keys and custodians.
     planted("stale-read", "register", "partition-leader", (45, 60)),
-    // Only a client that waits longer than the home sees the false report of a failure.
-    Planted { patience_s: 30, ..planted("timeout-as-failure", "append", "deaf", (70, 60)) },
+    planted("timeout-as-failure", "append", "deaf", (90, 200)),
     planted("skip-fsync", "set", "power-all", (60, 60)),
     planted("flush-not-awaited", "set", "power-all,power-home", (90, 80)),
     planted("vote-not-kept", "append", "kill-home,partition-one", (120, 40)),
@@ -75,12 +72,12 @@ impl Planted {
 
     /// Starts one run and returns its exit code.
     async fn run(&self, seed: u64, concurrency: u64, common: &Common) -> anyhow::Result<u8> {
-        let Self { workload, nemesis, time_s, rate, patience_s, .. } = self;
+        let Self { workload, nemesis, time_s, rate, .. } = self;
         let name = if self.name == CONTROL.name { "" } else { self.name };
         let load = format!("--time {time_s} --rate {rate} --concurrency {concurrency}");
         let faults = format!("--nemesis {nemesis} --env QUORATE_PLANTED={name}");
         let command = format!(
-            "quorate-jepsen run --workload {workload} --topology tiny --seed {seed} {load} --patience {patience_s} {faults}"
+            "quorate-jepsen run --workload {workload} --topology tiny --seed {seed} {load} {faults}"
         );
         child(&command, common).await
     }

@@ -93,7 +93,7 @@ nemeses! {
     "depose" ["tun"] links::Depose::default(),
         "a home leader receives no replies, then is cut off until another node leads";
     "deaf" ["tun"] links::Deaf,
-        "a home leader can send but receives no replies for 22 s, longer than the home retries";
+        "a home leader can send but receives no replies";
     "reset" ["tcp-reset"] links::Reset::default(),
         "a home node's TCP connections are reset repeatedly";
     "slow" ["tun"] links::Links::new(false),

@@ -195,11 +195,8 @@ impl Nemesis for Depose {
     }
 }
 
-/// Drops the replies to a leader until it times out, although its entries were replicated.
+/// Drops the replies to a leader, so that it gives up writes that its followers have stored.
 pub struct Deaf;
-
-/// Longer than the home's operation timeout of 20 s.
-const DEAF_LONG: Duration = Duration::from_secs(22);
 
 impl Nemesis for Deaf {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
@@ -211,7 +208,6 @@ impl Nemesis for Deaf {
         peers.retain(|at| !nodes.contains(at));
         let (from, to) = (cluster.ports(&peers), cluster.ports(nodes));
         cluster.switch.change(&from, &to, |rule| rule.cut = true);
-        std::thread::sleep(DEAF_LONG);
         Ok("receives nothing from other home nodes".into())
     }
 }

@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use quorate_core::planted::planted;
 use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
 use quorate_net::clock::NodeClock;
@@ -151,6 +152,7 @@ impl Home {
         let deadline = parts.clock.mono() + OPERATION_MS_MAX;
         let shard = parts.shards.get(number as usize);
         let shard = shard.ok_or_else(|| invalid(format!("there is no shard {number}")))?;
+        let writes = writes && !planted("timeout-as-failure");
         let mut unknown = false;
         let mut hint = None;
         loop {

@@ -103,13 +103,7 @@ impl Shard {
             self.group.check_space()?;
         }
         let bytes = Proposal { now_ms, command }.encode();
-        let proposed = self.group.propose(bytes).await;
-        let (index, reply) = proposed.map_err(|e| match e {
-            OperationError::Unknown(why) if planted("timeout-as-failure") => {
-                OperationError::NotDone(why)
-            }
-            e => e,
-        })?;
+        let (index, reply) = self.group.propose(bytes).await?;
         let reply = Reply::decode(&reply)
             .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
         Ok((index, reply))
