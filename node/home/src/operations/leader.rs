@@ -3,13 +3,13 @@
 use crate::access::{self, AuthorizedCaller};
 use crate::context::locks::LockMap;
 use crate::data_keys::DataKeys;
-use crate::error::{Result, not_done};
+use crate::error::{OperationError, Result, not_done};
 use crate::objects::Objects;
 use crate::operations::write_records::Writers;
 use crate::shard::{Shard, shard_of};
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{AccountId, ChatId};
-use quorate_http::home_api::{At, Caller};
+use quorate_http::home_api::{At, Caller, HomeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Deref;
@@ -113,7 +113,17 @@ pub async fn perform<O: LeaderOperation>(
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
     let leader = Leader { parts: parts.clone(), shard, caller, index };
-    let (index, value) = operation.run(&leader).await?;
+    let mut is_current = !O::WRITES;
+    let (index, value) = loop {
+        match operation.clone().run(&leader).await {
+            // A write skips ReadIndex, so a new or deposed leader may have looked at old state.
+            Err(OperationError::Home(
+                HomeError::NotFound { .. } | HomeError::RevisionMismatch { .. },
+            )) if !is_current => is_current = true,
+            result => break result?,
+        }
+        leader.shard.read_index().await?;
+    };
     // A repeated write committed nothing, so report the current index.
     let index = if index == 0 { leader.shard.read_index().await? } else { index };
     Ok(At { shard: number, index, value })

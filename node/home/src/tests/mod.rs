@@ -324,3 +324,19 @@ async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
     let left = w.home().parts.shards[0].propose_at(1, Command::Sweep).await;
     assert!(left.is_ok(), "the groups are the caller's to stop");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_not_caught_up_does_not_refuse_a_valid_write() {
+    let w = World::new();
+    let chat = w.chat("a").await;
+    let group = &w.groups[w.home().parts.shard(&chat).number as usize];
+    let state = || group.kv.lock().unwrap().0.clone();
+    let mut before = state();
+    w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    // The leader lacks first the message, then its newest revision.
+    for revision in 0..2 {
+        *group.stale.lock().unwrap() = Some(std::mem::replace(&mut before, state()));
+        let edit = Edit { idempotency_key: revision.to_string(), content: content("y") };
+        w.home().edit(caller(), chat, 1, revision, edit).await.unwrap();
+    }
+}

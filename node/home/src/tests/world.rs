@@ -440,6 +440,8 @@ pub struct Group {
     pub proposals: AtomicU64,
     /// Number of upcoming proposals that are applied but lose their reply.
     pub lose: AtomicU64,
+    /// The state that nodes see until the next ReadIndex, like a leader that has not caught up.
+    pub stale: Mutex<Option<MemKv>>,
 }
 
 pub struct MemShard(Arc<Group>, NodeId);
@@ -469,6 +471,7 @@ impl ShardGroup for MemShard {
     }
     fn read_index(&self) -> BoxFuture<'_, Result<u64, OperationError>> {
         Box::pin(async move {
+            self.0.stale.lock().unwrap().take();
             match *self.0.leader.borrow() {
                 (Some(leader), _) if leader == self.1 => Ok(self.0.kv.lock().unwrap().1),
                 (leader, _) => Err(OperationError::NotLeader(leader)),
@@ -476,7 +479,8 @@ impl ShardGroup for MemShard {
         })
     }
     fn view(&self, read: &mut dyn FnMut(&dyn KvRead)) -> Result<(), KvError> {
-        read(&self.0.kv.lock().unwrap().0);
+        let stale = self.0.stale.lock().unwrap().clone();
+        read(stale.as_ref().unwrap_or(&self.0.kv.lock().unwrap().0));
         Ok(())
     }
     fn leading(&self) -> Leading {
@@ -524,6 +528,7 @@ impl World {
                 leader: watch::Sender::new((Some(1), 1)),
                 proposals: AtomicU64::new(0),
                 lose: AtomicU64::new(0),
+                stale: Mutex::default(),
             })
         };
         let groups: Vec<Arc<Group>> = (0..SHARDS).map(|_| group()).collect();
