@@ -206,6 +206,7 @@ async fn a_leader_without_keys_does_not_serve() {
     bench.start(2);
     bench.lead(2);
     let c = bench.node(2);
+    bench.until(|| c.unlocked()).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     let ask = CustodianRequest::Release(home.release(1, &[1]));
     let reply = c.answer(&home_node(), ask).await;

@@ -129,9 +129,9 @@ async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_
         let live = || bench.node(2).status().unwrap().overview.live;
         bench.until(|| live() == [(1, 0), (next, 21)]).await;
         // Node 1 may come back and lead: what it has must be enough.
+        bench.until(|| warned(&c, "[1] are kept until nodes {1}")).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert_eq!(state(&bench, 1), Some(VersionState::InUse));
-        assert!(warned(&c, "[1] are kept until nodes {1}"));
         if attested {
             assert_eq!(state(&bench, 2), Some(VersionState::Dropped), "overtaken");
         }
@@ -191,6 +191,7 @@ async fn a_rotation_that_lacks_nodes_does_not_hold_up_the_sweep() {
     bench.set_clocks(T0 + 30 * DAY);
     bench.until(|| c.status().unwrap().overview.live.iter().all(|(_, n)| *n == 0)).await;
     assert_eq!(c.status().unwrap().overview.wrapping, Some(1));
+    bench.until(|| wrapping_on_disk(&bench, 1).len() > 1).await;
     // Retries use the version that was already generated.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(wrapping_on_disk(&bench, 1), [1, 2]);

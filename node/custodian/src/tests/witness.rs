@@ -207,7 +207,7 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
         all.into_iter().find(|w| w.witness.as_str() == name).unwrap()
     };
     for _ in 0..150 {
-        if by(&ch, "is").entries == 0 {
+        if by(&ch, "is").entries == 0 && by(&ch, "br").why.is_some() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -118,7 +118,7 @@ async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
     assert!(
         matches!(fewer, Err(HomeError::Denied { why, .. }) if why == GrantRefusal::ChatNotGranted)
     );
-    let renewed = w.home().renew_events(brief(6), name.clone()).await.unwrap();
+    let renewed = w.home().renew_events(brief(8), name.clone()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(4)).await;
     w.home().append(caller(), chat, append(&["m2"])).await.unwrap();
     assert_eq!(message(&mut stream).await.0, 2, "past the first grant's end");

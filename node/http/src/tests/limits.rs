@@ -60,12 +60,18 @@ async fn a_deadline_is_unknown_for_writes_and_not_done_for_reads() {
     assert!(write.next_step.contains("same idempotency key"), "{write:?}");
 }
 
+async fn request_arrived(bench: &Bench) {
+    while bench.home.callers.lock().unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[tokio::test]
 async fn a_full_plane_says_so_at_once() {
     let bench = Bench::with(limits(5_000, 1), ServeLimits::default()).await;
-    *bench.home.delay_ms.lock().unwrap() = 400;
+    *bench.home.delay_ms.lock().unwrap() = 1_000;
     let (first, second) = tokio::join!(bench.call("GET", "/v1/chats", ""), async {
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        request_arrived(&bench).await;
         bench.call("GET", "/v1/chats", "").await
     });
     assert_eq!(first.status, 200);
@@ -130,9 +136,7 @@ async fn connections_above_the_cap_wait_until_one_ends() {
     let mut first = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
     let busy = b"GET /v1/chats HTTP/1.1\r\nhost: l\r\nauthorization: Bearer phone\r\n\r\n";
     first.write_all(busy).await.unwrap();
-    while bench.home.callers.lock().unwrap().is_empty() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    request_arrived(&bench).await;
     let second = connect(bench.running.address, bench.ca.connector(None));
     let mut second = std::pin::pin!(second);
     let waits = tokio::time::timeout(Duration::from_millis(300), second.as_mut()).await;
@@ -221,7 +225,7 @@ async fn stopping_lets_requests_end_and_has_a_deadline() {
     let stream = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
     let idle = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
     let working = tokio::spawn(send(stream, request("GET", "/v1/chats", "", &[GRANT])));
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    request_arrived(&bench).await;
     let address = bench.running.address;
     let started = Instant::now();
     bench.running.stop().await;
@@ -235,7 +239,7 @@ async fn stopping_lets_requests_end_and_has_a_deadline() {
     *bench.home.delay_ms.lock().unwrap() = 60_000;
     let stream = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
     let cut = tokio::spawn(try_send(stream, false, request("GET", "/v1/chats", "", &[GRANT])));
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    request_arrived(&bench).await;
     let started = Instant::now();
     bench.running.stop().await;
     assert!(started.elapsed() < Duration::from_secs(5), "the drain deadline did not hold");

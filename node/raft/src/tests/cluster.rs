@@ -242,6 +242,7 @@ async fn eight_groups_elect_commit_lose_a_node_and_go_on() {
     assert!(index >= at.group(0).status().committed.min(2), "{index}");
     assert_eq!(count(&at.group(0)), 1);
     let other = nodes.iter().find(|n| n.id != at.id).unwrap();
+    until("the follower knows the leader", || count(&other.group(0)) == 1).await;
     assert_eq!(
         other.group(0).read_index().await,
         Err(ReadError::NotLeader { leader: Some(at.id) })
@@ -312,7 +313,7 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     let four = w.start_with(4, "data", BTreeMap::new()).await;
     nodes[0].cluster.add_node(4, &four.address).await.unwrap();
     nodes[0].cluster.add_node(4, &four.address).await.expect("repeating it is fine");
-    assert_eq!(count(&four.group(0)), 150);
+    until("it applies all", || count(&four.group(0)) == 150).await;
     assert!(four.group(0).reader().snapshot().is_some(), "it came as a snapshot");
     until("it votes", || four.group(0).status().voters.len() == 4).await;
     tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
@@ -398,7 +399,8 @@ async fn restarts_wiped_nodes_shutdown_and_recovery() {
     let seed = w.seed.clone();
     let wiped = w.start_with(at, "wiped", seed).await;
     assert_eq!(propose(&nodes, 0, b"x").await, 22);
-    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    until("it is refused", || wiped.cluster.status().refused.is_some()).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(count(&wiped.group(0)), 0, "nothing was sent to a node that forgot its votes");
     assert!(!wiped.group(0).is_leader());
     let refused = wiped.cluster.status().refused.unwrap_or_default();

@@ -99,7 +99,8 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let at = nodes.iter().position(|n| n.id == leads).unwrap();
     nodes.remove(at).kill().await;
     assert_eq!(propose(&nodes, 0, b"x").await, 33, "the new node carries");
-    assert!(nodes.iter().all(|n| n.cluster.status().rolled_back.is_empty()));
+    let forgot = |n: &ClusterNode| n.cluster.status().rolled_back.is_empty();
+    until("all forget the removed node", || nodes.iter().all(forgot)).await;
     for node in nodes {
         node.kill().await;
     }
@@ -114,11 +115,12 @@ async fn a_leader_outlives_a_node_that_does_not_ask() {
     let rejoin = w.start(id).await;
     until("it is told", || closed(&rejoin)).await;
     let group = leader(&nodes, 0).await.group(0);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The restored directory looks like a copy, so the leader first waits for the old process.
+    until("the leader knows of it", || group.rolled_back().contains_key(&id)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(group.status().stopped, None);
     assert_eq!(propose(&nodes, 0, b"x").await, 31);
     assert_eq!(leader(&nodes, 0).await.id, leads, "the same leader goes on");
-    assert!(group.rolled_back().contains_key(&id));
     assert!(count(&rejoin.group(0)) <= 10);
     for node in nodes.into_iter().chain([rejoin]) {
         node.kill().await;
@@ -139,8 +141,8 @@ async fn a_cluster_that_starts_at_once_remembers_nothing_and_runs() {
         nodes.push(w.start(id).await);
     }
     assert_eq!(propose(&nodes, 0, b"x").await, 2);
+    until("all take part", || nodes.iter().all(|n| n.cluster.standing() == Standing::Member)).await;
     for node in nodes {
-        assert_eq!(node.cluster.standing(), Standing::Member);
         node.kill().await;
     }
 }
