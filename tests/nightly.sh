@@ -13,6 +13,7 @@
 #   sweep         a crash at each durable step, under load
 #   smoke         five short runs with common faults
 #   chaos         ten runs of five minutes with mixed faults
+#   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
 #   package       the release programs and their size limit
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -40,9 +41,21 @@ part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
 part_smoke() { harness suite smoke; }
 part_chaos() { harness suite nightly; }
+part_speed() (
+    if ! command -v etcd >/dev/null || ! command -v jq >/dev/null || [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
+        apt-get update -q
+        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server postgresql-15 jq
+    fi
+    cargo build --locked --release -p quorate -p quorate-node -p quorate-tests --bins --example etcd_load
+    source tests/bench/common.sh
+    data=$(mktemp -d -p /var/tmp)
+    chmod 755 "$data"
+    { tests/bench/compare.sh "$data/compare" 3 2 && tests/bench/scale.sh "$data/scale" 100000; } | mark_regressions
+    rm -r "$data"
+)
 part_package() { .ci/package; }
 
-[ $# -gt 0 ] || set -- simulation exhaustive attacks fuzz power-cuts planted sweep smoke chaos package
+[ $# -gt 0 ] || set -- simulation exhaustive attacks fuzz power-cuts planted sweep smoke chaos speed package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh

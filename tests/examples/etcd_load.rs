@@ -1,17 +1,20 @@
 //! Measures etcd's put throughput over gRPC, for `docs/benchmarks.md`.
 //!
-//! Usage: `etcd_load ENDPOINT[,ENDPOINT…] CLIENTS SECONDS VALUE_BYTES`, where
-//! each client repeats `KV/Put` on a connection of its own. Prints one JSON
-//! line: puts per second and latency percentiles in milliseconds. The request
-//! is encoded by hand: two length-delimited protobuf fields are not worth a
-//! code generator.
+//! Usage: `etcd_load ENDPOINT[,ENDPOINT…] CLIENTS SECONDS PUTS_MAX [CA_FILE]`. Each client puts new
+//! keys on a connection of its own, with TLS if a CA is given. Prints puts per second.
+//! The request is encoded by hand: two protobuf fields are not worth a code generator.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_rustls::{TlsConnector, rustls};
+use tokio_util::either::Either;
 
-const KEYS_PER_CLIENT: u64 = 1_000;
+/// About the size of a stored share.
+const VALUE: [u8; 256] = [b'v'; 256];
 
 fn field(out: &mut Vec<u8>, tag: u8, value: &[u8]) {
     out.push(tag << 3 | 2);
@@ -34,75 +37,59 @@ fn put(key: &[u8], value: &[u8]) -> Bytes {
     frame.into()
 }
 
+fn connector(ca_file: &String) -> anyhow::Result<TlsConnector> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca_file)?)?;
+    let mut config =
+        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".into()];
+    Ok(Arc::new(config).into())
+}
+
+/// Returns the number of acknowledged puts.
 async fn client(
     endpoint: String,
-    id: usize,
+    tls: Option<TlsConnector>,
     until: Instant,
-    value: Vec<u8>,
-) -> anyhow::Result<Vec<Duration>> {
-    let stream = tokio::net::TcpStream::connect(&endpoint).await?;
-    stream.set_nodelay(true)?;
+    puts_max: usize,
+) -> anyhow::Result<usize> {
+    let tcp = tokio::net::TcpStream::connect(&endpoint).await?;
+    tcp.set_nodelay(true)?;
+    let (scheme, stream) = match tls {
+        Some(tls) => ("https", Either::Left(tls.connect(tcp.peer_addr()?.ip().into(), tcp).await?)),
+        None => ("http", Either::Right(tcp)),
+    };
     let (mut send, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
-    let mut taken = Vec::new();
-    let mut n = 0u64;
-    while Instant::now() < until {
-        let body = put(format!("q/{id}/{}", n % KEYS_PER_CLIENT).as_bytes(), &value);
-        let request = hyper::Request::post(format!("http://{endpoint}/etcdserverpb.KV/Put"))
+    let (id, mut puts) = (rand::random::<u32>(), 0);
+    while puts < puts_max && Instant::now() < until {
+        let request = hyper::Request::post(format!("{scheme}://{endpoint}/etcdserverpb.KV/Put"))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::new(body))?;
-        let start = Instant::now();
+            .body(Full::new(put(format!("{id:08x}{puts:08x}").as_bytes(), &VALUE)))?;
         send.ready().await?;
-        let collected = send.send_request(request).await?.into_body().collect().await?;
-        let status =
-            collected.trailers().and_then(|t| t.get("grpc-status")).map(|s| s.as_bytes().to_vec());
-        anyhow::ensure!(
-            status.as_deref().is_none_or(|s| s == b"0"),
-            "etcd answered grpc-status {status:?}"
-        );
-        taken.push(start.elapsed());
-        n += 1;
+        let reply = send.send_request(request).await?.into_body().collect().await?;
+        let status = reply.trailers().and_then(|trailers| trailers.get("grpc-status"));
+        anyhow::ensure!(status.is_some_and(|s| s == "0"), "etcd refused a put; see its log");
+        puts += 1;
     }
-    Ok(taken)
+    Ok(puts)
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [endpoints, clients, seconds, bytes] = args.as_slice() else {
-        anyhow::bail!("usage: etcd_load ENDPOINT[,ENDPOINT…] CLIENTS SECONDS VALUE_BYTES");
+    let [endpoints, clients, seconds, puts_max, ca_file @ ..] = args.as_slice() else {
+        anyhow::bail!("usage: etcd_load ENDPOINT[,ENDPOINT…] CLIENTS SECONDS PUTS_MAX [CA_FILE]");
     };
-    let endpoints: Vec<&str> = endpoints.split(',').collect();
-    let (clients, seconds, bytes): (usize, u64, usize) =
-        (clients.parse()?, seconds.parse()?, bytes.parse()?);
-    let start = Instant::now();
-    let until = start + Duration::from_secs(seconds);
-    let tasks: Vec<_> = (0..clients)
-        .map(|id| {
-            tokio::spawn(client(
-                endpoints[id % endpoints.len()].to_owned(),
-                id,
-                until,
-                vec![b'v'; bytes],
-            ))
-        })
-        .collect();
-    let mut all = Vec::new();
-    for task in tasks {
-        all.extend(task.await??);
-    }
-    let elapsed = start.elapsed().as_secs_f64();
-    all.sort();
-    let at = |q: f64| {
-        all.get(((all.len() as f64 - 1.0) * q) as usize).map_or(0.0, |d| d.as_secs_f64() * 1e3)
-    };
-    let line = serde_json::json!({
-        "rival": "etcd", "clients": clients, "puts": all.len(), "per_second": all.len() as f64 / elapsed,
-        "p50_ms": at(0.50), "p99_ms": at(0.99),
-    });
-    use std::io::Write;
-    writeln!(std::io::stdout(), "{line}")?;
+    let (clients, tls) = (clients.parse()?, ca_file.first().map(connector).transpose()?);
+    let (start, each) = (Instant::now(), puts_max.parse::<usize>()? / clients);
+    let until = start + Duration::from_secs(seconds.parse()?);
+    let endpoints = endpoints.split(',').cycle().take(clients);
+    let tasks: tokio::task::JoinSet<_> =
+        endpoints.map(|endpoint| client(endpoint.into(), tls.clone(), until, each)).collect();
+    let puts = tasks.join_all().await.into_iter().sum::<anyhow::Result<usize>>()?;
+    println!("{:.0}", puts as f64 / start.elapsed().as_secs_f64());
     Ok(())
 }

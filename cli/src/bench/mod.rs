@@ -7,6 +7,8 @@
 pub mod custodian;
 pub mod messages;
 pub mod objects;
+#[cfg(feature = "embedded")]
+pub mod scale;
 
 use quorate_client::Failure;
 use serde::Serialize;

@@ -50,6 +50,12 @@ pub struct BenchArgs {
     /// Chats in one grant of a cold read, as if a user opened several at once
     #[arg(long, default_value_t = 1, value_parser = up_to(GRANT_CHATS_MAX))]
     together: usize,
+    /// Messages in one chat for `scale`; it adds N/10 chats, N/100 accounts and 10 N keys
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = up_to(1 << 30))]
+    messages: usize,
+    /// Second running deployment, which `scale` fills to a thousandth and measures in turns
+    #[arg(long, value_name = "DIR")]
+    baseline: Option<std::path::PathBuf>,
     /// Seconds to wait before cold reads, so that leases expire
     #[arg(long, default_value_t = 0)]
     settle: u64,
@@ -72,6 +78,8 @@ pub enum BenchCase {
     ShareStores,
     /// Releases of shares by one custodian, each recorded first
     Releases,
+    /// Latency as the data grows; fills the deployment, and continues where the last run stopped
+    Scale,
     /// Writes, then reads of large objects; items are bytes
     Objects,
 }
@@ -149,8 +157,17 @@ async fn measure(
                 bench::run("share stores", load, state.into(), CustodianBench::store).await
             }
         }
+        #[cfg(feature = "embedded")]
+        BenchCase::Scale => {
+            let dir = context.deployment()?.dir;
+            let steps = bench::scale::run(&dir, args.baseline.as_deref(), args.messages).await?;
+            context.show(&steps, || bench::scale::growth_table(&steps))?;
+            return Ok(Vec::new());
+        }
         #[cfg(not(feature = "embedded"))]
-        BenchCase::ShareStores | BenchCase::Releases => return Err(super::local::unavailable()),
+        BenchCase::ShareStores | BenchCase::Releases | BenchCase::Scale => {
+            return Err(super::local::unavailable());
+        }
     };
     Ok(vec![result])
 }

@@ -153,7 +153,7 @@ pub enum Command {
     /// It creates chats and leaves them there. Every client waits for an answer before it asks again. `cold` reads one
     /// message of each of many chats whose keys the home does not hold, after waiting `--settle` seconds for leases to expire.
     ///
-    /// `share-stores` and `releases` ask a custodian directly, as the home's first node. They leave unused shares there, and
+    /// `share-stores`, `releases` and `scale` ask a custodian directly, as the home's first node. They leave unused shares there, and
     /// work only on local deployments (`dev`, `deploy init`).
     Bench(bench::BenchArgs),
     /// Print completions for a shell

@@ -7,7 +7,8 @@
 //! The implementations in a group alternate in short rounds, so that background load affects them
 //! equally. The output shows medians and ratios: `first line ×5.5` means that the group's first
 //! line, ours, is 5.5 times as fast. Without `--bench` (as under `cargo test --benches`) each
-//! implementation runs once as a smoke test.
+//! implementation runs once as a smoke test. With `--rows` it prints only the rounds of sealing, for
+//! `tests/bench/compare.sh`.
 #![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 #![allow(
     clippy::disallowed_methods,
@@ -35,7 +36,7 @@ const ROUNDS: usize = 15;
 /// Length of one round.
 const ROUND_MS: u64 = 30;
 /// Rounds of `openssl speed`, one second each.
-const OPENSSL_ROUNDS: usize = 3;
+const OPENSSL_ROUNDS: usize = 5;
 
 struct Contender<'a> {
     name: &'static str,
@@ -214,7 +215,9 @@ fn share_sealing(measure: bool) {
 /// Runs `openssl speed` once and returns bytes per second.
 fn openssl(bytes: usize) -> Option<f64> {
     let out = Command::new("openssl")
-        .args(["speed", "-mr", "-seconds", "1", "-evp", "chacha20-poly1305", "-bytes"])
+        // Turns off AVX-512, which AWS-LC does not use for this cipher.
+        .env("OPENSSL_ia32cap", "~0:~0xc0230000")
+        .args(["speed", "-elapsed", "-mr", "-seconds", "1", "-evp", "chacha20-poly1305", "-bytes"])
         .arg(bytes.to_string())
         .output()
         .ok()?;
@@ -223,7 +226,7 @@ fn openssl(bytes: usize) -> Option<f64> {
     line.rsplit(':').next()?.trim().parse().ok()
 }
 
-fn record_sealing(measure: bool) {
+fn record_sealing(measure: bool, rows: bool) {
     let keys = Subkeys::derive(&DataKey(Secret::from_slice(&[1; 32]).expect("32 bytes")));
     let binding = RecordBinding {
         deployment: DeploymentId([1; 16]),
@@ -233,11 +236,11 @@ fn record_sealing(measure: bool) {
         key_id: KeyId([3; 16]),
         kind: RecordKind::Message,
     };
-    if measure {
+    if measure && !rows {
         println!("\nrecords, GB/s (10^9 bytes of plaintext), one core");
         println!("  rival: openssl speed -mr -seconds 1 -evp chacha20-poly1305 -bytes N");
     }
-    for bytes in [1 << 10, 1 << 16, 1 << 20] {
+    for bytes in [1 << 10, 1 << 16] {
         let plaintext = vec![7; bytes];
         let sealed = message::seal(&keys, &binding, [9; 24], &plaintext);
         let mut contenders = [
@@ -259,6 +262,12 @@ fn record_sealing(measure: bool) {
             opens.push(rates[1] * bytes as f64 / 1e9);
             rivals.extend(openssl(bytes).map(|r| r / 1e9));
         }
+        if rows {
+            for (seal, rival) in seals.iter().zip(&rivals) {
+                println!("seal {0} KiB\t{seal}\nOpenSSL {0} KiB\t{rival}", bytes >> 10);
+            }
+            continue;
+        }
         let (seal, open) = (median(seals), median(opens));
         print!("  {:>8} bytes: seal {seal:.2}, open {open:.2}", bytes);
         if rivals.is_empty() {
@@ -276,7 +285,8 @@ fn record_sealing(measure: bool) {
 
 fn main() {
     let measure = std::env::args().any(|a| a == "--bench");
-    share_arithmetic(measure);
-    share_sealing(measure);
-    record_sealing(measure);
+    let rows = std::env::args().any(|a| a == "--rows");
+    share_arithmetic(measure && !rows);
+    share_sealing(measure && !rows);
+    record_sealing(measure, rows);
 }

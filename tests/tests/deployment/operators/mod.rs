@@ -1,6 +1,7 @@
 //! Setting up and running clusters.
 
 pub(crate) mod addresses;
+pub(crate) mod bench;
 pub(crate) mod console;
 pub(crate) mod dev;
 pub(crate) mod entities;
