@@ -69,6 +69,7 @@ pub struct LeaseTable<K> {
     /// By start, for expiry.
     ages: BTreeSet<(Mono, KeyId)>,
     uses: u64,
+    swept: Mono,
     view: FreezeView,
 }
 
@@ -86,6 +87,7 @@ impl<K> LeaseTable<K> {
             order: BTreeMap::new(),
             ages: BTreeSet::new(),
             uses: 0,
+            swept: 0,
             view: FreezeView::default(),
         }
     }
@@ -177,7 +179,11 @@ impl<K> LeaseTable<K> {
             }
             removed.extend(self.remove(&key_id));
         }
-        removed.extend(self.drop_unavailable(now));
+        // Feeds and `insert` handle freezes, so only a new silence needs a look at every lease.
+        let previous = std::mem::replace(&mut self.swept, now);
+        if self.view.next_timeout(previous).is_some_and(|silent| silent <= now) {
+            removed.extend(self.drop_unavailable(now));
+        }
         removed
     }
 

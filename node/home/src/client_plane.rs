@@ -165,6 +165,11 @@ impl Perform<RenewStream> for Home {
 }
 
 impl HomeApi for Home {
+    fn is_sole_leader(&self) -> Option<bool> {
+        let [shard] = &self.parts.shards[..] else { return None };
+        Some(shard.leading().here)
+    }
+
     /// Asks the shard leader before it refuses, because this node's state or clock may be behind.
     async fn identify(&self, caller: &Caller, chat: Option<ChatId>) -> Result<[u8; 32], HomeError> {
         let cx = &self.parts;

@@ -126,15 +126,13 @@ impl Home {
         AnyOperation: From<O>,
     {
         let shard = operation.shard().number(self.parts.shard_count());
-        self.at_leader(shard, O::WRITES, move |node, wait_ms| {
-            let (caller, operation) = (caller.clone(), operation.clone());
-            Box::pin(async move {
-                let Some(node) = node else {
-                    return perform(&self.parts, caller, operation).await;
-                };
-                let request = Request::Operation(caller, operation.into());
+        let (caller, operation) = (&caller, &operation);
+        self.at_leader(shard, O::WRITES, move |node, wait_ms| match node {
+            None => Box::pin(perform(&self.parts, caller.clone(), operation)),
+            Some(node) => Box::pin(async move {
+                let request = Request::Operation(caller.clone(), operation.clone().into());
                 self.ask(node, &request, wait_ms).await.map_err(OperationError::from)?
-            })
+            }),
         })
         .await
     }

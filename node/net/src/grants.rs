@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Size of one generation: thousands of single-chat grants, or hundreds of the longest.
+/// Default size of one generation: thousands of single-chat grants, or hundreds of the longest.
 const HALF_BYTES_MAX: usize = 4 << 20;
 /// Overhead of an entry, in addition to the text and the parsed claims of similar size.
 const ENTRY_BYTES: usize = 512;
@@ -30,6 +30,7 @@ struct Halves {
     young: HashMap<[u8; 32], Row>,
     old: HashMap<[u8; 32], Row>,
     young_bytes: usize,
+    young_bytes_max: usize,
 }
 
 impl Halves {
@@ -44,7 +45,7 @@ impl Halves {
 
     fn put(&mut self, row: Row) {
         let (hash, cost) = (row.grant.hash().0, cost(&row.grant));
-        if self.young_bytes + cost > HALF_BYTES_MAX {
+        if self.young_bytes + cost > self.young_bytes_max {
             self.old = std::mem::take(&mut self.young);
             self.young_bytes = 0;
         }
@@ -54,8 +55,20 @@ impl Halves {
     }
 }
 
-#[derive(Default)]
 pub struct GrantCache(Mutex<Halves>);
+
+impl GrantCache {
+    /// `bytes_max` limits both generations together.
+    pub fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(Halves { young_bytes_max: bytes_max / 2, ..Halves::default() }))
+    }
+}
+
+impl Default for GrantCache {
+    fn default() -> Self {
+        Self::new(2 * HALF_BYTES_MAX)
+    }
+}
 
 impl fmt::Debug for GrantCache {
     /// Omits the grants, because they are bearer tokens.

@@ -25,6 +25,9 @@ use quorate_net::grants::GrantCache;
 use std::ops::Deref;
 use std::sync::Arc;
 
+/// Keeps at least 10,000 grants for single chats verified.
+const GRANTS_BYTES_MAX: usize = 40 << 20;
+
 /// Adds access control to the [`Context`].
 pub struct Access {
     context: Arc<Context>,
@@ -41,7 +44,7 @@ impl Deref for Access {
 
 impl Access {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, directory: Directory::default(), grants: GrantCache::default() }
+        Self { context, directory: Directory::default(), grants: GrantCache::new(GRANTS_BYTES_MAX) }
     }
 }
 
@@ -71,6 +74,12 @@ impl AuthorizedCaller {
     /// Whether the caller's membership begins after `epoch`.
     pub fn joined_after(&self, epoch: EpochNo) -> bool {
         matches!(self.member, Some((_, MemberStanding::Member { from_epoch, .. })) if epoch < from_epoch)
+    }
+
+    /// Adds the membership that follows from a genesis which a quorum has just acknowledged.
+    pub fn into_creator_of(self, chat: ChatId) -> Self {
+        let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
+        Self { member: Some((chat, creator)), ..self }
     }
 
     /// Checks that the grant and the membership cover this epoch of the chat.

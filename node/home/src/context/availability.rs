@@ -20,7 +20,8 @@ pub async fn while_connected<T>(shards: &[Shard], work: impl Future<Output = T>)
         tokio::select! {
             biased;
             done = &mut work => return Some(done),
-            () = sleep_ms(CHECK_EVERY_MS) => {}
+            // The block delays making the timer, which most calls never need.
+            () = async { sleep_ms(CHECK_EVERY_MS).await } => {}
         }
     }
     None
@@ -40,7 +41,11 @@ impl Context {
 
     /// Waits for the first comparison, so that no caller is blamed for this clock.
     pub async fn require_checked_clock(&self) -> Result<()> {
-        let checked = self.unless_cut_off(async { Ok(self.clock.wait_checked().await) }).await?;
+        if self.clock.node.checked().is_some() {
+            return Ok(());
+        }
+        let waiting = async { Ok(self.clock.wait_checked().await) };
+        let checked = Box::pin(self.unless_cut_off(waiting)).await?;
         checked.map(drop).ok_or_else(|| {
             let policy = &self.config.policy;
             let (answered, silent): (BTreeSet<_>, _) =

@@ -24,13 +24,12 @@ impl ReceiptQueue {
         }
     }
 
-    /// Takes up to 256 receipts of each shard.
+    /// Takes all receipts, in batches that each fit one command of a shard.
     pub fn take(&self) -> Vec<(u32, Vec<Receipt>)> {
-        let mut waiting = self.0.lock();
-        let batches = waiting.iter_mut().map(|(shard, receipts)| {
-            let rest = receipts.split_off(receipts.len().min(BATCH_MAX));
-            (*shard, std::mem::replace(receipts, rest))
+        let waiting = std::mem::take(&mut *self.0.lock());
+        let batches = waiting.iter().flat_map(|(shard, receipts)| {
+            receipts.chunks(BATCH_MAX).map(|batch| (*shard, batch.to_vec()))
         });
-        batches.filter(|(_, receipts)| !receipts.is_empty()).collect()
+        batches.collect()
     }
 }

@@ -189,7 +189,7 @@ type Release = (Vec<Answer>, Option<u64>);
 
 impl Collection {
     async fn ask(self: Arc<Self>, ask: Ask) -> Result<Release> {
-        let request = RequestId(rand::random());
+        let request = RequestId::generate(self.cx.clock.wall(), &mut rand::rng());
         let config = &self.cx.config;
         let (home, deployment) = (config.home.clone(), config.deployment);
         let (node, lease_key) = (config.node, self.lease_key.public());

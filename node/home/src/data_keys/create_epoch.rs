@@ -39,9 +39,21 @@ pub async fn writable_key(
     count: u32,
     who: &Author,
 ) -> Result<(KeyRef, LeasedKey)> {
+    writable_key_from(cx, shard, chat, None, count, who).await
+}
+
+/// Like [`writable_key`], but starts with the chat's row if the caller has just read it.
+pub async fn writable_key_from(
+    cx: &Arc<DataKeys>,
+    shard: &Shard,
+    chat: &ChatId,
+    mut known: Option<ChatRow>,
+    count: u32,
+    who: &Author,
+) -> Result<(KeyRef, LeasedKey)> {
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
-        let row = shard.chat(chat)?;
+        let row = known.take().map_or_else(|| shard.chat(chat), Ok)?;
         if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, count)
             .filter(|(k, _)| Some(k.key_id) != unobtainable)
         {
@@ -65,7 +77,8 @@ pub async fn writable_key(
         if again.intent.is_none() {
             who.may(chat, next_epoch(&again))?;
         }
-        if let Some(key) = open_next(cx, shard, chat, &again).await? {
+        // Boxed, because every write would otherwise allocate and copy this large future.
+        if let Some(key) = Box::pin(open_next(cx, shard, chat, &again)).await? {
             return Ok(key);
         }
     }
@@ -115,6 +128,7 @@ async fn open_next(
     cx.wait_usable(&policy, chat).await?;
     let sessions = cx.sessions.ensure(cx, shard, &policy).await?;
     let target = EpochTarget {
+        now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
         chat: *chat,
         epoch: next_epoch(row),

@@ -38,10 +38,9 @@ impl LeaderOperation for AddChat {
         let profile = write_records::encode_content(&request.profile)?;
         let creator = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
         check_genesis(leader, &creator, &id, &statement)?;
-        if leader.shard.view(|kv| read::chat(kv, &id))?.is_none() {
-            create(leader, id, &creator, statement).await?;
-        }
-        let who = leader.writer(id).await?;
+        let is_new = leader.shard.view(|kv| read::chat(kv, &id))?.is_none()
+            && create(leader, id, &creator, statement).await?;
+        let who = if is_new { creator.into_creator_of(id) } else { leader.writer(id).await? };
         let messages = vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)];
         let records = NewRecords { who: Author::Person(who), profile: true, messages };
         let (written, _) = leader.writers.append(leader, id, records).await?;
@@ -163,13 +162,15 @@ fn check_genesis(
 }
 
 /// Registers the chat at the custodians first, because they release no keys of an unknown chat.
+///
+/// Returns whether the chat is new here, and the custodians signed that only its genesis exists.
 async fn create(
     leader: &Leader,
     id: ChatId,
     who: &AuthorizedCaller,
     statement: Envelope,
-) -> Result<()> {
-    let replies = statements::broadcast(leader, ChainId::Chat(id), &statement).await;
+) -> Result<bool> {
+    let replies = statements::submit_to_all(leader, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
     if !leader.config.policy.satisfied_by(&accepted) {
         return Err(match replies.refused.values().next() {
@@ -184,7 +185,9 @@ async fn create(
         device: who.public,
     });
     match leader.shard.propose(created).await?.1 {
-        Reply::Chat { .. } => Ok(()),
+        Reply::Chat { repeated, .. } => {
+            Ok(!repeated && replies.acks.values().all(|tip| tip.number == 0))
+        }
         other => Err(rejected("chat", other)),
     }
 }

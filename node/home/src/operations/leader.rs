@@ -106,7 +106,7 @@ impl Leader {
 pub async fn perform<O: LeaderOperation>(
     parts: &Arc<Parts>,
     caller: Caller,
-    operation: O,
+    operation: &O,
 ) -> Result<At<O::Reply>> {
     let number = operation.shard().number(parts.shard_count());
     let shard = parts.shards.get(number as usize);

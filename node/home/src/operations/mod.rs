@@ -100,5 +100,5 @@ async fn answer<O: LeaderOperation>(
     operation: O,
 ) -> serde_json::Result<Vec<u8>> {
     // Boxed, or the combined future would be as large as that of the largest operation.
-    serde_json::to_vec(&Box::pin(perform(parts, caller, operation)).await)
+    serde_json::to_vec(&Box::pin(perform(parts, caller, &operation)).await)
 }

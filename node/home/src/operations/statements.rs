@@ -208,10 +208,15 @@ impl StatementReplies {
 /// Sends a statement to every custodian, and invalidates the chain's cache before and after.
 pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
     cx.directory.forget(&chain);
-    let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
-    let replies = collect(&cx.config.policy, submit).await;
+    let replies = submit_to_all(cx, chain, statement).await;
     cx.directory.forget(&chain);
     replies
+}
+
+/// Like [`broadcast`], but keeps the cache. Only for a genesis, which takes no right away.
+pub async fn submit_to_all(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
+    let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
+    collect(&cx.config.policy, submit).await
 }
 
 /// Asks every custodian whether it would accept a statement. `acks` has the tips of those that would.

@@ -1,6 +1,7 @@
 //! Writes records. Each busy chat has one task that groups waiting requests into one proposal.
 //!
-//! A proposal contains only whole requests, so each request is atomic. Chats write concurrently.
+//! A proposal contains only whole requests, so each request is atomic. Chats write concurrently,
+//! and the shard commits their proposals in batches.
 
 use crate::access::{Author, require_right};
 use crate::context::blocking;
@@ -13,12 +14,12 @@ use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
-use quorate_core::types::{ChatId, DeploymentId, MessageId};
+use quorate_core::types::{ChatId, DeploymentId, EpochNo, MessageId};
 use quorate_home::apply::rights;
 use quorate_home::command::{
     EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages, WriteResult,
 };
-use quorate_home::rows::{IdempotencyRow, record_kind};
+use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_net::failpoints::sometimes;
@@ -48,6 +49,12 @@ pub struct NewRecords {
     pub profile: bool,
     /// Idempotency key and content bytes of each.
     pub messages: Vec<(String, Arc<[u8]>)>,
+}
+
+impl NewRecords {
+    fn action(&self) -> ChatAction {
+        if self.profile { ChatAction::Administer } else { ChatAction::Write }
+    }
 }
 
 /// Serialises a message's content and checks its size.
@@ -188,15 +195,20 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
     let shard = cx.shard(&chat).clone();
     let mut turns = 0;
     while turns < ATTEMPTS_MAX {
-        let fresh = answer_repeats(cx, &shard, &chat, group).await?;
+        if group.iter().all(|job| job.done.is_none()) {
+            return Ok(());
+        }
+        let WritePlan { row, permitted, fresh } = answer_repeats(cx, &shard, &chat, group).await?;
         let Some(who) = fresh.first().map(|(j, _)| group[*j].append.who.clone()) else {
             return Ok(());
         };
-        if reject_forbidden(&shard, &chat, group).await {
+        if !permitted && reject_forbidden(&shard, &chat, group).await {
             continue;
         }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
-        let (key, lease) = match create_epoch::writable_key(cx, &shard, &chat, count, &who).await {
+        let found =
+            create_epoch::writable_key_from(cx, &shard, &chat, Some(row.clone()), count, &who);
+        let (key, lease) = match found.await {
             Ok(found) => found,
             // This finishes at least one job, so the loop ends.
             Err(e) if create_epoch::is_caller_error(&e) => {
@@ -208,10 +220,13 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
             Err(e) => return Err(e),
         };
         turns += 1;
-        if reject_uncovered(&shard, &key, group)? {
+        let (epoch, first) = match row.open {
+            Some(open) if open.key_id == key.key_id => (open.epoch, row.next),
+            _ => (shard.epoch_of(&key)?.0, shard.chat(&chat)?.next),
+        };
+        if reject_uncovered(&chat, epoch, group) {
             continue;
         }
-        let first = shard.chat(&chat)?.next;
         let records = seal_all(cx, key, lease, first, group, &fresh).await?;
         let command = Command::WriteMessages(WriteMessages { key, first, records });
         quorate_net::failpoint!("home::before_write");
@@ -253,7 +268,7 @@ async fn reject_forbidden(shard: &Shard, chat: &ChatId, group: &mut [AppendJob])
             continue;
         }
         let (account, profile) = (job.append.who.account(), job.append.profile);
-        let action = if profile { ChatAction::Administer } else { ChatAction::Write };
+        let action = job.append.action();
         let decision = match decided.entry((account, profile)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(require_right(shard, chat, account, action).await),
@@ -265,17 +280,16 @@ async fn reject_forbidden(shard: &Shard, chat: &ChatId, group: &mut [AppendJob])
     decided.values().any(Result::is_err)
 }
 
-/// Fails the jobs whose grant does not cover the key's epoch. Returns whether there were any.
-fn reject_uncovered(shard: &Shard, key: &KeyRef, group: &mut [AppendJob]) -> Result<bool> {
-    let (epoch, _) = shard.epoch_of(key)?;
+/// Fails the jobs whose grant does not cover the epoch. Returns whether there were any.
+fn reject_uncovered(chat: &ChatId, epoch: EpochNo, group: &mut [AppendJob]) -> bool {
     let mut any = false;
     for job in group.iter_mut().filter(|j| j.done.is_some()) {
-        if let Err(e) = job.append.who.may(&key.chat, epoch) {
+        if let Err(e) = job.append.who.may(chat, epoch) {
             job.finish(Err(e));
             any = true;
         }
     }
-    Ok(any)
+    any
 }
 
 fn written(result: &WriteResult) -> Written {
@@ -296,13 +310,23 @@ fn finish(group: &mut [AppendJob], index: u64, fresh: &[RecordIndex], results: &
     }
 }
 
-/// Answers the jobs that were fully written before. Returns the records to write, without duplicates.
+/// What a group needs from the shard's state. It is read in one view.
+struct WritePlan {
+    row: ChatRow,
+    /// Whether all authors have the right to write.
+    permitted: bool,
+    /// The records to write, without duplicates.
+    fresh: Vec<RecordIndex>,
+}
+
+/// Answers the jobs that were fully written before, and plans the rest.
 async fn answer_repeats(
     cx: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     group: &mut [AppendJob],
-) -> Result<Vec<RecordIndex>> {
+) -> Result<WritePlan> {
+    let mut permitted = true;
     let (row, found) = shard.view(|kv| {
         let row = read::chat(kv, chat)?;
         let mut found: Vec<Vec<Option<IdempotencyRow>>> = Vec::with_capacity(group.len());
@@ -311,6 +335,9 @@ async fn answer_repeats(
             let rows =
                 job.messages.iter().map(|(key, _)| read::first_result(kv, chat, &device, key));
             found.push(rows.collect::<Result<_, _>>()?);
+            let role = read::member(kv, chat, &job.who.account())?.map(|member| member.role);
+            permitted &=
+                row.as_ref().is_some_and(|r| r.head.kind.permits(role, job.action()).is_ok());
         }
         let time = read::meta(kv)?.time_ms;
         Ok((row.map(|r| (r, time)), found))
@@ -352,7 +379,7 @@ async fn answer_repeats(
     if row.next == 0 && fresh.len() > 1 {
         fresh.truncate(1);
     }
-    Ok(fresh)
+    Ok(WritePlan { row, permitted, fresh })
 }
 
 /// Returns the original results of a job's repeated records. Fails if a content differs.

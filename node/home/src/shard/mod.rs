@@ -1,12 +1,15 @@
 //! Typed access to one shard's raft group, and the node's clocks.
 
 mod clock;
+mod proposals;
 mod raft;
 
 pub use clock::{CLOCK_OFF_MS_MAX, Clock};
+pub use proposals::Proposed;
 
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
+use proposals::ProposalQueue;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
@@ -36,8 +39,8 @@ pub struct Members {
 
 /// A raft group that runs [`HomeMachine`](quorate_home::HomeMachine). Tests use one in memory.
 pub trait ShardGroup: Send + Sync + 'static {
-    /// Commits a command. Returns its log index and the encoded reply.
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>)>>;
+    /// Commits commands in order, and returns one result for each.
+    fn propose(&self, commands: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<Proposed>>;
     /// Confirms leadership, waits until all committed entries are applied, and returns the index.
     fn read_index(&self) -> BoxFuture<'_, Result<u64>>;
     /// Reads this node's applied state.
@@ -76,6 +79,7 @@ pub trait ShardGroup: Send + Sync + 'static {
 pub struct Shard {
     pub number: u32,
     group: Arc<dyn ShardGroup>,
+    proposals: ProposalQueue,
     clock: Clock,
 }
 
@@ -88,7 +92,7 @@ impl Deref for Shard {
 
 impl Shard {
     pub fn new(number: u32, group: Arc<dyn ShardGroup>, clock: Clock) -> Self {
-        Self { number, group, clock }
+        Self { number, proposals: ProposalQueue::start(group.clone()), group, clock }
     }
 
     /// Commits a command with the current time. Returns its log index and the reply.
@@ -99,11 +103,9 @@ impl Shard {
     }
 
     pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
-        if adds_data(&command) {
-            self.group.check_space()?;
-        }
+        let needs_space = adds_data(&command);
         let bytes = Proposal { now_ms, command }.encode();
-        let (index, reply) = self.group.propose(bytes).await?;
+        let (index, reply) = self.proposals.propose(bytes, needs_space).await?;
         let reply = Reply::decode(&reply)
             .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
         Ok((index, reply))

@@ -1,7 +1,7 @@
 //! A raft [`Group`] as a shard.
 
 use crate::error::{OperationError, Result, not_done};
-use crate::shard::{Leading, Members, ShardGroup};
+use crate::shard::{Leading, Members, Proposed, ShardGroup};
 use futures::future::BoxFuture;
 use quorate_core::planted::planted;
 use quorate_core::types::NodeId;
@@ -14,17 +14,21 @@ fn seen(l: Leadership) -> Leading {
     Leading { leader: l.leader, term: l.term, here: l.is_leader }
 }
 
+fn propose_error(e: ProposeError) -> OperationError {
+    match e {
+        ProposeError::NotLeader { leader } => OperationError::NotLeader(leader),
+        ProposeError::Busy | ProposeError::TooLarge(_) => not_done(e),
+        ProposeError::Unknown(_) | ProposeError::Stopped(_) => {
+            OperationError::Unknown(e.to_string())
+        }
+    }
+}
+
 impl ShardGroup for Group {
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>)>> {
+    fn propose(&self, commands: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<Proposed>> {
         Box::pin(async move {
-            let proposed = Group::propose(self, command).await;
-            proposed.map(|(at, reply)| (at.index, reply)).map_err(|e| match e {
-                ProposeError::NotLeader { leader } => OperationError::NotLeader(leader),
-                ProposeError::Busy | ProposeError::TooLarge(_) => not_done(e),
-                ProposeError::Unknown(_) | ProposeError::Stopped(_) => {
-                    OperationError::Unknown(e.to_string())
-                }
-            })
+            let results = self.propose_many(commands).await.into_iter();
+            results.map(|r| r.map(|(at, reply)| (at.index, reply)).map_err(propose_error)).collect()
         })
     }
 

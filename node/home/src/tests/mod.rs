@@ -1,6 +1,7 @@
 //! The home over shards and custodians in memory.
 
 pub mod accounts;
+mod batches;
 mod calls;
 mod clocks;
 mod deletions;
@@ -226,6 +227,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     let sessions = parts.sessions.ensure(parts, &shard, &policy()).await.unwrap();
     let prepared = {
         let cx = EpochTarget {
+            now_ms: 0,
             deployment: world::DEPLOYMENT,
             chat,
             epoch: last.0 + 1,

@@ -438,6 +438,7 @@ pub struct Group {
     pub kv: Mutex<(MemKv, u64)>,
     leader: watch::Sender<(Option<NodeId>, u64)>,
     pub proposals: AtomicU64,
+    pub largest_batch: AtomicU64,
     /// Number of upcoming proposals that are applied but lose their reply.
     pub lose: AtomicU64,
     /// The state that nodes see until the next ReadIndex, like a leader that has not caught up.
@@ -447,9 +448,8 @@ pub struct Group {
 pub struct MemShard(Arc<Group>, NodeId);
 
 impl ShardGroup for MemShard {
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(u64, Vec<u8>), OperationError>> {
-        Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+    fn propose(&self, commands: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<crate::shard::Proposed>> {
+        let apply = |command: Vec<u8>| {
             let (leader, term) = *self.0.leader.borrow();
             if leader != Some(self.1) {
                 return Err(OperationError::NotLeader(leader));
@@ -467,6 +467,11 @@ impl ShardGroup for MemShard {
                 return Err(OperationError::Unknown("the reply was lost".into()));
             }
             Ok((held.1, reply))
+        };
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            self.0.largest_batch.fetch_max(commands.len() as u64, Ordering::Relaxed);
+            commands.into_iter().map(apply).collect()
         })
     }
     fn read_index(&self) -> BoxFuture<'_, Result<u64, OperationError>> {
@@ -527,6 +532,7 @@ impl World {
                 kv: Mutex::default(),
                 leader: watch::Sender::new((Some(1), 1)),
                 proposals: AtomicU64::new(0),
+                largest_batch: AtomicU64::new(0),
                 lose: AtomicU64::new(0),
                 stale: Mutex::default(),
             })

@@ -319,7 +319,7 @@ pub struct RaftOptions {
     pub election_ms_max: u64,
     /// Number of applied entries between snapshots.
     pub snapshot_entries: u64,
-    /// Log bytes of one group between snapshots. The size of the last snapshot applies if larger.
+    /// Log bytes of one group between snapshots. They limit the replay after a crash.
     pub snapshot_bytes: u64,
     /// Entries kept in the log after a snapshot, for followers that lag a little.
     pub keep_entries: u64,
@@ -371,7 +371,7 @@ pub struct HomeOptions {
 
 impl Default for HomeOptions {
     fn default() -> Self {
-        Self { shards: 8, lease_age_s_max: 600, lease_count_max: 16_384, margin_wait_ms: 3_000 }
+        Self { shards: 1, lease_age_s_max: 600, lease_count_max: 16_384, margin_wait_ms: 3_000 }
     }
 }
 

@@ -30,9 +30,9 @@ const DELIVER_MS: u64 = 1_000;
 /// Longest backoff for a custodian that does not answer.
 const DELIVER_MS_MAX: u64 = 15_000;
 /// Intents resumed at once.
-const INTENTS_MAX: usize = 16;
+const INTENTS_MAX: usize = 128;
 /// Shares delivered to one custodian in one round.
-const DELIVER_MAX: usize = 1_024;
+const DELIVER_MAX: usize = 8_192;
 /// Pause between two `Sweep` commands of a leader.
 const SWEEP_ROWS_MS: u64 = 60_000;
 /// Retry delay for a new leader's first steps.

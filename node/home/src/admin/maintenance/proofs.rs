@@ -33,14 +33,16 @@ const ROUND_MAX: usize = 16_384;
 pub async fn prove(cx: &Arc<Context>, shard: &Shard) {
     loop {
         sleep_ms(PAUSE_MS).await;
-        if let Err(e) = round(cx, shard).await {
-            tracing::debug!("could not prove receipts: {e}");
-        }
+        // A busy shard collects more receipts during the pause than one round takes.
+        let report = |e: &_| tracing::debug!("could not prove receipts: {e}");
+        while let Ok(true) = round(cx, shard).await.inspect_err(report) {}
     }
 }
 
-async fn round(cx: &Arc<Context>, shard: &Shard) -> Result<()> {
+/// Returns whether the round was full and proved its oldest receipt.
+async fn round(cx: &Arc<Context>, shard: &Shard) -> Result<bool> {
     let open = shard.view(|kv| proofs::unproven(kv, ROUND_MAX))?;
+    let (full, oldest) = (open.len() == ROUND_MAX, open.first().map(|one| one.place.clone()));
     let mut by: BTreeMap<CustodianId, Vec<UnprovenReceipt>> = BTreeMap::new();
     for one in open {
         by.entry(one.receipt.custodian.clone()).or_default().push(one);
@@ -56,7 +58,7 @@ async fn round(cx: &Arc<Context>, shard: &Shard) -> Result<()> {
     let age_ms = since.map_or(0, |at| cx.clock.wall().saturating_sub(at));
     let labels = [("shard", shard.number.to_string())];
     metrics::gauge!("quorate_home_receipts_unproven_seconds", &labels).set(age_ms as f64 / 1e3);
-    Ok(())
+    Ok(full && left.first().map(|one| &one.place) != oldest.as_ref())
 }
 
 async fn prove_some(
