@@ -51,6 +51,8 @@ pub use quorate_net::layout;
 pub use quorate_protocol::{api, operation};
 
 /// Makes an idempotency key for one intended change. Use it again only to repeat that change.
+///
+/// Keys sort by time, so that storing one does not get slower as a chat grows.
 pub fn idempotency_key() -> String {
-    hex::encode(rand::random::<[u8; 16]>())
+    quorate_core::types::RequestId::generate(now_ms(), &mut rand::rng()).to_string()
 }

@@ -120,6 +120,10 @@ pub trait Perform<O: Operation>: Send + Sync + 'static {
 
 /// The requests that are not an [`Operation`]: sessions, events and object content.
 pub trait HomeApi: Perform<GetObject> {
+    /// Whether this node leads the home's only shard. `None` if there are several shards.
+    fn is_sole_leader(&self) -> Option<bool> {
+        None
+    }
     /// Verifies a grant or service token, and returns the id of its account or service.
     ///
     /// `chat` is the chat that the request is about. No permission for it is checked.

@@ -10,9 +10,13 @@ use axum::http::{Extensions, HeaderValue, Method, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
+use metrics::{Counter, Histogram};
+use parking_lot::Mutex;
 use quorate_core::types::{Outcome, RequestId};
 use quorate_protocol::api::REQUEST_HEADER;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,11 +41,37 @@ struct PlaneState {
     name: &'static str,
     limits: Limits,
     pools: Arc<Pools>,
+    /// By status and method. Building the labels for each request would cost more than counting.
+    metrics: Mutex<BTreeMap<(u16, &'static str), MetricsByRoute>>,
+}
+
+type MetricsByRoute = BTreeMap<String, (Counter, Histogram)>;
+
+impl PlaneState {
+    fn count(&self, route: &str, method: &'static str, status: u16, took: Duration) {
+        let mut all = self.metrics.lock();
+        let routes = all.entry((status, method)).or_default();
+        if !routes.contains_key(route) {
+            let labels = [
+                ("plane", self.name.to_owned()),
+                ("route", route.to_owned()),
+                ("method", method.to_owned()),
+                ("status", status.to_string()),
+            ];
+            let requests = metrics::counter!("quorate_http_requests_total", &labels);
+            let seconds = metrics::histogram!("quorate_http_request_seconds", &labels);
+            routes.insert(route.to_owned(), (requests, seconds));
+        }
+        let (requests, seconds) = &routes[route];
+        requests.increment(1);
+        seconds.record(took);
+    }
 }
 
 /// Adds the middleware to `router`, and replies for unknown routes and methods.
 pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
-    let state = Arc::new(PlaneState { name, limits, pools: Pools::new(name, limits.requests_max) });
+    let pools = Pools::new(name, limits.requests_max);
+    let state = Arc::new(PlaneState { name, limits, pools, metrics: Mutex::default() });
     router
         .fallback(unknown_route)
         .method_not_allowed_fallback(wrong_method)
@@ -68,7 +98,7 @@ async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Ne
     let exchange = connection.clone().map(Connection::begin);
     let places = Places::new(plane.pools.clone(), connection, request.headers());
     let method = method_label(request.method());
-    let route = request.extensions().get().map_or("unmatched", MatchedPath::as_str).to_owned();
+    let route = request.extensions().get::<MatchedPath>().cloned();
     let given = request.headers().get(REQUEST_HEADER).map(|id| id.to_str().ok()?.parse().ok());
     let id = given.flatten().unwrap_or_else(|| RequestId(rand::random()));
     let reply = if given == Some(None) {
@@ -78,15 +108,8 @@ async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Ne
         run_within_limits(&plane, id, &places, request, next).await
     };
     let reply = finish(reply.into_response(), id);
-    let labels = [
-        ("plane", plane.name.to_owned()),
-        ("route", route),
-        ("method", method.to_owned()),
-        ("status", reply.status().as_u16().to_string()),
-    ];
-    metrics::counter!("quorate_http_requests_total", &labels).increment(1);
-    metrics::histogram!("quorate_http_request_seconds", &labels)
-        .record(started.elapsed().as_secs_f64());
+    let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
+    plane.count(route, method, reply.status().as_u16(), started.elapsed());
     match exchange {
         Some(exchange) => reply.map(|body| exchange.reply(body, places.take())),
         None => reply,
@@ -119,6 +142,8 @@ async fn run_within_limits(
         }
         Ok(reply)
     };
+    // Pinned here, or each wrapper below would hold a copy of it.
+    let work = pin!(work);
     let work = AssertUnwindSafe(places.revoked.run_until_cancelled(work)).catch_unwind();
     match tokio::time::timeout(Duration::from_millis(request_ms_max), work).await {
         Ok(Ok(Some(reply))) => reply,

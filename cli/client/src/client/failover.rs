@@ -2,6 +2,7 @@
 //!
 //! A slow request is not a reason to leave a node, because repeating it would add to the load. The
 //! client leaves when the node does not even complete a TLS handshake, while another node does.
+//! A busy client also moves to the home's leader, which saves forwarding each request.
 
 use super::transport::{SendError, Transport};
 use futures::future::{pending, select_ok};
@@ -17,6 +18,10 @@ const PROBE_AFTER: Duration = Duration::from_millis(500);
 const COMPARE_AFTER: Duration = Duration::from_millis(300);
 /// The least time that a node is given after another node has answered its probe.
 const GRACE: Duration = Duration::from_millis(500);
+/// Forwarded requests before the leader is searched. A short command would gain nothing.
+const SEARCH_AFTER_REQUESTS: usize = 16;
+/// The least time between two searches, because the leader may be out of this client's reach.
+const SEARCH_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct NodeChoice {
@@ -27,6 +32,8 @@ pub(super) struct NodeChoice {
     alive: Mutex<Option<(usize, Instant)>>,
     /// Concurrent requests share one probe. Holds the node last found unresponsive, and when.
     probe: tokio::sync::Mutex<Option<(usize, Instant)>>,
+    /// Forwarded requests since the last search for the leader, and when that began.
+    forwarded: Mutex<(usize, Option<Instant>)>,
 }
 
 impl NodeChoice {
@@ -58,6 +65,18 @@ impl NodeChoice {
         }
     }
 
+    /// Counts a forwarded request, and returns whether to search for the leader now.
+    pub fn count_forwarded(&self) -> bool {
+        let (count, searched) = &mut *self.forwarded.lock();
+        *count += 1;
+        let due = *count >= SEARCH_AFTER_REQUESTS
+            && searched.is_none_or(|at| at.elapsed() >= SEARCH_EVERY);
+        if due {
+            (*count, *searched) = (0, Some(Instant::now()));
+        }
+        due
+    }
+
     /// Runs `work`, but fails with `error` if `node` is unresponsive and another node is not.
     pub async fn unless_unresponsive<T>(
         &self,
@@ -69,7 +88,7 @@ impl NodeChoice {
         tokio::select! {
             biased;
             done = work => done,
-            () = Box::pin(self.unresponsive(transport, node)), if transport.nodes() > 1 => {
+            () = self.unresponsive(transport, node), if transport.nodes() > 1 => {
                 Err(error(format!("{} does not respond", transport.name(node))))
             }
         }
@@ -89,8 +108,8 @@ impl NodeChoice {
             tokio::select! {
                 biased;
                 // A refusal counts, too: a node that shuts down still finishes its requests.
-                _ = transport.probe(node) => *self.alive.lock() = Some((node, Instant::now())),
-                next = faster_node(transport, node) => {
+                _ = Box::pin(transport.probe(node)) => *self.alive.lock() = Some((node, Instant::now())),
+                next = Box::pin(faster_node(transport, node)) => {
                     *verdict = Some((node, Instant::now()));
                     return self.leave(node, next);
                 }

@@ -20,7 +20,7 @@ use crate::accounts::signer::Signer;
 use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
-use quorate_core::types::Outcome;
+use quorate_core::types::{Outcome, RequestId};
 use quorate_protocol::api::Problem;
 use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
@@ -214,7 +214,7 @@ impl Client {
     }
 
     async fn send(&self, request: &Request) -> Result<Bytes, ClientError> {
-        let request_id = hex::encode(rand::random::<[u8; 16]>());
+        let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
         loop {
             let grant = self.authorization(request)?;
@@ -228,6 +228,11 @@ impl Client {
             };
             if reply.as_ref().is_ok_and(|reply| !reply.status.is_server_error()) {
                 self.choice.answered(&self.transport, node);
+            }
+            if matches!(reply, Ok(Reply { leads: Some(false), .. }))
+                && self.choice.count_forwarded()
+            {
+                self.search_leader(node, grant.as_deref());
             }
             let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
             let error = match reply.and_then(|reply| success(&request.uri, reply)) {
@@ -255,6 +260,21 @@ impl Client {
         }
     }
 
+    /// Asks the other nodes in the background, and leaves `follower` for one that answers as leader.
+    fn search_leader(&self, follower: usize, grant: Option<&str>) {
+        let request = Request::new(Method::GET, "/v1/chats?limit=1", None);
+        for node in (0..self.transport.nodes()).filter(|node| *node != follower) {
+            let id = RequestId(rand::random()).to_string();
+            let (client, http) = (self.clone(), self.transport.request(node, &request, &id, grant));
+            tokio::spawn(async move {
+                let reply = client.in_time(node, client.transport.send(node, http)).await;
+                if matches!(reply, Ok(Reply { leads: Some(true), .. })) {
+                    client.choice.leave(follower, node);
+                }
+            });
+        }
+    }
+
     /// Sends a request, but gives up early on an unresponsive node.
     async fn with_failover(
         &self,
@@ -263,7 +283,7 @@ impl Client {
         sending: impl Future<Output = Result<Reply, SendError>>,
     ) -> Result<Reply, SendError> {
         let Self { transport, choice, .. } = self;
-        let connecting = Box::pin(transport.prepare(node));
+        let connecting = std::pin::pin!(transport.prepare(node));
         choice.unless_unresponsive(transport, node, SendError::NotSent, connecting).await?;
         // Operators' commands have no idempotency key, so a repetition may be refused.
         if request.access.is_none() && request.method != Method::GET {

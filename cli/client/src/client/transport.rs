@@ -11,7 +11,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_M
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use quorate_protocol::api::REQUEST_HEADER;
+use quorate_protocol::api::{LEADER_HEADER, REQUEST_HEADER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 /// Largest reply that is read.
 pub const REPLY_BYTES_MAX: usize = 32 << 20;
 /// Most idle connections to one node.
-const IDLE_MAX: usize = 64;
+const IDLE_MAX: usize = 128;
 
 /// Why a client cannot be made.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -59,6 +59,8 @@ pub struct Reply {
     pub status: StatusCode,
     /// The whole body.
     pub body: Bytes,
+    /// Whether the node leads the home's only shard, if it says so.
+    pub leads: Option<bool>,
 }
 
 /// A response whose body is read while it arrives.
@@ -186,10 +188,13 @@ impl Transport {
             .method(&call.method)
             .uri(&call.uri)
             .header(HOST, &self.nodes[node].authority)
-            .header(ACCEPT, "application/json, application/problem+json")
+            .header(
+                ACCEPT,
+                const { HeaderValue::from_static("application/json, application/problem+json") },
+            )
             .header(REQUEST_HEADER, request_id);
         if let Some(grant) = grant {
-            let bearer = HeaderValue::from_str(&format!("Bearer {grant}"));
+            let bearer = HeaderValue::from_maybe_shared(Bytes::from(["Bearer ", grant].concat()));
             let mut bearer = bearer.map_err(|e| e.to_string())?;
             bearer.set_sensitive(true);
             request = request.header(AUTHORIZATION, bearer);
@@ -269,6 +274,7 @@ impl Transport {
         response: hyper::Response<Incoming>,
     ) -> Result<Reply, SendError> {
         let status = response.status();
+        let leads = response.headers().get(LEADER_HEADER).map(|value| value == "true");
         let body = Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await;
         let body = body.map_err(|e| match e.is::<LengthLimitError>() {
             true => SendError::TooLarge,
@@ -281,7 +287,7 @@ impl Transport {
         if idle.len() < IDLE_MAX {
             idle.push(sender);
         }
-        Ok(Reply { status, body: body.to_bytes() })
+        Ok(Reply { status, body: body.to_bytes(), leads })
     }
 
     /// Checks that `node` accepts a new connection.
@@ -301,8 +307,7 @@ impl Transport {
 
     fn idle(&self, node: usize) -> Option<Sender> {
         let mut idle = self.nodes[node].idle.lock();
-        idle.retain(|s| !s.is_closed());
-        idle.pop()
+        std::iter::from_fn(|| idle.pop()).find(|sender| !sender.is_closed())
     }
 
     async fn connect(&self, node: usize) -> Result<Sender, SendError> {
@@ -314,6 +319,8 @@ impl Transport {
             let tls = TokioIo::new(tls.map_err(|e| format!("TLS: {e}"))?);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(http1::handshake(tls).await?)
         };
+        // The TLS state has several KiB, which each request's future would otherwise contain.
+        let connecting = Box::pin(connecting);
         let (sender, connection) =
             tokio::time::timeout(Duration::from_millis(limit_ms), connecting)
                 .await

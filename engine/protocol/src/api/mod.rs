@@ -20,3 +20,5 @@ pub use problem::*;
 pub const REQUEST_HEADER: &str = "quorate-request";
 /// Header with the log position that a reply reflects, as `shard:index`.
 pub const POSITION_HEADER: &str = "quorate-position";
+/// Header that says whether the answering node leads a home's only shard: `true` or `false`.
+pub const LEADER_HEADER: &str = "quorate-leader";

@@ -18,6 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
+use quorate_protocol::api::LEADER_HEADER;
 use quorate_protocol::operation::{Operation, Parts, RequestBody};
 use session::{Authentication, Credential, open_session};
 use std::sync::Arc;
@@ -90,7 +91,13 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
     };
     let operation = O::from_parts(Parts { path, query, revision, body })?;
     let done = home.perform(credential.caller.clone(), operation).await?;
-    Ok(credential.protect(reply::<O>(&parts.headers, done)))
+    let mut reply = reply::<O>(&parts.headers, done);
+    // Strangers need not learn which node is the best one to attack.
+    if let Some(leads) = home.is_sole_leader().filter(|_| O::NEEDS_GRANT) {
+        let value = HeaderValue::from_static(if leads { "true" } else { "false" });
+        reply.headers_mut().insert(LEADER_HEADER, value);
+    }
+    Ok(credential.protect(reply))
 }
 
 fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Reply>) -> Response {

@@ -19,6 +19,7 @@ use utoipa::{IntoParams, OpenApi, PartialSchema, ToSchema};
         title = "Quorate client plane",
         description = "Chats, messages and large objects. The home stores them encrypted, and the keys are split among custodians. \
 Every reply has the header `quorate-request`. Replies that reflect a log position also have `quorate-position` (`shard:index`). \
+A home with one shard adds `quorate-leader`: `false` means that another node answers faster. \
 Errors are problem documents (RFC 9457): branch on `code`, follow `next_step`, and read `outcome` to learn whether the request had an effect. \
 Except for the status and this document, every request needs a grant signed by the caller's device (`docs/grants.md`)."
     ),

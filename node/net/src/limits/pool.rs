@@ -64,7 +64,9 @@ struct Holder {
 #[derive(Default)]
 struct Table {
     last_id: u64,
-    holders: HashMap<u64, Holder>,
+    holders: BTreeMap<u64, Holder>,
+    /// Whether the next three maps are kept: from when the pool is full until it is half empty.
+    indexed: bool,
     /// The places of each owner for each activity, oldest first.
     by_owner: HashMap<Owner, [BTreeSet<(Instant, u64)>; 3]>,
     origins: HashMap<Origin, usize>,
@@ -81,15 +83,36 @@ fn decrement<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: K) {
 impl Table {
     fn insert(&mut self, id: u64, mut holder: Holder) {
         holder.since = Instant::now();
-        let Holder { owner, activity, since, .. } = holder;
+        if self.indexed {
+            self.index(id, &holder);
+        }
+        self.holders.insert(id, holder);
+    }
+
+    fn index(&mut self, id: u64, holder: &Holder) {
+        let Holder { owner, activity, since, .. } = *holder;
         self.by_owner.entry(owner).or_default()[activity as usize].insert((since, id));
         *self.origins.entry(owner.origin).or_default() += 1;
         *self.principals.entry(owner.principal).or_default() += 1;
-        self.holders.insert(id, holder);
+    }
+
+    fn set_indexed(&mut self, indexed: bool) {
+        if std::mem::replace(&mut self.indexed, indexed) == indexed {
+            return;
+        }
+        (self.by_owner, self.origins, self.principals) = Default::default();
+        if indexed {
+            let holders = std::mem::take(&mut self.holders);
+            holders.iter().for_each(|(id, holder)| self.index(*id, holder));
+            self.holders = holders;
+        }
     }
 
     fn remove(&mut self, id: u64) -> Option<Holder> {
         let holder = self.holders.remove(&id)?;
+        if !self.indexed {
+            return Some(holder);
+        }
         let places = self.by_owner.get_mut(&holder.owner)?;
         places[holder.activity as usize].remove(&(holder.since, id));
         if places.iter().all(BTreeSet::is_empty) {
@@ -174,13 +197,20 @@ impl FairPool {
         activity: Activity,
         revoked: CancellationToken,
     ) -> Option<Place> {
-        let (since, granted) = (Instant::now(), Arc::new(Notify::new()));
-        let (id, mut holds, may_wait) = {
+        let since = Instant::now();
+        let holder = Holder { owner, activity, since, revoked };
+        let (id, mut holds, may_wait, granted) = {
             let mut table = self.table.lock();
             table.last_id += 1;
             let (id, may_wait) = (table.last_id, table.waiters.len() < self.limits.waiters_max);
-            table.waiters.insert(id, (Holder { owner, activity, since, revoked }, granted.clone()));
-            (id, self.try_promote(&mut table, id), may_wait)
+            if table.holders.len() < self.limits.places {
+                table.insert(id, holder);
+                return Some(Place { pool: self.clone(), id });
+            }
+            table.set_indexed(true);
+            let granted = Arc::new(Notify::new());
+            table.waiters.insert(id, (holder, granted.clone()));
+            (id, self.try_promote(&mut table, id), may_wait, granted)
         };
         let place = Place { pool: self.clone(), id };
         while !holds && may_wait && since.elapsed() < self.limits.wait_max {
@@ -219,7 +249,12 @@ pub struct Place {
 impl Place {
     fn update(&self, change: impl FnOnce(&mut Holder)) {
         let mut table = self.pool.table.lock();
-        if let Some(mut holder) = table.remove(self.id) {
+        if !table.indexed
+            && let Some(holder) = table.holders.get_mut(&self.id)
+        {
+            change(holder);
+            holder.since = Instant::now();
+        } else if let Some(mut holder) = table.remove(self.id) {
             change(&mut holder);
             table.insert(self.id, holder);
         }
@@ -251,6 +286,8 @@ impl Drop for Place {
             let next = waiters.map(|(id, (waiter, _))| (table.weight(&waiter.owner), *id)).min();
             if let Some((_, id)) = next {
                 self.pool.try_promote(&mut table, id);
+            } else if table.holders.len() <= self.pool.limits.places / 2 {
+                table.set_indexed(false);
             }
         }
     }

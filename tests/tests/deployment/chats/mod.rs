@@ -9,3 +9,4 @@ pub(crate) mod files;
 pub(crate) mod objects;
 mod rights;
 pub(crate) mod services;
+mod single_shard;
