@@ -16,6 +16,7 @@ use crate::progress::Progress;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
+use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::Secret;
@@ -25,10 +26,18 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 
-const CHATS_AT_ONCE: usize = 4;
+/// Chats that are created together, and small chats that are sent at once.
+const CHATS_AT_ONCE_MAX: usize = 128;
+/// The first number of chats that are created together, and the limit for sending large chats.
+const CHATS_AT_ONCE_MIN: usize = 4;
+/// The number of chats doubles after a faster round, and halves after a slower one.
+const ROUND_TARGET: Duration = Duration::from_secs(1);
+/// A chat with more bytes in the file counts as large.
+const SMALL_CHAT_BYTES_MAX: u64 = 64 << 10;
 /// Batches that are read ahead for each chat.
 const BATCHES_AHEAD: usize = 2;
 /// Marks the profile of an archive.
@@ -231,15 +240,23 @@ impl Importer {
         journal.lock().created(None, &archive)?;
         self.summary.lock().archive.clone_from(&archive);
 
-        let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
-        let mut creating = stream::iter(0..survey.chats.len()).map(create).buffered(CHATS_AT_ONCE);
-        let mut transfers = Vec::new();
-        while let Some((chat, pieces)) = creating.try_next().await? {
-            let position = transfers.len();
-            journal.lock().created(Some(position), &chat)?;
-            let SourceChat { list, index, .. } = survey.chats[position];
-            records.push(json!({CHAT: {"list": list, "index": index, "chat": chat}}).to_string());
-            transfers.push((position, chat, pieces));
+        let (mut transfers, mut at_once) = (Vec::new(), CHATS_AT_ONCE_MIN);
+        while transfers.len() < survey.chats.len() {
+            let round = transfers.len()..survey.chats.len().min(transfers.len() + at_once);
+            let began = Instant::now();
+            self.keep_geneses(round.clone())?;
+            let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
+            let mut creating = stream::iter(round).map(create).buffered(at_once);
+            while let Some((chat, pieces)) = creating.try_next().await? {
+                let position = transfers.len();
+                journal.lock().created(Some(position), &chat)?;
+                let SourceChat { list, index, .. } = survey.chats[position];
+                records
+                    .push(json!({CHAT: {"list": list, "index": index, "chat": chat}}).to_string());
+                transfers.push((position, chat, pieces));
+            }
+            let next = if began.elapsed() < ROUND_TARGET { at_once * 2 } else { at_once / 2 };
+            at_once = next.clamp(CHATS_AT_ONCE_MIN, CHATS_AT_ONCE_MAX);
         }
         journal.lock().save(true)?;
         if plan.part == Phase::Chats {
@@ -247,8 +264,12 @@ impl Importer {
         }
 
         self.send_archive(&archive, &records).await?;
-        let send = |(index, chat, pieces)| self.send_chat(index, chat, pieces);
-        stream::iter(transfers).map(Ok).try_for_each_concurrent(CHATS_AT_ONCE, send).await?;
+        let large = &Semaphore::new(CHATS_AT_ONCE_MIN);
+        let send = |(index, chat, pieces)| async move {
+            let _permit = if self.is_small(index) { None } else { large.acquire().await.ok() };
+            self.send_chat(index, chat, pieces).await
+        };
+        stream::iter(transfers).map(Ok).try_for_each_concurrent(at_once, send).await?;
         let id = archive.clone();
         self.blocking(move |this| this.update_profile(&id, &this.survey.root)).await?;
         if survey.ending != Ending::Whole {
@@ -263,6 +284,25 @@ impl Importer {
         Ok(())
     }
 
+    /// Judges a chat's size by where the next chat's messages begin.
+    fn is_small(&self, index: usize) -> bool {
+        let offset = |index: usize| Some(self.survey.chats.get(index)?.messages?.offset);
+        let span = offset(index).zip(offset(index + 1));
+        span.is_some_and(|(from, to)| to.abs_diff(from) <= SMALL_CHAT_BYTES_MAX)
+    }
+
+    fn genesis_key(&self, index: Option<usize>) -> String {
+        format!("{}-new", self.prefix(index))
+    }
+
+    /// Stores the geneses of those `chats` that the journal does not have.
+    fn keep_geneses(&self, chats: Range<usize>) -> Result<(), Failure> {
+        let Some(signer) = self.client.signer() else { return Ok(()) };
+        let new = chats.start.max(self.journal.lock().state.chats.len())..chats.end;
+        let keys: Vec<_> = new.map(|index| self.genesis_key(Some(index))).collect();
+        signer.keep_geneses(&keys, ChatKind::Group, false)
+    }
+
     /// Creates a chat unless the journal has it. Returns its id and the records of its profile.
     async fn create(
         &self,
@@ -272,7 +312,7 @@ impl Importer {
         let (prefix, stopped) = (self.prefix(index), |e: ClientError| self.stopped(e));
         let existing = self.journal.lock().chat(index).map(|c| c.chat.clone());
         let Some(chat) = existing else {
-            let new = NewChat { keep: true, ..NewChat::new(format!("{prefix}-new"), profile) };
+            let new = NewChat { keep: true, ..NewChat::new(self.genesis_key(index), profile) };
             return Ok((self.client.create_chat(&new).await.map_err(stopped)?.id, pieces));
         };
         let complete = self.journal.lock().state.complete;

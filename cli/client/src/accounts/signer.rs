@@ -23,7 +23,7 @@ use quorate_core::types::{
 };
 use quorate_net::pki::files;
 use quorate_protocol::operation::Access;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,6 +40,8 @@ pub const GRANT_LIFE_S: u64 = GRANT_LIFE_S_MAX - BACKDATE_S;
 const RENEW_S: u64 = 120;
 /// Capacity of the caches of grants and of geneses.
 const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
+/// Keeps a file of geneses well below the limit for small files.
+const GENESES_PER_FILE_MAX: usize = 256;
 /// How long a home remembers idempotency keys, in seconds: seven days.
 const KEY_LIFE_S: u64 = 7 * 24 * 60 * 60;
 
@@ -179,24 +181,72 @@ impl Signer {
         public: bool,
         keep: bool,
     ) -> Result<(ChatId, Envelope), Failure> {
-        let path = self.genesis_path(key).filter(|_| keep);
-        let stored = || serde_json::from_slice(&read_limited(path.as_ref()?).ok()?).ok();
-        let cached = self.geneses.lock().get(key).cloned();
-        if let Some(statement) = cached.or_else(stored)
-            && statement.signers(SIGN_MEMBERSHIP, &self.deployment).is_ok()
-            && let Ok(ChatPayload::Genesis(g)) = statement.read("genesis of a chat")
-            && (g.device, g.creator, g.kind, g.public) == (self.device, self.account, kind, public)
-        {
+        if let Some(statement) = self.known_genesis(key, kind, public, keep) {
             return Ok((chat_id(&statement), statement));
         }
         let (chat, statement) = self.sign_genesis(kind, public);
-        if let (Some(dir), Some(path)) = (self.geneses_dir.get(), path) {
+        self.remember_geneses(BTreeMap::from([(key, statement.clone())]), keep)?;
+        Ok((chat, statement))
+    }
+
+    /// Signs and stores the geneses of chats that are about to be created with these idempotency keys.
+    ///
+    /// They share their disk syncs, which [`NewChat::keep`](crate::NewChat::keep) pays for each chat.
+    pub fn keep_geneses(
+        &self,
+        keys: &[String],
+        kind: ChatKind,
+        public: bool,
+    ) -> Result<(), Failure> {
+        keys.chunks(GENESES_PER_FILE_MAX).try_for_each(|keys| {
+            let new =
+                keys.iter().filter(|key| self.known_genesis(key, kind, public, true).is_none());
+            let signed = new.map(|key| (key.as_str(), self.sign_genesis(kind, public).1));
+            self.remember_geneses(signed.collect(), true)
+        })
+    }
+
+    fn known_genesis(
+        &self,
+        key: &str,
+        kind: ChatKind,
+        public: bool,
+        keep: bool,
+    ) -> Option<Envelope> {
+        let stored = || {
+            let text = read_limited(&self.genesis_path(key).filter(|_| keep)?).ok()?;
+            let mut all: BTreeMap<String, Envelope> = serde_json::from_slice(&text).ok()?;
+            all.remove(key).filter(|s| s.signers(SIGN_MEMBERSHIP, &self.deployment).is_ok())
+        };
+        let cached = self.geneses.lock().get(key).cloned();
+        let wanted = (self.device, self.account, kind, public);
+        cached.or_else(stored).filter(|statement| match statement.read("genesis of a chat") {
+            Ok(ChatPayload::Genesis(g)) => (g.device, g.creator, g.kind, g.public) == wanted,
+            _ => false,
+        })
+    }
+
+    /// Caches geneses. With `keep`, first writes them to one file that has a name for each key.
+    fn remember_geneses(
+        &self,
+        by_key: BTreeMap<&str, Envelope>,
+        keep: bool,
+    ) -> Result<(), Failure> {
+        let paths: Vec<_> = by_key.keys().filter_map(|key| self.genesis_path(key)).collect();
+        if keep && let (Some(dir), [first, others @ ..]) = (self.geneses_dir.get(), &paths[..]) {
             files::make_dir(dir)?;
             self.cleanup.call_once(|| remove_expired(dir));
-            small_file::save(&path, &statement)?;
+            small_file::save(first, &by_key)?;
+            for path in others {
+                // The name may exist, and some file systems have no hard links.
+                std::fs::hard_link(first, path).or_else(|_| small_file::save(path, &by_key))?;
+            }
+            files::sync(dir).map_err(|e| Failure::file("sync", dir, &e))?;
         }
-        self.geneses.lock().put(key.to_owned(), statement.clone());
-        Ok((chat, statement))
+        for (key, statement) in by_key {
+            self.geneses.lock().put(key.to_owned(), statement);
+        }
+        Ok(())
     }
 
     /// Drops a genesis that is too old, so that the key gets a new one.
@@ -371,6 +421,22 @@ mod tests {
         let (chat, _) = last.genesis_for("k 4", ChatKind::Group, false, true).unwrap();
         last.forget_genesis("k 4");
         assert_ne!(last.genesis_for("k 4", ChatKind::Group, false, true).unwrap().0, chat);
+    }
+
+    #[test]
+    fn geneses_that_share_a_file_are_found_and_forgotten_separately() {
+        let tmp = tempfile::tempdir().unwrap();
+        let process = || signer().keeping(tmp.path().into());
+        let keys = ["a", "b", "c"].map(String::from);
+        let id =
+            |p: &Signer, key: &str| p.genesis_for(key, ChatKind::Group, false, true).unwrap().0;
+        let first = process();
+        first.keep_geneses(&keys, ChatKind::Group, false).unwrap();
+        let ids = keys.each_ref().map(|key| id(&first, key));
+        assert_eq!(BTreeSet::from(ids).len(), 3);
+        first.forget_genesis("a");
+        process().keep_geneses(&keys, ChatKind::Group, false).unwrap();
+        assert_eq!([0, 1, 2].map(|n| id(&process(), &keys[n]) == ids[n]), [false, true, true]);
     }
 
     #[test]

@@ -15,7 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
+/// Files that are uploaded at once, however many chats are being sent.
+const UPLOADS_MAX: usize = 4;
 const MISSING: &str = "the file is missing";
 
 /// What became of the files in an export's directory. Each path counts once.
@@ -57,6 +60,7 @@ pub struct MediaUploader {
     json: PathBuf,
     mode: MediaMode,
     outcomes: Mutex<Outcomes>,
+    uploads: Semaphore,
 }
 
 impl MediaUploader {
@@ -67,7 +71,8 @@ impl MediaUploader {
         mode: MediaMode,
     ) -> Result<Self, Failure> {
         let (dir, json) = Directory::containing(json)?;
-        Ok(Self { client, secret, dir, json: json.to_owned(), mode, outcomes: Mutex::default() })
+        let (outcomes, uploads) = (Mutex::default(), Semaphore::new(UPLOADS_MAX));
+        Ok(Self { client, secret, dir, json: json.to_owned(), mode, outcomes, uploads })
     }
 
     /// Uploads `files`, and adds their ids to the JSON text of a new record.
@@ -169,6 +174,7 @@ impl MediaUploader {
                 "a service cannot upload; run the import again without --service".into()
             ));
         }
+        let _permit = Handle::current().block_on(self.uploads.acquire());
         let (hash, file) = match self.open(path).and_then(|file| Ok((file.hash()?, file))) {
             Ok(opened) => opened,
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Err(MISSING.into())),
