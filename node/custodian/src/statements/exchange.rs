@@ -49,8 +49,6 @@ const AGED_MAX: usize = 4_096;
 /// The retry delay for a statement that a peer accepted and this custodian refused.
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
-/// Chains per round.
-const CHAINS_MAX: usize = 4_096;
 
 /// A request from one custodian to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,12 +220,10 @@ impl Custodian {
     /// Polls every peer once and catches up with the reported tips.
     pub(crate) async fn exchange_round(&self) {
         let others = self.approved_peers();
-        let ask = |n| tokio::time::timeout(TIPS_WAIT_MAX, self.changed(n));
-        let asked = join_all(others.iter().map(ask)).await;
+        let asked = join_all(others.iter().map(|n| self.changed(n))).await;
         let mut tips = Tips::new();
         for (other, reported) in others.iter().zip(asked) {
-            // A peer that timed out is asked again in the next round.
-            for head in reported.unwrap_or_default() {
+            for head in reported {
                 tips.entry(head.chain).or_default().insert(other.id.clone(), head);
             }
         }
@@ -241,7 +237,9 @@ impl Custodian {
             let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
             reported.extend(asked.into_iter().flatten());
         }
-        for (chain, reported) in tips.into_iter().take(CHAINS_MAX) {
+        for (chain, reported) in tips {
+            // Most comparisons never wait, and there may be thousands.
+            tokio::task::consume_budget().await;
             let compared = match chain {
                 ChainId::Account(account) => self.merge_account(account, &reported, &others).await,
                 ChainId::Chat(_) => self.catch_up(chain, &reported, &others).await,
@@ -258,17 +256,21 @@ impl Custodian {
     }
 
     /// Fetches the tips that changed at `other` since the last round.
+    ///
+    /// After a timeout, the next round continues behind the last page that arrived.
     async fn changed(&self, other: &PeerCustodian) -> Vec<ChainTip> {
+        let until = tokio::time::Instant::now() + TIPS_WAIT_MAX;
         let mut out = Vec::new();
         let (mut since, mut leader) =
             self.0.exchange.at.lock().get(&other.id).copied().unwrap_or_default();
         for _ in 0..PAGES_MAX {
             let ask = ExchangeRequest::Changed { since };
-            let Some(ExchangeReply::Changed(page)) =
-                self.ask_leader(other, &mut leader, &ask).await
+            let Ok(Some(ExchangeReply::Changed(mut page))) =
+                tokio::time::timeout_at(until, self.ask_leader(other, &mut leader, &ask)).await
             else {
                 break;
             };
+            page.truncate(TIPS_MAX);
             // Also stop if the peer's log went backwards, or this would not make progress.
             let Some(last) = page.last().filter(|tip| tip.entry >= since) else { break };
             since = last.entry.saturating_add(1);
@@ -369,6 +371,9 @@ impl Custodian {
         let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         if own.is_some_and(|h| h.forked) {
             return Ok(true); // Nobody can read or extend it.
+        }
+        if own.is_some_and(|own| reported.values().all(|tip| tip.hash == own.hash)) {
+            return Ok(true);
         }
         // Catch up with the longest chain first. Shorter ones are only checked for conflicts.
         let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();

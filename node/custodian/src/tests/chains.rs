@@ -335,6 +335,57 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
 }
 
 #[tokio::test]
+async fn every_reported_chain_is_compared_although_the_peer_times_out() {
+    const CHAINS: u64 = 17 * 256;
+    /// Reports many chains, then stalls. Records the chains whose statements are requested.
+    struct Large(RwLock<BTreeSet<ChainId>>);
+    impl TrustDirectory for Large {
+        fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
+            BTreeMap::new()
+        }
+        fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
+            Vec::new()
+        }
+        fn custodians(&self) -> Vec<PeerCustodian> {
+            static PEER: std::sync::OnceLock<PeerCustodian> = std::sync::OnceLock::new();
+            vec![PEER.get_or_init(|| neighbour(custodian_id("is"))).clone()]
+        }
+        fn call(
+            &self,
+            _: &CustodianId,
+            _: NodeId,
+            body: Vec<u8>,
+        ) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+            let tip = |entry: u64| {
+                let digest = std::array::from_fn(|n| entry.to_be_bytes()[n % 8]);
+                let (chain, hash) = (ChainId::Chat(ChatId(digest)), StatementHash(digest));
+                let (number, time_ms, forked) = (0, T0, false);
+                quorate_custody::ChainTip { chain, number, hash, entry, time_ms, forked, digest }
+            };
+            let reply = match codec::decode("request", 1, &body).unwrap() {
+                ExchangeRequest::Changed { since: CHAINS } => {
+                    return Box::pin(std::future::pending());
+                }
+                ExchangeRequest::Changed { since } => {
+                    ExchangeReply::Changed((since..since + 256).map(tip).collect())
+                }
+                ExchangeRequest::Statements { chain, .. } => {
+                    self.0.write().unwrap().insert(chain);
+                    ExchangeReply::Statements(Vec::new())
+                }
+                _ => ExchangeReply::Busy("not now".into()),
+            };
+            Box::pin(async move { Ok(codec::encode(1, &reply)) })
+        }
+    }
+    let peer = Arc::new(Large(RwLock::default()));
+    let bench = Bench::of(place().custodian, 1, peer.clone());
+    bench.start(1);
+    bench.elect(1).await;
+    bench.until(|| peer.0.read().unwrap().len() as u64 == CHAINS).await;
+}
+
+#[tokio::test]
 async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     struct Liar;
     impl TrustDirectory for Liar {
