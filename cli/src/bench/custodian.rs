@@ -10,6 +10,7 @@ use quorate_authz::identity::account_id;
 use quorate_client::accounts::Signer;
 use quorate_client::accounts::enrolment::LocalAuthorities;
 use quorate_client::exit::{Exit, Failure};
+use quorate_client::now_ms;
 use quorate_core::crypto::seal::{Sender, deal_info};
 use quorate_core::sharing::{commitment, commitment_holds};
 use quorate_core::types::{ChatId, CustodianId, KeyId, PolicyId, SessionId, Share};
@@ -129,7 +130,8 @@ impl CustodianBench {
     /// Stores shares of `count` new keys of `chat` in one request.
     async fn store_shares(&self, chat: ChatId, count: usize) -> Result<Vec<StoredShare>, Failure> {
         let seal = |epoch| {
-            let (key_id, share) = (KeyId(rand::random()), Share::generate(&mut rand::rng()));
+            let rng = &mut rand::rng();
+            let (key_id, share) = (KeyId::generate(now_ms(), rng), Share::generate(rng));
             let (key, policy, expires_ms) = (KeyRef { chat, key_id }, self.policy, None);
             let binding = self.home.binding(&self.custodian, key, policy);
             let sealed = self.sender.seal(&binding, None, rand::random(), &share);

@@ -105,6 +105,8 @@ pub struct EpochTarget {
     pub epoch: EpochNo,
     /// The key id of the chat's last opened epoch.
     pub previous: Option<KeyId>,
+    /// The time that the new key id begins with.
+    pub now_ms: WallMs,
     /// When custodians destroy the shares, if ever.
     pub expires_ms: Option<WallMs>,
 }
@@ -131,9 +133,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         return Err(KeySplitError::TooFewSessions { missing });
     }
     let key = DataKey::generate(rng);
-    let mut key_id = [0; KeyId::LEN];
-    rng.fill_bytes(&mut key_id);
-    let key_id = KeyId(key_id);
+    let key_id = KeyId::generate(cx.now_ms, rng);
     let mut shares = sharing::split(policy.structure(), &key, rng)?;
     let given: Vec<_> = shares.iter().map(|(id, share)| (id.clone(), share)).collect();
     let again = sharing::combine(policy.structure(), &given)?;

@@ -33,12 +33,12 @@ impl<const N: usize> fmt::Display for HexBytes<N> {
 }
 impl<const N: usize> fmt::Debug for HexBytes<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0))
+        quorate_core::types::write_hex(f, &self.0)
     }
 }
 impl<const N: usize> Serialize for HexBytes<N> {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_str(&hex::encode(self.0))
+        s.collect_str(self)
     }
 }
 impl<'de, const N: usize> Deserialize<'de> for HexBytes<N> {
@@ -401,7 +401,9 @@ impl Entry {
 
     /// Returns the bytes that are hashed and stored, at most [`ENTRY_BYTES_MAX`].
     pub fn to_json(&self) -> Result<Vec<u8>, EntryTooLarge> {
-        let bytes = serde_json::to_vec(self).expect("no map keys and no failing Serialize in here");
+        // Enough for a store or release, so that the buffer does not grow.
+        let mut bytes = Vec::with_capacity(768 + 96 * self.keys.len());
+        serde_json::to_writer(&mut bytes, self).expect("no map keys and no failing Serialize");
         if bytes.len() > ENTRY_BYTES_MAX {
             return Err(EntryTooLarge { bytes: bytes.len() });
         }

@@ -4,6 +4,7 @@ use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gau
 use quorate_core::types::{CustodianId, NodeId};
 use quorate_custody::Overview;
 use quorate_protocol::peer::{Refusal, ReleaseReply, ShareResult, StoreOutcome};
+use std::sync::Arc;
 
 /// Defines a constant for each metric's name, and `describe`, which registers the help texts.
 macro_rules! define {
@@ -54,8 +55,8 @@ define! {
 /// Labels metrics by cluster and node, because embedded custodians share a process.
 #[derive(Clone)]
 pub(crate) struct Metrics {
-    cluster: String,
-    node: String,
+    cluster: Arc<str>,
+    node: Arc<str>,
 }
 
 macro_rules! of {
@@ -66,7 +67,7 @@ macro_rules! of {
 
 impl Metrics {
     pub(crate) fn new(cluster: &CustodianId, node: NodeId) -> Self {
-        Self { cluster: cluster.to_string(), node: node.to_string() }
+        Self { cluster: cluster.as_str().into(), node: node.to_string().into() }
     }
 
     pub(crate) fn batch(&self, commands: usize) {
@@ -96,8 +97,8 @@ impl Metrics {
     }
 
     pub(crate) fn stored(&self, outcomes: &[StoreOutcome]) {
-        for outcome in outcomes {
-            let text = match outcome {
+        for run in outcomes.chunk_by(|a, b| a == b) {
+            let text = match run[0] {
                 StoreOutcome::Stored => "stored",
                 StoreOutcome::AlreadyStored => "already_stored",
                 StoreOutcome::Conflict => "conflict",
@@ -107,19 +108,21 @@ impl Metrics {
                 StoreOutcome::SealingKeyGone => "sealing_key_gone",
                 StoreOutcome::HomeNotApproved => "home_not_approved",
             };
-            of!(counter, self, STORES, "outcome" => text).increment(1);
+            of!(counter, self, STORES, "outcome" => text).increment(run.len() as u64);
         }
     }
 
     pub(crate) fn released(&self, reply: &ReleaseReply) {
+        let mut released = 0;
         for share in &reply.shares {
             match share {
-                ShareResult::Share { .. } => of!(counter, self, RELEASES).increment(1),
+                ShareResult::Share { .. } => released += 1,
                 ShareResult::Refused(reason) => {
                     of!(counter, self, REFUSALS, "reason" => refusal_label(reason)).increment(1);
                 }
             }
         }
+        self.add(RELEASES, released);
     }
 
     pub(crate) fn rechecked(&self, sound: u64, unsound: usize) {

@@ -1,6 +1,7 @@
 //! Sends requests to custodians with a home node's certificate, for attacks and benchmarks.
 
 use quorate_authz::grant::GrantHash;
+use quorate_client::now_ms;
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
@@ -69,7 +70,7 @@ impl HomeNode {
         grant: &str,
         keys: Vec<KeyRef>,
     ) -> Result<(RequestId, ReleaseReply), String> {
-        let (request, count) = (RequestId(rand::random()), keys.len());
+        let (request, count) = (RequestId::generate(now_ms(), &mut rand::rng()), keys.len());
         let asked = CustodianRequest::Release(ReleaseRequest {
             request,
             home: self.home.clone(),

@@ -2,10 +2,11 @@
 //!
 //! Callers prefix each statement with one of the [`labels`](super::labels), so that a signature has
 //! only one purpose. Strict verification refuses keys and points of small order; under the RFC's
-//! rule, one signature could be valid for several messages.
+//! rule, one signature could be valid for several messages. AWS-LC signs, because it is faster;
+//! `ed25519-dalek` verifies, because AWS-LC has no strict mode.
 
 use crate::types::Secret;
-use ed25519_dalek::Signer;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use rand_core::CryptoRng;
 use std::fmt;
 
@@ -13,7 +14,10 @@ pub const PUBLIC_LEN: usize = 32;
 pub const SIGNATURE_LEN: usize = 64;
 
 /// A private signing key. Prints its public half only; wiped on drop.
-pub struct SigningKey(ed25519_dalek::SigningKey);
+pub struct SigningKey {
+    seed: Secret<32>,
+    pair: Ed25519KeyPair,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the signature is not valid for this key and statement")]
@@ -24,17 +28,18 @@ impl SigningKey {
         Self::from_seed(&Secret::generate(rng))
     }
     pub fn from_seed(seed: &Secret<32>) -> Self {
-        Self(ed25519_dalek::SigningKey::from_bytes(seed.expose()))
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed.expose());
+        Self { seed: seed.duplicate(), pair: pair.expect("every 32 bytes are a seed") }
     }
     pub fn seed(&self) -> Secret<32> {
-        Secret::from_slice(self.0.as_bytes()).expect("a seed is 32 bytes")
+        self.seed.duplicate()
     }
     pub fn public(&self) -> [u8; PUBLIC_LEN] {
-        self.0.verifying_key().to_bytes()
+        self.pair.public_key().as_ref().try_into().expect("a public key is 32 bytes")
     }
     /// Signs `statement`, which begins with its label.
     pub fn sign(&self, statement: &[u8]) -> [u8; SIGNATURE_LEN] {
-        self.0.sign(statement).to_bytes()
+        self.pair.sign(statement).as_ref().try_into().expect("a signature is 64 bytes")
     }
 }
 

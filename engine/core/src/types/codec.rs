@@ -8,6 +8,8 @@ use serde::de::DeserializeOwned;
 
 /// Maximum size of a raft command or peer message. Network frames have the same limit.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
+/// Most rows and small messages fit, so their buffer never grows.
+const ENCODE_BYTES_TYPICAL: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
@@ -26,7 +28,8 @@ fn config() -> impl bincode::config::Config {
 /// # Panics
 /// When `value`'s own `Serialize` fails, which the types of this crate never do.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    let mut out = vec![version];
+    let mut out = Vec::with_capacity(ENCODE_BYTES_TYPICAL);
+    out.push(version);
     // Encoding has no limit to hit: only decoding sees hostile lengths.
     bincode::serde::encode_into_std_write(value, &mut out, bincode::config::standard())
         .expect("serializing this crate's types into memory cannot fail");

@@ -1,5 +1,6 @@
 //! Identifiers. Each is its own type; bytes print as lowercase hex.
 
+use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -15,6 +16,18 @@ pub enum IdError {
     Name { what: &'static str, got: String },
 }
 
+/// Writes `bytes` as lowercase hex without allocating.
+pub fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
+    let mut buffer = [0; 64];
+    bytes.chunks(buffer.len() / 2).try_for_each(|chunk| {
+        let text = &mut buffer[..2 * chunk.len()];
+        for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(chunk) {
+            *pair = [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
+        }
+        f.write_str(std::str::from_utf8(text).map_err(|_| fmt::Error)?)
+    })
+}
+
 macro_rules! byte_ids {
     ($($(#[$doc:meta])* $name:ident, $len:literal;)+) => {$(
         $(#[$doc])*
@@ -26,7 +39,7 @@ macro_rules! byte_ids {
             pub fn as_bytes(&self) -> &[u8; $len] { &self.0 }
         }
         impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { f.write_str(&hex::encode(self.0)) }
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { write_hex(f, &self.0) }
         }
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,7 +79,7 @@ byte_ids! {
     DeploymentId, 16;
     /// The hash of a chat's genesis statement.
     ChatId, 32;
-    /// Names one data key and its key split. Random and never reused.
+    /// Names one data key and its key split. It is never reused.
     KeyId, 16;
     /// The hash of a policy's canonical form.
     PolicyId, 32;
@@ -98,6 +111,30 @@ byte_ids! {
     StatementHash, 32;
     /// Random bytes that make a statement unique.
     Nonce, 16;
+}
+
+/// Returns 6 bytes of milliseconds, big-endian, and 10 random bytes.
+///
+/// New ids are neighbours in a store, so writing them touches few pages. Nothing reads the time.
+fn time_ordered<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> [u8; 16] {
+    let mut id = [0; 16];
+    rng.fill_bytes(&mut id);
+    id[..6].copy_from_slice(&now_ms.to_be_bytes()[2..]);
+    id
+}
+
+impl KeyId {
+    /// Creates an unpredictable id that sorts after those of earlier times.
+    pub fn generate<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> Self {
+        Self(time_ordered(now_ms, rng))
+    }
+}
+
+impl RequestId {
+    /// Creates an unpredictable id that sorts after those of earlier times.
+    pub fn generate<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> Self {
+        Self(time_ordered(now_ms, rng))
+    }
 }
 
 macro_rules! name_ids {
@@ -158,6 +195,14 @@ pub type Revision = u32;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn generated_ids_sort_by_time_and_differ_within_a_millisecond() {
+        let at = |ms| KeyId::generate(ms, &mut rand::rng());
+        assert!((0..48).map(|bit| at(1 << bit)).is_sorted());
+        assert_ne!(at(7), at(7));
+        assert!(at(0x0123_4567_89ab).to_string().starts_with("0123456789ab"));
+    }
 
     #[test]
     fn ids_round_trip_as_text_and_refuse_the_rest() {

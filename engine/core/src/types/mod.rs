@@ -13,6 +13,7 @@ pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
     EpochNo, GrantId, HomeId, IdError, KeyId, LogRoot, MessageId, NodeId, Nonce, OfficerId,
     OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId, SessionId, StatementHash,
+    write_hex,
 };
 pub use kv::{Kv, KvError, KvRead};
 pub use secret::{DataKey, RootKey, Secret, Share, WrappingKey};

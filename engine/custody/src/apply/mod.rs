@@ -21,6 +21,7 @@ pub use {destroy::ABANDON_MS_MAX, keys::HANDOVER_MS_MIN, release::REQUEST_KEEP_M
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
+use crate::state::epochs;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
@@ -265,7 +266,7 @@ impl Run<'_> {
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {
-                self.kv.delete(&rows::chat_epoch_key(&row.chat, row.epoch, key_id))?;
+                epochs::remove(self.kv, &row.chat, row.epoch, key_id)?;
             }
             *self.live.entry(row.version).or_default() -= 1;
         }

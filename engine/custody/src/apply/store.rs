@@ -4,7 +4,8 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
 use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
-use crate::state::view;
+use crate::state::{epochs, view};
+use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{HomeId, PolicyId};
 use quorate_log::KeyOutcome;
@@ -67,10 +68,15 @@ impl Run<'_> {
         }
         let mut approved = BTreeSet::new();
         let mut outcomes = Vec::with_capacity(c.items.len());
+        let mut new = Vec::with_capacity(c.items.len());
         for item in &c.items {
             let outcome = self.store_one(draft, c, item, &mut approved)?;
             let (line, version) = match outcome {
-                StoreOutcome::Stored => (KeyOutcome::Stored, Some(c.version)),
+                StoreOutcome::Stored => {
+                    let (epoch, key, stored_ms) = (item.epoch, item.key_id, draft.time_ms());
+                    new.push((item.chat, StoredEpoch { epoch, stored_ms, key }));
+                    (KeyOutcome::Stored, Some(c.version))
+                }
                 StoreOutcome::AlreadyStored => (KeyOutcome::AlreadyStored, None),
                 StoreOutcome::Conflict => (KeyOutcome::Conflict, None),
                 StoreOutcome::Tombstoned => (KeyOutcome::Tombstoned, None),
@@ -83,6 +89,7 @@ impl Run<'_> {
             draft.key(&item.chat, item.key_id, line, version);
             outcomes.push(outcome);
         }
+        epochs::insert(self.kv, &new)?;
         Ok(Effect::Stored(outcomes))
     }
 
@@ -128,8 +135,6 @@ impl Run<'_> {
         if let Some(at) = item.expires_ms {
             self.kv.put(&rows::expiry_key(at, &item.key_id), &[])?;
         }
-        let epoch = rows::chat_epoch_key(&row.chat, row.epoch, &item.key_id);
-        rows::put(self.kv, &epoch, &row.stored_ms)?;
         *self.live.entry(c.version).or_default() += 1;
         Ok(StoreOutcome::Stored)
     }

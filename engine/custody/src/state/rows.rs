@@ -9,7 +9,6 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountState, AuthorityRecord};
 use quorate_authz::membership::ChatHead;
 use quorate_authz::officers::{ApprovedCustodian, ProposalId};
-use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{
@@ -52,6 +51,7 @@ tables! {
     CURRENT = 0x19 "current-version",
     BUDGET = 0x1a "budget",
     VOTERS = 0x1b "voters",
+    INDEXED = 0x1f "chat-epoch-count",
     ACCOUNT = 0x20 "account",
     AUTHORITY = 0x21 "authority",
     CHAT_HEAD = 0x22 "chat-head",
@@ -336,12 +336,6 @@ keys! {
     auditor_key(id: &AuditorId) = AUDITOR, id.0;
     witnessed_key(log: &CustodianId) = WITNESSED, log.as_str();
     register_key(home: &HomeId) = REGISTER, home.as_str();
-
-    chat_epoch_key(chat: &ChatId, epoch: EpochNo, key: &KeyId) =
-        CHAT_EPOCH, chat.0, epoch.to_be_bytes(), key.0;
-    chat_epochs_from(chat: &ChatId, epoch: EpochNo) = CHAT_EPOCH, chat.0, epoch.to_be_bytes();
-    // One byte longer than an epoch and a key id, so it sorts after all rows of the chat.
-    chat_epochs_end(chat: &ChatId) = CHAT_EPOCH, chat.0, [0xff; 21];
 }
 
 fn chain_bytes(chain: &ChainId) -> Vec<u8> {
@@ -380,10 +374,4 @@ pub(crate) fn freeze_scope(key: &[u8]) -> Result<FreezeScope, KvError> {
         [FREEZE, 1, ..] => Ok(FreezeScope::Chat(ChatId(suffix(key, 2)?))),
         _ => Err(malformed(key)),
     }
-}
-
-pub(crate) fn stored_epoch(key: &[u8], value: &[u8]) -> Result<StoredEpoch, KvError> {
-    let [a, b, c, d, id @ ..] = suffix::<20>(key, 1 + ChatId::LEN)?;
-    let epoch = EpochNo::from_be_bytes([a, b, c, d]);
-    Ok(StoredEpoch { epoch, stored_ms: decode(value)?, key: KeyId(id) })
 }

@@ -1,6 +1,7 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
 use crate::command::{KeyKind, VOTERS_MAX};
+use crate::state::epochs;
 use crate::state::memberships::ORDER_CHATS_MAX;
 use crate::state::rows::{
     self, AUDITOR, CHAT_EPOCH, EXPIRY, FREEZE, FreezeRow, ORDER, POLICY, PROPOSAL_OPEN, PolicyRow,
@@ -10,7 +11,9 @@ use crate::state::waiting::order_status;
 use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
 use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster};
-use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order, OrderState, ScopedEpoch, in_scope};
+use quorate_authz::orders::{
+    EPOCH_RUN_MS_MAX, Order, OrderState, ScopedEpoch, StoredEpoch, in_scope,
+};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, ChatId, EpochNo, KeyId, NodeId, OrderId, PolicyId, WallMs};
 use quorate_log::Log;
@@ -104,7 +107,7 @@ pub fn under_other_versions(
 /// A page of key states, and the cursor of the next page if there is one.
 pub type HeldPage = (Vec<(KeyId, Held)>, Option<Vec<u8>>);
 
-/// Returns the state of up to `rows_max` stored keys, ordered by chat and epoch.
+/// Returns the state of up to `rows_max` stored keys, in the order of the chats' index.
 ///
 /// The keys come from a separate index, so a lost share shows up as [`Held::Nothing`].
 pub fn stored_after(
@@ -118,7 +121,7 @@ pub fn stored_after(
     let full = found.len() == rows_max;
     let mut out = Vec::with_capacity(found.len());
     for (key, value) in &found {
-        let stored = rows::stored_epoch(key, value)?;
+        let stored = epochs::decode(key, value)?;
         out.push((stored.key, share(kv, &stored.key)?));
     }
     let last = found.into_iter().next_back().map(|(key, _)| key);
@@ -258,13 +261,13 @@ pub(crate) fn next_store_ms(
     let Some(after) = epoch.checked_add(1) else {
         return Ok(None);
     };
-    let (from, end) = (rows::chat_epochs_from(chat, after), rows::chat_epochs_end(chat));
-    let found = kv.scan(&from, &end, KEY_SPLITS_READ_MAX, false)?;
-    let found: Result<Vec<_>, _> = found.iter().map(|(k, v)| rows::stored_epoch(k, v)).collect();
-    let found = found?;
-    let next = found.first().map(|e| e.epoch);
-    let of_next = found.iter().filter(|e| Some(e.epoch) == next);
-    Ok(of_next.map(|e| e.stored_ms).min())
+    Ok(first_store_ms(&epochs::scan(kv, chat, after, KEY_SPLITS_READ_MAX, false)?))
+}
+
+/// Returns when the first share of the first epoch in `keys` was stored.
+fn first_store_ms(keys: &[StoredEpoch]) -> Option<WallMs> {
+    let epoch = keys.first()?.epoch;
+    keys.iter().take(KEY_SPLITS_READ_MAX).filter(|e| e.epoch == epoch).map(|e| e.stored_ms).min()
 }
 
 /// The epochs of one chat that an order covers.
@@ -321,12 +324,11 @@ pub fn order_scope(
     chats.extend(&scope.chats);
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
-        let (from, end) = (rows::chat_epochs_from(chat, 0), rows::chat_epochs_end(chat));
         // Newest first, because most orders ask for recent messages.
-        let found = kv.scan(&from, &end, EPOCHS_READ_MAX, true)?;
+        let mut found = epochs::scan(kv, chat, 0, EPOCHS_READ_MAX, true)?;
+        found.reverse();
         let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
-        for (key, value) in &found {
-            let stored = rows::stored_epoch(key, value)?;
+        for stored in found.iter().rev() {
             // Only old epochs can be ruled out here: a share may arrive long after its epoch.
             if stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms {
                 continue;
@@ -335,9 +337,9 @@ pub fn order_scope(
                 more = true;
                 break;
             }
-            let next = next_store_ms(kv, chat, stored.epoch)?;
+            let next = first_store_ms(&found[found.partition_point(|e| e.epoch <= stored.epoch)..]);
             let held = matches!(share(kv, &stored.key)?, Held::Share(_));
-            epochs.extend(in_scope(&stored, next, scope).filter(|_| held));
+            epochs.extend(in_scope(stored, next, scope).filter(|_| held));
         }
         epochs.reverse();
         out.push(ChatEpochs { chat: *chat, named: scope.chats.contains(chat), epochs, more });

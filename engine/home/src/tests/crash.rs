@@ -84,6 +84,7 @@ impl CrashWorld {
             sessions.insert(custodian, made.committed(&reply, self.now).unwrap());
         }
         let cx = EpochTarget {
+            now_ms: 0,
             deployment: DEPLOYMENT,
             chat: self.chat,
             epoch: chat.last.map_or(0, |(e, _)| e + 1),

@@ -70,6 +70,8 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
         let slot = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
         let next = if held.is_some() { held.take() } else { jobs.recv().await };
         let Some(first) = next else { return };
+        // Lets requests that have already arrived join this proposal.
+        tokio::task::yield_now().await;
         let clock_ms = first.clock_ms;
         let mut count = keys(&first.command);
         let mut batch = vec![first];

@@ -7,8 +7,8 @@ pub(crate) struct Pool {
 }
 
 /// Up to this many shares with a cached key agreement are processed inline. That takes well under a
-/// millisecond, which is less than a thread handoff.
-pub(crate) const INLINE_SHARES_MAX: usize = 16;
+/// millisecond, and saves two thread switches.
+pub(crate) const INLINE_SHARES_MAX: usize = 64;
 
 impl Pool {
     pub(crate) fn new() -> Self {

@@ -282,8 +282,8 @@ impl Custodian {
         check_store(&self.0.place, who, &request)?;
         let request = Arc::new(request);
         for _ in 0..WRAP_AGAIN_MAX {
-            let prepared = self.prepare_store(*who.ca(), &request).await?;
-            let Some(command) = prepared.command.clone() else {
+            let mut prepared = self.prepare_store(*who.ca(), &request).await?;
+            let Some(command) = prepared.command.take() else {
                 let outcomes = prepared.early_outcomes().unwrap_or_default();
                 self.0.metrics.stored(&outcomes);
                 return Ok(CustodianReply::Store(outcomes));

@@ -215,6 +215,7 @@ impl World {
             return;
         };
         let cx = EpochTarget {
+            now_ms: 0,
             deployment: DEPLOYMENT,
             chat,
             epoch: row.last.map_or(0, |(e, _)| e + 1),
