@@ -7,10 +7,12 @@ use super::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
 use super::group::{Group, GroupStatus};
 use super::network::known_nodes::{KnownNodes, KnownNodesError};
 use super::network::protocol::RequestError;
-use super::network::router::{Factory, Router};
+use super::network::replica::Factory;
+use super::network::router::Router;
 use super::network::service::{Groups, Member, RAFT_IN_FLIGHT_MAX, RaftService, log_end};
 use super::network::{partition, presence, rejoin};
 use super::recover::{self, Recovered};
+use crate::group::reads::ReadRounds;
 use crate::processes::{NoSpace, Processes};
 use crate::storage::OpenGroup;
 use crate::wal::Fatal;
@@ -31,6 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Entries in one append message.
 const APPEND_ENTRIES_MAX: u64 = 512;
+/// Log bytes kept for followers of a large state. A restart reads all of them.
+const KEPT_LOG_BYTES_MAX: u64 = 128 << 20;
 /// How long a node waits for the designated node to bootstrap a group.
 const INITIALISE_WAIT: Duration = Duration::from_secs(4);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
@@ -204,11 +208,13 @@ impl Cluster {
         server.register(services::RAFT, Allow::SameCluster, RAFT_IN_FLIGHT_MAX, Arc::new(service));
         for (id, open) in groups {
             let start = |reason: String| ClusterError::Start { group: id, reason };
-            let factory = Factory::new(router.clone(), id);
+            let factory = Factory { router: router.clone(), group: id };
             let log = open.log.clone();
             let raft = Raft::new(options.node, config.clone(), factory, open.log, open.state);
             let raft = raft.await.map_err(|e| start(e.to_string()))?;
-            let group = Group::start(id, options.node, raft, open.reader, processes.clone());
+            let (reader, ask_vote) = (open.reader, router.vote_query(id));
+            let rounds = ReadRounds { raft, log: log.clone(), reader, ask_vote };
+            let group = Group::start(id, options.node, rounds, processes.clone());
             router.contacts.lock().insert(id, group.contact().clone());
             let member = Member { group, log, incoming: tokio::sync::Mutex::new(None) };
             running.write().insert(id, Arc::new(member));
@@ -497,14 +503,16 @@ impl Cluster {
 /// Limits a group's log by bytes. openraft itself counts only entries.
 async fn compact(member: &Member, snapshot_bytes: u64) {
     let (group, wal) = (&member.group, member.log.wal());
-    // A snapshot rewrites the whole state, which pays only if the log is at least as large.
-    let bytes_max = snapshot_bytes.max(group.reader().snapshot().map_or(0, |file| file.len));
+    // A snapshot that copies the state pays only if the log is at least as large.
+    let bytes_max = snapshot_bytes.max(group.reader().copied_bytes());
+    // The larger the state, the more it costs if a follower falls behind the log.
+    let kept_bytes = (group.reader().stored_bytes() / 16).min(KEPT_LOG_BYTES_MAX);
     let GroupStatus { snapshot, last_applied, .. } = group.status();
     // The triggers fail only if the group has ended, which is reported elsewhere.
     if wal.overflow(last_applied, bytes_max).is_some_and(|index| index > snapshot) {
         let _ = group.raft().trigger().snapshot().await;
     }
-    if let Some(index) = wal.overflow(snapshot, bytes_max / 2) {
+    if let Some(index) = wal.overflow(snapshot, kept_bytes.max(bytes_max / 2)) {
         let _ = group.raft().trigger().purge_log(index).await;
     }
 }

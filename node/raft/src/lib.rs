@@ -58,7 +58,7 @@ openraft::declare_raft_types!(
         R = Reply,
 );
 
-/// The handle that openraft passes around instead of a snapshot's content.
+/// A file with the whole state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
     /// Group, last applied log id and a random suffix. Identifies a transfer to resume.
@@ -73,4 +73,3 @@ pub type Vote = <TypeConfig as openraft::RaftTypeConfig>::Vote;
 pub type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
 pub type StoredMembership = openraft::StoredMembership<LeaderId, u64, openraft::BasicNode>;
 pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, openraft::BasicNode>;
-pub type Snapshot = openraft::Snapshot<LeaderId, u64, openraft::BasicNode, SnapshotFile>;

@@ -103,6 +103,9 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     }
     assert_eq!(search(&planted, &patterns).0.len(), patterns.len());
 
+    // A snapshot file is written only for a node that is behind the log.
+    let late = node(HOME, 3);
+    world.d.stop(&late).unwrap();
     let chats: Vec<String> =
         (0..4).map(|i| world.chat(&format!("{i} {}", hex::encode(canary)))).collect();
     let texts: Vec<String> = (0..MESSAGES / chats.len())
@@ -118,11 +121,19 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     let named = format!("{}.jpg", hex::encode(canary));
     let file = film.to_str().unwrap();
     let put = world.quorate_ok(&["object", "put", &chats[0], file, "--name", &named]);
+    world.d.start_node(&late).unwrap();
+    world.wait_ready();
+    world.wait_equal_states(HOME, std::time::Duration::from_secs(60));
     // Kill one node and stop the others. With no leases left, reads go to the custodians.
     world.d.kill(&node(HOME, 1));
     for id in [2, 3] {
         world.d.stop(&node(HOME, id)).unwrap();
     }
+    let data = world.d.node(&late).config.with_file_name("data");
+    let dump = dump_without_canary(&data, &patterns);
+    assert!(dump.contains(".snap: whole, "), "no snapshot is there to be searched: {dump}");
+    let (found, _) = search(&data, &patterns);
+    assert!(found.is_empty(), "plaintext in {found:?}");
     world.d.start_all().unwrap();
     world.wait_ready();
     for chat in &chats {
@@ -147,7 +158,9 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     let (found, searched) = search(world.dir(), &patterns);
     assert!(found.is_empty(), "plaintext in {found:?}");
     assert!(searched > 1 << 20, "only {searched} bytes were searched");
-    dumps_show_structure_and_no_canary(&world, &patterns);
+    for name in world.d.names() {
+        dump_without_canary(&world.d.node(&name).config.with_file_name("data"), &patterns);
+    }
 
     let receipts = receipts(&world);
     assert!(receipts.len() >= 2, "{receipts:?}");
@@ -163,21 +176,16 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     }
 }
 
-fn dumps_show_structure_and_no_canary(world: &World, patterns: &[Vec<u8>]) {
-    let mut snapshots = 0;
-    for name in world.d.names() {
-        let data = world.d.node(&name).config.with_file_name("data");
-        let ran = run("quorate-node", &["dump", "--records", data.to_str().unwrap()]);
-        assert_eq!(ran.code, Some(0), "{name:?}: {ran:?}");
-        for part in ["format: ", "segment ", "group 0 in the log: "] {
-            assert!(ran.out.contains(part), "{name:?}: no {part:?} in {}", ran.out);
-        }
-        snapshots += ran.out.matches(": whole, ").count();
-        let text = ran.out.as_bytes();
-        let holds = |p: &Vec<u8>| text.windows(p.len()).any(|w| w == &p[..]);
-        assert!(!patterns.iter().any(holds), "{name:?}: the dump tells");
+/// Returns the dump of a data directory, after checking that it shows structure and no canary.
+fn dump_without_canary(data: &Path, patterns: &[Vec<u8>]) -> String {
+    let ran = run("quorate-node", &["dump", "--records", data.to_str().unwrap()]);
+    assert_eq!(ran.code, Some(0), "{data:?}: {ran:?}");
+    for part in ["format: ", "segment ", "group 0 in the log: "] {
+        assert!(ran.out.contains(part), "{data:?}: no {part:?} in {}", ran.out);
     }
-    assert!(snapshots > 0, "no snapshot was built, so none was searched");
+    let holds = |p: &Vec<u8>| ran.out.as_bytes().windows(p.len()).any(|w| w == &p[..]);
+    assert!(!patterns.iter().any(holds), "{data:?}: the dump shows the canary");
+    ran.out
 }
 
 /// Provokes a core dump containing `canary`. Returns whether one was written.

@@ -17,7 +17,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
-use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::io::{AsyncWriteExt, BufReader, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -38,6 +38,24 @@ pub(super) const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(super) const WRITE_BATCH_MAX: usize = 64;
 /// A batch is flushed early when it holds this many bytes.
 const WRITE_BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Without a buffer, rustls reads 4 KiB with each system call.
+const READ_BUFFER_BYTES: usize = 32 << 10;
+
+pub(super) type Socket = BufReader<TcpStream>;
+
+pub(super) fn buffered(tcp: TcpStream) -> Socket {
+    BufReader::with_capacity(READ_BUFFER_BYTES, tcp)
+}
+
+/// Lets the tasks that are ready run, and adds the frames that they queue to `batch`.
+///
+/// tokio runs a woken task next, so a writer would otherwise send each frame alone.
+pub(super) async fn gather<T>(queue: &mut mpsc::Receiver<T>, batch: &mut Vec<T>) {
+    tokio::task::yield_now().await;
+    let room = WRITE_BATCH_MAX.saturating_sub(batch.len());
+    batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+}
 
 const QUEUED: u8 = 0;
 const SENT: u8 = 1;
@@ -182,7 +200,7 @@ fn fail(out: Outgoing, why: String) {
     }
 }
 
-async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<TcpStream>, String> {
+async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socket>, String> {
     let address = dialer.address(target).ok_or_else(|| {
         format!("no address is known for node {} of {}", target.node, target.cluster)
     })?;
@@ -192,7 +210,7 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<TcpSt
     // Not sent (no SNI) and not checked: the identity checked is the SAN URI.
     let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
     let mut stream = TlsConnector::from(config)
-        .connect(name, tcp)
+        .connect(name, buffered(tcp))
         .await
         .map_err(|e| format!("{address}: TLS: {e}"))?;
     if stream.get_ref().1.alpn_protocol() != Some(tls::PEER_ALPN) {
@@ -213,7 +231,7 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<TcpSt
 
 /// Runs a connection and returns why it ended. Unanswered requests fail as unknown.
 async fn serve(
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<Socket>,
     first: Outgoing,
     queue: &mut mpsc::Receiver<Outgoing>,
     hang_up: &CancellationToken,
@@ -283,7 +301,7 @@ fn deliver(waiting: &Waiting, f: Frame) {
 }
 
 async fn write(
-    mut writer: WriteHalf<TlsStream<TcpStream>>,
+    mut writer: WriteHalf<TlsStream<Socket>>,
     first: Outgoing,
     queue: &mut mpsc::Receiver<Outgoing>,
     waiting: &Waiting,
@@ -318,6 +336,10 @@ async fn write(
             n = queue.recv_many(&mut batch, WRITE_BATCH_MAX) => {
                 if n == 0 {
                     return "this node closes its peer connections".into();
+                }
+                let concurrent = !waiting.lock().is_empty();
+                if concurrent {
+                    gather(queue, &mut batch).await;
                 }
             }
             _ = ping.tick() => {

@@ -1,7 +1,7 @@
 //! The serving side of the peer plane.
 
 use super::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
-use super::link::{WRITE_BATCH_MAX, WRITE_WAIT_MAX, flush};
+use super::link::{Socket, WRITE_BATCH_MAX, WRITE_WAIT_MAX, buffered, flush, gather};
 use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
 use crate::limits::{
     Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
@@ -18,7 +18,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -137,7 +137,7 @@ impl PeerServer {
         let address = admission.address;
         // Read before the handshake, so that a change during it closes the connection, too.
         let trusted = self.trust.entries();
-        let handshake = tokio::time::timeout(HANDSHAKE_WAIT_MAX, acceptor.accept(tcp));
+        let handshake = tokio::time::timeout(HANDSHAKE_WAIT_MAX, acceptor.accept(buffered(tcp)));
         let Some(handshake) = admission.revoked.run_until_cancelled(handshake).await else {
             return count_dropped("peer", "revoked");
         };
@@ -185,7 +185,7 @@ impl PeerServer {
         tracing::debug!(peer = %peer.who, %address, "peer connection ended: {ended}");
     }
 
-    fn identify(stream: &TlsStream<TcpStream>, address: SocketAddr) -> Result<Peer, String> {
+    fn identify(stream: &TlsStream<Socket>, address: SocketAddr) -> Result<Peer, String> {
         let tls = stream.get_ref().1;
         if tls.alpn_protocol() != Some(tls::PEER_ALPN) {
             return Err("unsupported peer protocol".into());
@@ -199,7 +199,7 @@ impl PeerServer {
 
     async fn read(
         &self,
-        mut reader: ReadHalf<TlsStream<TcpStream>>,
+        mut reader: ReadHalf<TlsStream<Socket>>,
         peer: &Arc<Peer>,
         replies: mpsc::Sender<QueuedFrame>,
     ) -> String {
@@ -290,7 +290,7 @@ fn enforce_deadline(result: Result<Answer, ServiceError>) -> Result<Answer, Serv
 }
 
 async fn write(
-    mut writer: WriteHalf<TlsStream<TcpStream>>,
+    mut writer: WriteHalf<TlsStream<Socket>>,
     mut queue: mpsc::Receiver<QueuedFrame>,
 ) -> String {
     let mut batch = Vec::new();
@@ -299,6 +299,10 @@ async fn write(
     loop {
         if queue.recv_many(&mut batch, WRITE_BATCH_MAX).await == 0 {
             return "closed".into();
+        }
+        // The reader holds one sender, and so does each request in progress.
+        if queue.sender_strong_count() > 1 {
+            gather(&mut queue, &mut batch).await;
         }
         for item in batch.drain(..) {
             match item {

@@ -5,6 +5,7 @@ pub mod partition;
 pub mod presence;
 pub mod protocol;
 pub mod rejoin;
+pub mod replica;
 pub mod router;
 pub mod service;
 mod transfer;

@@ -3,7 +3,7 @@
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::{Change, GroupStatus};
 use crate::processes::{Process, Sighting};
-use crate::{GroupId, SnapshotMeta, TypeConfig, Vote};
+use crate::{GroupId, LeaderId, SnapshotMeta, TypeConfig, Vote};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -52,6 +52,8 @@ pub enum Message {
     Rejoin(LogEnds),
     /// The processes that the sender knows to be running.
     Presence(Vec<Sighting>),
+    /// Asks for whom the receiver voted last, to confirm a read.
+    VotedFor(GroupId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,6 +76,7 @@ pub enum Answer {
     Presence(Vec<Sighting>),
     /// Refused, because the receiver was rolled back.
     RolledBack(Rollback),
+    VotedFor(Option<LeaderId>),
 }
 
 /// One peer's decision about a starting process.

@@ -8,16 +8,14 @@ use super::transfer::{CHUNK_BYTES, blocking, hash_file};
 use crate::acknowledged::{Acknowledged, LogEnds, Standing};
 use crate::contact::Contact;
 use crate::group::GroupStatus;
+use crate::group::reads::AskVote;
 use crate::processes::{Process, Processes};
-use crate::{GroupId, LogId, Snapshot, SnapshotFile, TypeConfig, Vote};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use openraft::{AnyError, BasicNode, OptionalSend};
-use openraft_multi::{GroupNetworkAdapter, GroupNetworkFactory, GroupRouter};
+use crate::storage::state_machine::SnapshotSource;
+use crate::{GroupId, LogId, SnapshotFile, TypeConfig, Vote};
+use openraft::AnyError;
+use openraft::errors::{NetworkError, RPCError, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteResponse};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{CallError, PeerClient, PeerIdentity, PeerTarget, ServiceError, services};
@@ -38,7 +36,6 @@ pub const ASK_WAIT_MAX: Duration = Duration::from_millis(2_000);
 const CHUNK_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Allows for verifying, syncing and loading the whole state.
 const INSTALL_WAIT_MAX: Duration = Duration::from_secs(600);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 pub struct Router {
@@ -66,7 +63,7 @@ impl Router {
     }
 
     /// Sends a raft RPC, unless this node is excluded or has not rejoined yet.
-    async fn ask_raft(
+    pub(super) async fn ask_raft(
         &self,
         node: NodeId,
         message: Message,
@@ -79,7 +76,7 @@ impl Router {
     }
 
     /// A vote counts only if its node still has what it acknowledged.
-    async fn ask_vote(
+    pub(super) async fn ask_vote(
         &self,
         node: NodeId,
         group: GroupId,
@@ -95,6 +92,20 @@ impl Router {
             },
             other => Err(rpc_error(unexpected(&other))),
         }
+    }
+
+    /// Returns the function with which `group` confirms reads.
+    pub(crate) fn vote_query(&self, group: GroupId) -> AskVote {
+        let router = Arc::new(self.clone());
+        Box::new(move |node| {
+            let router = router.clone();
+            Box::pin(async move {
+                match router.ask_raft(node, Message::VotedFor(group), ASK_WAIT_MAX).await {
+                    Ok(Answer::VotedFor(leader)) => leader,
+                    _ => None,
+                }
+            })
+        })
     }
 
     /// Why another node of the cluster refused this one, if one did.
@@ -219,14 +230,23 @@ impl Router {
         }
     }
 
-    async fn send_snapshot(
+    /// Sends the group's state, which may be newer than the snapshot that openraft asked for.
+    ///
+    /// The follower then skips the entries in between, as it does with any repeated append.
+    pub(super) async fn send_snapshot(
         &self,
         target: NodeId,
         group: GroupId,
         vote: Vote,
-        snapshot: Snapshot,
+        source: SnapshotSource,
     ) -> Result<SnapshotResponse<TypeConfig>, RequestError> {
-        let Snapshot { meta, snapshot: SnapshotFile { id, path, len } } = snapshot;
+        // openraft retries for as long as a node is down. That must not copy the state each time.
+        self.hello(target).await?;
+        if self.processes.disk_low(target) != Some(false) {
+            return Err(format!("node {target} is not ready for a snapshot").into());
+        }
+        let _hold = source.hold_log();
+        let (meta, SnapshotFile { id, path, len }) = blocking(move || source.into_file()).await?;
         let send = |message| async move {
             match self.ask(target, message, CHUNK_WAIT_MAX).await? {
                 Answer::Offset(at) => Ok(at),
@@ -258,7 +278,7 @@ impl Router {
     }
 }
 
-fn rpc_error(e: RequestError) -> RPCError<TypeConfig> {
+pub fn rpc_error(e: RequestError) -> RPCError<TypeConfig> {
     match &e {
         // The RPC may have been executed. Raft RPCs are safe to repeat.
         RequestError::Call(CallError::Unknown(_)) => {
@@ -294,10 +314,8 @@ fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>, bytes_max: usize) -> Option<L
     rpc.entries.last().map(|e| e.log_id)
 }
 
-impl GroupRouter<TypeConfig, GroupId> for Router {
-    type SnapshotData = SnapshotFile;
-
-    async fn append_entries(
+impl Router {
+    pub(super) async fn append_entries(
         &self,
         target: NodeId,
         group: GroupId,
@@ -342,72 +360,5 @@ impl GroupRouter<TypeConfig, GroupId> for Router {
             AppendEntriesResponse::HigherVote(_) => {}
         }
         Ok(answer)
-    }
-
-    async fn vote(
-        &self,
-        target: NodeId,
-        group: GroupId,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(target, group, Message::Vote(group, rpc), option).await
-    }
-
-    async fn pre_vote(
-        &self,
-        target: NodeId,
-        group: GroupId,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(target, group, Message::PreVote(group, rpc), option).await
-    }
-
-    async fn full_snapshot(
-        &self,
-        target: NodeId,
-        group: GroupId,
-        vote: Vote,
-        snapshot: Snapshot,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        if self.acknowledged.standing() != Standing::Member {
-            let why = exclusion_reason(self.acknowledged.standing());
-            return Err(streaming_error(RequestError::Answer(why)));
-        }
-        tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(target, group, vote, snapshot) => sent.map_err(streaming_error),
-        }
-    }
-
-    async fn transfer_leader(
-        &self,
-        target: NodeId,
-        group: GroupId,
-        req: TransferLeaderRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.ask_raft(target, Message::Transfer(group, req), ASK_WAIT_MAX).await? {
-            Answer::Transfer(r) => Ok(r),
-            other => Err(rpc_error(unexpected(&other))),
-        }
-    }
-
-    fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RETRY_PAUSE)))
-    }
-}
-
-pub type Factory = GroupNetworkFactory<Router, GroupId>;
-
-impl RaftNetworkFactory<TypeConfig> for Factory {
-    type Network = GroupNetworkAdapter<TypeConfig, GroupId, Router>;
-
-    async fn new_client(&mut self, target: NodeId, node: &BasicNode) -> Self::Network {
-        self.factory.set_default_address(target, &node.addr);
-        GroupNetworkAdapter::new(self.factory.clone(), target, self.group_id)
     }
 }

@@ -10,8 +10,8 @@ use crate::group::Group;
 use crate::processes::{NoSpace, Process};
 use crate::space::Reservation;
 use crate::storage::log_store::{LogStore, to_log_id};
-use crate::storage::state_machine::StateReader;
-use crate::{GroupId, Snapshot, Vote};
+use crate::storage::state_machine::{Snapshot, SnapshotSource, StateReader};
+use crate::{GroupId, Vote};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -44,9 +44,7 @@ impl Member {
 /// Returns the end of a group's log, including entries covered by an installed snapshot.
 pub fn log_end(log: &LogStore, reader: &StateReader) -> LogEnd {
     let last = log.wal().bounds().1.map(to_log_id);
-    // An unreadable vote has already stopped the group.
-    let vote = log.vote().ok().flatten();
-    LogEnd { log: last.max(reader.applied()), leader: vote.map(|v| v.leader_id) }
+    LogEnd { log: last.max(reader.applied()), leader: log.voted_for() }
 }
 
 fn failed(e: impl ToString) -> ServiceError {
@@ -287,13 +285,14 @@ impl RaftService {
                 };
                 match i.finish(len, hash).await {
                     Err(why) => Answer::Failed(why),
-                    Ok(snapshot) => {
-                        let s = Snapshot { meta, snapshot };
+                    Ok(file) => {
+                        let s = Snapshot { meta, snapshot: SnapshotSource::Received(file) };
                         let done = member.group.raft().install_full_snapshot(vote, s).await;
                         Answer::Installed(done.map_err(failed)?)
                     }
                 }
             }
+            Message::VotedFor(g) => Answer::VotedFor(self.member(g)?.log.voted_for()),
             Message::Status(g) => Answer::Status(Box::new(self.group(g)?.status())),
             Message::Change(g, c) => match self.group(g)?.change(c).await {
                 Ok(()) => Answer::Done,

@@ -25,11 +25,14 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 use table::{SILENCE_MS_MAX, Table};
 
 /// A refused process runs this long beside the accepted one, so that all peers can report both.
 const REFUSED_MS_MAX: i64 = 5_000;
+/// Requests share a measurement of the disk for this long.
+const MEASUREMENT_MS_MAX: i64 = 5;
 
 /// Why a group takes no new data at this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +55,7 @@ pub struct Processes {
     pub acknowledged: Arc<Acknowledged>,
     data_dir: Option<PathBuf>,
     started: Instant,
+    measured_ms: AtomicI64,
 }
 
 fn lock_id(data_dir: &Path) -> Option<u64> {
@@ -84,7 +88,16 @@ impl Processes {
             disk_low: false,
         });
         let (table, started) = (Mutex::default(), Instant::now());
-        Self { node, start, own, table, acknowledged, data_dir, started }
+        Self {
+            node,
+            start,
+            own,
+            table,
+            acknowledged,
+            data_dir,
+            started,
+            measured_ms: i64::MIN.into(),
+        }
     }
 
     fn now_ms(&self) -> i64 {
@@ -182,13 +195,17 @@ impl Processes {
     pub fn measure_disk(&self) -> Option<Space> {
         let space = self.data_dir.as_deref().and_then(Space::of);
         self.own.lock().disk_low = space.is_some_and(Space::is_low);
+        self.measured_ms.store(self.now_ms(), Ordering::Relaxed);
         space
     }
 
     /// Whether the disk of `node` is nearly full. `None` if that node does not take part in raft.
     pub fn disk_low(&self, node: NodeId) -> Option<bool> {
         if node == self.node {
-            return Some(self.measure_disk().is_some_and(Space::is_low));
+            if self.measured_ms.load(Ordering::Relaxed) + MEASUREMENT_MS_MAX <= self.now_ms() {
+                self.measure_disk();
+            }
+            return Some(self.own.lock().disk_low);
         }
         self.current(node).filter(|p| p.phase == Phase::Member).map(|p| p.disk_low)
     }

@@ -86,6 +86,12 @@ impl LogStore {
         vote.map_err(io::Error::other)
     }
 
+    /// Returns the newest leader that this node followed or voted for, even if not yet durably.
+    pub fn voted_for(&self) -> Option<LeaderId> {
+        // An unreadable vote has already stopped the group.
+        Some(self.vote().ok()??.leader_id)
+    }
+
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let read = move |wal: &GroupWal| -> io::Result<Vec<Entry>> {
             wal.read(start, end, bytes_max)?.into_iter().map(decode_entry).collect()

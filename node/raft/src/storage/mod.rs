@@ -6,7 +6,7 @@
 //! DATA/LOCK                held while a process uses it
 //! DATA/wal/                the log of all groups
 //! DATA/group-N/state.*     the store of group N
-//! DATA/group-N/snapshots/  its newest snapshot
+//! DATA/group-N/snapshots/  a copy of the state, if one was needed
 //! DATA/group-N/incoming/   snapshots being received
 //! DATA/objects/            sealed chunks of large objects, at a home
 //! ```
@@ -107,7 +107,7 @@ pub struct StorageOptions {
     pub groups: usize,
 }
 
-pub const STORE_CACHE_BYTES: usize = 64 << 20;
+pub const STORE_CACHE_BYTES: usize = 32 << 20;
 const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
 
 /// An open data directory.

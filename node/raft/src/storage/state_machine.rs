@@ -1,17 +1,18 @@
 //! openraft's state machine: the engine's [`Machine`] over a state store.
 //!
-//! Each batch of entries is applied on a blocking thread, in one transaction that includes the
-//! applied position. These commits are not durable. A snapshot is written from a consistent view
-//! while applying continues. The log may be purged only after the store has committed durably and
-//! the snapshot has its final name.
+//! Each batch of entries is applied in one transaction that includes the applied position. These
+//! commits are not durable. A snapshot is a durable commit, after which the log may be purged.
+//!
+//! The state is copied into a file only for a follower that is behind the log, or if the store
+//! does not survive crashes. The file is written from a consistent view while applying continues.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
-use crate::space::Reservation;
+use crate::space::{Reservation, Space};
 use crate::store::{Changes, Store, StoreError, Txn, View, walk};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::{Fatal, Floor, GroupWal, WalError};
 use crate::{
-    GroupId, LogId, Reply, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig,
+    GroupId, LeaderId, LogId, Reply, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -21,13 +22,55 @@ use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
 use quorate_net::failpoints::sometimes;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 /// Entries applied in one transaction, at most.
 pub const APPLY_ENTRIES_MAX: usize = 512;
 /// Command bytes applied in one transaction, at most (one entry may exceed it).
 pub const APPLY_BYTES_MAX: usize = 8 << 20;
+/// A batch up to this size is applied on the runtime's thread, which saves two thread switches.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+/// After a batch that took longer, the next one is applied on a blocking thread.
+const INLINE_TIME_MAX: Duration = Duration::from_millis(5);
+/// The interval of durable commits while a transfer postpones snapshots.
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// Held while applying on the runtime, so that a slow disk blocks at most one of its threads.
+static APPLYING_INLINE: Mutex<()> = Mutex::new(());
+
+pub type Snapshot = openraft::Snapshot<LeaderId, u64, openraft::BasicNode, SnapshotSource>;
+
+/// The handle that openraft passes around instead of a snapshot's content.
+#[derive(Clone, Debug)]
+pub enum SnapshotSource {
+    Local(StateReader),
+    Received(SnapshotFile),
+}
+
+impl SnapshotSource {
+    /// Returns a file that is at least as new as the snapshot. May copy the whole state.
+    pub fn into_file(self) -> io::Result<(SnapshotMeta, SnapshotFile)> {
+        let file = match self {
+            Self::Local(reader) => reader.0.export()?,
+            Self::Received(file) => file,
+        };
+        Ok((Reader::open(&file.path)?.state.snapshot_meta(), file))
+    }
+
+    /// Postpones new snapshots while the result lives, which keeps the log after this one.
+    ///
+    /// Otherwise a follower of a busy group would be behind the log again after each transfer.
+    pub(crate) fn hold_log(&self) -> Option<Arc<()>> {
+        match self {
+            Self::Local(reader) => Some(reader.0.transfers.clone()),
+            Self::Received(_) => None,
+        }
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
@@ -61,7 +104,18 @@ struct MachineState {
     wal: GroupWal,
     fatal: Fatal,
     state: Mutex<AppliedState>,
-    current: Mutex<Option<(AppliedState, SnapshotFile)>>,
+    /// The newest snapshot. Locked before `file`.
+    durable: Mutex<Option<AppliedState>>,
+    /// A copy of the state that is at least as new as that snapshot.
+    file: Mutex<Option<(AppliedState, SnapshotFile)>>,
+    /// Held while a file is written for followers, so that they share it.
+    exporting: Mutex<()>,
+    /// Each transfer to a follower holds a clone.
+    transfers: Arc<()>,
+    /// When the last durable commit during a transfer ended. Locked while one runs.
+    synced: Mutex<Instant>,
+    /// Whether the last batch took longer than [`INLINE_TIME_MAX`].
+    slow: AtomicBool,
 }
 
 pub struct StateMachine(Arc<MachineState>);
@@ -120,14 +174,20 @@ impl StateMachine {
             wal,
             fatal,
             state: Mutex::new(state),
-            current: Mutex::new(None),
+            durable: Mutex::default(),
+            file: Mutex::default(),
+            exporting: Mutex::default(),
+            transfers: Arc::default(),
+            synced: Mutex::new(Instant::now()),
+            slow: AtomicBool::new(false),
         };
         if let Some((s, file)) = current {
             if s.applied > inner.state.lock().applied {
                 tracing::info!(group, snapshot = %file.id, "rebuilding the state from a snapshot");
                 inner.load(&s, &file)?;
             }
-            *inner.current.lock() = Some((s, file));
+            *inner.durable.lock() = Some(s.clone());
+            *inner.file.lock() = Some((s, file));
         }
         if planted("tombstone-forgotten") {
             forget_tombstones(&*inner.store, &inner.state.lock())?;
@@ -139,6 +199,10 @@ impl StateMachine {
             return Err(StateError::Behind { group, applied, purged: purged.index });
         }
         // The store was just opened or loaded, so all of it is durable.
+        if applied.is_some() && inner.store.is_crash_safe() {
+            let state = inner.state.lock().clone();
+            inner.set_durable(state)?;
+        }
         inner.wal.set_floor(Floor::Applied(applied))?;
         Ok(Self(Arc::new(inner)))
     }
@@ -160,6 +224,11 @@ impl StateReader {
 
     pub fn members(&self) -> StoredMembership {
         self.0.state.lock().members.clone()
+    }
+
+    /// The log index of the applied membership.
+    pub(crate) fn members_index(&self) -> Option<u64> {
+        self.0.state.lock().members.log_id().map(|id| id.index)
     }
 
     /// Returns the applied index and a BLAKE3 hash of all rows, to compare nodes.
@@ -185,7 +254,16 @@ impl StateReader {
     }
 
     pub fn snapshot(&self) -> Option<SnapshotFile> {
-        self.0.current.lock().as_ref().map(|(_, f)| f.clone())
+        self.0.file()
+    }
+
+    /// The bytes that the last snapshot had to copy.
+    pub(crate) fn copied_bytes(&self) -> u64 {
+        self.0.file().filter(|_| !self.0.store.is_crash_safe()).map_or(0, |file| file.len)
+    }
+
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.0.store.stored_bytes()
     }
 
     /// Makes the state durable and marks a clean stop. Nothing may be applied afterwards.
@@ -194,7 +272,7 @@ impl StateReader {
     }
 }
 
-/// The newest readable snapshot in `dir`; unfinished files are removed.
+/// The newest readable snapshot in `dir`; unfinished and older files are removed.
 fn newest_snapshot(
     dir: &Path,
     group: GroupId,
@@ -230,7 +308,9 @@ fn newest_snapshot(
         let len = std::fs::metadata(&path).map_err(io)?.len();
         let file = SnapshotFile { id: id.to_owned(), path: path.clone(), len };
         if best.as_ref().is_none_or(|(s, _)| s.applied < r.state.applied) {
-            best = Some((r.state, file));
+            remove(best.replace((r.state, file)).map(|(_, older)| older));
+        } else {
+            remove(Some(file));
         }
     }
     Ok(best)
@@ -271,6 +351,7 @@ impl MachineState {
     }
 
     fn apply_batch(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let began = Instant::now();
         let mut state = self.state.lock().clone();
         let (changes, replies) = read(&*self.store, |view| self.run(view, &batch, &mut state))
             .map_err(self.fatal("reading the state"))?
@@ -278,6 +359,7 @@ impl MachineState {
         quorate_net::failpoint!("state::commit", |_| Err(io::Error::other("failpoint")));
         self.store.commit(changes, false).map_err(self.fatal("committing applied entries"))?;
         *self.state.lock() = state;
+        self.slow.store(began.elapsed() > INLINE_TIME_MAX, Ordering::Relaxed);
         for ((_, responder), reply) in batch.into_iter().zip(replies) {
             if let Some(r) = responder {
                 r.send(reply);
@@ -317,39 +399,90 @@ impl MachineState {
         Ok((txn.into_changes(Some(state.encode())), replies))
     }
 
-    fn build(&self, view: &dyn View) -> io::Result<Snapshot> {
+    fn file(&self) -> Option<SnapshotFile> {
+        self.file.lock().as_ref().map(|(_, file)| file.clone())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.store.commit(Changes::default(), true).map_err(self.fatal("making the state durable"))
+    }
+
+    /// Makes `state` survive a crash: in the store, or in a file with the rows of `copy`.
+    fn build(&self, state: AppliedState, copy: Option<&dyn View>) -> io::Result<()> {
+        match copy {
+            Some(view) => drop(self.write_file(view)?),
+            None => self.sync()?,
+        }
+        Ok(self.set_durable(state)?)
+    }
+
+    /// Returns a file for a follower, and writes one if there is none.
+    fn export(&self) -> io::Result<SnapshotFile> {
+        let _exporting = self.exporting.lock();
+        if let Some(file) = self.file() {
+            return Ok(file);
+        }
+        let bytes = self.store.stored_bytes();
+        let _space = Reservation::new(&self.snapshots, bytes).ok_or_else(|| {
+            let mib = bytes >> 20;
+            io::Error::other(format!("a follower needs a snapshot; free {mib} MiB on this disk"))
+        })?;
+        self.write_file(&*self.store.view()?)
+    }
+
+    fn write_file(&self, view: &dyn View) -> io::Result<SnapshotFile> {
         let state = applied_state(self.group, view).map_err(io::Error::other)?;
         let tmp = snapshot::write(&self.snapshots, self.group, &state, view)
             .map_err(self.fatal("writing a snapshot"))?;
-        self.store
-            .commit(Changes::default(), true)
-            .map_err(self.fatal("making the state durable"))?;
+        // A restart would load a file that is newer than the store.
+        self.sync()?;
         let file =
             snapshot::publish(&self.snapshots, tmp).map_err(self.fatal("publishing a snapshot"))?;
-        self.set_current(state.clone(), file.clone())?;
-        Ok(Snapshot { meta: state.snapshot_meta(), snapshot: file })
+        self.set_file(state, file.clone());
+        Ok(file)
     }
 
-    /// Makes `file` the current snapshot, and lets the log purge the entries it covers.
-    fn set_current(&self, state: AppliedState, file: SnapshotFile) -> io::Result<()> {
-        let floor = Floor::Applied(state.applied.map(|l| l.index));
-        let keep = file.path.clone();
-        {
-            let mut current = self.current.lock();
-            // A snapshot that was installed while this one was built is newer.
-            if current.as_ref().is_some_and(|(s, _)| s.applied > state.applied) {
-                let _ = std::fs::remove_file(&file.path);
-                return Ok(());
-            }
-            *current = Some((state, file));
+    /// Keeps `new` unless a newer snapshot was taken or installed meanwhile. Deletes the other file.
+    fn set_file(&self, state: AppliedState, new: SnapshotFile) {
+        let (durable, mut file) = (self.durable.lock(), self.file.lock());
+        let known = durable.iter().chain(file.iter().map(|(s, _)| s));
+        let obsolete = if known.map(|s| s.applied).max() > Some(state.applied) {
+            Some(new)
+        } else {
+            let path = new.path.clone();
+            file.replace((state, new)).map(|(_, old)| old).filter(|old| old.path != path)
+        };
+        drop((durable, file));
+        remove(obsolete);
+    }
+
+    /// Records a snapshot, deletes an older file, and lets the log purge the covered entries.
+    fn set_durable(&self, state: AppliedState) -> Result<(), WalError> {
+        let mut durable = self.durable.lock();
+        // A snapshot that was installed while this one was built is newer.
+        if durable.as_ref().is_some_and(|s| s.applied > state.applied) {
+            return Ok(());
         }
-        for entry in std::fs::read_dir(&self.snapshots)? {
-            let path = entry?.path();
-            if path != keep && path.extension().is_some_and(|e| e == snapshot::EXT) {
-                let _ = std::fs::remove_file(&path);
-            }
+        self.wal.set_floor(Floor::Applied(state.applied.map(|l| l.index)))?;
+        let obsolete = self.file.lock().take_if(|(s, _)| s.applied < state.applied);
+        *durable = Some(state);
+        drop(durable);
+        remove(obsolete.map(|(_, file)| file));
+        Ok(())
+    }
+
+    /// Limits the replay after a crash while a transfer postpones snapshots.
+    fn sync_if_due(self: Arc<Self>) {
+        if self.synced.try_lock().is_some_and(|at| at.elapsed() >= SYNC_EVERY) {
+            tokio::task::spawn_blocking(move || {
+                // A failure has been reported to the fatal handler.
+                if let Some(mut at) = self.synced.try_lock()
+                    && self.sync().is_ok()
+                {
+                    *at = Instant::now();
+                }
+            });
         }
-        Ok(self.wal.set_floor(floor)?)
     }
 
     fn install(&self, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
@@ -364,7 +497,15 @@ impl MachineState {
         let file =
             snapshot::publish(&self.snapshots, file).map_err(self.fatal("keeping a snapshot"))?;
         self.load(&state, &file).map_err(self.fatal("installing a snapshot"))?;
-        self.set_current(state, file)
+        self.set_file(state.clone(), file);
+        Ok(self.set_durable(state)?)
+    }
+}
+
+/// Deletes a file. If that fails, the next start tries again.
+fn remove(file: Option<SnapshotFile>) {
+    if let Some(file) = file {
+        let _ = std::fs::remove_file(file.path);
     }
 }
 
@@ -375,7 +516,7 @@ async fn off_runtime<R: Send + 'static>(
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = SnapshotSource;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -403,16 +544,30 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 return Ok(());
             }
             let inner = self.0.clone();
+            if bytes <= INLINE_BYTES_MAX
+                && !inner.slow.load(Ordering::Relaxed)
+                && !inner.store.is_congested()
+                && let Some(_only) = APPLYING_INLINE.try_lock()
+            {
+                catch_unwind(AssertUnwindSafe(|| inner.apply_batch(batch)))
+                    .map_err(|_| io::Error::other("applying an entry panicked"))??;
+                continue;
+            }
             off_runtime(move || inner.apply_batch(batch)).await?;
         }
     }
 
-    /// Postpones a snapshot that might fill the disk.
+    /// Postpones a snapshot during a transfer, or if it might fill the disk.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        let current = self.0.current.lock().as_ref().map(|(s, file)| (s.applied, file.len));
-        let (applied, len) = current.unwrap_or_default();
-        let estimate = len + self.0.wal.bytes_after(applied.map_or(0, |l| l.index));
-        let space = Reservation::new(&self.0.snapshots, estimate);
+        let inner = self.0.clone();
+        let transferring = Arc::strong_count(&inner.transfers) > 1;
+        if transferring && !force && !Space::of(&inner.snapshots).is_some_and(Space::is_low) {
+            inner.sync_if_due();
+            return None;
+        }
+        let applied = inner.durable.lock().as_ref().and_then(|s| s.applied);
+        let log_bytes = inner.wal.bytes_after(applied.map_or(0, |l| l.index));
+        let space = Reservation::new(&inner.snapshots, self.reader().copied_bytes() + log_bytes);
         if space.is_none() && !force {
             return None;
         }
@@ -420,45 +575,50 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let inner = self.0.clone();
-        let view = off_runtime(move || Ok(inner.store.view()?)).await;
-        Builder { inner: self.0.clone(), view, _space: None }
+        let store = self.0.store.clone();
+        let view = match store.is_crash_safe() {
+            true => None,
+            false => Some(off_runtime(move || Ok(store.view()?)).await),
+        };
+        Builder { inner: self.0.clone(), state: self.0.state.lock().clone(), view, _space: None }
     }
 
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: SnapshotFile,
+        source: SnapshotSource,
     ) -> io::Result<()> {
         let (inner, meta) = (self.0.clone(), meta.clone());
-        off_runtime(move || inner.install(&meta, snapshot)).await
+        off_runtime(move || inner.install(&meta, source.into_file()?.1)).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        Ok(self
-            .0
-            .current
-            .lock()
-            .clone()
-            .map(|(s, snapshot)| Snapshot { meta: s.snapshot_meta(), snapshot }))
+        let meta = self.0.durable.lock().as_ref().map(AppliedState::snapshot_meta);
+        Ok(meta.map(|meta| Snapshot { meta, snapshot: SnapshotSource::Local(self.reader()) }))
     }
 }
 
 pub struct Builder {
     inner: Arc<MachineState>,
-    view: io::Result<Arc<dyn View>>,
+    /// The applied state when openraft asked for the snapshot.
+    state: AppliedState,
+    /// The rows at that time, if they have to be copied.
+    view: Option<io::Result<Arc<dyn View>>>,
     _space: Option<Reservation>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = match &self.view {
-            Ok(v) => v.clone(),
-            Err(e) => return Err(io::Error::other(e.to_string())),
+            Some(Ok(view)) => Some(view.clone()),
+            Some(Err(e)) => return Err(io::Error::other(e.to_string())),
+            None => None,
         };
-        let inner = self.inner.clone();
-        off_runtime(move || inner.build(&*view)).await
+        let (inner, state) = (self.inner.clone(), self.state.clone());
+        off_runtime(move || inner.build(state, view.as_deref())).await?;
+        let snapshot = SnapshotSource::Local(StateReader(self.inner.clone()));
+        Ok(Snapshot { meta: self.state.snapshot_meta(), snapshot })
     }
 }

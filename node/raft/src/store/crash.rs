@@ -31,6 +31,9 @@ impl Store for CrashStore {
     fn name(&self) -> &'static str {
         "crash"
     }
+    fn is_crash_safe(&self) -> bool {
+        true
+    }
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
         self.now.view()
     }

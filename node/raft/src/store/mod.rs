@@ -14,6 +14,7 @@
 #[cfg(test)]
 pub mod crash;
 mod layers;
+mod lookups;
 pub mod memory;
 pub mod redb;
 pub mod sled;
@@ -103,6 +104,21 @@ pub type RowSource<'a> = &'a mut dyn FnMut() -> Result<Vec<Row>, StoreError>;
 
 pub trait Store: Send + Sync + 'static {
     fn name(&self) -> &'static str;
+
+    /// Whether durable commits survive a crash. If not, each snapshot needs a file.
+    fn is_crash_safe(&self) -> bool {
+        false
+    }
+
+    /// The size on disk, or 0 if it is unknown.
+    fn stored_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether the next small commit may have to wait for the disk.
+    fn is_congested(&self) -> bool {
+        false
+    }
 
     /// A view that later commits do not change.
     fn view(&self) -> Result<Arc<dyn View>, StoreError>;

@@ -12,10 +12,12 @@
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
 use super::layers::{Rows, Span, merged};
+use super::lookups::LookupCache;
 use super::{Changes, RowSource, Store, StoreError, View, backend};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use std::fs::File;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +30,7 @@ const META_KEY: &str = "state";
 const VERSION_KEY: &str = "format";
 const VERSION: u8 = 1;
 
-/// Minimum and maximum size of the write buffer, which is 1/64 of the cache.
+/// Minimum and maximum size of the write buffer, which is 1/32 of the cache.
 const RECENT_BYTES: (usize, usize) = (256 << 10, 1 << 20);
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
 /// While a buffer is moving, the next may grow to this multiple before commits block.
@@ -44,6 +46,8 @@ pub struct RedbStore {
 
 struct Backend {
     db: Database,
+    /// A second handle to the database's file.
+    file: File,
     path: PathBuf,
     recent_bytes_max: usize,
     /// Serialises writers of the tree, and holds the error if one failed.
@@ -62,6 +66,7 @@ struct Layers {
 struct Tree {
     rows: ReadOnlyTable<&'static [u8], &'static [u8]>,
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
+    lookups: LookupCache,
 }
 
 /// Changes that are not in the tree yet.
@@ -165,8 +170,9 @@ impl Backend {
         let tree = Arc::new(Tree::of(&db, path)?);
         Ok(Self {
             db,
+            file: File::open(path).map_err(backend(path, "opening"))?,
             path: path.to_owned(),
-            recent_bytes_max: (cache_bytes / 64).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
+            recent_bytes_max: (cache_bytes / 32).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
             writing: Mutex::new(Ok(())),
             now: RwLock::new(Layers::settled(tree)),
         })
@@ -291,6 +297,18 @@ impl Store for RedbStore {
         "redb"
     }
 
+    fn is_crash_safe(&self) -> bool {
+        true
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.shared.file.metadata().map_or(0, |file| file.len())
+    }
+
+    fn is_congested(&self) -> bool {
+        self.shared.now.read().recent.bytes >= WAITING_MAX / 2 * self.shared.recent_bytes_max
+    }
+
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
         let now = self.shared.now.read();
         Ok(Arc::new(Layered {
@@ -315,6 +333,8 @@ impl Store for RedbStore {
             recent.bytes
         };
         if durable {
+            // Writes most pages while buffers can still move into the tree.
+            self.shared.file.sync_data().map_err(self.shared.err("syncing"))?;
             return self.shared.flush(true);
         }
         match recent_bytes < self.shared.recent_bytes_max {
@@ -358,6 +378,7 @@ impl Tree {
         Ok(Self {
             rows: txn.open_table(ROWS).map_err(backend(path, "reading"))?,
             meta: txn.open_table(META).map_err(backend(path, "reading"))?,
+            lookups: LookupCache::new(),
         })
     }
 
@@ -383,8 +404,8 @@ impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> KvRead for Layered
                 return Ok(value.clone());
             }
         }
-        let found = self.tree.rows.get(key).map_err(kv)?;
-        Ok(found.map(|v| v.value().to_vec()))
+        let Tree { rows, lookups, .. } = &*self.tree;
+        lookups.get(key, || Ok(rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
     }
 
     fn scan(

@@ -55,7 +55,7 @@ pub(super) struct ClusterNode {
     pub(super) id: NodeId,
     pub(super) cluster: Cluster,
     storage: Option<Storage>,
-    stop: CancellationToken,
+    pub(super) stop: CancellationToken,
     pub(super) address: String,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct World {
     entity: Entity,
     groups: u32,
     store: StoreKind,
-    raft: RaftOptions,
+    pub(super) raft: RaftOptions,
     seed: BTreeMap<NodeId, String>,
     listeners: BTreeMap<NodeId, TcpListener>,
 }

@@ -2,5 +2,6 @@
 
 mod cluster;
 mod openraft_suite;
+mod replication;
 mod rollback;
 mod state_machine;

@@ -2,11 +2,13 @@
 
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{self, Reader, SnapshotError};
-use crate::storage::state_machine::{StateError, StateMachine, StateReader};
+use crate::storage::state_machine::{
+    Snapshot, SnapshotSource, StateError, StateMachine, StateReader,
+};
 use crate::store::crash::{CrashDisk, CrashStore};
 use crate::store::{self, Store, StoreKind};
 use crate::wal::{Fatal, Wal, WalOptions};
-use crate::{Command, Entry, LeaderId, LogId, SnapshotFile};
+use crate::{Command, Entry, LeaderId, LogId, SnapshotFile, SnapshotMeta};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, StorageHelper};
 use quorate_core::types::kv::{Kv, KvError, KvRead, Machine, Position};
@@ -63,9 +65,12 @@ impl Node {
         let items = (from..=to).map(|i| Ok((entry(i), None)));
         self.sm.apply(futures::stream::iter(items)).await.unwrap();
     }
-    async fn snapshot(&mut self) -> crate::Snapshot {
+    async fn snapshot(&mut self) -> Snapshot {
         let mut b = self.sm.get_snapshot_builder().await;
         b.build_snapshot().await.unwrap()
+    }
+    async fn export(&mut self) -> (SnapshotMeta, SnapshotFile) {
+        self.snapshot().await.snapshot.into_file().unwrap()
     }
     async fn restart(&mut self) {
         StorageHelper::new(&mut self.log, &mut self.sm)
@@ -123,14 +128,14 @@ fn an_installed_snapshot_survives_and_the_log_may_be_purged_to_it() {
             let (a, disk) = (tempfile::tempdir().unwrap(), CrashDisk::default());
             let mut from = open(a.path(), kind, &disk).unwrap();
             from.write(0, 70).await;
-            let s = from.snapshot().await;
+            let (meta, sent) = from.export().await;
             let (b, disk) = (tempfile::tempdir().unwrap(), CrashDisk::default());
             let mut to = open(b.path(), kind, &disk).unwrap();
             to.write(0, 5).await;
             let path = to.reader.incoming_dir().join("arrived");
-            std::fs::copy(&s.snapshot.path, &path).unwrap();
-            let file = SnapshotFile { path, ..s.snapshot.clone() };
-            to.sm.install_snapshot(&s.meta, file).await.unwrap();
+            std::fs::copy(&sent.path, &path).unwrap();
+            let file = SnapshotFile { path, ..sent };
+            to.sm.install_snapshot(&meta, SnapshotSource::Received(file)).await.unwrap();
             to.log.purge(id(70)).await.unwrap();
             assert_eq!(to.reader.state_hash().unwrap(), from.reader.state_hash().unwrap());
             to.log.blocking_append([entry(71)]).await.unwrap();
@@ -144,6 +149,30 @@ fn an_installed_snapshot_survives_and_the_log_may_be_purged_to_it() {
             );
             assert_eq!(to.log.get_log_state().await.unwrap().last_purged_log_id, Some(id(70)));
         }
+    });
+}
+
+#[test]
+fn the_state_is_copied_only_for_a_transfer_which_postpones_snapshots() {
+    block(async {
+        let dir = tempfile::tempdir().unwrap();
+        let files = || std::fs::read_dir(dir.path().join("0/snapshots")).unwrap().count();
+        let mut n = open(dir.path(), "redb", &CrashDisk::default()).unwrap();
+        n.write(0, 30).await;
+        let source = n.snapshot().await.snapshot;
+        assert_eq!(files(), 0);
+
+        n.write(31, 40).await;
+        let hold = source.hold_log();
+        let first = source.clone().into_file().unwrap();
+        assert_eq!((first.0.last_log_id, files()), (Some(id(40)), 1));
+        n.write(41, 50).await;
+        assert_eq!(source.into_file().unwrap(), first, "a retry resumes with the same file");
+        assert!(n.sm.try_create_snapshot_builder(false).await.is_none());
+
+        drop(hold);
+        n.sm.try_create_snapshot_builder(false).await.unwrap().build_snapshot().await.unwrap();
+        assert_eq!(files(), 0);
     });
 }
 
@@ -173,9 +202,9 @@ fn any_damaged_byte_of_a_snapshot_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let mut n = open(dir.path(), "memory", &CrashDisk::default()).unwrap();
         n.write(0, 60).await;
-        let s = n.snapshot().await;
-        let good = std::fs::read(&s.snapshot.path).unwrap();
-        assert_eq!(Reader::open(&s.snapshot.path).unwrap().verify().unwrap(), 42);
+        let (meta, sent) = n.export().await;
+        let good = std::fs::read(&sent.path).unwrap();
+        assert_eq!(Reader::open(&sent.path).unwrap().verify().unwrap(), 42);
         let bad = dir.path().join("bad");
         let check = |bytes: &[u8], what: &str| {
             std::fs::write(&bad, bytes).unwrap();
@@ -199,7 +228,7 @@ fn any_damaged_byte_of_a_snapshot_is_noticed() {
         b[good.len() / 2] ^= 1;
         std::fs::write(&bad, &b).unwrap();
         let file = SnapshotFile { id: "bad".into(), path: bad.clone(), len: b.len() as u64 };
-        assert!(n.sm.install_snapshot(&s.meta, file).await.is_err());
+        assert!(n.sm.install_snapshot(&meta, SnapshotSource::Received(file)).await.is_err());
         assert_eq!(n.reader.state_hash().unwrap(), before);
     });
 }
@@ -222,7 +251,8 @@ fn the_dump_shows_structure_and_no_content() {
         let e = Entry { log_id: id(0), payload };
         g.log.blocking_append([e.clone()]).await.unwrap();
         g.state.apply(futures::stream::iter([Ok((e, None))])).await.unwrap();
-        g.state.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        let built = g.state.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        built.snapshot.into_file().unwrap();
         s.close().unwrap();
     });
     let mut out = Vec::new();

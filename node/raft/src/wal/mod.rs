@@ -36,7 +36,7 @@ pub use self::handle::{GroupWal, NewEntry};
 pub use self::recovery::Report;
 pub use self::writer::WriteCallback;
 
-use self::format::WalId;
+use self::format::{Kind, WalId};
 use self::group::{Cell, GroupLog, LogOrderError};
 use self::writer::{GroupSlot, Op, Start, Writer};
 use crate::GroupId;
@@ -53,6 +53,8 @@ use std::time::Duration;
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Payload bytes put into one record before the next one is begun.
 pub const RECORD_BYTES_MAX: usize = 32 << 20;
+/// How long a committed position waits for a batch that it can be written with.
+const COMMITTED_DELAY_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
@@ -114,7 +116,7 @@ impl Default for WalOptions {
         Self {
             segment_bytes: 16 << 20,
             ahead_bytes: 1 << 20,
-            cache_bytes: 16 << 20,
+            cache_bytes: 8 << 20,
             fatal: Fatal::default(),
             hung_after: Duration::from_secs(30),
             disk: Arc::new(RealDisk),
@@ -137,6 +139,8 @@ pub struct Stats {
 struct Queue {
     ops: VecDeque<Op>,
     bytes: usize,
+    /// Whether the writer waits without a timeout.
+    asleep: bool,
     closed: bool,
     failed: Option<String>,
 }
@@ -234,11 +238,16 @@ impl Shared {
     /// Waits for operations and takes up to `bytes_max` bytes of them. `None` once closed and empty.
     fn next_batch(&self, bytes_max: usize) -> Option<Vec<Op>> {
         let mut q = self.queue.lock();
+        if !q.closed && q.ops.iter().all(|op| op.kind == Kind::Committed) {
+            self.wake.wait_for(&mut q, COMMITTED_DELAY_MAX);
+        }
         while q.ops.is_empty() {
             if q.closed {
                 return None;
             }
+            q.asleep = true;
             self.wake.wait(&mut q);
+            q.asleep = false;
         }
         let mut out = Vec::with_capacity(q.ops.len());
         let mut bytes = 0;
@@ -279,9 +288,12 @@ impl Shared {
         g.queued += 1;
         g.cuts_queued += usize::from(op.kind.is_cut());
         q.bytes += op.body.len();
+        let wake = q.asleep || op.kind != Kind::Committed;
         q.ops.push_back(op);
         drop(q);
-        self.wake.notify_one();
+        if wake {
+            self.wake.notify_one();
+        }
         Ok(())
     }
 

@@ -26,6 +26,8 @@ use std::sync::atomic::Ordering;
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Space is preallocated for this many batches of the size just written.
 const AHEAD_BATCHES: u64 = 16;
+/// For larger batches, writing every byte twice costs more than extending the file.
+const AHEAD_BATCH_BYTES_MAX: usize = 64 << 10;
 /// Above either limit for old segments, live entries are rewritten so that they can be deleted.
 const PINNED_SEGMENTS_MAX: u64 = 3;
 const PINNED_BYTES_MAX: u64 = 8 << 20;
@@ -244,6 +246,10 @@ impl Writer {
         if self.len <= self.file_len {
             return Ok(());
         }
+        if batch > AHEAD_BATCH_BYTES_MAX {
+            self.file_len = self.len;
+            return Ok(());
+        }
         let options = &self.shared.options;
         let ahead = (batch as u64 * AHEAD_BATCHES).min(options.ahead_bytes);
         let to = (self.len + ahead).min(options.segment_bytes);
@@ -312,8 +318,7 @@ impl Writer {
     }
 
     fn write_ledger(&mut self, both: bool) -> Result<(), WalError> {
-        let path = self.shared.dir.join(LEDGER_FILE);
-        let io = |e| WalError::io("write", &path, e);
+        let io = |e| WalError::io("write", &self.shared.dir.join(LEDGER_FILE), e);
         for _ in 0..if both { 2 } else { 1 } {
             self.ledger_turn += 1;
             let l = Ledger {

@@ -1,7 +1,11 @@
 //! The interface of one raft group: propose, read, and watch leadership.
 
+pub(crate) mod reads;
+
+pub use self::reads::{READ_WAIT_MAX, READS_MAX, ReadError};
 pub use crate::processes::NoSpace;
 
+use self::reads::{PendingRead, ReadRounds, unconfirmed};
 use super::acknowledged::{LogEnd, Rollback};
 use super::{Command, GroupId, LogId, TypeConfig};
 use crate::contact::{Contact, Metrics};
@@ -9,8 +13,8 @@ use crate::processes::Processes;
 use crate::storage::state_machine::{StateMachine, StateReader};
 use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use openraft::{BasicNode, ChangeMembers, Raft, ReadPolicy};
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use openraft::{BasicNode, ChangeMembers, Raft};
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_core::types::{NodeId, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,10 +29,6 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 pub const PROPOSALS_MAX: usize = 8_192;
 /// Longest wait for a proposal to commit and apply. Its outcome is unknown then.
 pub const PROPOSE_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Longest wait for a linearizable read, election included.
-pub const READ_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Reads waiting for one confirmation round.
-pub const READS_MAX: usize = 16_384;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -56,17 +56,6 @@ impl ProposeError {
             Self::Unknown(_) | Self::Stopped(_) => Outcome::Unknown,
         }
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    #[error("not the leader{}", .leader.map(|l| format!(", node {l} is")).unwrap_or_default())]
-    NotLeader { leader: Option<NodeId> },
-    /// No majority confirmed the leadership in time, or too many reads wait.
-    #[error("not confirmed: {0}")]
-    Unavailable(String),
-    #[error("the group stopped: {0}")]
-    Stopped(String),
 }
 
 /// This node's view of who leads a group.
@@ -166,7 +155,7 @@ struct GroupState {
     reader: StateReader,
     processes: Arc<Processes>,
     leadership: watch::Receiver<Leadership>,
-    reads: mpsc::Sender<oneshot::Sender<Result<u64, ReadError>>>,
+    reads: mpsc::Sender<PendingRead>,
     proposals: Semaphore,
     contact: Arc<Contact>,
     avoids_leading: AtomicBool,
@@ -186,13 +175,13 @@ impl Group {
     pub(super) fn start(
         id: GroupId,
         node: NodeId,
-        raft: RaftHandle,
-        reader: StateReader,
+        rounds: ReadRounds,
         processes: Arc<Processes>,
     ) -> Self {
+        let (raft, reader) = (rounds.raft.clone(), rounds.reader.clone());
         let leadership = watch_leadership(node, raft.metrics());
         let (reads, queue) = mpsc::channel(READS_MAX);
-        tokio::spawn(confirm_reads(raft.clone(), queue));
+        tokio::spawn(rounds.run(queue));
         let proposals = Semaphore::new(PROPOSALS_MAX);
         let contact = Arc::new(Contact::new(raft.metrics()));
         Self(Arc::new(GroupState {
@@ -369,14 +358,12 @@ impl Group {
 
     /// Waits until the group's task ends, and returns the reason.
     pub(super) async fn ended(&self) -> String {
-        let mut metrics = self.raft().metrics();
-        loop {
-            if let Err(why) = &metrics.borrow_watched().running_state {
-                return why.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "its task panicked; see the log above".into();
-            }
+        // Unlike the full metrics, these do not wake this task for each entry.
+        let mut changes = self.raft().server_metrics();
+        while changes.changed().await.is_ok() {}
+        match &self.raft().metrics().borrow_watched().running_state {
+            Err(why) => why.to_string(),
+            Ok(()) => "its task panicked; see the log above".into(),
         }
     }
 
@@ -446,34 +433,6 @@ impl Group {
             Change::Remove(_) => return Ok(()),
         };
         done.map(drop).map_err(|e| e.to_string())
-    }
-}
-
-fn unconfirmed() -> ReadError {
-    ReadError::Unavailable(format!("no majority answered within {} s", READ_WAIT_MAX.as_secs()))
-}
-
-/// Runs ReadIndex rounds. Each serves the reads that were waiting when it began.
-async fn confirm_reads(
-    raft: RaftHandle,
-    mut queue: mpsc::Receiver<oneshot::Sender<Result<u64, ReadError>>>,
-) {
-    let _task = quorate_net::tasks::essential("raft-reads");
-    let mut waiting = Vec::new();
-    while queue.recv_many(&mut waiting, READS_MAX).await > 0 {
-        let round = raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        let result = match tokio::time::timeout(READ_WAIT_MAX, round).await {
-            Ok(Ok(at)) => Ok(at.log_id().index()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f)))) => {
-                Err(ReadError::NotLeader { leader: f.leader_id })
-            }
-            Ok(Err(RaftError::APIError(e))) => Err(ReadError::Unavailable(e.to_string())),
-            Ok(Err(RaftError::Fatal(f))) => Err(ReadError::Stopped(f.to_string())),
-            Err(_) => Err(unconfirmed()),
-        };
-        for reader in waiting.drain(..) {
-            let _ = reader.send(result.clone());
-        }
     }
 }
 
