@@ -296,3 +296,25 @@ fn the_readme_has_both_commands() {
     let readme = page("README.md");
     none(["cargo run -- demo", "cargo test --workspace"].iter().filter(|c| !readme.contains(**c)));
 }
+
+/// `serde_json::Value` has no depth limit for hostile input: see `deserialize_content`.
+#[test]
+fn free_form_json_in_messages_is_parsed_with_a_depth_limit() {
+    let mut fields = Vec::new();
+    for path in ["engine", "cli/client"].iter().flat_map(|dir| files(dir, &["rs"])) {
+        let text = read(&path);
+        let items = text.split("#[derive(").filter_map(|item| item.split_once(")]"));
+        for (_, item) in items.filter(|(traits, _)| traits.contains("Deserialize")) {
+            let lines: Vec<_> =
+                item.lines().skip(1).take_while(|line| !["", "}"].contains(line)).collect();
+            for pair in lines.windows(2).filter(|pair| !pair[1].contains("///")) {
+                let mut words = pair[1].split(|c: char| !c.is_alphanumeric());
+                if words.any(|word| ["Content", "Value"].contains(&word)) {
+                    fields.push((path.clone(), pair.concat()));
+                }
+            }
+        }
+    }
+    assert!(fields.len() >= 6, "{fields:?}");
+    none(fields.iter().filter(|(_, field)| !field.contains("deserialize_with")));
+}

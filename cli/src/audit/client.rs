@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
+use quorate_client::api::deserialize_content;
 use quorate_client::client::transport::{SendError, Transport};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::DeploymentId;
@@ -101,7 +102,8 @@ impl LogClient {
     }
 
     fn refused(&self, path: &str, status: StatusCode, body: &[u8]) -> Failure {
-        let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let problem = deserialize_content(&mut serde_json::Deserializer::from_slice(body));
+        let problem = serde_json::Value::Object(problem.unwrap_or_default());
         let text = |key: &str| problem[key].as_str().unwrap_or_default().to_owned();
         let (custodian, status) = (&self.place.custodian, status.as_u16());
         let what = format!("log of {custodian}: {path}: {status} {}", text("detail"));

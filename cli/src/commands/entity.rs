@@ -181,7 +181,7 @@ fn init(role: ClusterRole, args: Init, context: &Context) -> CommandResult {
         network: args.network,
         nodes: args.nodes.iter().map(|n| node_spec(role, n)).collect(),
         store: StoreKind::Redb,
-        raft: RaftOptions::for_role(role),
+        raft: RaftOptions::for_new_cluster(),
         home: home.then(HomeOptions::default),
     };
     let made = entity::init(&args.dir, &spec).map_err(failed)?;

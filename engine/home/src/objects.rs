@@ -14,7 +14,7 @@
 //! recorded within [`CHUNK_RECORD_MS_MAX`] of its encryption or never.
 
 use quorate_core::crypto::blob::Layout;
-use quorate_core::types::{BlobId, ChatId, EpochNo, KeyId, WallMs};
+use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, KeyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,8 @@ pub const UPLOAD_MS_MAX: u64 = 24 * 3600 * 1000;
 pub const CHUNK_RECORD_MS_MAX: u64 = 60_000;
 /// Uploads that one device may have in progress in one chat.
 pub const UPLOADS_OF_DEVICE_MAX: usize = 16;
+/// Uploads that all devices of one account may have in progress in one chat.
+pub const UPLOADS_OF_ACCOUNT_MAX: usize = UPLOADS_OF_CHAT_MAX / 8;
 /// Uploads in progress in one chat.
 pub const UPLOADS_OF_CHAT_MAX: usize = 256;
 /// Limit for an object's encrypted name and media type.
@@ -65,6 +67,7 @@ pub struct BeginUpload {
     pub device: String,
     /// Unique per device and chat.
     pub idempotency: String,
+    pub account: AccountId,
     pub layout: Layout,
     #[serde(with = "serde_bytes")]
     pub wrapped_key: Vec<u8>,
@@ -144,6 +147,7 @@ pub struct ObjectHead {
 pub struct UploadRow {
     pub head: ObjectHead,
     pub idempotency: String,
+    pub account: AccountId,
     /// In entry time.
     pub expires_ms: WallMs,
     /// Number of stored chunks.

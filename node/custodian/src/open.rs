@@ -62,6 +62,10 @@ pub enum OpenProblem {
         "{path}: not the {which} key in this custodian's descriptor; use the file `custodian init` made with it"
     )]
     OtherKey { which: &'static str, path: PathBuf },
+    #[error(
+        "cannot unlock this node with {path}: {cause}; each node has its own key file, so restore the one that belongs to this data directory"
+    )]
+    WrongKeyFile { path: PathBuf, cause: String },
     #[error(transparent)]
     Webhook(#[from] WebhookProblem),
     #[error("raft group {GROUP} does not run on this node")]
@@ -215,7 +219,16 @@ impl Custodian {
         let mut vault = Vault::load(&config.data_dir, &place, config.node)?;
         let provider = own_provider(config);
         let open = match &provider {
-            Some(provider) => vault.open_by(&**provider)?,
+            Some(provider) => {
+                vault.open_by(&**provider).map_err(|e| match (e, &config.keys.key_file) {
+                    (VaultProblem::Slot(cause), Some(path))
+                        if config.keys.provider == KeyProvider::KeyFile =>
+                    {
+                        OpenProblem::WrongKeyFile { path: path.clone(), cause: cause.to_string() }
+                    }
+                    (e, _) => e.into(),
+                })?
+            }
             None => false,
         };
         if !open {

@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::chain::ChainId;
-use quorate_core::types::{AccountId, CustodianId, KeyId, NodeId};
+use quorate_authz::officers::ChatBranch;
+use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId};
 use quorate_custody::KeyEvent;
 use quorate_custody::unlock::{Gathering, Rekey};
 use quorate_log::publish::{Checkpoint, Note, Tile};
@@ -40,6 +41,8 @@ pub(crate) struct Exchange {
     pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
     /// Accounts with statements that only peers have: when to compare again, and the last delay.
     pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, std::time::Duration)>>,
+    /// Chat statements that only a peer has, with a description of each.
+    pub branches: Mutex<BTreeMap<CustodianId, BTreeMap<ChatId, (ChatBranch, Vec<String>)>>>,
     /// Items of the trust directory that were refused.
     pub refused: Mutex<BTreeSet<String>>,
     /// For each peer, the next log entry to ask for and its last known leader.

@@ -4,7 +4,7 @@
 //! is logged again under the same request id. So a lost call goes to another node until its deadline.
 
 use crate::shard::{Clock, sleep_ms};
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
 use quorate_home::quorum::Hint;
@@ -21,6 +21,10 @@ use std::time::Duration;
 
 /// Longest wait for one node before another is asked.
 const ATTEMPT_MS_MAX: u64 = 2_000;
+/// How long a node may be silent before the others are asked whether one of them leads.
+const SUCCESSOR_AFTER_MS: u64 = 600;
+/// Interval of these questions, for all requests to one custodian together.
+const SUCCESSOR_EVERY_MS: u64 = 100;
 /// Wait before asking again when no leader is known.
 const NO_LEADER_MS: u64 = 60;
 /// Longest wait a busy custodian may ask for.
@@ -119,6 +123,7 @@ pub(crate) struct CustodianState {
     pub programs: BTreeMap<NodeId, StartedRow>,
     statement: Option<(SealingKeyStatement, u64)>,
     statement_retry: u64,
+    successor_search: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A client for all custodians that this node trusts.
@@ -215,12 +220,21 @@ impl Custodians {
         let deadline = self.clock.mono() + wait_ms;
         let nodes: Vec<NodeId> = descriptor.endpoints.keys().copied().collect();
         let mut last = "it has no endpoints".to_owned();
+        // A long poll says nothing about latency.
+        let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
         // The loop cannot spin: each turn returns, sleeps or takes a round trip.
         while !nodes.is_empty() && self.clock.mono() < deadline {
             let node = pick(&mut self.state(id), &nodes);
             let left = deadline.saturating_sub(self.clock.mono()).max(1);
             let sent = self.clock.mono();
-            match self.attempt(id, node, request, left.min(ATTEMPT_MS_MAX)).await {
+            let reply = tokio::select! {
+                biased;
+                reply = self.attempt(id, node, request, left.min(ATTEMPT_MS_MAX)) => reply,
+                () = self.replaced(id, node, &nodes), if !held && nodes.len() > 1 => {
+                    Err(format!("node {node} lost its leadership"))
+                }
+            };
+            match reply {
                 Ok(CustodianReply::NotLeader { leader, address }) => {
                     last = format!("node {node} does not lead");
                     let known = leader.filter(|l| {
@@ -246,8 +260,6 @@ impl Custodians {
                     return Err(AskError::Invalid { custodian: id.clone(), reason });
                 }
                 Ok(reply) => {
-                    // A long poll says nothing about latency.
-                    let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
                     self.answered(id, node, (!held).then_some(sent));
                     return Ok(reply);
                 }
@@ -261,6 +273,25 @@ impl Custodians {
         let mut state = self.state(id);
         state.bad_until = state.bad_until.max(self.clock.mono() + BAD_MS);
         Err(AskError::Unreachable { custodian: id.clone(), last })
+    }
+
+    /// Waits until another node than `silent` answers as the custodian's leader.
+    async fn replaced(&self, id: &CustodianId, silent: NodeId, nodes: &[NodeId]) {
+        sleep_ms(SUCCESSOR_AFTER_MS).await;
+        let search = self.state(id).successor_search.clone();
+        let _turn = search.lock().await;
+        let ping = &CustodianRequest::Feed { since: 0 };
+        let ask = |node| async move {
+            while self.state(id).leader.is_none_or(|leader| leader == silent) {
+                match self.attempt(id, node, ping, ATTEMPT_MS_MAX).await {
+                    Ok(CustodianReply::Feed(_)) => self.answered(id, node, None),
+                    _ => sleep_ms(SUCCESSOR_EVERY_MS).await,
+                }
+            }
+        };
+        let others = nodes.iter().copied().filter(|node| *node != silent);
+        let asked: Vec<_> = others.map(ask).map(Box::pin).collect();
+        select_all(asked).await;
     }
 
     /// Sends a request to one node, and records whether the node is up.

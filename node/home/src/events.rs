@@ -176,9 +176,11 @@ pub async fn watch(cx: Arc<Events>) {
         }
         if polls == 0 {
             close_unread(&cx, cx.clock.mono());
-            if cx.shards.iter().any(|shard| shard.is_cut_off()) {
-                cx.table.lock().by_id.values().for_each(|stream| stream.wake.notify_one());
-            }
+        }
+        if cx.shards.iter().any(|shard| shard.is_cut_off()) {
+            let table = cx.table.lock();
+            let affected = table.by_id.values().filter(|stream| cx.is_cut_off_from(&stream.chats));
+            affected.for_each(|stream| stream.wake.notify_one());
         }
     }
     cx.close();

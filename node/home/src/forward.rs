@@ -10,11 +10,12 @@ use crate::context::availability::while_connected;
 use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
 use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
+use crate::operations::accounts::ForgetChain;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
 use crate::shard::{Shard, sleep_ms};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use parking_lot::Mutex;
 use quorate_core::planted::planted;
 use quorate_core::types::{NodeId, Outcome, RequestId};
@@ -34,7 +35,9 @@ pub const OPERATION_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE_MS: u64 = 50;
 /// How long a former leader may take to finish a forwarded operation.
 const FORMER_LEADER_MS: u64 = 100;
-/// Timeout for status and cache invalidation requests to another node.
+/// Timeout for invalidating another node's cache.
+const FORGET_MS: u64 = 200;
+/// Timeout for status requests to another node.
 const PEER_STATUS_MS: u64 = 700;
 
 /// A running home node.
@@ -231,15 +234,21 @@ impl Home {
 
     /// Invalidates every node's cache, so that a revocation is in effect once it is confirmed.
     ///
-    /// If a node is unreachable, waits [`STANDING_MS`] for its cache to expire.
+    /// If a node is unreachable, the shards' leaders are enough: only they serve content, and a new
+    /// leader clears its cache. Without them, waits [`STANDING_MS`] for the caches to expire.
     pub(crate) async fn forget_everywhere(&self, chain: ChainId) {
         self.parts.directory.forget(&chain);
         let config = &self.parts.config;
         let others = config.nodes.iter().filter(|n| **n != config.node);
         let request = Request::Forget(chain);
-        let answers = others.map(|n| self.ask::<()>(*n, &request, PEER_STATUS_MS));
-        if join_all(answers).await.iter().any(Result::is_err) {
-            sleep_ms(STANDING_MS).await;
+        let answers = others.map(|n| self.ask::<()>(*n, &request, FORGET_MS));
+        if join_all(answers).await.iter().all(Result::is_ok) {
+            return;
+        }
+        let forget = |shard| self.run(internal_caller(), ForgetChain { shard, chain });
+        tokio::select! {
+            Ok(_) = try_join_all((0..self.parts.shard_count()).map(forget)) => {}
+            () = sleep_ms(STANDING_MS) => {}
         }
     }
 

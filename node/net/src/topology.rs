@@ -102,7 +102,7 @@ pub struct Options {
     /// Raft snapshot after this many entries of a group.
     pub snapshot_entries: Option<u64>,
     pub lease_ms_max: Option<u64>,
-    /// Gives the home the longer election timeouts of custodians, for overloaded machines.
+    /// Gives every cluster longer election timeouts, for overloaded machines.
     pub slow_elections: Option<bool>,
 }
 

@@ -136,6 +136,8 @@ async fn run(cli: Cli) -> Result<(), Exit> {
 async fn serve(config: Config) -> Result<(), Exit> {
     let listen = |kind| signal(kind).map_err(|e| failed(format!("cannot handle signals: {e}")));
     let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    // With a handler, a write beyond `ulimit -f` fails with an error instead of killing the process.
+    let _file_too_large = listen(SignalKind::from_raw(libc::SIGXFSZ))?;
     let node = Node::start(config).await.map_err(|e| match e {
         StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),
         _ => failed(e),

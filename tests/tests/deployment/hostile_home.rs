@@ -3,10 +3,13 @@
 //! The attacker has the home's certificate and network but no grant. Each attack must be refused
 //! for the right reason, logged and counted. A matching legitimate request must succeed.
 
+mod chat_forks;
 mod forks;
 mod impostors;
 mod mandates;
 mod order_accounts;
+mod refusals;
+mod replies;
 mod taken;
 mod timing;
 

@@ -141,10 +141,7 @@ impl RegistryClient {
         {
             out.unreachable.retain(|other| *other != custodian);
             match answer {
-                Ok(AccountTip { number, hash, entry, time_ms, signature, .. }) => {
-                    let ack = StatementAck { custodian, number, hash, entry, time_ms, signature };
-                    out.acks.push(ack);
-                }
+                Ok(AccountTip { tip, .. }) => out.acks.push(StatementAck { custodian, ..tip }),
                 Err(ClientError::Problem(p)) if p.status < 500 => {
                     out.refused.push((custodian, p.code, p.detail));
                 }

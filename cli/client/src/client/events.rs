@@ -7,7 +7,7 @@ use quorate_core::types::ChatId;
 use quorate_protocol::api::events::{Event, RenewStream};
 use quorate_protocol::operation::Access;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PATH: &str = "/v1/events";
 /// A stream counts as broken after this long without an event or heartbeat.
@@ -29,6 +29,8 @@ struct Open {
     buffer: Vec<u8>,
     grant: Arc<str>,
     name: Option<String>,
+    /// When the grant was last checked.
+    checked: Instant,
 }
 
 /// Events of some chats, from [`Client::watch`].
@@ -79,6 +81,7 @@ impl EventStream {
                 }
                 Event::End { code, .. } => {
                     self.open = None;
+                    self.node += usize::from(code == "unavailable");
                     if CONTINUABLE.contains(&code.as_str()) {
                         continue;
                     }
@@ -124,14 +127,15 @@ impl EventStream {
         let opening =
             self.client.choice.unless_unresponsive(transport, node, SendError::Unknown, opening);
         match self.client.in_time(node, opening).await.map_err(|e| ClientError::send(PATH, e))? {
-            Ok(stream) => Ok(Open { stream, buffer: Vec::new(), grant, name: None }),
+            Ok(stream) => {
+                Ok(Open { stream, buffer: Vec::new(), grant, name: None, checked: Instant::now() })
+            }
             Err(reply) => success(PATH, reply).and(Err(ClientError::malformed(PATH, "no stream"))),
         }
     }
 
     /// Reads an event from the open stream; `None` when it broke off. The future may be dropped.
     async fn read(&mut self) -> Option<Event> {
-        let mut silent = tokio::time::Instant::now() + SILENCE_MAX;
         loop {
             if let Some((event, id)) = take(&mut self.open.as_mut()?.buffer)? {
                 self.last = id.or(self.last.take());
@@ -140,15 +144,17 @@ impl EventStream {
                     None => continue,
                 }
             }
-            let open = self.open.as_mut()?;
-            tokio::select! {
-                more = open.stream.more() => {
-                    open.buffer.extend_from_slice(&more?);
-                    silent = tokio::time::Instant::now() + SILENCE_MAX;
-                }
-                () = tokio::time::sleep_until(silent) => return None,
-                () = tokio::time::sleep(CHECK_EVERY) => self.renew().await,
+            // Heartbeats keep this loop turning while the stream is idle.
+            if self.open.as_ref()?.checked.elapsed() >= CHECK_EVERY {
+                self.renew().await;
+                self.open.as_mut()?.checked = Instant::now();
             }
+            let (open, Client { transport, choice, .. }) = (self.open.as_mut()?, &self.client);
+            let (node, more) =
+                (self.node % transport.nodes(), async { Ok(open.stream.more().await) });
+            let more = choice.unless_unresponsive(transport, node, SendError::Unknown, more);
+            let bytes = tokio::time::timeout(SILENCE_MAX, more).await.ok()?.ok()??;
+            open.buffer.extend_from_slice(&bytes);
         }
     }
 

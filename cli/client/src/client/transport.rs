@@ -11,7 +11,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_M
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use quorate_protocol::api::REQUEST_HEADER;
+use quorate_protocol::api::{HEARTBEAT_HEADER, REQUEST_HEADER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::sync::Arc;
@@ -21,6 +21,8 @@ use tokio_rustls::TlsConnector;
 
 /// Largest reply that is read.
 pub const REPLY_BYTES_MAX: usize = 32 << 20;
+/// Interval of comments on an idle event stream. A node is probed only after a longer silence.
+const HEARTBEAT_MS: u64 = 400;
 /// Most idle connections to one node.
 const IDLE_MAX: usize = 64;
 
@@ -248,6 +250,7 @@ impl Transport {
         let name = self.name(node);
         let headers = request.headers_mut();
         headers.insert(ACCEPT, HeaderValue::from_static("text/event-stream"));
+        headers.insert(HEARTBEAT_HEADER, HEARTBEAT_MS.into());
         if let Some(last) = last {
             let last = HeaderValue::from_str(last);
             let last = last.map_err(|e| SendError::NotSent(e.to_string()))?;

@@ -97,7 +97,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
         }
         DeviceCommand::Revoke { device } => {
             let text = format!(
-                "Revoked device {device}. Invites and members that it added remain; check `quorate chat invites` and `quorate chat members`"
+                "Revoked device {device}. Its invites have ended, but members that it added remain; check `quorate chat members`"
             );
             open()?.change(AccountChange::Revoke { device }, &[], &text).await
         }

@@ -31,6 +31,10 @@ pub(crate) fn is_disputed(views: &AccountViews) -> bool {
 pub(crate) fn describe(views: &AccountViews) -> String {
     let mut lines = String::new();
     for ForkReport { statement, custodians } in reports(views) {
+        // The list of devices shows all that such a statement did, and a thief can leave many.
+        if statement.change == "revoke" && statement.status == "merged" {
+            continue;
+        }
         lines += &format!("\n  {} at {}: {statement}", statement.status, custodians.join(", "));
     }
     if lines.is_empty() {

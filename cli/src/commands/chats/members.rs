@@ -217,8 +217,13 @@ impl MemberEditor<'_> {
     async fn list_invites(&self, chat: ChatId) -> CommandResult {
         let all = self.client.call(&ListInvites { chat }).await?;
         let rows = all.invites.iter().cloned().map(|i| {
-            let expires =
-                if i.expires_ms <= now_ms() { "expired".into() } else { time(i.expires_ms) };
+            let expires = if i.device_revoked {
+                "ended: its device was revoked".into()
+            } else if i.expires_ms <= now_ms() {
+                "expired".into()
+            } else {
+                time(i.expires_ms)
+            };
             [i.key, i.issuer, i.from_epoch.to_string(), i.uses.to_string(), expires]
         });
         let head = ["key", "created by", "reads from epoch", "uses left", "expires"];

@@ -11,7 +11,8 @@ use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
+    Action, Bootstrap, ChatBranch, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement,
+    ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -174,6 +175,17 @@ pub enum ProposalArgs {
         /// Its root, hex
         root: LogRoot,
     },
+    /// Choose a branch of a chat whose statements differ between custodians; `custodian status` shows the branches
+    SettleChat {
+        /// The chat
+        chat: ChatId,
+        /// Number of the first statement to keep
+        #[arg(long, value_name = "NUMBER")]
+        from: u64,
+        /// Hashes of the statements to keep, in order. Conflicting statements are discarded
+        #[arg(long, value_name = "HASH,...", value_delimiter = ',', required = true)]
+        keep: Vec<StatementHash>,
+    },
     /// Settle the fork of an account. First ask its owner, through an identity authority, what they signed
     SettleFork {
         /// The account
@@ -317,6 +329,9 @@ impl ProposalArgs {
             }
             Self::ApproveHome { descriptor: path } => {
                 approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?
+            }
+            Self::SettleChat { chat, from, keep } => {
+                Action::SettleChat(ChatBranch { chat, from, keep })
             }
             Self::SettleFork { account, discard } => {
                 Action::SettleFork { account, discard: discard.into_iter().collect() }

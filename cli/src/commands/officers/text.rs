@@ -179,6 +179,13 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::EndorseOfficers { appointment } => {
             format!("endorse this statement\n  {}", bootstrap(appointment))
         }
+        Action::SettleChat(branch) => {
+            let kept: Vec<_> = branch.keep.iter().map(|hash| format!("\n  {hash}")).collect();
+            let (chat, from, kept) = (branch.chat, branch.from, kept.concat());
+            format!(
+                "settle chat {chat}: from number {from}, keep these statements and discard conflicting ones{kept}"
+            )
+        }
         Action::SettleFork { account, discard } => {
             let hashes: Vec<_> = discard.iter().map(|hash| format!("\n  except {hash}")).collect();
             format!(

@@ -9,7 +9,8 @@
 //! 2. A revocation also covers devices that its target added on other branches.
 //! 3. Other changes are *disputed* if they are on different branches. A disputed device has no
 //!    access. Revoking it ends its dispute.
-//! 4. A revocation is disputed, but stays in force, if another branch revoked its signer.
+//! 4. A revocation is disputed, but stays in force, if another branch revoked its signer. An
+//!    undisputed revocation of the same devices ends the dispute.
 //! 5. Officers settle the remaining disputes by discarding statements.
 
 use super::state::{
@@ -251,6 +252,14 @@ impl<'a> Tree<'a> {
         (tip, ordered.iter().copied().filter(conflicts).collect())
     }
 
+    /// Returns the revocations of the devices that no uncontested revocation covers.
+    ///
+    /// Discarding any other revocation would change nothing, so it needs no decision.
+    fn doubtful_revocations(&self, all: &BTreeMap<DeviceId, Vec<usize>>) -> BTreeSet<usize> {
+        let contested = |n: &usize| self.links[*n].ruling.is_none() && self.is_contested(*n, all);
+        all.values().filter(|by| by.iter().all(contested)).flatten().copied().collect()
+    }
+
     /// Whether other branches had revoked the signers of statement `n` when it arrived.
     fn is_contested(&self, n: usize, revocations: &BTreeMap<DeviceId, Vec<usize>>) -> bool {
         let link = self.links[n];
@@ -277,6 +286,7 @@ impl<'a> Tree<'a> {
             recovery: None,
             fork: Vec::new(),
         };
+        let doubtful = self.doubtful_revocations(&revocations);
         let mut renewals = Vec::new();
         for (n, link) in self.counting() {
             let mut contested = false;
@@ -285,7 +295,7 @@ impl<'a> Tree<'a> {
                 AccountChange::Renew { device, expires_ms } => {
                     renewals.push((link.tip.at_ms, n, device, *expires_ms));
                 }
-                AccountChange::Revoke { .. } => contested = self.is_contested(n, &revocations),
+                AccountChange::Revoke { .. } => contested = doubtful.contains(&n),
                 AccountChange::RecoverBegin { public } => {
                     let (begun_ms, wait_ms) = (link.accepted_ms, link.recovery_wait_ms);
                     state.recovery = Some(Recovery { public: *public, begun_ms, wait_ms });

@@ -65,6 +65,8 @@ impl Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedInvite {
     pub issuer: AccountId,
+    /// The device that signed it. Its revocation ends the invite.
+    pub device: DeviceId,
     pub limits: Invite,
 }
 
@@ -180,6 +182,8 @@ pub enum MembershipRefusal {
 }
 
 impl MembershipRefusal {
+    pub const INVITE_OF_REVOKED_DEVICE: Self = Self::Invite("was created by a revoked device");
+
     /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
         match self {
@@ -306,6 +310,14 @@ fn check_statement(
     position?;
     // Numbers order the chain. If dates had to ascend, a post-dated statement would block all others.
     check_date(s.at_ms, 0, ctx.now_ms, ctx.source, false)?;
+    // A vouched join was accepted before the others learned of the revocation.
+    if let ChatChange::Join { invite: Some(key), .. } = s.change
+        && ctx.source != Source::Vouched
+        && let Some(invite) = ctx.reads.invite(&key)?
+    {
+        let issuer = ctx.reads.device(&invite.issuer, &invite.device, s.at_ms, false)?;
+        require(issuer != DeviceStanding::Revoked, Refusal::INVITE_OF_REVOKED_DEVICE)?;
+    }
     let at_ms = s.at_ms.max(chat.head.at_ms);
     let head = ChatHead { head: Tip { number: s.number, hash, at_ms }, ..*chat };
     let delta = MembershipDelta { head, members: Vec::new(), invites: Vec::new() };
@@ -462,7 +474,11 @@ impl ChatStep<'_> {
         let chat = &mut self.delta.head;
         require(chat.invites < INVITES_MAX, Refusal::Full { what: "invites", limit: INVITES_MAX })?;
         chat.invites += 1;
-        let issued = IssuedInvite { issuer: self.statement.account, limits: invite };
+        let issued = IssuedInvite {
+            issuer: self.statement.account,
+            device: self.statement.device,
+            limits: invite,
+        };
         self.delta.invites.push((key, Some(issued)));
         Ok(())
     }

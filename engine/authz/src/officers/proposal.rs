@@ -18,6 +18,19 @@ pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 pub const PROPOSALS_OPEN_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1024;
 
+/// Statements in one [`ChatBranch`].
+pub const KEPT_STATEMENTS_MAX: usize = 64;
+
+/// Consecutive statements of a chat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChatBranch {
+    pub chat: ChatId,
+    /// The number of the first one.
+    pub from: u64,
+    pub keep: Vec<StatementHash>,
+}
+
 /// An action that an officer asks the others to approve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,6 +123,8 @@ pub enum Action {
     EndorseOfficers {
         appointment: Box<Bootstrap>,
     },
+    /// Makes this branch the chat's chain, and discards statements that conflict with it.
+    SettleChat(ChatBranch),
     /// Discards these disputed statements of a forked account, and keeps its other ones.
     SettleFork {
         account: AccountId,

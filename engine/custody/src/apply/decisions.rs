@@ -59,6 +59,7 @@ fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
             matches!(
                 p.act,
                 Action::Shred { .. }
+                    | Action::SettleChat(_)
                     | Action::SettleFork { .. }
                     | Action::Thaw { scope: ThawScope::Chat(_) }
             )

@@ -1,5 +1,5 @@
 //! Applies committed commands deterministically. Refused commands also get a log entry; refused
-//! statements about accounts and chats only within a budget.
+//! releases and statements about accounts and chats only within a budget.
 
 mod audits;
 mod decisions;

@@ -108,6 +108,7 @@ impl Run<'_> {
             Action::ApproveAuthority { record } => self.check_authority(record),
             Action::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
             Action::EndorseOfficers { appointment } => self.check_endorsement(appointment),
+            Action::SettleChat(branch) => self.check_branch(draft, branch).map(drop),
             Action::SettleFork { account, discard } => {
                 self.settled(draft, account, discard).map(drop)
             }
@@ -183,6 +184,7 @@ impl Run<'_> {
                     &appointment.hash(),
                 )?;
             }
+            Action::SettleChat(branch) => self.keep_branch(draft, branch)?,
             Action::SettleFork { account, discard } => {
                 let history = self.settled(draft, account, discard)?;
                 self.store_account(&history)?;

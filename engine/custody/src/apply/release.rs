@@ -193,6 +193,17 @@ impl Run<'_> {
         Ok(frozen)
     }
 
+    /// Frees the id of a new request that got no log entry, so that it leaves no rows either.
+    pub(super) fn unbind_request(&mut self, id: &RequestId, now_ms: WallMs) -> Result<(), KvError> {
+        let key = rows::request_key(id);
+        let row: Option<RequestRow> = rows::get(self.kv, &key)?;
+        if row.is_some_and(|row| row.time_ms == now_ms && row.charged.is_empty()) {
+            self.kv.delete(&key)?;
+            self.kv.delete(&rows::keyed(REQUEST_AGE, &[&now_ms.to_be_bytes(), &key[1..]]))?;
+        }
+        Ok(())
+    }
+
     /// Binds the request id to this request. Returns `None` if it is bound to another one.
     fn bind_request(
         &mut self,

@@ -383,7 +383,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
         })
         .collect();
     let any = shares.iter().any(|s| matches!(s, ShareResult::Share { .. }));
-    ReleaseReply {
+    let mut reply = ReleaseReply {
         receipt: Receipt::sign(
             &place.deployment,
             place.custodian.clone(),
@@ -393,7 +393,12 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
         ),
         encapsulated: if any { lease.encapsulated.clone() } else { Vec::new() },
         shares,
+    };
+    // A refusal may have no entry. With a signed receipt, the home could prove that one is missing.
+    if granted.entry.leaf == [0; 32] {
+        reply.receipt.signature.clear();
     }
+    reply
 }
 
 /// Rewraps shares under version `to`. Also returns the number of damaged shares.

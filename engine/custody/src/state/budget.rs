@@ -43,6 +43,9 @@ pub const OVERALL_BUDGET: Budget =
 /// Log entries for the refused statements of one account.
 pub const REFUSAL_BUDGET: Budget =
     Budget { name: "refusals", capacity: 32, per_hour: 32, id: 0x20 };
+/// Log entries for the requests of one home that release no share.
+pub const REFUSED_RELEASE_BUDGET: Budget =
+    Budget { name: "refused releases", capacity: 1024, per_hour: 1024, id: 0x6c };
 /// Log entries for the repeated statements of one account.
 pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
 

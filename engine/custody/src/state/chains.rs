@@ -128,6 +128,35 @@ pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Env
     Ok(out)
 }
 
+pub fn chat_statement_hash(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    number: u64,
+) -> Result<Option<StatementHash>, KvError> {
+    let row: Option<LinkRow> = get(kv, &rows::link_key(&ChainId::Chat(*chat), number))?;
+    Ok(row.map(|r| StatementHash(r.envelope.hash())))
+}
+
+/// Returns the statement that officers chose for this number of a chat.
+pub fn kept_statement(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    number: u64,
+) -> Result<Option<StatementHash>, KvError> {
+    get(kv, &rows::kept_key(chat, number))
+}
+
+/// Whether officers ever chose a branch of this chat.
+pub fn has_settlement(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
+    Ok(!rows::scan_pairs(kv, rows::KEPT, &chat.0, 1)?.is_empty())
+}
+
+/// Returns the chats that lack a statement which officers chose.
+pub fn settling_chats(kv: &dyn KvRead) -> Result<Vec<ChatId>, KvError> {
+    let found = rows::scan(kv, rows::SETTLING, FORKS_READ_MAX)?;
+    found.iter().map(|(key, _)| rows::suffix(key, 1).map(ChatId)).collect()
+}
+
 /// Returns the forked chats.
 pub fn forks(kv: &dyn KvRead) -> Result<Vec<(ChatId, ForkRow)>, KvError> {
     let found = kv.scan(&[FORK], &[FORK + 1], FORKS_READ_MAX, false)?;

@@ -58,6 +58,12 @@ tables! {
     MEMBER = 0x23 "member",
     INVITE = 0x24 "invite",
     CHAIN = 0x25 "statement",
+    // Chat and number → the rows as they were before that statement.
+    CHAT_UNDO = 0x6c "chat-undo",
+    // Chat and number → the hash of the statement that officers chose.
+    KEPT = 0x6d "kept-statement",
+    // Chats that lack a kept statement.
+    SETTLING = 0x6e "settling-chat",
     HOME_ENTITY = 0x26 "home-entity",
     FORK = 0x27 "fork",
     CHANGED = 0x28 "changed-chain",
@@ -194,7 +200,7 @@ pub struct LinkRow {
     pub envelope: Envelope,
 }
 
-/// Marks a chat as forked. It accepts no further statements.
+/// Marks a chat as forked. It accepts only statements that officers decided to keep.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForkRow {
     /// The number at which two statements conflict.
@@ -202,7 +208,7 @@ pub struct ForkRow {
     pub ours: StatementHash,
     pub entry: u64,
     pub time_ms: WallMs,
-    /// The conflicting statement, or its successor.
+    /// The conflicting statement or its successor; during a settlement, the discarded one.
     pub theirs: Envelope,
 }
 
@@ -322,6 +328,9 @@ keys! {
     membership_key(account: &AccountId, chat: &ChatId) = MEMBERSHIP, account.0, chat.0;
     invite_key(chat: &ChatId, key: &PublicKey) = INVITE, chat.0, key.0;
     link_key(chain: &ChainId, number: u64) = CHAIN, chain_bytes(chain), number.to_be_bytes();
+    undo_key(chat: &ChatId, number: u64) = CHAT_UNDO, chat.0, number.to_be_bytes();
+    kept_key(chat: &ChatId, number: u64) = KEPT, chat.0, number.to_be_bytes();
+    settling_key(chat: &ChatId) = SETTLING, chat.0;
     fork_key(chain: &ChainId) = FORK, chain_bytes(chain);
     restricted_key(chain: &ChainId) = RESTRICTED, chain_bytes(chain);
     endorsed_key(custodian: &CustodianId) = ENDORSED, custodian.as_str();

@@ -171,6 +171,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::ApproveAuthority { .. }
         | Action::ApproveCustodians { .. }
         | Action::AdmitAuditor { .. }
+        | Action::SettleChat(_)
         | Action::SettleFork { .. }
         | Action::AddOfficer { .. }
         | Action::ReplaceKey { .. } => true,

@@ -5,8 +5,9 @@ use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::*;
 use quorate_authz::membership::{
-    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, Invite, chat_id,
 };
+use quorate_authz::officers::ChatBranch;
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
@@ -251,6 +252,58 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let renew = w.account_next(renew, &[1, 100]);
     let effect = w.b.effect(of_account(renew, Source::Client));
     assert!(matches!(effect, Effect::Chained { number: 1, .. }));
+}
+
+#[test]
+fn a_settled_chat_stays_closed_until_the_kept_statement_arrives() {
+    let mut w = World::new();
+    let chat = w.chat();
+    let kept = w.next(chat, ChatChange::SetPublic { public: true });
+    let discarded = of_chat(w.add(chat), Source::Client);
+    w.b.effect(discarded.clone());
+    let keep = |from| {
+        by_quorum(Action::SettleChat(ChatBranch {
+            chat,
+            from,
+            keep: vec![StatementHash(kept.hash())],
+        }))
+    };
+    for from in [0, 3, u64::MAX] {
+        assert!(matches!(w.b.effect(keep(from)), Effect::Refused { .. }));
+    }
+    assert_eq!(w.b.effect(keep(1)), Effect::Done);
+    assert_eq!(w.stands(chat), MemberStanding::Forked);
+    assert_eq!(w.b.effect(discarded), Effect::Forked { marked: false });
+    // The decision replaces the check of the statement's age, but not that of its signature.
+    w.b.clock += DAY;
+    let forged = signed(SIGN_MEMBERSHIP, &kept.read::<ChatPayload>("t").unwrap(), &[9]);
+    assert!(refused(&w.b.effect(of_chat(forged, Source::Client)), "unsigned"));
+    w.b.effect(of_chat(kept, Source::Client));
+    assert_eq!(w.stands(chat), MemberStanding::NotMember);
+    assert_eq!(settling_chats(&w.b.kv).unwrap(), []);
+    assert_eq!(changed_since(&w.b.kv, 0, 100).unwrap().len(), 3);
+}
+
+#[test]
+fn custodians_refuse_the_invite_of_a_revoked_device() {
+    for revoked in [false, true] {
+        let mut w = World::new();
+        let chat = w.chat();
+        let invite = Invite { from_epoch: 0, expires_ms: T0 + DAY, uses: 1 };
+        let invite = w.next(chat, ChatChange::Invite { key: public(7), invite });
+        w.b.effect(of_chat(invite, Source::Client));
+        if revoked {
+            let revoke =
+                w.account_next(AccountChange::Revoke { device: device_id(&public(1)) }, &[102]);
+            w.b.effect(of_account(revoke, Source::Client));
+        }
+        let join = w.next(chat, ChatChange::Join { invite: Some(public(7)), from_epoch: 0 });
+        let Ok(ChatPayload::Statement(s)) = join.read("t") else { unreachable!() };
+        let s = ChatStatement { account: w.accounts[1], device: device_id(&public(2)), ..s };
+        let join = signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[2, 7]);
+        assert_eq!(refused(&w.b.effect(of_chat(join, Source::Client)), "invite"), revoked);
+        assert_eq!(w.stands(chat) == MemberStanding::NotMember, revoked);
+    }
 }
 
 #[test]

@@ -6,8 +6,8 @@ use crate::command::Reply;
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHead,
-    ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_CHAT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply,
-    UploadRow, UploadStep,
+    ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
+    UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
 };
 use crate::read;
 use crate::rows::{self, KvResult, table};
@@ -50,7 +50,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     if is_used(cx, &of)? {
         return Ok(Reply::invalid("the object id is already in use"));
     }
-    if !has_room(cx, &chat_id, &c.device)? {
+    if !has_room(cx, &chat_id, &c)? {
         return Ok(Reply::Upload(UploadReply::TooMany));
     }
     let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1) {
@@ -67,6 +67,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
             about: c.about,
         },
         idempotency: c.idempotency,
+        account: c.account,
         expires_ms: cx.now.saturating_add(UPLOAD_MS_MAX),
         stored: 0,
         changes: 0,
@@ -97,12 +98,15 @@ fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
         || !read::chunks(cx.kv, of, 0, 1)?.is_empty())
 }
 
-fn has_room(cx: &Context<'_>, chat: &ChatId, device: &str) -> KvResult<bool> {
+fn has_room(cx: &Context<'_>, chat: &ChatId, c: &BeginUpload) -> KvResult<bool> {
     let prefix = rows::key(table::UPLOAD, &[&chat.0]);
     let found: Vec<UploadRow> =
         rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, rows::decode)?;
-    let own = found.iter().filter(|row| row.head.device == device).count();
-    Ok(found.len() < UPLOADS_OF_CHAT_MAX && own < UPLOADS_OF_DEVICE_MAX)
+    let own = found.iter().filter(|row| row.head.device == c.device).count();
+    let of_account = found.iter().filter(|row| row.account == c.account).count();
+    Ok(found.len() < UPLOADS_OF_CHAT_MAX
+        && of_account < UPLOADS_OF_ACCOUNT_MAX
+        && own < UPLOADS_OF_DEVICE_MAX)
 }
 
 fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {

@@ -4,14 +4,14 @@ use super::fixtures::*;
 use crate::command::{Command, ConflictReason, Reply};
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectRef,
-    UPLOAD_MS_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
+    UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
 };
 use crate::rows::table;
 use crate::{EPOCH_RECORDS_MAX, apply, read};
 use proptest::prelude::*;
 use quorate_core::crypto::blob::{Layout, WRAPPED_KEY_LEN};
 use quorate_core::types::kv::{MemKv, Position};
-use quorate_core::types::{BlobId, ChatId};
+use quorate_core::types::{AccountId, BlobId, ChatId};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
 
@@ -37,6 +37,7 @@ fn new(key: KeyRef, n: u8, name: &str, chunks: u32) -> BeginUpload {
         blob: BlobId([n; 16]),
         device: "phone".into(),
         idempotency: name.into(),
+        account: AccountId([1; 32]),
         layout: Layout::new(u64::from(chunks * CHUNK - 3), CHUNK).unwrap(),
         wrapped_key: vec![n; WRAPPED_KEY_LEN],
         about: vec![n; 60],
@@ -221,6 +222,16 @@ fn one_device_cannot_take_the_room_of_others_and_uploads_wear_an_epoch_out() {
     let sealed = chat.open.unwrap().records;
     assert_eq!(sealed as usize, UPLOADS_OF_DEVICE_MAX + 1);
     assert!(sealed < EPOCH_RECORDS_MAX);
+}
+
+#[test]
+fn one_account_with_many_devices_cannot_use_up_the_uploads_of_a_chat() {
+    let (mut shard, key) = ready();
+    let upload = |n: u8| BeginUpload { device: format!("device {n}"), ..new(key, n, "k", 1) };
+    let accepted = (0..=255).filter(|n| begin(&mut shard, 30, upload(*n)) == begun(*n, false));
+    assert_eq!(accepted.count(), UPLOADS_OF_ACCOUNT_MAX);
+    let other = BeginUpload { account: AccountId([2; 32]), ..upload(255) };
+    assert_eq!(begin(&mut shard, 30, other), begun(255, false));
 }
 
 #[derive(Clone, Debug)]

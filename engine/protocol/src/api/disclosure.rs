@@ -199,6 +199,7 @@ pub struct Disclosed {
     pub sender: String,
     /// The device or service that wrote this revision.
     pub device: String,
+    #[serde(deserialize_with = "super::deserialize_content")]
     pub content: Content,
 }
 

@@ -18,5 +18,7 @@ pub use problem::*;
 
 /// Header with the request id, echoed in every reply.
 pub const REQUEST_HEADER: &str = "quorate-request";
+/// Header that asks for a comment on an idle event stream after this many milliseconds.
+pub const HEARTBEAT_HEADER: &str = "quorate-heartbeat-ms";
 /// Header with the log position that a reply reflects, as `shard:index`.
 pub const POSITION_HEADER: &str = "quorate-position";

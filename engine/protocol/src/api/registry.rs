@@ -1,5 +1,6 @@
 //! The registry plane's JSON: signed statements, and accounts as identity authorities see them.
 
+use crate::peer::SignedTip;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
 use quorate_core::types::DeviceId;
@@ -54,22 +55,42 @@ impl From<&Envelope> for Statement {
     }
 }
 
+/// The tip of a chain, signed by one custodian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StatementAck {
+    pub custodian: String,
+    /// Number of the chain's last statement.
+    pub number: u64,
+    /// Its hash, hex.
+    pub hash: String,
+    /// The entry of the custodian's log at which this was the tip.
+    pub entry: u64,
+    /// Unix milliseconds of that entry.
+    pub time_ms: u64,
+    /// Ed25519 by the custodian's log key, hex.
+    pub signature: String,
+}
+
+impl From<&SignedTip> for StatementAck {
+    fn from(tip: &SignedTip) -> Self {
+        Self {
+            custodian: tip.custodian.to_string(),
+            number: tip.number,
+            hash: hex::encode(tip.hash),
+            entry: tip.entry,
+            time_ms: tip.time_ms,
+            signature: hex::encode(&tip.signature),
+        }
+    }
+}
+
 /// The tip of an account chain, signed by a custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AccountTip {
     /// The account, hex.
     pub account: String,
-    pub custodian: String,
-    /// Number of the last statement; the genesis is 0.
-    pub number: u64,
-    /// Hash of the last statement, hex.
-    pub hash: String,
-    /// Entry of the custodian's log.
-    pub entry: u64,
-    /// Entry time, Unix milliseconds.
-    pub time_ms: u64,
-    /// Ed25519 by the log key in the custodian's descriptor, hex.
-    pub signature: String,
+    #[serde(flatten)]
+    pub tip: StatementAck,
 }
 
 /// `GET /v1/accounts/{account}`

@@ -17,6 +17,10 @@ pub(super) struct Accounts {
     /// `false` means revoked.
     devices: BTreeMap<(AccountId, DeviceId), bool>,
     members: BTreeSet<(ChatId, AccountId)>,
+    /// Members that left or were removed. A settlement can discard that statement.
+    former: BTreeSet<(ChatId, AccountId)>,
+    /// Chats of which officers chose a branch, so that numbers can repeat.
+    settled: BTreeSet<ChatId>,
     /// Some statements are unreadable, so the absence of a device or member proves nothing.
     gaps: bool,
     /// The log was pruned, so a chain may start at any number.
@@ -73,6 +77,12 @@ impl Accounts {
 
     /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
     pub(super) fn settle(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        if entry.change.as_deref() == Some("settle_chat") {
+            let chat = fields.chat(0);
+            self.gaps |= chat.is_none();
+            self.settled.extend(chat);
+            self.members.extend(self.former.iter().filter(|(of, _)| Some(*of) == chat));
+        }
         if entry.change.as_deref() != Some("settle_fork") {
             return;
         }
@@ -89,7 +99,8 @@ impl Accounts {
             self.gaps = true;
             return false;
         };
-        if !advance(&mut self.chats, chat, number, self.late) {
+        let may_replace = self.settled.contains(&chat) && matches!(change, "add" | "join");
+        if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
             return false;
         }
         if change == "genesis" {
@@ -107,7 +118,7 @@ impl Accounts {
         match (who, comes) {
             (None, _) => self.gaps = true,
             (Some(who), true) => drop(self.members.insert((chat, who))),
-            (Some(who), false) => drop(self.members.remove(&(chat, who))),
+            (Some(who), false) => self.former.extend(self.members.take(&(chat, who))),
         }
         true
     }

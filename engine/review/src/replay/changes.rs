@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+pub(super) const CHAT_SETTLED: &str = "chose a branch of a chat's statements";
 pub(super) const FORK_SETTLED: &str = "settled the fork of an account";
 
 /// A decision of a custodian's officers or operators. It names no user and no chat.
@@ -111,6 +112,7 @@ impl Names {
             },
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
+            Action::SettleChat(_) => CHAT_SETTLED.into(),
             Action::SettleFork { .. } => FORK_SETTLED.into(),
             Action::AdmitAuditor { auditor } => {
                 let (id, until) = (short(&auditor.id()), time(auditor.expires_ms));

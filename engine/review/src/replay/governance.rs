@@ -4,7 +4,7 @@
 //! therefore allows both outcomes: it never accuses an honest custodian, and still notices a signer
 //! whom no quorum admitted.
 
-use super::changes::{Change, FORK_SETTLED, Names, appointed, decode_policy};
+use super::changes::{CHAT_SETTLED, Change, FORK_SETTLED, Names, appointed, decode_policy};
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
     Action, Bootstrap, Decision, OFFICERS_MIN, OfficerKey, Statement, Subject, Verdict,
@@ -119,8 +119,9 @@ impl Governance {
                 self.propose(entry, (p.act.name(), p.reason), Some(p.act), signers)?;
             }
             (EntryKind::OfficerProposal, None) => {
-                let kind =
-                    ["thaw", "shred", "settle_fork"].into_iter().find(|kind| has_act(entry, kind));
+                let kind = ["thaw", "shred", "settle_fork", "settle_chat"]
+                    .into_iter()
+                    .find(|kind| has_act(entry, kind));
                 let kind = kind.ok_or("the entry lacks the signed proposal")?;
                 self.propose(
                     entry,
@@ -246,6 +247,7 @@ impl Governance {
             None if kind == "thaw" => {
                 ("ended the freeze of one chat".into(), Some(quorate_log::Subject::Chats))
             }
+            None if kind == "settle_chat" => (CHAT_SETTLED.into(), None),
             None if kind == "settle_fork" => (FORK_SETTLED.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
@@ -313,6 +315,7 @@ impl Governance {
             | Action::ApprovePolicy { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
+            | Action::SettleChat(_)
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveHome { .. }

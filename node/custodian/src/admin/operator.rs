@@ -200,6 +200,7 @@ impl Custodian {
             }
             Some(_) => {}
         }
+        warnings.extend(self.branch_warnings().map_err(|e| e.0)?);
         for (chat, fork) in forks {
             let number = fork.number;
             warnings

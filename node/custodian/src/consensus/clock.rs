@@ -7,12 +7,17 @@ use crate::consensus::internal::{NodeReply, NodeRequest};
 use crate::custodian::Custodian;
 use crate::metrics::CLOCK_OFF;
 use crate::task_state::ClockState;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use quorate_net::clock::{Reading, agreed_offset, median_offset};
 use std::time::{Duration, Instant};
 
 /// A leader that is further from its peers' median proposes nothing but freezes.
 pub const CLOCK_OFF_MS_MAX: u64 = 5_000;
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Once a majority's clocks are this close, further nodes get only [`LATE_WAIT`] to answer.
+const AGREED_MS_MAX: u64 = 250;
+const LATE_WAIT: Duration = Duration::from_millis(50);
 /// The minimum interval between leadership transfers while only one peer answers.
 /// Two nodes that disagree cannot tell which clock is wrong.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
@@ -41,9 +46,19 @@ impl Custodian {
         let alone = others.is_empty();
         let (clock, voters) = (&self.0.clock, self.0.consensus.voters().len());
         let reading = Reading::new(clock.system_ms());
-        let replies =
-            futures::future::join_all(others.into_iter().map(|n| self.offset_of(n, reading)));
-        let mut offsets: Vec<i64> = replies.await.into_iter().flatten().collect();
+        let mut replies: FuturesUnordered<_> =
+            others.into_iter().map(|n| self.offset_of(n, reading)).collect();
+        let (mut offsets, mut wait) = (Vec::<i64>::new(), 2 * WAIT_MAX);
+        while let Ok(Some(offset)) = tokio::time::timeout(wait, replies.next()).await {
+            offsets.extend(offset);
+            // A new leader serves nobody meanwhile, and its predecessor is probably silent.
+            let all_agree = offsets.iter().all(|ms| ms.unsigned_abs() <= AGREED_MS_MAX);
+            wait = if all_agree && offsets.len() >= (voters / 2).max(1) {
+                LATE_WAIT
+            } else {
+                2 * WAIT_MAX
+            };
+        }
         let off_ms = median_offset(&offsets).unsigned_abs();
         let state = ClockState { off_ms, peers: offsets.len(), alone };
         offsets.push(0);

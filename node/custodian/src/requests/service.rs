@@ -55,6 +55,10 @@ impl Service for HomeService {
 
 /// Logs one line per reason. Chats and accounts appear only in the log's disclosed fields.
 fn warn_of_refusals(who: &AuthorisedPeer, reply: &ReleaseReply) {
+    // Refusals without a log entry appear in the metrics only.
+    if reply.receipt.signature.is_empty() {
+        return;
+    }
     let mut reasons = BTreeMap::<String, usize>::new();
     for share in &reply.shares {
         if let ShareResult::Refused(why) = share {

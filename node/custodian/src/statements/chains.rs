@@ -159,7 +159,7 @@ impl Custodian {
             )),
             Effect::Forked { marked: true } => Err(refused(
                 "forked",
-                "two statements have the same number, so the chat accepts no more changes",
+                "two statements have the same number, so the custodians' officers must settle the chat",
             )),
             Effect::Refused { reason } => Err(refused(code_of(&reason), reason.as_str())),
             _ => Err(refused("refused", "the state machine returned an unexpected result")),
@@ -281,15 +281,7 @@ impl Custodian {
     ) -> RegistryResult<AccountTip> {
         let answer = self.submit_statement(Kind::Account, by_client(), statement).await?;
         let head = answer.map_err(registry_error)?;
-        Ok(AccountTip {
-            account: account.to_string(),
-            custodian: head.custodian.to_string(),
-            number: head.number,
-            hash: hex::encode(head.hash),
-            entry: head.entry,
-            time_ms: head.time_ms,
-            signature: hex::encode(&head.signature),
-        })
+        Ok(AccountTip { account: account.to_string(), tip: (&head).into() })
     }
 
     /// Runs the checks that need no state: syntax and signatures.
@@ -417,7 +409,7 @@ impl RegistryApi for Custodian {
                     self.submit_restriction(statement).await?
                 }
             };
-            tracing::info!(authority = %by.authority, number = tip.number, "accepted an account statement");
+            tracing::info!(authority = %by.authority, number = tip.tip.number, "accepted an account statement");
             Ok(tip)
         })
     }

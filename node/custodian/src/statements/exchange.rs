@@ -232,7 +232,10 @@ impl Custodian {
             }
         }
         // Ask all peers about the chains that were behind or disputed in the last round.
-        for chain in self.0.exchange.open() {
+        let mut open = self.0.exchange.open();
+        let settling = self.view(quorate_custody::settling_chats).unwrap_or_default();
+        open.extend(settling.into_iter().map(ChainId::Chat));
+        for chain in open {
             let reported = tips.entry(chain).or_default();
             if matches!(chain, ChainId::Account(_)) {
                 continue;
@@ -244,7 +247,7 @@ impl Custodian {
         for (chain, reported) in tips.into_iter().take(CHAINS_MAX) {
             let compared = match chain {
                 ChainId::Account(account) => self.merge_account(account, &reported, &others).await,
-                ChainId::Chat(_) => self.catch_up(chain, &reported, &others).await,
+                ChainId::Chat(chat) => self.compare_chat(chat, reported, &others).await,
             };
             match compared {
                 Ok(current) => self.0.exchange.behind(chain, !current),
@@ -360,7 +363,7 @@ impl Custodian {
     }
 
     /// Applies the peers' statements of one chat. Returns whether this custodian is up to date.
-    async fn catch_up(
+    pub(super) async fn catch_up(
         &self,
         chain: ChainId,
         reported: &BTreeMap<CustodianId, ChainTip>,
@@ -368,7 +371,7 @@ impl Custodian {
     ) -> Result<bool, KvError> {
         let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         if own.is_some_and(|h| h.forked) {
-            return Ok(true); // Nobody can read or extend it.
+            return Ok(true); // Nobody can read it until officers settle it.
         }
         // Catch up with the longest chain first. Shorter ones are only checked for conflicts.
         let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();
@@ -530,7 +533,7 @@ fn identities(others: &[PeerCustodian], ids: &[CustodianId]) -> Senders {
 ///
 /// If the first statement does not fit, the error holds it when it conflicts with `head`, and is
 /// `None` when it has the wrong chain or number.
-fn linked(
+pub(super) fn linked(
     chain: &ChainId,
     head: Option<(u64, [u8; 32])>,
     statements: Vec<Envelope>,

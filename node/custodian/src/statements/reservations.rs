@@ -17,21 +17,21 @@ const LIFE: Duration = Duration::from_millis(RESERVATION_MS);
 const RESERVATIONS_MAX: usize = 4_096;
 const POLL: Duration = Duration::from_millis(10);
 
-/// Statements that are under way, each with its account and the time when it is given up.
+/// Statements that are under way, with each account that they rely on, and their deadlines.
 #[derive(Default)]
-struct Pending(BTreeMap<StatementHash, (AccountId, Instant)>);
+struct Pending(BTreeMap<(StatementHash, AccountId), Instant>);
 
 impl Pending {
     fn add(&mut self, account: AccountId, statement: StatementHash, life: Duration) {
         let now = Instant::now();
-        self.0.retain(|_, (_, until)| *until > now);
+        self.0.retain(|_, until| *until > now);
         if self.0.len() < RESERVATIONS_MAX {
-            self.0.insert(statement, (account, now + life));
+            self.0.insert((statement, account), now + life);
         }
     }
 
     fn has(&self, account: AccountId) -> bool {
-        self.0.values().any(|(of, until)| *of == account && *until > Instant::now())
+        self.0.iter().any(|((_, of), until)| *of == account && *until > Instant::now())
     }
 }
 
@@ -71,7 +71,7 @@ impl Reservations {
     /// Notes that a statement of either kind was applied or refused.
     pub(super) fn finish(&self, statement: &StatementHash) {
         let mut state = self.0.lock();
-        state.chat_statements.0.remove(statement);
-        state.account_changes.0.remove(statement);
+        state.chat_statements.0.retain(|(hash, _), _| hash != statement);
+        state.account_changes.0.retain(|(hash, _), _| hash != statement);
     }
 }

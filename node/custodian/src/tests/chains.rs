@@ -138,11 +138,11 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let account = account_id(&genesis);
     let head = ch.c.statement(by("bank"), None, genesis.clone()).await;
     let head = head.unwrap();
-    assert_eq!((head.number, head.account), (0, account.to_string()));
-    assert_eq!(head.hash, hex::encode(genesis.hash()));
+    assert_eq!((head.tip.number, head.account), (0, account.to_string()));
+    assert_eq!(head.tip.hash, hex::encode(genesis.hash()));
     // A retry changes nothing and also succeeds.
     let again = ch.c.statement(by("bank"), None, genesis.clone()).await;
-    assert_eq!(again.unwrap().entry, head.entry);
+    assert_eq!(again.unwrap().tip.entry, head.tip.entry);
 
     let shown = ch.c.account(by("bank"), account).await.unwrap();
     assert_eq!(shown.devices[0].id, device_id(&public(1)).to_string(), "{shown:?}");

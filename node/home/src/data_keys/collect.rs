@@ -241,12 +241,15 @@ impl Collection {
     fn open(&self, ask: &Ask, request: RequestId, reply: ReleaseReply) -> Release {
         let config = &self.cx.config;
         let verify = |key| reply.receipt.verify(&config.deployment, &ask.custodian, &request, &key);
-        if !matches!(self.cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(()))) {
+        let released = reply.shares.iter().any(|share| matches!(share, ShareResult::Share { .. }));
+        if released
+            && !matches!(self.cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(())))
+        {
             tracing::warn!(custodian = %ask.custodian, "a release has no valid receipt");
             return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
         }
         // Refusals are left out, so that an audit notices a release that was logged as a refusal.
-        if reply.shares.iter().any(|share| matches!(share, ShareResult::Share { .. })) {
+        if released {
             self.cx.record_receipt(&ask.keys, &reply.receipt);
         }
         let info = release_info(&config.deployment, &ask.custodian);
@@ -272,6 +275,6 @@ impl Collection {
                 share.map_or(Answer::Garbled, Answer::Share)
             }
         });
-        (answers.collect(), Some(reply.receipt.entry))
+        (answers.collect(), released.then_some(reply.receipt.entry))
     }
 }

@@ -80,6 +80,7 @@ pub async fn begin(
             blob,
             device: device.clone(),
             idempotency: idempotency.clone(),
+            account: who.account(),
             layout,
             wrapped_key: wrapped.to_vec(),
             about: about.seal(&blob_key, &of),
@@ -91,7 +92,7 @@ pub async fn begin(
             // A concurrent retry began the upload, or the epoch changed. The next turn finds out.
             (_, Reply::Upload(UploadReply::Begun { .. }) | Reply::Conflict(_)) => {}
             (_, Reply::Upload(UploadReply::TooMany)) => {
-                let detail = "this device or chat has too many uploads in progress";
+                let detail = "this device, account or chat has too many uploads in progress";
                 return Err(refusal(UploadRefusal::TooMany, detail));
             }
             (_, reply) => return Err(rejected("upload", reply)),

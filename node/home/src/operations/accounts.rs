@@ -112,3 +112,21 @@ fn refusals(leader: &Leader, checked: StatementReplies) -> Result<StatementAcks>
     }
     Ok(StatementAcks { acks: Vec::new(), ..checked.to_api() })
 }
+
+/// Invalidates the cached standings of an account or chat at a shard's confirmed leader.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ForgetChain {
+    pub shard: u32,
+    pub chain: ChainId,
+}
+
+impl LeaderOperation for ForgetChain {
+    type Reply = ();
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        leader.directory.forget(&self.chain);
+        Ok((leader.index, ()))
+    }
+}

@@ -1,13 +1,20 @@
-//! Listing the members and invites of a chat.
+//! Lists the members and invites of a chat, and checks who created an invite.
 
+use crate::access::directory::{Subject, reserve_signer};
 use crate::access::require_right;
-use crate::error::no_chat;
+use crate::error::{OperationError, Result, no_chat};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::membership::{self, ChatAction, Invite};
+use quorate_authz::grant::GrantRefusal;
+use quorate_authz::membership::{
+    self, ChatAction, ChatChange, ChatStatement, Invite, MembershipRefusal,
+};
 use quorate_authz::standing::Role;
-use quorate_core::types::AccountId;
+use quorate_core::types::{AccountId, StatementHash};
 use quorate_home::read;
+use quorate_http::home_api::HomeError;
 use quorate_protocol::api::{Invites, ListInvites, ListMembers, ListedInvite, Member, Members};
+use quorate_protocol::peer::StatementRefused;
+use std::collections::BTreeSet;
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;
@@ -47,11 +54,49 @@ impl LeaderOperation for ListInvites {
         let who = leader.reader(self.chat).await?;
         require_right(&leader.shard, &self.chat, who.account(), ChatAction::Administer).await?;
         let rows = leader.shard.view(|kv| read::invites(kv, &self.chat))?;
+        let mut revoked = BTreeSet::new();
+        let devices: BTreeSet<_> = rows.iter().map(|(_, i)| (i.issuer, i.device)).collect();
+        for (account, device) in devices {
+            let issuer = Subject { account, device, chat: None };
+            if is_revoked(leader.directory.standing(leader, issuer, &[]).await)? {
+                revoked.insert((account, device));
+            }
+        }
         let invites = rows.into_iter().map(|(key, invite)| {
             let Invite { from_epoch, expires_ms, uses } = invite.limits;
             let (key, issuer) = (key.to_string(), invite.issuer.to_string());
-            ListedInvite { key, issuer, from_epoch, expires_ms, uses }
+            let device_revoked = revoked.contains(&(invite.issuer, invite.device));
+            ListedInvite { key, issuer, device_revoked, from_epoch, expires_ms, uses }
         });
         Ok((leader.index, Invites { invites: invites.collect() }))
+    }
+}
+
+/// Refuses a new join with the invite of a revoked device, and reserves any other device.
+pub async fn reserve_inviter(
+    leader: &Leader,
+    statement: &ChatStatement,
+    hash: StatementHash,
+    tip: u64,
+) -> Result<()> {
+    if let ChatChange::Join { invite: Some(key), .. } = statement.change
+        && statement.number > tip
+        && let Some(invite) = leader.shard.view(|kv| read::invite(kv, &statement.chat, &key))?
+        && is_revoked(reserve_signer(leader, invite.issuer, invite.device, hash).await)?
+    {
+        let why = MembershipRefusal::INVITE_OF_REVOKED_DEVICE;
+        let (code, reason) = (why.code().into(), why.to_string());
+        return Err(StatementRefused { code, reason, have: None }.into());
+    }
+    Ok(())
+}
+
+/// Evaluates the lookup of a device. The invites of an expired one stay valid.
+fn is_revoked<T>(lookup: Result<T>) -> Result<bool> {
+    match lookup {
+        Err(OperationError::Home(HomeError::Denied { why, .. })) => {
+            Ok(why == GrantRefusal::DeviceRevoked)
+        }
+        other => other.map(|_| false),
     }
 }

@@ -18,7 +18,7 @@ pub mod open_records;
 pub mod statements;
 pub mod write_records;
 
-use accounts::NumberAccountStatement;
+use accounts::{ForgetChain, NumberAccountStatement};
 use admin::{ChangeService, ListServices, ReadJournal};
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
@@ -90,7 +90,7 @@ operations! {
     node: ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
     // Operations without a client route.
     internal:
-        ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
+        ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
         EnterDisclosure, ListDisclosures, Identify, NumberAccountStatement;
 }
 

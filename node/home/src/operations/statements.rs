@@ -7,8 +7,8 @@ use crate::access::directory::reserve_signer;
 use crate::access::{self, Access};
 use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::members::reserve_inviter;
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, most_reported};
 use quorate_authz::envelope::Envelope;
@@ -73,7 +73,9 @@ impl LeaderOperation for SubmitChatStatement {
             }
         }
         let hash = StatementHash(statement.hash());
-        let signer = reserve_signer(leader, s.account, s.device, hash).await?;
+        let signer = reserve_signer(leader, s.account, s.device, hash);
+        let inviter = reserve_inviter(leader, &s, hash, head.number);
+        let (signer, ()) = futures::try_join!(signer, inviter)?;
         let command = Command::ChatStatement(ChatStatement {
             deployment: leader.config.deployment,
             statement: statement.clone(),
@@ -186,19 +188,11 @@ impl StatementReplies {
     }
 
     pub fn to_api(&self) -> StatementAcks {
-        let ack = |head: &SignedTip| StatementAck {
-            custodian: head.custodian.to_string(),
-            number: head.number,
-            hash: hex::encode(head.hash),
-            entry: head.entry,
-            time_ms: head.time_ms,
-            signature: hex::encode(&head.signature),
-        };
         let refused = |(c, why): (&CustodianId, &StatementRefused)| {
             (c.to_string(), why.code.clone(), why.reason.clone())
         };
         StatementAcks {
-            acks: self.acks.values().map(ack).collect(),
+            acks: self.acks.values().map(StatementAck::from).collect(),
             refused: self.refused.iter().map(refused).collect(),
             unreachable: self.silent.iter().map(ToString::to_string).collect(),
         }
@@ -235,12 +229,7 @@ where
         StatementReplies { silent: policy.custodians(), ..StatementReplies::default() };
     let mut asked: FuturesUnordered<_> = policy.custodians().into_iter().map(ask).collect();
     let mut late: Option<Instant> = None;
-    loop {
-        let next = match late {
-            None => asked.next().await,
-            Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
-        };
-        let Some((reply, custodian)) = next else { break };
+    while let Some((reply, custodian)) = next_before(late, &mut asked).await {
         if let Some(reply) = reply {
             replies.silent.remove(&custodian);
             match reply {
@@ -255,6 +244,16 @@ where
     replies
 }
 
+async fn next_before<F: Future>(
+    deadline: Option<Instant>,
+    asked: &mut FuturesUnordered<F>,
+) -> Option<F::Output> {
+    match deadline {
+        None => asked.next().await,
+        Some(until) => timeout_at(until, asked.next()).await.unwrap_or(None),
+    }
+}
+
 /// Returns the most reported chain of an account from number `from`, with each custodian's signed tip.
 pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result<AccountChain> {
     let chain = ChainId::Account(account);
@@ -267,7 +266,9 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
     let mut silent = cx.config.policy.custodians();
     let (mut replies, mut chains) = (StatementReplies::default(), BTreeMap::new());
     let mut custodians = BTreeMap::new();
-    for (custodian, reply) in join_all(cx.ask_all(&request, STATEMENT_MS_MAX)).await {
+    let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, STATEMENT_MS_MAX));
+    let mut late = None;
+    while let Some((custodian, reply)) = next_before(late, &mut asked).await {
         let Ok(CustodianReply::AccountChain(reply)) = reply else {
             continue;
         };
@@ -280,6 +281,9 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
         custodians.insert(custodian.to_string(), Account::from(&*reply.state));
         chains.insert((reply.head.number, reply.head.hash), reply.statements);
         replies.acks.insert(custodian, reply.head);
+        if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.config.policy) {
+            late = Some(Instant::now() + Duration::from_millis(LATE_MS));
+        }
     }
     replies.silent = silent;
     let Some(tip) = most_reported(replies.acks.values().map(|tip| (tip.number, tip.hash))) else {

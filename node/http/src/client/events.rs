@@ -9,20 +9,24 @@ use axum::http::request::Parts;
 use axum::response::sse::{Event as Line, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
+use quorate_protocol::api::HEARTBEAT_HEADER;
 use quorate_protocol::api::events::Event;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval of keep-alive comments on an idle stream.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT_MS: u64 = 15_000;
+/// The shortest interval that a client can ask for.
+const HEARTBEAT_MS_MIN: u64 = 250;
 
 /// Stream the events of the grant's chats. Send `Last-Event-ID` to resume.
 ///
 /// The events are `opened`, `message`, `missed`, `members`, `unavailable` and `end`. They contain no message content.
-/// A comment is sent every 15 seconds. The stream ends when its grant expires, unless the client renews it.
+/// By default, a comment is sent every 15 seconds. The stream ends when its grant expires, unless the client renews it.
 #[utoipa::path(get, path = "/v1/events", tag = "events",
     params(("last-event-id" = Option<String>, Header, description = "Id of the last event that was received, from any node"),
+        ("quorate-heartbeat-ms" = Option<u64>, Header, description = "Milliseconds between comments on an idle stream, 250 to 15000"),
         ("authorization" = String, Header, description = "Bearer and a grant signed by the caller's device. A session cookie can replace it")),
     responses((status = 200, body = Event, content_type = "text/event-stream", description = "Events until the stream ends"), ReadProblems))]
 pub(super) async fn events<H: HomeApi>(
@@ -38,7 +42,9 @@ pub(super) async fn events<H: HomeApi>(
     let notifications = home.events(reader.caller.clone(), after).await?;
     Places::of(&parts.extensions).move_to(Pool::EventStreams).await?;
     let lines = notifications.map(|n| Ok::<_, Infallible>(line(&n)));
-    let beat = KeepAlive::new().interval(HEARTBEAT).text("still here");
+    let asked = parts.headers.get(HEARTBEAT_HEADER).and_then(|ms| ms.to_str().ok()?.parse().ok());
+    let interval_ms = asked.unwrap_or(HEARTBEAT_MS).clamp(HEARTBEAT_MS_MIN, HEARTBEAT_MS);
+    let beat = KeepAlive::new().interval(Duration::from_millis(interval_ms)).text("still here");
     let reply = Sse::new(lines).keep_alive(beat).into_response();
     Ok(reader.protect(reply))
 }

@@ -39,8 +39,7 @@ impl RegistryApi for FakeRegistry {
     ) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         let account = account.map_or("new".to_owned(), |a| a.to_string());
         let what = format!("{} {account} {}", by.authority, statement.payload);
-        let head = AccountTip {
-            account,
+        let tip = quorate_protocol::api::StatementAck {
             custodian: "ch".into(),
             number: 3,
             hash: "h".into(),
@@ -48,7 +47,7 @@ impl RegistryApi for FakeRegistry {
             time_ms: 5,
             signature: "s".into(),
         };
-        self.run(what, head)
+        self.run(what, AccountTip { account, tip })
     }
     fn account(
         &self,

@@ -331,14 +331,9 @@ impl RaftOptions {
     /// Returns the settings for a new cluster.
     ///
     /// An election begins `election_ms_max` plus one election timeout after the last heartbeat.
-    /// Clients wait for a home's elections, so there it is below 2 s.
-    pub fn for_role(role: ClusterRole) -> Self {
-        match role {
-            ClusterRole::Home => {
-                Self { election_ms_min: 600, election_ms_max: 850, ..Self::default() }
-            }
-            _ => Self::default(),
-        }
+    /// Clients wait for elections, so that is below 2 s.
+    pub fn for_new_cluster() -> Self {
+        Self { election_ms_min: 600, election_ms_max: 850, ..Self::default() }
     }
 }
 

@@ -22,6 +22,8 @@ pub fn disk_advice(reason: &str, voters: usize) -> String {
          runs the node"
     } else if is(&[Errno::ROFS]) {
         "the file system is read-only. Look for disk errors in the kernel's log, mount it writable"
+    } else if is(&[Errno::FBIG]) {
+        "a file reached the size limit of this process. Raise the limit (ulimit -f, LimitFSIZE)"
     } else if is(&[Errno::MFILE, Errno::NFILE]) {
         "too many files are open. Raise the limit (ulimit -n, LimitNOFILE)"
     } else if is(&[Errno::AGAIN, Errno::NOMEM]) && !reason.contains("cannot sync") {

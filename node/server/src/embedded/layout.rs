@@ -160,7 +160,7 @@ fn entity_of(
     let unknown = |_| LayoutError::Option(format!("store {store:?}: choose redb, sled or memory"));
     let store: StoreKind = store.parse().map_err(unknown)?;
     let slow = options.slow_elections == Some(true);
-    let mut raft = if slow { RaftOptions::default() } else { RaftOptions::for_role(role) };
+    let mut raft = if slow { RaftOptions::default() } else { RaftOptions::for_new_cluster() };
     if let Some(n) = options.snapshot_entries {
         raft.snapshot_entries = n;
         raft.keep_entries = n / 4;

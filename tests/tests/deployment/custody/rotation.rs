@@ -208,6 +208,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     std::fs::copy(world.dir().join("sg/node-1/root.key"), &key).unwrap();
     let ran = run_node(&config);
     assert!(ran.code == Some(1) && ran.err.contains("does not open"), "{ran:?}");
+    assert!(ran.err.contains(key.to_str().unwrap()), "{ran:?}");
     std::fs::copy(&away, &key).unwrap();
 
     // With the current vault it starts, but lacks the old key and releases nothing.

@@ -1,10 +1,14 @@
 //! Nodes with wrong clocks, and nodes that are cut off from their cluster.
 
-use crate::world::{HOME, World, eventually, message, node, topology};
+use crate::world::{HOME, World, eventually, message, node, run, topology};
 use anyhow::ensure;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate_client::accounts::Keystore;
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_core::types::Outcome;
 use quorate_net::clock::system_clock;
+use quorate_protocol::api::events::Event;
 use quorate_tests::deployment::{NodeName, http_get};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -205,4 +209,89 @@ fn losing_the_leader_delays_a_command_by_at_most_two_seconds() {
     delays.sort();
     println!("delays: {delays:?}");
     assert!(delays[1] <= Duration::from_secs(2));
+}
+
+fn timed<T>(work: impl FnOnce() -> T) -> Duration {
+    let began = Instant::now();
+    work();
+    began.elapsed()
+}
+
+/// Pauses the leading home node. Returns the delays of an event stream and of a revocation.
+fn delays_of_stream_and_revocation(world: &World, chat: &str) -> [Duration; 2] {
+    let as_device = |dir: &str| {
+        let deployment = world.dir().to_str().unwrap();
+        run(
+            "quorate",
+            &["--deployment", deployment, "--keystore", dir, "message", "get", chat, "0"],
+        )
+        .code
+    };
+    let [spare, phone] = ["spare", "phone"].map(|name| {
+        let dir = world.scratch().join(name).to_str().unwrap().to_owned();
+        world.quorate_ok(&["device", "add", "--to", &dir]);
+        (Keystore::load(Path::new(&dir)).unwrap().device().unwrap().to_string(), dir)
+    });
+    let revoke = |id| timed(|| world.quorate_ok(&["device", "revoke", id]));
+    make_leader(world, &node(HOME, 1), 2);
+    let usual = revoke(&spare.0);
+    assert_eq!(as_device(&phone.1), Some(0), "control");
+    let mut stream = world.client().watch(vec![chat.parse().unwrap()]);
+    let mut opened = || match world.wait(stream.next()).unwrap() {
+        Event::Opened { stream, .. } => stream.split('.').next().unwrap().parse().unwrap(),
+        other => panic!("{other:?}"),
+    };
+    let paused = &world.d.running[&node(HOME, opened())];
+    paused.signal("STOP").unwrap();
+    let delays = std::thread::scope(|scope| {
+        let reopened = scope.spawn(|| timed(opened));
+        let revoked = revoke(&phone.0).saturating_sub(usual);
+        [reopened.join().unwrap(), revoked]
+    });
+    paused.signal("CONT").unwrap();
+    assert_eq!(as_device(&phone.1), Some(7));
+    delays
+}
+
+#[test]
+fn event_streams_are_limited_at_each_node_and_leave_a_silent_one() {
+    let world = World::start(&topology(3, [1; 3], ""));
+    let chat = world.chat("streams");
+    // Opens 20 streams at once, of which exactly `expected` must be accepted.
+    let burst = |client: Client, expected| {
+        let mut streams: Vec<_> =
+            (0..20).map(|_| client.watch(vec![chat.parse().unwrap()])).collect();
+        let mut opening: FuturesUnordered<_> = streams.iter_mut().map(|s| s.next()).collect();
+        world.wait(async {
+            for _ in 0..expected {
+                opening.next().await.unwrap().unwrap();
+            }
+            let more = tokio::time::timeout(Duration::from_secs(1), opening.next()).await;
+            assert!(!matches!(more, Ok(Some(Ok(_)))), "more than {expected} streams");
+        });
+    };
+    burst(client_of(&world, &node(HOME, 3), 1), 16);
+    // A client that one node refuses asks the next one.
+    burst(world.client(), 20);
+    let [stream, _] = delays_of_stream_and_revocation(&world, &chat);
+    assert!(stream < Duration::from_secs(30), "waited for a timeout: {stream:?}");
+}
+
+#[test]
+#[ignore = "nightly: measures time, which needs a quiet machine"]
+fn streams_revocations_and_new_chats_wait_at_most_two_seconds_for_a_silent_leader() {
+    let measure = |_| {
+        let mut world = World::start(&topology(3, [3, 1, 1], "slow_elections = false\n"));
+        let [stream, revocation] = delays_of_stream_and_revocation(&world, &world.chat("first"));
+        world.wait_ready();
+        // Each shard then has its seal sessions, as in a home that is in use.
+        let usual = (0..6).map(|_| timed(|| world.chat("usual"))).sum::<Duration>() / 6;
+        world.d.running[&node("ch", world.leader("ch"))].signal("STOP").unwrap();
+        [stream, revocation, timed(|| world.chat("during an election")).saturating_sub(usual)]
+    };
+    let runs: Vec<_> = (0..3).map(measure).collect();
+    println!("delays: {runs:?}");
+    for case in 0..3 {
+        assert!(runs.iter().filter(|run| run[case] <= Duration::from_secs(2)).count() >= 2);
+    }
 }

@@ -5,6 +5,7 @@ use crate::world::{HOME, World, content, eventually, message, node, run_node, to
 use quorate_client::client::ClientError;
 use quorate_raft::space::Space;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
+use quorate_tests::deployment::tail;
 use quorate_tests::powercut::{Tmpfs, run, skipped};
 use std::path::Path;
 use std::time::Duration;
@@ -83,6 +84,43 @@ fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
     assert_eq!(world.texts(&chat).len(), stored);
     disk.grow(300).unwrap();
     world.send(&chat, &["there is space again".into()]);
+}
+
+#[test]
+fn a_running_node_that_cannot_write_names_the_cause_and_loses_nothing() {
+    if skipped("full disk") {
+        return;
+    }
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let home = node(HOME, 1);
+    world.d.stop(&home).unwrap();
+    // The node measures its data directory, so it does not see that this volume fills up.
+    let (wal, moved) = (dir_of(&world, &home).join("data/wal"), world.scratch().join("wal"));
+    std::fs::rename(&wal, &moved).unwrap();
+    let _disk = Tmpfs::mount(&wal, 200).unwrap();
+    run("cp", &["-aT", moved.to_str().unwrap(), wal.to_str().unwrap()]).unwrap();
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let (chat, text) = (world.chat("full"), large_text());
+    world.send(&chat, &["first".into()]);
+    for cause in ["the disk is full", "ulimit -f"] {
+        let (before, client) = (world.texts(&chat).len(), world.client());
+        let mut process = world.d.running.remove(&home).unwrap();
+        match cause {
+            "ulimit -f" => drop(
+                run("prlimit", &["--fsize=500000", "--pid", &process.pid().to_string()]).unwrap(),
+            ),
+            _ => fill(&wal.join("filler"), 0),
+        }
+        let fails = |_| world.wait(client.append(&chat, vec![message(&text)])).is_err();
+        let acknowledged = (0..30).position(fails).unwrap();
+        let (code, log) = (process.wait(WAIT).unwrap(), tail(&process.log));
+        assert!(code == Some(EXIT_DISK_FAILED) && log.contains(cause), "{code:?}: {log}");
+        let _ = std::fs::remove_file(wal.join("filler"));
+        world.d.start_node(&home).unwrap();
+        world.wait_ready();
+        assert!(world.texts(&chat).len() >= before + acknowledged);
+    }
 }
 
 #[test]

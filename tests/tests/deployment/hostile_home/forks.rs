@@ -25,23 +25,23 @@ use std::time::Duration;
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-struct Device {
+pub(super) struct Device {
     deployment: PathBuf,
     dir: PathBuf,
-    account: AccountId,
-    id: DeviceId,
-    key: SigningKey,
+    pub(super) account: AccountId,
+    pub(super) id: DeviceId,
+    pub(super) key: SigningKey,
 }
 
 impl Device {
-    fn load(world: &World, dir: &Path) -> Self {
+    pub(super) fn load(world: &World, dir: &Path) -> Self {
         let keystore = Keystore::load(dir).unwrap();
         let (id, key) = (keystore.device().unwrap(), keystore.key().unwrap());
         Self { deployment: world.dir().into(), dir: dir.into(), account: keystore.account, id, key }
     }
 
     /// Creates an account with a laptop and a phone.
-    fn pair(world: &World, name: &str) -> (Self, Self) {
+    pub(super) fn pair(world: &World, name: &str) -> (Self, Self) {
         let laptop = Self::load(world, &world.wait(world.d.log_in(name)).unwrap().dir);
         let dir = world.scratch().join(name);
         laptop.done(&["device", "add", "--to", dir.to_str().unwrap()]);
@@ -50,13 +50,13 @@ impl Device {
         (laptop, phone)
     }
 
-    fn run(&self, args: &[&str]) -> Ran {
+    pub(super) fn run(&self, args: &[&str]) -> Ran {
         let (deployment, dir) = (self.deployment.to_str().unwrap(), self.dir.to_str().unwrap());
         run("quorate", &[&["--deployment", deployment, "--keystore", dir], args].concat())
     }
 
     /// Runs a command, and repeats it while custodians are unavailable or behind.
-    fn done(&self, args: &[&str]) -> Value {
+    pub(super) fn done(&self, args: &[&str]) -> Value {
         let attempt = || {
             let ran = self.run(&[&["--json"], args].concat());
             ensure!(ran.code == Some(0), "{args:?}: {ran:?}");
@@ -74,7 +74,7 @@ impl Device {
         }
     }
 
-    fn wait_for(
+    pub(super) fn wait_for(
         &self,
         h: &Hostile<'_>,
         custodians: &[&str],
@@ -91,7 +91,7 @@ impl Device {
     }
 
     /// Waits until all custodians have the same tip and devices.
-    fn agreed(&self, h: &Hostile<'_>) -> AccountState {
+    pub(super) fn agreed(&self, h: &Hostile<'_>) -> AccountState {
         let look = || {
             let first = self.chain(h, "ch")?.state;
             for custodian in ["is", "sg"] {
@@ -107,7 +107,7 @@ impl Device {
     }
 
     /// Signs the account's next statement with `keys`.
-    fn next(
+    pub(super) fn next(
         &self,
         h: &Hostile<'_>,
         at_ms: u64,
@@ -125,11 +125,11 @@ impl Device {
         self.next(h, at_ms, change, &[&self.key, &h.authority])
     }
 
-    fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
+    pub(super) fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
         self.next(h, now_ms(), AccountChange::Revoke { device: other.id }, &[&self.key])
     }
 
-    fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
+    pub(super) fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
         let key = signing_key();
         let change =
             AccountChange::AddDevice { public: public(&key), expires_ms: now_ms() + HOUR_MS };

@@ -1,7 +1,8 @@
 //! Nodes that move to other addresses.
 
-use crate::world::{HOME, World, eventually, node, run, topology};
-use std::net::SocketAddr;
+use crate::world::{HOME, World, all, eventually, node, run, topology};
+use quorate_net::pki::Descriptor;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
@@ -70,4 +71,39 @@ fn new_node_skips_a_directory_that_it_cannot_read_or_write() {
     let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
     assert!(read("node-2/descriptor.json").contains("[fd00::3]:7001"));
     assert!(read("node-3/config.toml").contains("[::]:7001"));
+}
+
+#[test]
+fn a_custodian_moves_to_a_new_address_and_still_releases_its_shares() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let (chat, ch, dir) = (world.chat("moving"), node("ch", 1), world.dir().to_owned());
+    world.send(&chat, &["before".into()]);
+    let stored = || {
+        anyhow::ensure!(!world.wait(world.client().chat(&chat, false))?.under_replicated);
+        Ok(())
+    };
+    eventually(WAIT, stored).unwrap();
+    world.d.running.clear();
+    let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
+    let new = SocketAddr::from(([127, 0, 0, 2], world.d.node(&ch).peer.port()));
+    world.quorate_ok(&["custodian", "move-node", &path("ch"), "--node", &format!("1={new}")]);
+    edit_config(&world.d.node(&ch).config, ([0, 0, 0, 0], new.port()).into(), new);
+    let descriptor = path("ch/descriptor.json");
+    let fingerprint = Descriptor::load(Path::new(&descriptor)).unwrap().fingerprint();
+    // Without `sg`, the key needs the share of `ch`.
+    for other in [HOME, "is"] {
+        world.quorate_ok(&[
+            "trust",
+            "add",
+            &path(other),
+            &descriptor,
+            "--fingerprint",
+            &fingerprint,
+        ]);
+        world.d.start_node(&node(other, 1)).unwrap();
+    }
+    world.d.start_node(&ch).unwrap();
+    world.wait_ready();
+    assert!(TcpStream::connect(world.d.node(&ch).peer).is_err(), "the old address answers");
+    assert_eq!(eventually(WAIT, || world.wait(all(&world.client(), &chat))).unwrap(), ["before"]);
 }

@@ -117,6 +117,18 @@ fn devices_that_revoke_each_other_are_both_revoked_until_officers_decide() {
 }
 
 #[test]
+fn the_owner_ends_the_dispute_about_a_revocation_by_repeating_it() {
+    let mut w = two_devices(Source::Client);
+    w.accept(&[w.adds(1, 3)]);
+    let by_thief = w.revokes(2, 3);
+    w.accept(&[w.renews(1, 5)]);
+    w.accept(&[by_thief, w.revokes(1, 2)]);
+    assert_eq!(w.state.disputed().count(), 1);
+    w.accept(&[w.revokes(1, 3)]);
+    assert_eq!(w.state.disputed().count(), 0);
+}
+
+#[test]
 fn disputed_devices_have_no_access_until_one_is_revoked_or_discarded() {
     let mut w = two_devices(Source::Client);
     let both = [w.adds(1, 3), w.adds(2, 4)];

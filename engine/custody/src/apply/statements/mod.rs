@@ -4,22 +4,23 @@
 
 mod accounts;
 mod refusals;
+mod settlements;
 
 use super::trust::shares_a_key;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
-use crate::state::memberships;
 use crate::state::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
+use crate::state::{chains, memberships};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::membership::{
-    self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipReads,
-    MembershipRefusal, chat_id,
+    self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipDelta,
+    MembershipReads, MembershipRefusal, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
-use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
 use quorate_log::DisclosedKind;
 
@@ -55,17 +56,8 @@ impl MembershipReads for Reads<'_> {
         }))
     }
     fn standing(&self, number: u64) -> Result<Option<StatementHash>, KvError> {
-        standing(self.kv, &ChainId::Chat(self.chat), number)
+        chains::chat_statement_hash(self.kv, &self.chat, number)
     }
-}
-
-fn standing(
-    kv: &dyn KvRead,
-    chain: &ChainId,
-    number: u64,
-) -> Result<Option<StatementHash>, KvError> {
-    let row: Option<LinkRow> = rows::get(kv, &rows::link_key(chain, number))?;
-    Ok(row.map(|r| StatementHash(r.envelope.hash())))
 }
 
 impl Run<'_> {
@@ -132,7 +124,12 @@ impl Run<'_> {
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
-        if self.is_forked(&chain)? {
+        let kept = chains::kept_statement(self.kv, &chat, number)?;
+        if kept.is_some_and(|hash| hash.0 != c.envelope.hash()) {
+            draft.refuse("fork: the officers kept another statement with this number");
+            return Ok(Effect::Forked { marked: false });
+        }
+        if kept.is_none() && self.is_forked(&chain)? {
             return Ok(forked(draft));
         }
         let row: Option<ChatRow> = rows::get(self.kv, &rows::chat_key(&chat))?;
@@ -140,7 +137,7 @@ impl Run<'_> {
         let ctx = MembershipContext {
             deployment: &deployment,
             now_ms: draft.time_ms(),
-            source: c.source,
+            source: if kept.is_some() { Source::Vouched } else { c.source },
             reads: &reads,
         };
         let next = match (&row, number) {
@@ -156,6 +153,22 @@ impl Run<'_> {
             }
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
+        self.save_undo(&delta)?;
+        self.write_membership(draft, &delta)?;
+        if kept.is_some() {
+            self.reopen_if_complete(&chat, number)?;
+        }
+        let restricts = matches!(&payload, ChatPayload::Statement(s) if s.change.restricts());
+        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
+        Ok(Effect::Chained { chain, number, hash: delta.head.head.hash })
+    }
+
+    fn write_membership(
+        &mut self,
+        draft: &Draft<'_>,
+        delta: &MembershipDelta,
+    ) -> Result<(), KvError> {
+        let chat = delta.head.chat;
         for (who, member) in &delta.members {
             match member {
                 Some(m) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
@@ -171,10 +184,7 @@ impl Run<'_> {
             }
         }
         let row = ChatRow { head: delta.head, entry: draft.entry.index };
-        rows::put(self.kv, &rows::chat_key(&chat), &row)?;
-        let restricts = matches!(&payload, ChatPayload::Statement(s) if s.change.restricts());
-        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
-        Ok(Effect::Chained { chain, number, hash: delta.head.head.hash })
+        rows::put(self.kv, &rows::chat_key(&chat), &row)
     }
 
     fn is_forked(&self, chain: &ChainId) -> Result<bool, KvError> {
@@ -241,7 +251,7 @@ impl Run<'_> {
 }
 
 fn forked(draft: &mut Draft<'_>) -> Effect {
-    draft.refuse("forked: this chat accepts no more changes");
+    draft.refuse("forked: this chat accepts no changes until officers settle it");
     Effect::Forked { marked: true }
 }
 

@@ -1,9 +1,9 @@
-//! Limits the log entries of statements that change nothing, because anybody can sign many.
+//! Limits the log entries of refused statements and releases, because they cost an attacker nothing.
 
 use crate::apply::{Draft, Run};
 use crate::command::Command;
 use crate::command::reply::Effect;
-use crate::state::budget::{REFUSAL_BUDGET, REPETITION_BUDGET};
+use crate::state::budget::{Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET};
 use crate::state::chains;
 use crate::state::rows::{self, ForkRow};
 use quorate_authz::chain::ChainId;
@@ -16,13 +16,24 @@ use quorate_log::DisclosedKind;
 impl Run<'_> {
     /// Decides whether a command gets its log entry.
     ///
-    /// Refusals without one are counted, and the account's next logged refusal states their number.
+    /// Refusals without one are counted, and the sender's next logged refusal states their number.
     pub(in crate::apply) fn admit_entry(
         &mut self,
         draft: &mut Draft<'_>,
         command: &Command,
         effect: &Effect,
     ) -> Result<bool, KvError> {
+        if let Effect::Released(release) = effect
+            && release.results.iter().all(Result::is_err)
+            && let Some(home) = &draft.entry.home
+        {
+            let subject = format!("home {home}");
+            let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, subject.as_bytes())?;
+            if !logged {
+                self.unbind_request(&release.request, draft.time_ms())?;
+            }
+            return Ok(logged);
+        }
         let (Command::AccountStatement(c) | Command::ChatStatement(c)) = command else {
             return Ok(true);
         };
@@ -31,18 +42,28 @@ impl Run<'_> {
         }
         let signer = self.signing_account(draft, &c.envelope)?;
         let subject = signer.as_ref().map_or(&[][..], |account| &account.0[..]);
-        let time_ms = draft.time_ms();
-        let Some(reason) = &mut draft.entry.refused else {
-            return Ok(REPETITION_BUDGET.spend_for(self.kv, subject, time_ms, 1)?.is_ok());
-        };
+        if draft.entry.refused.is_none() {
+            return Ok(REPETITION_BUDGET.spend_for(self.kv, subject, draft.time_ms(), 1)?.is_ok());
+        }
+        self.admit_refusal(draft, REFUSAL_BUDGET, subject)
+    }
+
+    fn admit_refusal(
+        &mut self,
+        draft: &mut Draft<'_>,
+        budget: Budget,
+        subject: &[u8],
+    ) -> Result<bool, KvError> {
         let key = rows::unlogged_key(subject);
         let unlogged: u64 = rows::get(self.kv, &key)?.unwrap_or(0);
-        if REFUSAL_BUDGET.spend_for(self.kv, subject, time_ms, 1)?.is_err() {
+        if budget.spend_for(self.kv, subject, draft.time_ms(), 1)?.is_err() {
             rows::put(self.kv, &key, &unlogged.saturating_add(1))?;
             return Ok(false);
         }
         if unlogged > 0 {
-            *reason += &format!(" ({unlogged} earlier refusals were not logged)");
+            let reason =
+                draft.entry.refused.take().unwrap_or_else(|| "every key is refused".into());
+            draft.refuse(format!("{reason} ({unlogged} earlier refusals were not logged)"));
             self.kv.delete(&key)?;
         }
         Ok(true)

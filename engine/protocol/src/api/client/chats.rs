@@ -42,6 +42,7 @@ pub struct Chat {
     pub under_replicated: bool,
     /// The profile, when asked for with `?profile=true`.
     #[schema(value_type = Option<Object>)]
+    #[serde(default, deserialize_with = "super::content::deserialize_optional_content")]
     pub profile: Option<Content>,
 }
 

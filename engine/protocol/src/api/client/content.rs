@@ -2,6 +2,7 @@
 
 use crate::operation::InvalidRequest;
 use quorate_core::types::content::ContentView;
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -34,6 +35,15 @@ pub fn deserialize_content<'de, D: Deserializer<'de>>(input: D) -> Result<Conten
         Value::Object(content) => Ok(content),
         _ => Err(Error::custom("content must be a JSON object")),
     }
+}
+
+/// Like [`deserialize_content`], but also accepts `null`.
+pub fn deserialize_optional_content<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Content>, D::Error> {
+    #[derive(Deserialize)]
+    struct Checked(#[serde(deserialize_with = "deserialize_content")] Content);
+    Ok(Option::<Checked>::deserialize(input)?.map(|checked| checked.0))
 }
 
 /// Deserializes a value with at most `levels` levels of objects and arrays.

@@ -69,6 +69,8 @@ pub struct ListedInvite {
     pub key: String,
     /// The account that created it.
     pub issuer: String,
+    /// Whether the device that created it was revoked, so that nobody can join with it.
+    pub device_revoked: bool,
     /// First key epoch that it lets a new member read.
     pub from_epoch: u32,
     /// Unix milliseconds.

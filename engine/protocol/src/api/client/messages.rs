@@ -79,6 +79,7 @@ pub struct Message {
     /// The epoch whose key encrypts this revision.
     pub epoch: u32,
     #[schema(value_type = Object)]
+    #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
 }
 

@@ -1,6 +1,7 @@
 //! Signed statements about chats and accounts, which the home forwards to custodians.
 
 use crate::api::registry;
+pub use crate::api::registry::StatementAck;
 use crate::operation::RequestBody;
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
 use quorate_core::types::{AccountId, ChatId};
@@ -29,22 +30,6 @@ pub struct StatementAcks {
     pub refused: Vec<(String, String, String)>,
     /// Custodians that did not answer in time; they catch up from the others.
     pub unreachable: Vec<String>,
-}
-
-/// The tip of a chain, signed by one custodian.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct StatementAck {
-    pub custodian: String,
-    /// Number of the chain's last statement.
-    pub number: u64,
-    /// Its hash, hex.
-    pub hash: String,
-    /// The entry of the custodian's log at which this was the tip.
-    pub entry: u64,
-    /// Unix milliseconds of that entry.
-    pub time_ms: u64,
-    /// Ed25519 by the custodian's log key, hex.
-    pub signature: String,
 }
 
 /// An account chain as custodians store it. The client must verify its links and signed tips.

@@ -1,0 +1,115 @@
+//! Carries out the officers' choice between the branches of a chat.
+//!
+//! Officers name statements by hash. The statements themselves still arrive from a peer or the
+//! home, and must be signed by a member with the right to make the change.
+
+use crate::apply::decisions::{ActionResult, impossible};
+use crate::apply::{Draft, Run};
+use crate::state::chains;
+use crate::state::rows::{self, ForkRow, LinkRow};
+use quorate_authz::chain::ChainId;
+use quorate_authz::membership::MembershipDelta;
+use quorate_authz::officers::{ChatBranch, KEPT_STATEMENTS_MAX};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{ChatId, StatementHash};
+
+/// Statements that one decision can discard.
+const DISCARDED_MAX: u64 = 4_096;
+
+impl Run<'_> {
+    /// Returns the number of the chat's tip, if the officers can choose this branch.
+    pub(in crate::apply) fn check_branch(
+        &self,
+        draft: &mut Draft<'_>,
+        branch: &ChatBranch,
+    ) -> ActionResult<u64> {
+        draft.entry.change = Some("settle_chat".into());
+        draft.chat(&branch.chat);
+        let chat = chains::chat(self.kv, &branch.chat)?;
+        let tip = chat.ok_or_else(|| impossible("the chat is not known here"))?.head.number;
+        let (first, last) = (tip.saturating_sub(DISCARDED_MAX) + 1, tip + 1);
+        if !(first..=last).contains(&branch.from) {
+            return Err(impossible(format!(
+                "the branch must begin at statement {first} to {last}"
+            )));
+        }
+        if !(1..=KEPT_STATEMENTS_MAX).contains(&branch.keep.len()) {
+            return Err(impossible(format!("name 1 to {KEPT_STATEMENTS_MAX} statements to keep")));
+        }
+        Ok(tip)
+    }
+
+    /// Reserves the branch's numbers for its statements, and discards conflicting ones.
+    pub(in crate::apply) fn keep_branch(
+        &mut self,
+        draft: &mut Draft<'_>,
+        branch: &ChatBranch,
+    ) -> ActionResult<()> {
+        let (chat, mut tip) = (&branch.chat, self.check_branch(draft, branch)?);
+        // This decision replaces earlier ones about the same and later numbers.
+        let (from, end) = (rows::kept_key(chat, branch.from), rows::kept_key(chat, u64::MAX));
+        for (key, _) in self.kv.scan(&from, &end, 2 * DISCARDED_MAX as usize, false)? {
+            self.kv.delete(&key)?;
+        }
+        for (number, hash) in (branch.from..).zip(&branch.keep) {
+            rows::put(self.kv, &rows::kept_key(chat, number), hash)?;
+            if number <= tip && self.chat_link(chat, number)?.envelope.hash() != hash.0 {
+                (number..=tip).rev().try_for_each(|n| self.discard_tip(draft, chat, n))?;
+                tip = number - 1;
+            }
+        }
+        Ok(self.reopen_if_complete(chat, tip)?)
+    }
+
+    /// Ends a settlement, unless a kept statement after `tip` has yet to arrive.
+    pub(super) fn reopen_if_complete(&mut self, chat: &ChatId, tip: u64) -> Result<(), KvError> {
+        if chains::kept_statement(self.kv, chat, tip + 1)?.is_some() {
+            return self.kv.put(&rows::settling_key(chat), &[]);
+        }
+        self.kv.delete(&rows::settling_key(chat))?;
+        self.kv.delete(&rows::fork_key(&ChainId::Chat(*chat)))
+    }
+
+    /// Stores the present values of the rows that `delta` is about to change.
+    pub(super) fn save_undo(&mut self, delta: &MembershipDelta) -> Result<(), KvError> {
+        let chat = &delta.head.chat;
+        let Some(head) = chains::chat(self.kv, chat)? else { return Ok(()) };
+        let mut undo = MembershipDelta { head, ..delta.clone() };
+        for (account, member) in &mut undo.members {
+            *member = rows::get(self.kv, &rows::member_key(chat, account))?;
+        }
+        for (key, invite) in &mut undo.invites {
+            *invite = rows::get(self.kv, &rows::invite_key(chat, key))?;
+        }
+        rows::put(self.kv, &rows::undo_key(chat, delta.head.head.number), &undo)
+    }
+
+    fn discard_tip(
+        &mut self,
+        draft: &Draft<'_>,
+        chat: &ChatId,
+        number: u64,
+    ) -> Result<(), KvError> {
+        let (chain, undo_key) = (ChainId::Chat(*chat), rows::undo_key(chat, number));
+        let (link, previous) = (self.chat_link(chat, number)?, self.chat_link(chat, number - 1)?);
+        let undo = rows::get(self.kv, &undo_key)?.ok_or_else(|| missing(number))?;
+        self.write_membership(draft, &undo)?;
+        for key in [undo_key, rows::link_key(&chain, number), rows::changed_key(link.entry)] {
+            self.kv.delete(&key)?;
+        }
+        rows::put(self.kv, &rows::changed_key(previous.entry), &chain)?;
+        // The chat may now have members that both branches removed, so nobody is served.
+        let (ours, entry) = (StatementHash(link.envelope.hash()), draft.entry.index);
+        let mark = ForkRow { number, ours, entry, time_ms: draft.time_ms(), theirs: link.envelope };
+        rows::put(self.kv, &rows::fork_key(&chain), &mark)
+    }
+
+    fn chat_link(&self, chat: &ChatId, number: u64) -> Result<LinkRow, KvError> {
+        let link = rows::get(self.kv, &rows::link_key(&ChainId::Chat(*chat), number))?;
+        link.ok_or_else(|| missing(number))
+    }
+}
+
+fn missing(number: u64) -> KvError {
+    KvError(format!("a row of a chat's statement {number} is missing"))
+}
