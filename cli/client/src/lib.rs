@@ -43,9 +43,10 @@ pub mod small_file;
 
 pub use accounts::location::{self, KeystoreChoice};
 pub use accounts::{Keystore, Signer, now_ms};
-pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat};
+pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
 pub use deployment::Deployment;
 pub use exit::Failure;
+pub use quorate_authz::deletion::DeletionScope;
 pub use quorate_authz::membership::ChatKind;
 pub use quorate_net::layout;
 pub use quorate_protocol::{api, operation};

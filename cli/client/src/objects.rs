@@ -37,6 +37,8 @@ pub struct Source {
     pub name: Option<String>,
     /// Media type of the object.
     pub media_type: Option<String>,
+    /// Seconds for which the object exists after its recipient has seen it.
+    pub seen_ttl_s: Option<u32>,
 }
 
 impl Source {
@@ -52,7 +54,13 @@ impl Source {
     pub fn with_key(path: &Path, key: String) -> Self {
         let name = path.file_name().map(|n| escape(n.as_encoded_bytes()));
         let name = name.map(|name| name.chars().take(NAME_CHARS_MAX).collect());
-        Self { path: path.to_owned(), key, name, media_type: media_type(path).map(str::to_owned) }
+        Self {
+            path: path.to_owned(),
+            key,
+            name,
+            media_type: media_type(path).map(str::to_owned),
+            seen_ttl_s: None,
+        }
     }
 }
 
@@ -148,6 +156,7 @@ pub async fn put_open(
         chunk_bytes: None,
         name: source.name.clone(),
         media_type: source.media_type.clone(),
+        seen_ttl_s: source.seen_ttl_s,
     };
     let upload = client.begin_upload(chat, &request).await?;
     if !upload.complete {

@@ -17,7 +17,7 @@ pub struct MessageBench {
     next_cold: AtomicUsize,
 }
 
-fn messages(count: usize, size: usize) -> Vec<NewMessage> {
+pub(super) fn messages(count: usize, size: usize) -> Vec<NewMessage> {
     let message = |_| {
         let fields = [("type", "message".to_owned()), ("text", "x".repeat(size))];
         let content = Content::from_iter(fields.map(|(key, text)| (key.to_owned(), text.into())));

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "embedded")]
 pub mod custodian;
+pub mod deletions;
 pub mod messages;
 pub mod objects;
 

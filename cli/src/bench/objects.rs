@@ -31,7 +31,14 @@ impl ObjectBench {
         let Self { client, chat, bytes, .. } = &*self;
         let (idempotency_key, length) = (idempotency_key(), bytes.len() as u64);
         let (chunk_bytes, name, media_type) = (None, None, None);
-        let request = BeginUpload { idempotency_key, length, chunk_bytes, name, media_type };
+        let request = BeginUpload {
+            idempotency_key,
+            length,
+            chunk_bytes,
+            name,
+            media_type,
+            seen_ttl_s: None,
+        };
         let upload = client.begin_upload(chat, &request).await?;
         let send =
             |(index, chunk)| client.put_chunk(chat, &upload.id, index, bytes.slice_ref(chunk));

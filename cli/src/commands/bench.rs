@@ -44,6 +44,9 @@ pub struct BenchArgs {
     /// Number of chats
     #[arg(long, default_value_t = 16, value_parser = up_to(10_000))]
     chats: usize,
+    /// Full epochs for `deletions`; each loses one message
+    #[arg(long, default_value_t = 100, value_parser = up_to(10_000))]
+    epochs: usize,
     /// Number of chats for cold reads
     #[arg(long, default_value_t = 200, value_parser = up_to(100_000))]
     cold_chats: usize,
@@ -68,6 +71,10 @@ pub enum BenchCase {
     Pages,
     /// Reads that first need a quorum of custodians
     Cold,
+    /// Deletions until they are unreadable; items are deletions
+    Deletions,
+    /// Edits, then deletions until they are hidden
+    Hiding,
     /// Durable writes of shares at one custodian
     ShareStores,
     /// Releases of shares by one custodian, each recorded first
@@ -125,6 +132,12 @@ async fn measure(
                 "cold reads: {before} keys leased before, {after} after, on the asked node (leases last at most {life_s} s)"
             ));
             result
+        }
+        BenchCase::Deletions => {
+            bench::deletions::until_unreadable(context.client()?, load, args.epochs).await?
+        }
+        BenchCase::Hiding => {
+            return bench::deletions::edits_and_hiding(context.client()?, load).await;
         }
         BenchCase::Objects => {
             let one = prepare(Load { chats: 1, ..load }, 0).await?;

@@ -27,10 +27,10 @@ use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 
-use accounts::{device, login, recover, secrets};
+use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, policy, status, trust};
 use audit::{log, receipt};
-use chats::{chat, message};
+use chats::{chat, deletion, message};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use officers::{decide, officer, order};
 use serde::Serialize;
@@ -85,6 +85,9 @@ pub enum Command {
     /// On a local deployment (`dev`, `deploy init`) the account is enrolled at once. Elsewhere this writes a request. An
     /// identity authority signs it and sends it to the custodians (`quorate identity enrol`). Finish with `--complete`.
     Login(login::LoginArgs),
+    /// Export, restrict or close your account
+    #[command(subcommand)]
+    Account(account::AccountCommand),
     /// Manage your account's devices
     #[command(subcommand)]
     Device(device::DeviceCommand),
@@ -97,12 +100,15 @@ pub enum Command {
     /// Manage chats and their members
     #[command(subcommand)]
     Chat(chat::ChatCommand),
-    /// Send, edit and read messages
+    /// Send, read, edit and delete messages
     #[command(subcommand)]
     Message(message::MessageCommand),
-    /// Upload and download photos, videos and documents
+    /// Upload, download and delete photos, videos and documents
     #[command(subcommand)]
     Object(object::ObjectCommand),
+    /// Follow your deletions, and verify their proofs
+    #[command(subcommand)]
+    Deletion(deletion::DeletionCommand),
     /// Import chats from other services
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -168,11 +174,13 @@ impl Command {
         match self {
             Self::Local(command) => local::run(command, context).await,
             Self::Login(args) => login::run(args, context).await,
+            Self::Account(command) => account::run(command, context).await,
             Self::Device(command) => device::run(command, context).await,
             Self::Recover(command) => recover::run(command, context).await,
             Self::Chat(command) => chat::run(command, context).await,
             Self::Message(command) => message::run(command, context).await,
             Self::Object(command) => object::run(command, context).await,
+            Self::Deletion(command) => deletion::run(command, context).await,
             Self::Import(command) => import::run(command, context).await,
             Self::Export(command) => export::run(command, context).await,
             Self::Status(args) => status::run(args, context).await,

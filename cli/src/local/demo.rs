@@ -1,4 +1,4 @@
-//! `quorate demo`: stores chats, attacks them, and loses custodians.
+//! `quorate demo`: stores chats, attacks them, deletes a message, and loses custodians.
 //!
 //! Every claim is checked against the running deployment. The home restarts before a step reads, which
 //! wipes its leases, so each read needs a quorum of custodians.
@@ -10,9 +10,14 @@ use crate::progress::Progress;
 use crate::sample::{new_chat, sample_export};
 use crate::telegram::export::export;
 use crate::telegram::import::{ImportPlan, Phase, import};
-use quorate_client::{Client, ClientError, ClientOptions, Deployment, Failure, Signer};
+use quorate_client::accounts::TrustedCustodians;
+use quorate_client::{
+    Client, ClientError, ClientOptions, DeletionScope, Deployment, Failure, Signer, idempotency_key,
+};
 use quorate_node::embedded::Embedded;
-use quorate_protocol::api::Status;
+use quorate_protocol::api::{
+    Content, DeletionLevel, DeletionTarget, GetDeletionProof, NewMessage, Status,
+};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +25,8 @@ use std::time::{Duration, Instant};
 
 /// Longest wait until the status shows that a custodian has stopped or started.
 const STATUS_WAIT: Duration = Duration::from_secs(30);
+/// Longest wait until a deleted message is unreadable.
+const DELETION_WAIT: Duration = Duration::from_secs(60);
 /// The home asks only some custodians, so it may take several rounds until it asks the lying one.
 const LIAR_TRIES_MAX: usize = 12;
 /// Attempts for each request: enough to wait for elections.
@@ -65,6 +72,7 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
         let archive = demo.store(file, &deployment, &user).await?;
         demo.read_back(&original, &archive).await?;
         demo.attack(&original, &user).await?;
+        demo.delete().await?;
         demo.lose_custodians().await?;
         demo.send_false_shares().await
     };
@@ -196,6 +204,43 @@ impl Demo {
         let controls = rows.iter().filter(|row| row.control).count();
         let seen = format!("{} attacks failed, {controls} controls worked", rows.len() - controls);
         self.end(rows.iter().all(|row| row.held), &seen)
+    }
+
+    async fn delete(&mut self) -> Result<(), Failure> {
+        let why = "Backups still contain a deleted message. So the home gives the other messages a new key,\n\
+                   and the custodians destroy their shares of the old one, and sign that they did.";
+        self.begin("Delete a message for good", why)?;
+        let id = &self.chats[0];
+        let chat = id.parse().map_err(failed)?;
+        let note = Content::from_iter([("text".to_owned(), "sent by mistake".into())]);
+        let note = NewMessage { idempotency_key: idempotency_key(), content: note };
+        let sent = self.client.append(id, vec![note]).await?.messages[0].id;
+        let newest = async || self.client.page(id, sent.saturating_sub(50).max(1), 51).await;
+        let mut others = newest().await?.messages;
+        others.retain(|message| message.id != sent);
+
+        let target = DeletionTarget::new(DeletionScope::Anyone, &[sent]);
+        let deletion = self.client.delete(chat, &target, true).await?.id;
+        let trusted = TrustedCustodians::of_layout(&self.embedded.layout)?;
+        let signatures = loop {
+            let proof = self.client.call(&GetDeletionProof { chat, deletion }).await?;
+            let status = trusted.verify_deletion(&proof)?;
+            if status.level >= DeletionLevel::Unreadable {
+                break proof.attestations.len();
+            }
+            if self.step.2.elapsed() > DELETION_WAIT {
+                return self.end(false, &format!("it waits for {}", status.waits_for.join("; ")));
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        };
+        let same = json!(newest().await?.messages) == json!(others);
+        let state = if same { "are unchanged" } else { "CHANGED" };
+        self.end(
+            same,
+            &format!("{signatures} signatures prove that it is unreadable; other messages {state}"),
+        )?;
+        // The next step stops custodians, so all of them need their share of the new key.
+        self.until(|s| s.outbox == 0).await.map(drop)
     }
 
     async fn lose_custodians(&mut self) -> Result<(), Failure> {

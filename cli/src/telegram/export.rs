@@ -13,10 +13,11 @@ use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
+use quorate_core::types::BlobId;
 use quorate_protocol::api::{Content, Message};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 const PAGE_MESSAGES: u64 = 256;
@@ -33,6 +34,9 @@ pub struct ExportSummary {
     pub complete: bool,
     pub renamed: Vec<Renamed>,
     pub skipped: Vec<Skipped>,
+    /// The objects that were written as media files.
+    #[serde(skip)]
+    pub objects: BTreeSet<BlobId>,
 }
 
 /// Writes the JSON of an archive or a chat to `out`. Calls `progress` with numbers of written messages.
@@ -44,22 +48,20 @@ pub async fn export(
     files: Option<MediaWriter<'_>>,
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
-    let profile = read_profile(client, chat).await?;
     let (json, summary) = Default::default();
-    let mut exporter = Exporter { client, out, json, summary, files, progress };
-    if profile.contains_key(ARCHIVE) {
-        exporter.archive(chat, profile, partial).await?;
-    } else {
-        exporter.summary.complete = true;
-        exporter.chat(chat, profile).await?;
-    }
-    exporter.json.text.push(b'\n');
-    exporter.flush_above(0)?;
-    Ok(ExportSummary {
-        files: exporter.files.as_ref().map_or(0, MediaWriter::files_written),
-        renamed: exporter.files.map_or_else(Vec::new, |files| files.renamed),
-        ..exporter.summary
-    })
+    Exporter { client, out, json, summary, files, progress, nested: true }.run(chat, partial).await
+}
+
+/// Like [`export`], but writes an archive without its chats: only its contacts and other fields.
+pub async fn export_alone(
+    client: &Client,
+    chat: &str,
+    out: &mut dyn Write,
+    files: MediaWriter<'_>,
+    progress: &dyn Fn(u64),
+) -> Result<ExportSummary, Failure> {
+    let ((json, summary), files) = (Default::default(), Some(files));
+    Exporter { client, out, json, summary, files, progress, nested: false }.run(chat, true).await
 }
 
 struct Exporter<'a> {
@@ -69,6 +71,8 @@ struct Exporter<'a> {
     summary: ExportSummary,
     files: Option<MediaWriter<'a>>,
     progress: &'a dyn Fn(u64),
+    /// Whether an archive includes its chats.
+    nested: bool,
 }
 
 fn damaged(chat: &str, why: impl std::fmt::Display) -> Failure {
@@ -77,6 +81,24 @@ fn damaged(chat: &str, why: impl std::fmt::Display) -> Failure {
 }
 
 impl Exporter<'_> {
+    async fn run(mut self, chat: &str, partial: bool) -> Result<ExportSummary, Failure> {
+        let profile = read_profile(self.client, chat).await?;
+        if profile.contains_key(ARCHIVE) {
+            self.archive(chat, profile, partial).await?;
+        } else {
+            self.summary.complete = true;
+            self.chat(chat, profile).await?;
+        }
+        self.json.text.push(b'\n');
+        self.flush_above(0)?;
+        Ok(ExportSummary {
+            files: self.files.as_ref().map_or(0, MediaWriter::files_written),
+            objects: self.files.iter().flat_map(MediaWriter::objects).collect(),
+            renamed: self.files.map_or_else(Vec::new, |files| files.renamed),
+            ..self.summary
+        })
+    }
+
     fn flush_above(&mut self, bytes: usize) -> Result<(), Failure> {
         if self.json.text.len() > bytes {
             let written = self.out.write_all(&self.json.text).and_then(|()| self.out.flush());
@@ -171,7 +193,9 @@ impl Exporter<'_> {
             let next = "run the same import again to finish it, or export with --partial";
             return Err(Failure::new(Exit::Conflict, "import_unfinished", what, next));
         }
-        if mark["layout"] == "single" {
+        if !self.nested {
+            lists.clear();
+        } else if mark["layout"] == "single" {
             let chat = lists.get("root").and_then(|list| list.first());
             let chat = chat.ok_or_else(|| damaged(id, "its chat is missing"))?;
             return self.chat(chat, read_profile(self.client, chat).await?).await;
@@ -313,14 +337,15 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
             }
             page => page?,
         };
-        let end = next.saturating_add(page.skipped).saturating_add(page.messages.len() as u64);
+        // Deleted messages leave gaps, so a page can reach beyond `to`.
+        let end = page.next.unwrap_or(u64::MAX);
         let ascending = page.messages.is_sorted_by(|a, b| a.id < b.id);
-        if end == next || !ascending || page.messages.iter().any(|m| !(next..end).contains(&m.id)) {
+        if end <= next || !ascending || page.messages.iter().any(|m| !(next..end).contains(&m.id)) {
             let what = format!("messages {next} to {to} of {chat} are missing or out of order");
             return Err(Failure::bad_answer(what));
         }
         next = end;
-        out.extend(page.messages);
+        out.extend(page.messages.into_iter().filter(|m| m.id <= to));
     }
     Ok((out, skipped))
 }

@@ -345,6 +345,9 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
                 .map(|m| json!(m))
                 .ok_or_else(|| problem(404, "not_found", format!("message {id} not found"), None))
         }),
+        (&Method::POST, ["chats", _, "deletions", "plan"]) => {
+            Ok(json!({"epochs": [0], "is_admin": true}))
+        }
         (&Method::PUT, ["chats", chat, "messages", id]) => {
             let at = parts
                 .headers
@@ -466,7 +469,13 @@ fn append(
             }
             let id = room.messages.len() as u64;
             room.messages.push(message(id, room.messages[0].account, device, new.content));
-            let written = Written { id, revision: 0, at_ms: 1_700_000_000_000, repeated: false };
+            let written = Written {
+                id,
+                revision: 0,
+                at_ms: 1_700_000_000_000,
+                repeated: false,
+                deleted: false,
+            };
             room.keys.insert(key, written.clone());
             messages.push(written);
         }
@@ -499,8 +508,13 @@ fn edit(room: &mut Room, device: &str, id: usize, at: u32, request: Edit) -> Ans
     m.revision += 1;
     m.edited_ms = Some(1_700_000_001_000);
     m.content = request.content;
-    let written =
-        Written { id: id as u64, revision: m.revision, at_ms: 1_700_000_001_000, repeated: false };
+    let written = Written {
+        id: id as u64,
+        revision: m.revision,
+        at_ms: 1_700_000_001_000,
+        repeated: false,
+        deleted: false,
+    };
     room.keys.insert(key, written.clone());
     Ok(json!(written))
 }

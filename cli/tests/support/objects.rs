@@ -49,6 +49,7 @@ fn object(id: &str, item: &Item) -> Object {
         opened: true,
         name: item.request.name.clone(),
         media_type: item.request.media_type.clone(),
+        seen_ttl_s: None,
     }
 }
 

@@ -11,6 +11,10 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "acknowledge-before-commit",
     // A follower skips an entry when it applies the log.
     "apply-skips",
+    // An edit leaves the former text readable: its key is never replaced.
+    "edit-keeps-former",
+    // The home asks custodians to destroy a key before the epoch has switched to its successor.
+    "erase-before-switch",
     // Two key splits in one epoch: one custodian gets a share of another key.
     "key-splits-mixed",
     // The log reports an entry as flushed before fdatasync has returned.
@@ -21,6 +25,10 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "idempotency-forgotten",
     // Neither a freeze nor its age ends a lease.
     "lease-outlives-freeze",
+    // A node keeps its lease of a key that a deletion replaced.
+    "lease-survives-switch",
+    // The list of record keys also contains those of deleted records.
+    "list-keeps-deleted",
     // A sealed share stays in the outbox after its custodian has stored it.
     "outbox-kept",
     // A page of history lacks its last message.
@@ -45,6 +53,8 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "stale-read",
     // A timeout is reported as a failure, although the write may have happened.
     "timeout-as-failure",
+    // A home node ends timers by its own clock, without comparing it with the custodians'.
+    "timer-by-one-clock",
     // A restarted node restores its state without tombstones.
     "tombstone-forgotten",
     // A raft vote is not stored.

@@ -53,7 +53,7 @@ refusals! {
     Algorithm, "algorithm", "the grant's alg must be EdDSA";
     Type, "type", "the grant's typ is not quorate-grant+jwt";
     Payload, "payload", "the grant's payload has missing, unknown or malformed claims";
-    Actions, "actions", "the grant's act must name read, write or both, each once";
+    Actions, "actions", "the grant's act must name some of search, read and write, each once";
     Chats, "chats", "the grant must name at most 64 chats, each once, with from no greater than to";
     Ceiling, "ceiling", "the grant's ceiling must be at least 1";
     Lifetime, "lifetime", "the grant's exp must be 1 to 900 seconds after its nbf";
@@ -62,7 +62,7 @@ refusals! {
     OtherHome, "other_home", "the grant is for another home";
     DeviceUnknown, "device_unknown", "the device is not a known device of the account";
     DeviceExpired, "device_expired", "the device has expired; renew it";
-    DeviceRevoked, "device_revoked", "the device was revoked; use another device";
+    DeviceRevoked, "device_revoked", "the device was revoked or its account is closed; use another device";
     Signature, "signature", "the grant's signature is not valid for its device";
     NotYetValid, "not_yet_valid", "the grant's nbf is ahead of the custodian's clock; check the device's clock";
     Expired, "expired", "the grant has expired; sign a new one";
@@ -90,13 +90,13 @@ refusals! {
     DeviceRevoked, "device_revoked", "the device was revoked; sign the deletion with another device";
     Signature, "signature", "the deletion statement must be signed by its device and by no other key";
     NotYetValid, "not_yet_valid", "the deletion statement is dated in the future; check the device's clock";
-    HorizonOver, "horizon_over", "the mandate expired 24 hours after it was signed; sign the deletion again";
+    HorizonOver, "horizon_over", "the statement releases keys for 24 hours and destroys them for 60 days; sign it again";
     ChatNotNamed, "chat_not_named", "the deletion statement does not name the key's chat";
     EpochNotNamed, "epoch_not_named", "the deletion statement does not name the key's epoch";
     ChatUnknown, "chat_unknown", "this custodian has not received the chat's genesis statement";
     ChatForked, "chat_forked", "the chat's membership chain has forked; this custodian releases none of its keys";
     NotMember, "not_member", "the account is not a member of the chat";
-    RoleMissing, "role_missing", "only an admin of the chat can delete other members' messages";
+    RoleMissing, "role_missing", "only admins can delete other members' messages or clear a chat, and only its creator can delete it";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
     LeaseKeyUsed, "lease_key_used", "the epoch was already released to this lease key; use a new one";
     ReleasesSpent, "releases_spent", "the epoch was released eight times under this mandate; sign the deletion again";

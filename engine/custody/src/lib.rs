@@ -28,13 +28,13 @@ pub use leader::{departure::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
 pub use state::rows::{
-    AccountRow, ChatRow, CustodiansRow, ForkRow, FreezeRow, HomeRow, LinkRow, PolicyRow, ShareRow,
-    TABLES, Tombstone, TombstoneCause, VersionRow, VersionState, authorities,
-    home_entities as homes,
+    AccountRow, CLOSURES, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeRow, HomeRow,
+    LinkRow, PolicyRow, ShareRow, TABLES, Tombstone, TombstoneCause, VersionRow, VersionState,
+    authorities, home_entities as homes,
 };
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, memberships::*, standings::*, view::*,
-    waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, erasure::*, memberships::*, standings::*,
+    view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

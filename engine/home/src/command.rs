@@ -8,14 +8,16 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{self, ChatRefusal};
 use quorate_authz::service::ServiceKey;
 use quorate_core::crypto::message::RecordKind;
+use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::policy::Margins;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, MessageId, PolicyId,
-    PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, MessageId,
+    PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
     DisclosureSeen, KeyRef, Receipt, SealSession, StatementRefused, StoreOutcome,
 };
@@ -66,10 +68,10 @@ pub enum Command {
     CloseEpoch(KeyRef),
     /// Appends records atomically.
     WriteMessages(WriteMessages),
+    /// An edit whose former content stays decryptable until the message is deleted.
     EditMessage(EditMessage),
     ResealProfile(ResealProfile),
-    /// Stores a signed deletion statement. Idempotent.
-    RecordDeletion(RecordDeletion),
+    Deletion(DeletionStep),
     /// Adds custodians' receipts to the journal.
     Journal(Vec<Receipt>),
     /// Deletes expired rows. Only a leader whose time is undisputed may propose it.
@@ -85,6 +87,11 @@ pub enum Command {
     SetTimeBack,
     /// Gives a number of an account's chain to a statement, unless it is taken. Idempotent.
     AccountStatement(NumberedStatement),
+    /// Applies a closing that custodians agreed on. An account with many chats needs several.
+    CloseAccount(AccountId),
+    /// Ends a dialogue whose last open account has left. Custodians must know of that first.
+    EndIfOrphaned(ChatId),
+    Timer(TimerStep),
 }
 
 /// An account statement that the custodians have checked.
@@ -140,6 +147,82 @@ pub struct RecordDeletion {
     pub account: AccountId,
     /// The key of the account's live device. `apply` treats every other device as unknown.
     pub device: PublicKey,
+    /// Skips the collection window.
+    pub now: bool,
+}
+
+/// A step of [`crate::deletion`]. Repeating one is harmless.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeletionStep {
+    /// Hides what a statement names.
+    Record(RecordDeletion),
+    /// An edit, with the statement that deletes the former content.
+    Edit(Box<EditMessage>, RecordDeletion),
+    /// Stops writes under this key until the switch.
+    Pause(KeyRef),
+    /// Must commit before any share of the new key is sent. Replaces an earlier intent.
+    Intent(RekeyIntent),
+    /// Gives the epoch its new key if enough custodians have it.
+    Switch { chat: ChatId, epoch: EpochNo },
+    /// Every voter has stored the log up to `index`, so keys retired by then may be destroyed.
+    Replicated { index: u64 },
+    /// Records a custodian's answers. The leader has verified the attestations.
+    Erased { custodian: CustodianId, answers: Vec<(RetiredKeyId, EraseOutcome)> },
+    /// Drops some rows of cleared and deleted chats.
+    DropGarbage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TimerStep {
+    SetTtl {
+        chat: ChatId,
+        by: AccountId,
+        ttl_s: Option<u32>,
+    },
+    /// Schedules a deletion. The reply `DeletionRecorded` has the time of its execution.
+    Seen {
+        deletion: RecordDeletion,
+        ttl_s: u32,
+    },
+    /// Stores an admin key that an authorised set of custodians has.
+    AdminKey {
+        split: EpochIntent,
+        keys: Vec<SealedRecordKey>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedRecordKey {
+    pub id: MessageId,
+    pub revision: Revision,
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
+/// An epoch's new key, and the only list of record keys that it will ever seal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RekeyIntent {
+    /// Its `previous` is the key that is replaced.
+    pub split: EpochIntent,
+    /// The epoch's number of removals when the list was made.
+    pub removals: u64,
+    pub list: Vec<ListPart>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListPart {
+    pub last: ListItem,
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RetiredKeyId {
+    pub chat: ChatId,
+    pub epoch: EpochNo,
+    /// The key opens nothing that the first `covers` removals from the epoch removed.
+    pub covers: u64,
+    pub key_id: KeyId,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,7 +306,7 @@ pub struct WriteMessages {
 pub struct NewRecord {
     /// The account that `device` belongs to, or that a service writes for.
     pub account: AccountId,
-    pub device: String,
+    pub device: DeviceId,
     /// Unique per device and chat.
     pub idempotency: String,
     /// Keyed digest of the content, under the data key's `digest` subkey.
@@ -381,7 +464,7 @@ pub enum ConflictReason {
     NotOpen,
     /// The open epoch has reached its record limit: open the next.
     EpochFull,
-    /// The open epoch is too old: open the next.
+    /// The open epoch is too old, or its expiry does not fit the timer: open the next.
     EpochOld,
     /// Only some of the records were written before: retry without them.
     Repeats,

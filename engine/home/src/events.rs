@@ -1,18 +1,19 @@
-//! Derives a chat's events (new messages, edits, membership changes) from applied state.
+//! Derives a chat's events (messages, edits, deletions, membership changes) from applied state.
 //!
 //! A [`Cursor`] counts the events of each kind that a reader has received. The counts only grow, so
 //! any node can continue a stream that another node began; a lagging node sends nothing until it has
-//! caught up. Message ids are their own count. Each edit has a row.
+//! caught up. Message ids are their own count. Each edit and deletion has a row.
 
+use crate::deletion::read::record_for;
 use crate::read;
 use crate::rows::{self, KvResult, table};
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, MessageId, Revision};
+use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, Revision};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Edits kept per chat. A reader that missed more must read the chat again.
+/// Edits and deletions kept per chat. A reader that missed more must read the chat again.
 pub const EDITS_KEPT: u64 = 1_024;
 
 /// An edit, in the order of the shard's log.
@@ -36,7 +37,7 @@ pub struct ChainTip {
 pub struct Cursor {
     /// Id of the last message.
     pub messages: MessageId,
-    /// Number of edits.
+    /// Number of edits and deletions.
     pub edits: u64,
     pub chain: ChainTip,
 }
@@ -68,14 +69,38 @@ impl FromStr for Cursor {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Messages and objects that were deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    /// First and last id of each range.
+    pub messages: Vec<(MessageId, MessageId)>,
+    pub objects: Vec<BlobId>,
+    /// Set if they left only this account's view.
+    pub only_for: Option<AccountId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChatEvent {
     Written(MessageId),
     Edited(EditRow),
+    Deleted(Removal),
     /// The reader missed edits that are no longer kept.
     Missed,
     /// The members or the ways to join changed.
     Members(u64),
+}
+
+impl ChatEvent {
+    /// Whether `account` gets this event. Deleted messages are not announced.
+    pub fn is_for(&self, kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
+        Ok(match self {
+            Self::Written(id) | Self::Edited(EditRow { message: id, .. }) => {
+                record_for(kv, chat, account, *id)?.is_some()
+            }
+            Self::Deleted(removal) => removal.only_for.is_none_or(|only| only == *account),
+            Self::Missed | Self::Members(_) => true,
+        })
+    }
 }
 
 fn count_key(chat: &ChatId) -> Vec<u8> {
@@ -91,9 +116,17 @@ fn edits(kv: &dyn KvRead, chat: &ChatId) -> KvResult<u64> {
 }
 
 pub(crate) fn record_edit(kv: &mut dyn Kv, chat: &ChatId, edit: EditRow) -> KvResult<()> {
+    record(kv, chat, &ChatEvent::Edited(edit))
+}
+
+pub(crate) fn record_removal(kv: &mut dyn Kv, chat: &ChatId, removal: Removal) -> KvResult<()> {
+    record(kv, chat, &ChatEvent::Deleted(removal))
+}
+
+fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvResult<()> {
     let number = edits(kv, chat)? + 1;
     rows::put(kv, &count_key(chat), &number)?;
-    rows::put(kv, &edit_key(chat, number), &edit)?;
+    rows::put(kv, &edit_key(chat, number), event)?;
     match number.checked_sub(EDITS_KEPT) {
         Some(old) if old > 0 => kv.delete(&edit_key(chat, old)),
         _ => Ok(()),
@@ -157,7 +190,7 @@ impl Watcher {
                     out.push((ChatEvent::Missed, *at));
                 }
                 at.edits = number;
-                out.push((ChatEvent::Edited(rows::decode(&key, &value)?), *at));
+                out.push((rows::decode(&key, &value)?, *at));
             }
         }
         let longer = end.chain.number > at.chain.number;
@@ -228,6 +261,7 @@ mod tests {
                 open: None,
                 last: None,
                 intent: None,
+                ttl_s: None,
             };
             rows::put(&mut self.kv, &rows::chat_key(&CHAT), &row).unwrap();
         }

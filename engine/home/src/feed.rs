@@ -1,10 +1,10 @@
-//! Tracks the freezes that custodians report in their feeds.
+//! Tracks the freezes and changed chains that custodians report in their feeds.
 //!
 //! A custodian whose feed has been silent for [`FEED_GRACE_MS`] counts as unusable.
 
 use crate::limits::FEED_GRACE_MS;
 use quorate_core::types::{ChatId, CustodianId, Mono};
-use quorate_protocol::peer::{Feed, FreezeScope};
+use quorate_protocol::peer::{ChainId, Feed, FreezeScope};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Past freezes kept per custodian. Beyond this they merge into one that covers all chats.
@@ -88,5 +88,86 @@ impl FreezeView {
     pub fn next_timeout(&self, now: Mono) -> Option<Mono> {
         let heard = self.custodians.values().filter_map(|s| s.heard);
         heard.map(|at| at + FEED_GRACE_MS + 1).filter(|at| *at > now).min()
+    }
+}
+
+/// Changed chains kept per custodian. Beyond this, the older half is forgotten.
+const CHANGES_KEPT_MAX: usize = 65_536;
+
+/// The changes in entries `from..until` of one custodian's log.
+#[derive(Debug, Default)]
+struct KnownChanges {
+    from: u64,
+    until: u64,
+    /// When the newest feed was requested.
+    asked: Mono,
+    /// When the log was last seen to be shorter than before.
+    rolled_back: Option<Mono>,
+    /// The newest entry that changed each chain.
+    chains: BTreeMap<ChainId, u64>,
+    closed_accounts: u64,
+}
+
+/// The accounts and chats that custodians' feeds have named as changed.
+#[derive(Debug, Default)]
+pub struct ChangeView {
+    custodians: BTreeMap<CustodianId, KnownChanges>,
+}
+
+impl ChangeView {
+    /// Applies a feed that was requested at `asked` and has arrived at `now`.
+    pub fn on_feed(&mut self, asked: Mono, now: Mono, custodian: &CustodianId, feed: &Feed) {
+        let known = self.custodians.entry(custodian.clone()).or_default();
+        if feed.position < known.until {
+            *known = KnownChanges { rolled_back: Some(now), ..KnownChanges::default() };
+        }
+        known.closed_accounts = feed.closed_accounts;
+        let Some(changes) = &feed.changes else { return };
+        if changes.from > known.until {
+            known.from = changes.from;
+        }
+        (known.until, known.asked) = (feed.position, asked);
+        for (chain, entry) in &changes.chains {
+            let newest = known.chains.entry(*chain).or_default();
+            *newest = (*newest).max(*entry);
+        }
+        while known.chains.len() > CHANGES_KEPT_MAX {
+            let mut entries: Vec<u64> = known.chains.values().copied().collect();
+            let middle = *entries.select_nth_unstable(known.chains.len() / 2).1;
+            known.chains.retain(|_, entry| *entry > middle);
+            known.from = known.from.max(middle.saturating_add(1));
+        }
+    }
+
+    /// Returns the log position from which the next feed has to list changes, if there is one.
+    pub fn position(&self, custodian: &CustodianId) -> Option<u64> {
+        self.custodians.get(custodian).map(|known| known.until).filter(|until| *until > 0)
+    }
+
+    /// Returns the number of accounts that a custodian has closed.
+    pub fn closed_accounts(&self, custodian: &CustodianId) -> u64 {
+        self.custodians.get(custodian).map_or(0, |known| known.closed_accounts)
+    }
+
+    /// Returns the latest time at which a custodian's answer about `chains` was still true.
+    ///
+    /// The answer was requested at `asked` and reflects log position `position`. Returns `None`
+    /// if one of the chains has changed since.
+    pub fn valid_at(
+        &self,
+        custodian: &CustodianId,
+        (asked, position): (Mono, u64),
+        chains: impl IntoIterator<Item = ChainId>,
+    ) -> Option<Mono> {
+        let Some(known) = self.custodians.get(custodian) else { return Some(asked) };
+        if chains.into_iter().any(|chain| known.chains.get(&chain) >= Some(&position)) {
+            return None;
+        }
+        let covered = (known.from..=known.until).contains(&position);
+        Some(if covered && known.rolled_back < Some(asked) {
+            asked.max(known.asked)
+        } else {
+            asked
+        })
     }
 }

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 pub mod apply;
 pub mod command;
+pub mod deletion;
 pub mod events;
 pub mod feed;
 pub mod lease;

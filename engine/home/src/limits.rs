@@ -1,5 +1,7 @@
 //! Limits and timeouts of a home.
 
+use quorate_core::crypto::message::record_keys::PART_KEYS_MAX;
+
 /// Records that one epoch's key may encrypt, including edits.
 pub const EPOCH_RECORDS_MAX: u32 = 4096;
 /// How long an epoch accepts writes.
@@ -7,15 +9,20 @@ pub const EPOCH_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// How long an idempotency key is remembered, in entry time.
 pub const IDEMPOTENCY_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// How long receipts stay in the journal: enough for a yearly audit that runs late.
+///
+/// This may exceed [`METADATA_MS_MAX`], because a receipt names no account, device or chat.
 pub const RECEIPT_MS_MAX: u64 = 400 * 24 * 3600 * 1000;
+/// How long rows about past events stay. A day is left to the 12 months, for a late sweep.
+pub const METADATA_MS_MAX: u64 = 364 * 24 * 3600 * 1000;
+/// How long admins of a group or channel can read a text that its author removed.
+pub const ADMIN_LIST_MS: u64 = 48 * 3600 * 1000;
 /// Records in one `WriteMessages`.
 pub const WRITE_RECORDS_MAX: usize = 1024;
 /// An encrypted record: 1 MiB of content, plus nonce, tag and envelope.
 pub const SEALED_BYTES_MAX: usize = (1 << 20) + 4096;
 /// 64 characters and an internal prefix.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64 * 4 + 16;
-/// A device id in hex.
-pub const DEVICE_BYTES_MAX: usize = 64;
+pub const OPERATOR_NAME_BYTES_MAX: usize = 64;
 /// Statements read at once. A read always returns at least one.
 pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
 /// Items in one batched command, such as `EpochAcks` or `Journal`.
@@ -24,8 +31,18 @@ pub const BATCH_ITEMS_MAX: usize = 1024;
 pub const SERVICES_MAX: usize = 1024;
 /// How long statements of lower ranks are refused after a removal lost the race for a number.
 pub const PRECEDENCE_MS: u64 = 10_000;
-/// Pending deletion statements of one chat.
-pub const DELETIONS_MAX: u32 = 1024;
+/// How long deletions in an epoch are collected before its key is replaced.
+pub const COLLECTION_MS_MIN: u64 = 30_000;
+/// The collection window doubles up to this while deletions go on.
+pub const COLLECTION_MS_MAX: u64 = 600_000;
+/// How long the replacement of a key waits for the write margin, and again for all voters.
+pub const REKEY_WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
+/// Messages that one statement removes one by one.
+pub const DELETED_AT_ONCE_MAX: usize = 4096;
+/// Epochs of former revisions that a deletion re-keys for one message, and as many stained ones.
+pub const EXTRA_EPOCHS_MAX: usize = 64;
+/// Parts of an epoch's list of record keys.
+pub const LIST_PARTS_MAX: usize = EPOCH_RECORDS_MAX as usize / PART_KEYS_MAX;
 pub const POLICY_BYTES_MAX: usize = 64 << 10;
 /// How long the leader waits for the write margin before it opens an under-replicated epoch.
 pub const MARGIN_WAIT_MS: u64 = 3_000;

@@ -14,7 +14,7 @@
 //! recorded within [`CHUNK_RECORD_MS_MAX`] of its encryption or never.
 
 use quorate_core::crypto::blob::Layout;
-use quorate_core::types::{BlobId, ChatId, EpochNo, KeyId, WallMs};
+use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId, EpochNo, KeyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,8 @@ pub struct BeginUpload {
     pub key: KeyRef,
     /// Fresh random bytes.
     pub blob: BlobId,
-    pub device: String,
+    pub account: AccountId,
+    pub device: DeviceId,
     /// Unique per device and chat.
     pub idempotency: String,
     pub layout: Layout,
@@ -127,7 +128,8 @@ pub enum UploadReply {
 /// The fields that uploads and objects share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectHead {
-    pub device: String,
+    pub account: AccountId,
+    pub device: DeviceId,
     pub epoch: EpochNo,
     /// The data key that wraps the object's key.
     pub key_id: KeyId,
@@ -156,6 +158,7 @@ pub struct UploadRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRow {
     pub head: ObjectHead,
+    pub idempotency: String,
     /// Entry time of its completion.
     pub at_ms: WallMs,
 }

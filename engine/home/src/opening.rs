@@ -14,8 +14,11 @@
 //! The style of a protocol state machine without I/O follows Oxide's trust-quorum.
 
 use crate::command::{
-    Command, Conflict, EpochAck, EpochIntent, KeySplitState, Reply, SealedLeaf, SplitLeaf,
+    Command, Conflict, EpochAck, EpochIntent, KeySplitState, RekeyIntent, Reply, SealedLeaf,
+    SealedRecordKey, SplitLeaf,
 };
+use crate::deletion::admin_list::UnsealedKeys;
+use crate::deletion::list::Survivors;
 use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX};
 use crate::read::PendingIntent;
 use crate::rows::{LeafRow, LeafState};
@@ -182,6 +185,24 @@ impl PreparedIntent {
     /// Returns the intent to propose.
     pub fn command(&self) -> Command {
         Command::EpochIntent(self.intent.clone())
+    }
+    /// Makes this the key that replaces an epoch's key, and wipes it.
+    pub fn into_rekey<R: CryptoRng + ?Sized>(
+        self,
+        survivors: Survivors,
+        rng: &mut R,
+    ) -> RekeyIntent {
+        survivors.seal(self.intent, self.key, rng)
+    }
+    /// Makes this an admin key, and wipes it. Its shares expire, so they may be sent at once.
+    pub fn into_admin_key(
+        self,
+        deployment: DeploymentId,
+        keys: UnsealedKeys,
+        nonce: impl Fn() -> [u8; 24],
+    ) -> (EpochIntent, Vec<SealedRecordKey>) {
+        let sealed = keys.seal(deployment, &self.intent, &self.key, nonce);
+        (self.intent, sealed)
     }
     /// Starts the opening if `reply` confirms this intent. Otherwise the data key is dropped.
     pub fn committed(

@@ -6,7 +6,7 @@
 use crate::limits::{SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
-    self, ChatRow, DeletionRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
+    self, ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
     OutboxRow, PolicyRow, RecordRow, ServiceRow, missing, table, tail,
 };
 use quorate_authz::envelope::Envelope;
@@ -15,11 +15,12 @@ use quorate_core::planted::forgotten;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, PublicKey,
-    ServiceId, SessionId, StatementHash,
+    AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
+    PublicKey, ServiceId, SessionId,
 };
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const POLICIES_READ_MAX: usize = 4096;
 const STATEMENTS_MAX: usize = 1024;
@@ -85,8 +86,20 @@ pub fn members(
     })
 }
 
+/// Returns a member with the role that it acts in. A closed account is a member of nothing.
 pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<Option<Member>> {
-    rows::get(kv, &rows::member_key(chat, account))
+    let member = rows::get(kv, &rows::member_key(chat, account))?;
+    Ok(match rows::CLOSURES.succession(kv, chat)? {
+        None => member,
+        Some(_) if rows::CLOSURES.is_closed(kv, account)? => None,
+        Some(succession) => member.map(|member| succession.promote(account, member)),
+    })
+}
+
+/// Whether an account is closed and all its chats are updated.
+pub fn closing_is_complete(kv: &dyn KvRead, account: &AccountId) -> KvResult<bool> {
+    let chats = rows::scan(kv, &rows::key(table::ACCOUNT, &[&account.0]), None, 1, |_, _| Ok(()))?;
+    Ok(chats.is_empty() && rows::CLOSURES.is_closed(kv, account)?)
 }
 
 /// Returns an invite that is neither revoked nor used up. It may have expired.
@@ -120,9 +133,9 @@ pub fn chats_of(
     limit: usize,
 ) -> KvResult<Vec<(ChatId, ChatRow)>> {
     let prefix = rows::key(table::ACCOUNT, &[&account.0]);
-    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
+    rows::scan_some(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
         let id = ChatId(tail(key, prefix.len())?);
-        Ok((id, chat(kv, &id)?.ok_or_else(|| missing("row", &id))?))
+        Ok(chat(kv, &id)?.map(|row| (id, row)))
     })
 }
 
@@ -152,16 +165,20 @@ pub fn chats(
     })
 }
 
-pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Option<RecordRow>> {
-    rows::get(kv, &rows::record_key(chat, message))
+pub fn cleared(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
+    rows::get(kv, &rows::key(table::CLEARED, &[&chat.0]))
 }
 
-pub fn deletion(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    id: &StatementHash,
-) -> KvResult<Option<DeletionRow>> {
-    rows::get(kv, &rows::deletion_key(chat, id))
+/// Whether an epoch's messages and objects were all deleted. Their rows may still exist.
+pub fn is_cleared(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
+    Ok(cleared(kv, chat)?.is_some_and(|row| epoch <= row.last_epoch))
+}
+
+pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Option<RecordRow>> {
+    if message > 0 && cleared(kv, chat)?.is_some_and(|row| message < row.next) {
+        return Ok(None);
+    }
+    rows::get(kv, &rows::record_key(chat, message))
 }
 
 /// Up to `limit` records from `from` on, in order of id.
@@ -171,9 +188,30 @@ pub fn page(
     from: MessageId,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    let end = rows::prefix_end(&rows::key(table::RECORD, &[&chat.0]));
-    let rows = kv.scan(&rows::record_key(chat, from), &end, limit, false)?;
-    rows.iter().map(|(k, v)| Ok((u64::from_be_bytes(tail(k, 33)?), rows::decode(k, v)?))).collect()
+    records(kv, chat, from..MessageId::MAX, limit)
+}
+
+/// Up to `limit` records with ids in `ids`, in order.
+pub fn records(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<Vec<(MessageId, RecordRow)>> {
+    let first_kept = cleared(kv, chat)?.map_or(1, |row| row.next);
+    let mut found = Vec::new();
+    for part in [ids.start..ids.end.min(1), ids.start.max(first_kept)..ids.end] {
+        if !part.is_empty() && found.len() < limit {
+            let [from, to] = [part.start, part.end].map(|id| rows::record_key(chat, id));
+            found.extend(kv.scan(&from, &to, limit - found.len(), false)?);
+        }
+    }
+    found.iter().map(|(k, v)| Ok((u64::from_be_bytes(tail(k, 33)?), rows::decode(k, v)?))).collect()
+}
+
+/// Returns the key that opens an epoch's records, unless the epoch has ended.
+pub fn current_key(kv: &dyn KvRead, chat: &ChatId, number: EpochNo) -> KvResult<Option<KeyId>> {
+    Ok(epoch(kv, chat, number)?.filter(|row| !row.ended).map(|row| row.key_id))
 }
 
 pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<EpochRow>> {
@@ -184,12 +222,12 @@ pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<KeySplitRow
     rows::get(kv, &rows::key(table::KEY_SPLIT, &[&key_id.0]))
 }
 
-/// Returns the epoch that uses a key. An abandoned key has none: its epoch number is reused.
+/// Returns the epoch that uses a key. Abandoned and retired keys have none.
 pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> KvResult<Option<(EpochNo, EpochRow)>> {
     match key_split(kv, &key.key_id)? {
         Some(d) if d.chat == key.chat && d.abandoned_ms.is_none() => {
-            let row = epoch(kv, &d.chat, d.epoch)?.filter(|row| row.key_id == key.key_id);
-            Ok(Some((d.epoch, row.ok_or_else(|| missing("epoch", &d.chat))?)))
+            let row = epoch(kv, &d.chat, d.epoch)?;
+            Ok(row.filter(|row| row.key_id == key.key_id && !row.ended).map(|row| (d.epoch, row)))
         }
         _ => Ok(None),
     }
@@ -199,7 +237,7 @@ pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> KvResult<Option<(EpochNo, Epoc
 pub fn first_result(
     kv: &dyn KvRead,
     chat: &ChatId,
-    device: &str,
+    device: &DeviceId,
     idempotency: &str,
 ) -> KvResult<Option<IdempotencyRow>> {
     let row = rows::get::<IdempotencyRow>(kv, &rows::idempotency_key(chat, device, idempotency))?;
@@ -229,7 +267,16 @@ pub fn pending_intent(kv: &dyn KvRead, id: &ChatId) -> KvResult<Option<PendingIn
     let row = epoch(kv, id, epoch_no)?
         .filter(|r| r.key_id == key_id)
         .ok_or_else(|| missing("intent", id))?;
-    let mut undelivered = BTreeMap::new();
+    let (key, undelivered) = (KeyRef { chat: *id, key_id }, undelivered(kv, &row)?);
+    Ok(Some(PendingIntent { key, epoch: epoch_no, row, undelivered }))
+}
+
+/// Returns the shares of a committed key split that are in the outbox.
+pub fn undelivered(
+    kv: &dyn KvRead,
+    row: &EpochRow,
+) -> KvResult<BTreeMap<CustodianId, (SessionId, SealedItem)>> {
+    let (mut undelivered, key_id) = (BTreeMap::new(), row.key_id);
     for leaf in row.leaves.iter().filter(|l| l.state == LeafState::Pending) {
         let Some(session) = leaf.session else {
             continue;
@@ -239,8 +286,7 @@ pub fn pending_intent(kv: &dyn KvRead, id: &ChatId) -> KvResult<Option<PendingIn
             undelivered.insert(leaf.custodian.clone(), (session, item(row, key_id)));
         }
     }
-    let key = KeyRef { chat: *id, key_id };
-    Ok(Some(PendingIntent { key, epoch: epoch_no, row, undelivered }))
+    Ok(undelivered)
 }
 
 /// Undelivered shares for one custodian, in order of session and key id, after `after`.
@@ -311,7 +357,9 @@ pub fn upload(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
 }
 
 pub fn object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
-    rows::get(kv, &rows::object_key(table::OBJECT, of))
+    let cleared = cleared(kv, &of.chat)?.map(|row| row.last_epoch);
+    let row: Option<ObjectRow> = rows::get(kv, &rows::object_key(table::OBJECT, of))?;
+    Ok(row.filter(|row| Some(row.head.epoch) > cleared))
 }
 
 /// Returns an object's encrypted manifest.
@@ -323,7 +371,7 @@ pub fn manifest(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<Vec<u8>>> {
 pub fn upload_id(
     kv: &dyn KvRead,
     chat: &ChatId,
-    device: &str,
+    device: &DeviceId,
     idempotency: &str,
 ) -> KvResult<Option<BlobId>> {
     rows::get(kv, &rows::upload_key(chat, device, idempotency))
@@ -337,8 +385,9 @@ pub fn objects(
     limit: usize,
 ) -> KvResult<Vec<(BlobId, ObjectRow)>> {
     let prefix = rows::key(table::OBJECT, &[&chat.0]);
-    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, value| {
-        Ok((object_ref(key, 1)?.blob, rows::decode(key, value)?))
+    rows::scan_some(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
+        let of = object_ref(key, 1)?;
+        Ok(object(kv, &of)?.map(|row| (of.blob, row)))
     })
 }
 

@@ -5,16 +5,15 @@
 //! time (see [`crate::apply`]).
 
 use crate::objects::ObjectRef;
-use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::ChatHead;
+use quorate_authz::membership::{ChatHead, ClosureTables};
 use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, KeyId, MessageId, PolicyId, PublicKey,
-    Revision, ServiceId, SessionId, StatementHash, WallMs, codec,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
+    PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
 };
 use quorate_protocol::peer::StoreOutcome;
 use serde::de::DeserializeOwned;
@@ -43,7 +42,7 @@ pub mod table {
     pub const SESSION: u8 = 0x07;
     /// custodian, 0, session id, key id → [`OutboxRow`](super::OutboxRow).
     pub const OUTBOX: u8 = 0x08;
-    /// chat, device length (1), device, key → [`IdempotencyRow`](super::IdempotencyRow).
+    /// chat, device, key → [`IdempotencyRow`](super::IdempotencyRow).
     pub const IDEMPOTENCY: u8 = 0x09;
     /// entry time (8), log index (8) → list of idempotency keys written then.
     pub const IDEMPOTENCY_TIME: u8 = 0x0a;
@@ -51,7 +50,7 @@ pub mod table {
     pub const RECEIPT: u8 = 0x0b;
     /// chat, epoch (4) of an under-replicated epoch → nothing.
     pub const UNDER_REPLICATED: u8 = 0x0c;
-    /// key id → [`KeySplitRow`](super::KeySplitRow), kept for ever.
+    /// key id → [`KeySplitRow`](super::KeySplitRow), kept for a year after its last use.
     pub const KEY_SPLIT: u8 = 0x0d;
     /// custodian, 0, key id → chat: abandonments it has not confirmed.
     pub const ABANDONED: u8 = 0x0e;
@@ -69,15 +68,37 @@ pub mod table {
     pub const UNDO: u8 = 0x14;
     /// chat → [`PrecedenceRow`](super::PrecedenceRow).
     pub const PRECEDENCE: u8 = 0x4c;
-    /// chat, hash of a deletion statement → [`DeletionRow`](super::DeletionRow).
+    /// chat, account, hash of its deletion statement → `DeletionRow`.
     pub const DELETION: u8 = 0x15;
-    /// chat → number of pending deletions.
-    pub const DELETIONS: u8 = 0x16;
+    /// chat, epoch (4) → `RekeyRow`.
+    pub const REKEY: u8 = 0x60;
+    /// end of the collection window (8), chat, epoch (4) → nothing.
+    pub const REKEY_DUE: u8 = 0x61;
+    /// chat, epoch (4), `ListItem` → nothing: an object, or a record that was edited in the epoch.
+    pub const EPOCH_ITEM: u8 = 0x62;
+    /// key id, the part's last `ListItem` → `ListPartRow`.
+    pub const KEY_LIST: u8 = 0x63;
+    /// chat, message id (8) → the epochs that hold its former or refused revisions.
+    pub const FORMER_EPOCHS: u8 = 0x64;
+    /// chat, account, last message id (8) → first id of a range that the account has hidden.
+    pub const HIDDEN: u8 = 0x65;
+    /// chat → [`ClearedRow`](super::ClearedRow).
+    pub const CLEARED: u8 = 0x66;
+    /// first key of a range of rows to drop → the raw end of the range.
+    pub const GARBAGE: u8 = 0x67;
+    /// `RetiredKeyId` → `RetiredRow`.
+    pub const RETIRED: u8 = 0x68;
+    /// log index (8), `RetiredKeyId` → time of a retirement that a voter may lack.
+    pub const UNREPLICATED: u8 = 0x69;
+    /// custodian, 0, `EraseQueue` (1), `RetiredKeyId` → nothing.
+    pub const ERASE_QUEUE: u8 = 0x6a;
+    /// key id, custodian → its latest `EraseOutcome`.
+    pub const ERASE_ANSWER: u8 = 0x6b;
     /// service → [`ServiceRow`](super::ServiceRow).
     pub const SERVICE: u8 = 0x17;
     /// chat, blob → [`UploadRow`](crate::objects::UploadRow).
     pub const UPLOAD: u8 = 0x18;
-    /// chat, device length (1), device, idempotency key → blob of an upload or object.
+    /// chat, device, idempotency key → blob of an upload or object.
     pub const UPLOAD_KEY: u8 = 0x19;
     /// expiry (8), chat, blob → nothing. Expiry 0 marks an ended upload whose chunk rows remain.
     pub const UPLOAD_TIME: u8 = 0x1a;
@@ -87,7 +108,7 @@ pub mod table {
     pub const OBJECT: u8 = 0x1c;
     /// chat, blob → the object's encrypted manifest, raw.
     pub const MANIFEST: u8 = 0x1d;
-    /// chat → number of edits; chat, edit number (8) → [`EditRow`](crate::events::EditRow).
+    /// chat → number of edits and deletions; chat, number (8) → `ChatEvent`.
     pub const EDIT: u8 = 0x40;
     /// receipt time (8), custodian, 0, entry (8) → nothing: a receipt without a proof.
     pub const UNPROVEN: u8 = 0x48;
@@ -101,7 +122,31 @@ pub mod table {
     pub const REGISTER_SEEN: u8 = 0x44;
     /// account → number and `Envelope` of the newest statement that got its number here.
     pub const ACCOUNT_STATEMENT: u8 = 0x50;
+    /// closed account → nothing.
+    pub const CLOSED_ACCOUNT: u8 = 0x78;
+    /// chat with a closed member → `Succession`.
+    pub const SUCCESSION: u8 = 0x79;
+    /// time (8), `Timer` → nothing.
+    pub const TIMER: u8 = 0x80;
+    /// chat, message id (8) → `Deadline`.
+    pub const DEADLINE: u8 = 0x81;
+    /// chat, blob of a seen object → when it is deleted, and the statement.
+    pub const SEEN: u8 = 0x82;
+    /// chat, message id (8), revision (4) → `RemovedRow`.
+    pub const REMOVED: u8 = 0x83;
+    /// chat, message id (8), revision (4) → [`RecordRow`](super::RecordRow) on the admin list.
+    pub const REMOVED_TEXT: u8 = 0x84;
+    /// chat, epoch (4), message id (8), revision (4) of a text without an admin key → nothing.
+    pub const UNSEALED: u8 = 0x85;
+    /// `RetiredKeyId` of a live admin key → its `EpochIntent`, without shares.
+    pub const ADMIN_KEY: u8 = 0x86;
 }
+
+pub const CLOSURES: ClosureTables = ClosureTables {
+    members: table::MEMBER,
+    closed: table::CLOSED_ACCOUNT,
+    successions: table::SUCCESSION,
+};
 
 /// The shard's clock, policy and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,6 +190,8 @@ pub struct ChatRow {
     pub last: Option<(EpochNo, KeyId)>,
     /// The epoch that is being opened.
     pub intent: Option<(EpochNo, KeyId)>,
+    /// How long new messages and objects are kept.
+    pub ttl_s: Option<u32>,
 }
 
 /// A removal or demotion that lost the race for a number, and that its signer will sign again.
@@ -155,12 +202,12 @@ pub struct PrecedenceRow {
     pub at_ms: WallMs,
 }
 
-/// A pending deletion.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletionRow {
-    /// Its mandate ends 24 hours after it was signed.
-    pub statement: Envelope,
-    pub at_ms: WallMs,
+/// Hides the messages and objects of a chat that was cleared or deleted. Kept for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClearedRow {
+    /// The first message that is not cleared.
+    pub next: MessageId,
+    pub last_epoch: EpochNo,
 }
 
 /// A service credential. Every shard has a copy.
@@ -179,6 +226,7 @@ pub struct OpenEpoch {
     pub epoch: EpochNo,
     pub key_id: KeyId,
     pub opened_ms: WallMs,
+    pub expires_ms: Option<WallMs>,
     /// Records encrypted under its key, edits included.
     pub records: u32,
     pub under_replicated: bool,
@@ -195,8 +243,9 @@ pub struct RecordRow {
     /// The account that wrote this revision. It can change only for the profile.
     pub account: AccountId,
     /// The device or service that wrote this revision.
-    pub device: String,
+    pub device: DeviceId,
     pub epoch: EpochNo,
+    /// The key that encrypted it. A deletion may since have given the epoch another key.
     pub key_id: KeyId,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
@@ -230,6 +279,12 @@ pub struct EpochRow {
     pub intent_ms: WallMs,
     pub opened_ms: Option<WallMs>,
     pub closed_ms: Option<WallMs>,
+    /// The chat's next message id when the epoch opened.
+    pub first: MessageId,
+    /// The raft term in which its current key came into use.
+    pub term: u64,
+    /// All of it was deleted, and its key is retired.
+    pub ended: bool,
     pub under_replicated: bool,
 }
 
@@ -340,12 +395,6 @@ pub fn invite_key(chat: &ChatId, invite: &PublicKey) -> Vec<u8> {
 pub fn statement_key(chat: &ChatId, number: u64) -> Vec<u8> {
     key(table::STATEMENT, &[&chat.0, &number.to_be_bytes()])
 }
-pub fn deletion_key(chat: &ChatId, id: &StatementHash) -> Vec<u8> {
-    key(table::DELETION, &[&chat.0, &id.0])
-}
-pub fn deletions_key(chat: &ChatId) -> Vec<u8> {
-    key(table::DELETIONS, &[&chat.0])
-}
 pub fn undo_key(chat: &ChatId) -> Vec<u8> {
     key(table::UNDO, &[&chat.0])
 }
@@ -365,7 +414,7 @@ pub fn object_key(table: u8, of: &ObjectRef) -> Vec<u8> {
 pub fn chunk_key(of: &ObjectRef, index: u32) -> Vec<u8> {
     key(table::CHUNK, &[&of.chat.0, &of.blob.0, &index.to_be_bytes()])
 }
-pub fn upload_key(chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
+pub fn upload_key(chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
     by_device(table::UPLOAD_KEY, chat, device, idempotency)
 }
 pub fn outbox_key(custodian: &CustodianId, session: &SessionId, key_id: &KeyId) -> Vec<u8> {
@@ -375,13 +424,11 @@ pub fn outbox_key(custodian: &CustodianId, session: &SessionId, key_id: &KeyId) 
 pub fn abandoned_key(custodian: &CustodianId, key_id: &KeyId) -> Vec<u8> {
     key(table::ABANDONED, &[custodian.as_str().as_bytes(), &[0], &key_id.0])
 }
-pub fn idempotency_key(chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
+pub fn idempotency_key(chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
     by_device(table::IDEMPOTENCY, chat, device, idempotency)
 }
-/// The caller must have checked that `device` has at most 64 bytes.
-fn by_device(table: u8, chat: &ChatId, device: &str, idempotency: &str) -> Vec<u8> {
-    let len = u8::try_from(device.len()).unwrap_or(u8::MAX);
-    key(table, &[&chat.0, &[len], device.as_bytes(), idempotency.as_bytes()])
+fn by_device(table: u8, chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
+    key(table, &[&chat.0, &device.0, idempotency.as_bytes()])
 }
 /// The end of the range of keys that start with `prefix`.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
@@ -405,6 +452,28 @@ pub(crate) fn scan<T>(
 ) -> KvResult<Vec<T>> {
     let from = after.map_or_else(|| prefix.to_vec(), |after| [prefix, after, &[0]].concat());
     kv.scan(&from, &prefix_end(prefix), limit, false)?.iter().map(|(k, v)| map(k, v)).collect()
+}
+
+/// Like [`scan`], but rows that `map` leaves out do not count towards `limit`.
+pub(crate) fn scan_some<T>(
+    kv: &dyn KvRead,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    limit: usize,
+    mut map: impl FnMut(&[u8], &[u8]) -> KvResult<Option<T>>,
+) -> KvResult<Vec<T>> {
+    let (mut found, mut after) = (Vec::new(), after.map(<[u8]>::to_vec));
+    while found.len() < limit {
+        let step = scan(kv, prefix, after.take().as_deref(), limit - found.len(), |key, value| {
+            after = Some(key[prefix.len()..].to_vec());
+            map(key, value)
+        })?;
+        if step.is_empty() {
+            break;
+        }
+        found.extend(step.into_iter().flatten());
+    }
+    Ok(found)
 }
 
 /// Reads `N` bytes at offset `at`.

@@ -11,8 +11,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::{GrantRefusal, MandateRefusal};
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, NodeId, OfficerId,
-    OrderId, PolicyId, RequestId, WallMs,
+    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, EpochNo, HomeId, KeyId, NodeId,
+    OfficerId, OrderId, PolicyId, RequestId, WallMs,
 };
 use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -61,7 +61,7 @@ pub enum EntryKind {
     Release,
     /// Shares of epochs that never opened were deleted.
     Abandon,
-    /// Shares were deleted at the expiry fixed when the key was split.
+    /// Shares were deleted at the `due_ms` that an earlier entry gave them.
     Expire,
     Freeze,
     /// A node holds a key version durably.
@@ -120,6 +120,12 @@ pub enum EntryKind {
     Pruned,
     /// A home registered a disclosure of metadata.
     MetadataDisclosed,
+    /// A home asked to destroy shares after a deletion. `reason` names the cause.
+    Erase,
+    /// The disclosed fields of all entries before `number` reached the retention limit.
+    FieldsExpired,
+    /// An account was closed for good. `reason` names the custodians that agreed.
+    AccountClosed,
 }
 
 /// What happened to one key.
@@ -145,7 +151,9 @@ pub enum KeyOutcome {
     /// The key belongs to another home, or the order does not permit its release.
     NotAuthorised,
     Destroyed,
-    /// The key cannot be abandoned.
+    /// The share will be destroyed at `due_ms`, or after a hold or freeze that lasts longer.
+    Scheduled,
+    /// The key cannot be abandoned or erased.
     Refused,
     /// The account's release budget is exhausted.
     AccountBudget,
@@ -202,6 +210,21 @@ pub struct KeyLine {
     /// The wrapping version of the share concerned.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub version: Option<u32>,
+    /// The epoch of a stored share.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub epoch: Option<EpochNo>,
+    /// When a stored or scheduled share is to be destroyed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub due_ms: Option<WallMs>,
+    /// The key that replaces an erased one.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub successor: Option<KeyId>,
+}
+
+impl KeyLine {
+    pub fn new(key: KeyId, chat: u16, outcome: KeyOutcome, version: Option<u32>) -> Self {
+        Self { key, chat, outcome, version, epoch: None, due_ms: None, successor: None }
+    }
 }
 
 /// Identifies an operator in an entry.

@@ -179,6 +179,9 @@ fn entry_json_is_frozen() {
     let opening = blinds.chat(0, &ChatId([9; 32]));
     entry.chats = vec![HexBytes(opening.commitment())];
     entry.keys = vec![KeyLine {
+        epoch: None,
+        due_ms: None,
+        successor: None,
         key: KeyId([4; 16]),
         chat: 0,
         outcome: KeyOutcome::Released,

@@ -7,6 +7,8 @@
 #[macro_use]
 pub mod operation;
 pub mod api;
+pub mod erasure;
 pub mod peer;
 pub mod program;
+pub mod releases;
 pub mod statement;

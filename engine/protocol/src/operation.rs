@@ -5,7 +5,7 @@
 //! CONTRIBUTING.md has an example.
 
 use quorate_authz::grant::GrantAction;
-use quorate_core::types::{AccountId, BlobId, ChatId, Revision};
+use quorate_core::types::{AccountId, BlobId, ChatId, Revision, StatementHash};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -140,6 +140,7 @@ pub trait PathValue: FromStr<Err: Display> {
 impl PathValue for ChatId {}
 impl PathValue for AccountId {}
 impl PathValue for BlobId {}
+impl PathValue for StatementHash {}
 impl PathValue for String {}
 impl PathValue for u64 {
     const IS_NUMBER: bool = true;

@@ -4,7 +4,9 @@
 //! validates a request before it proposes anything. The `home` of a request must match the
 //! certificate of the connection.
 
+use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
+use crate::releases::KeyReleases;
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -27,6 +29,8 @@ pub const PROTOCOL_VERSION: u8 = 1;
 pub const UNCONFIRMED: &str = "unconfirmed";
 /// Reply code for a check of a statement that was accepted before.
 pub const ALREADY_APPLIED: &str = "already_applied";
+/// Most accounts in one message about closings.
+pub const ACCOUNTS_PER_PAGE: usize = 256;
 /// Most chats in one lookup.
 pub const CHATS_PER_LOOKUP_MAX: usize = 64;
 /// Most keys in one request. This keeps a `Release` log entry below 60 KiB.
@@ -40,7 +44,7 @@ pub enum CustodianRequest {
     Release(ReleaseRequest),
     /// Tombstones the keys of epochs that never opened.
     Abandon(AbandonRequest),
-    /// Polls for freezes, which end leases.
+    /// Polls for freezes, which end leases, and for changes of accounts and chats.
     Feed {
         /// The feed position that the home knows. Without news, the reply is delayed by up to
         /// [`FEED_HOLD_MS`]. Position 0 is answered at once.
@@ -61,6 +65,16 @@ pub enum CustodianRequest {
     Disclosure(DisclosureRequest),
     /// Asks whether an account statement would be accepted. If so, the reply has the present tip.
     CheckAccountStatement(StatementRequest),
+    Erase(EraseRequest),
+    /// Asks for the closed accounts in order of closing, without the first `skip`.
+    ClosedAccounts {
+        skip: u64,
+    },
+    /// Asks for an account's releases to this home, from log entry `from` on.
+    KeyReleases {
+        account: AccountId,
+        from: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +118,11 @@ pub enum CustodianReply {
     Proven(Option<LogProof>),
     /// The newest register entry that this custodian recorded, if any.
     Disclosure(Option<DisclosureSeen>),
+    /// One outcome per key, in order.
+    Erased(Vec<EraseOutcome>),
+    /// At most [`ACCOUNTS_PER_PAGE`].
+    ClosedAccounts(Vec<AccountId>),
+    KeyReleases(KeyReleases),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,6 +226,8 @@ pub enum Reason {
     Write,
     /// A drill or test deployment.
     Drill,
+    /// The home indexes or analyses content.
+    Search,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -438,6 +459,8 @@ pub struct LookupReply {
     pub device: DeviceStanding,
     /// One membership per requested chat, in order.
     pub chats: Vec<MemberStanding>,
+    /// When a live device expires.
+    pub expires_ms: WallMs,
 }
 
 /// The hashes of an entry in a home's register of metadata disclosures.
@@ -490,12 +513,28 @@ pub enum FreezeScope {
 }
 
 /// A custodian's restrictions in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed {
     /// The log position that this feed reflects. Homes discard releases older than a known freeze.
     pub position: u64,
     /// The active freezes, each with the log position at which it began.
     pub freezes: Vec<(FreezeScope, u64)>,
+    /// When the custodian last found that it was rolled back, or 0. After a change, it may hold
+    /// shares again whose destruction it had attested.
+    pub rolled_back_ms: WallMs,
+    /// `None` if the request named no position.
+    pub changes: Option<ChainChanges>,
+    /// The number of closed accounts.
+    pub closed_accounts: u64,
+}
+
+/// The chains in which a device or member may have lost a right.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChainChanges {
+    /// The list is complete from this log entry on. It can be later than the requested one.
+    pub from: u64,
+    /// Each chain with the entry that changed it.
+    pub chains: Vec<(ChainId, u64)>,
 }
 
 /// Longest delay of a reply to `Feed`. It is short, so that a home notices a failure in seconds.
@@ -529,7 +568,7 @@ impl Receipt {
     }
 }
 
-fn signed<T: Serialize>(label: &str, value: &T) -> Vec<u8> {
+pub(crate) fn signed<T: Serialize>(label: &str, value: &T) -> Vec<u8> {
     [label.as_bytes(), &[0], &quorate_core::types::codec::encode(PROTOCOL_VERSION, value)].concat()
 }
 

@@ -142,7 +142,7 @@ fn check_custodian(got: &CustodianId, expected: &CustodianId) -> Result<(), Stat
     Err(StatementError::Custodian { got: got.clone(), expected: expected.clone() })
 }
 
-fn check_signature(
+pub(crate) fn check_signature(
     key: &[u8; 32],
     bytes: &[u8],
     signature: &[u8],

@@ -17,7 +17,7 @@ use crate::input::{
     self, ABOUT, AuditInfo, AuditRequest, Files, HOME_POLICIES, HomePolicies, KnownPolicy,
     POLICY_FILE, Period, PolicyLine, Volume, log_file,
 };
-use crate::replay::{ReplayedLogs, changes::Change, tally::DAY_MS};
+use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue, tally::DAY_MS};
 use crate::words::{span, time};
 use quorate_authz::officers::Statement;
 use quorate_authz::orders::{Order, order_id};
@@ -117,6 +117,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
             executed.entry(*id).or_default().insert(custodian.clone());
         }
     }
+    find_overdue(&logs, now_ms, &mut notes.found);
     let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));
     let answers = possession::read(request, &about, &logs, &mut notes);
     let (mut counted, mut metadata, mut margins) = (None, None, Vec::new());

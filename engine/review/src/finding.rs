@@ -130,6 +130,15 @@ codes! {
     /// The released share was never stored, or belongs to another home or chat.
     ReleaseNotHeld: "release_of_foreign_share", Breach, Proven,
         "ask the officers where the share came from";
+    /// No deletion, expiry or decision of the officers allowed the destruction at that time.
+    DestroyedWithoutCause: "destroyed_without_cause", Breach, Proven,
+        "the custodian runs modified software: have it inspected, and check that the other custodians still hold these keys";
+    /// A deletion destroyed a share although the epoch's new key never arrived.
+    DestroyedWithoutSuccessor: "destroyed_without_successor", Warning, Proven,
+        "ask the home's operator why the new key was not delivered, and check that the chat can still be read";
+    /// A share is held four days after its deletion or expiry, without a legal hold.
+    DeletionOverdue: "deletion_overdue", Warning, Proven,
+        "ask the home's operator whether the custodian was asked to destroy the shares, and its officers why it has not";
     BudgetExceeded: "budget_exceeded", Breach, Proven,
         "compare the custodian's software with the version it declares";
     OrderNotInForce: "order_not_in_force", Breach, Attested,
@@ -137,9 +146,6 @@ codes! {
     /// A release covers a chat or date outside the order.
     OrderWider: "order_wider_than_approved", Breach, Proven,
         "tell the court and the officers; data outside the order must not be used";
-    /// A release is within the order's dates only if a share was delivered late.
-    OrderDatesDoubtful: "order_dates_doubtful", Warning, Attested,
-        "ask the home for the epoch's number, and compare";
     SignedOrderMissing: "signed_order_missing", Warning, Declared,
         "ask the custodian for the signed order; its hash must equal the order id in the log";
     /// New officers were appointed without the quorum of the former ones.
@@ -242,7 +248,6 @@ impl Code {
             self,
             Self::OrderNotInForce
                 | Self::OrderWider
-                | Self::OrderDatesDoubtful
                 | Self::SignedOrderMissing
                 | Self::ResultContradicted
         )

@@ -115,6 +115,9 @@ fn figures(audit: &Audit) -> Vec<Figure> {
     let all_findings = Some(findings().count() as u64 + audit.more);
     let about = |c: &CustodianId| findings().filter(|f| f.whom == c.as_str()).count() as u64;
     let each = audit.logs.keys().map(|c| (c.clone(), about(c))).collect();
+    let statements: BTreeSet<_> = audit.logs.values().flat_map(|l| &l.tally.deletions).collect();
+    let what = "deletions that destroyed keys (those carried out together count once)";
+    let deletions = sum("deletions", what, Attested, &|t| t.deletions.len() as u64);
     vec![
         sum("released", "shares of keys released", Proven, &|t| t.released.values().sum()),
         released("read", "… for reads", Declared),
@@ -141,6 +144,9 @@ fn figures(audit: &Audit) -> Vec<Figure> {
         sum("recovered", "devices added by a recovery", Proven, &|t| t.recovered),
         sum("stored", "shares stored", Proven, &|t| t.stored),
         sum("destroyed", "shares destroyed", Attested, &|t| t.destroyed),
+        sum("destroyed_deletion", "… after a deletion", Attested, &|t| t.erased),
+        Figure { all: Some(statements.len() as u64), ..deletions },
+        sum("holds", "legal holds decided or renewed", Proven, &|t| t.holds),
         Figure { each, ..total("findings", "findings, from any period", Proven, all_findings) },
         total("acknowledged", "… acknowledged", Attested, Some(audit.acknowledged() as u64)),
     ]

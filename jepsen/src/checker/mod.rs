@@ -116,6 +116,7 @@ pub(crate) fn for_workload(name: &str) -> Vec<Checker> {
         "register" => &[linearizable::REGISTER],
         "members" => &[linearizable::MEMBERS],
         "custody" => &[linearizable::CUSTODY],
+        "deletion" => &[consistency::deletions::CHECKER],
         "import" => &[imports::CHECKER],
         "grants" => &[keys::grants::CHECKER],
         "orders" => &[keys::disclosures::CHECKER],
@@ -162,6 +163,7 @@ pub(crate) const EXTRA: &[Checker] = &[
     logs::rollback_detected::CHECKER,
     logs::split_view::CHECKER,
     keys::theft::CHECKER,
+    keys::unreadable::CHECKER,
 ];
 
 #[derive(Clone, Debug)]

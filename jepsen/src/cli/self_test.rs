@@ -47,6 +47,11 @@ const PLANTED: &[Planted] = &[
     planted("skip-fsync", "set", "power-all", (60, 60)),
     planted("flush-not-awaited", "set", "power-all,power-home", (90, 80)),
     planted("vote-not-kept", "append", "kill-home,partition-one", (120, 40)),
+    planted("list-keeps-deleted", "deletion", "none", (20, 20)),
+    planted("erase-before-switch", "deletion", "none", (20, 20)),
+    planted("lease-survives-switch", "deletion", "none", (20, 20)),
+    planted("edit-keeps-former", "deletion", "none", (30, 30)),
+    planted("timer-by-one-clock", "deletion", "clock-month", (20, 20)),
 ];
 /// How many of them `--fast` takes.
 const FAST: usize = 3;

@@ -15,6 +15,7 @@ const SMOKE: &[Line] = &[
     ("set", &["power", "pause"], "small", 60),
     ("register", &["partition", "kill"], "tiny", 60),
     ("append", &["slow", "lossy"], "clustered", 60),
+    ("deletion", &["kill", "clock-month"], "tiny", 60),
 ];
 
 const NIGHTLY: &[Line] = &[
@@ -33,6 +34,13 @@ const NIGHTLY: &[Line] = &[
         "tiny",
         300,
     ),
+    ("deletion", &["power-all", "rollback", "rollback-custodian", "kill"], "small", 300),
+    (
+        "deletion",
+        &["partition-custodians", "freeze", "clock-month", "clock-days"],
+        "clustered",
+        300,
+    ),
 ];
 
 /// A run at each durable step of a workload's path: workload, prefixes of its failpoints, topology.
@@ -43,6 +51,16 @@ const SWEEP: &[(&str, &[&str], &str)] = &[
     ("log", &["home::before_decide", "home::after_decide", "custodian-store-"], "tiny"),
     ("append", &["custodian-before-reply", "custodian-release-"], "tiny"),
     ("custody", &["custodian-shred-"], "tiny"),
+    (
+        "deletion",
+        &["home::deletion_", "home::rekey_", "home::before_switch", "home::after_switch"],
+        "tiny",
+    ),
+    (
+        "deletion",
+        &["home::switch_", "home::before_erase", "home::after_erase", "custodian-erase-"],
+        "tiny",
+    ),
 ];
 
 /// Operations per second and process count of a sweep, chosen to hit each failpoint within seconds.

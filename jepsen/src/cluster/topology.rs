@@ -12,7 +12,8 @@ pub const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// Small limits, so that even a short run takes snapshots and expires leases.
-const OPTIONS: &str = "[options]\nshards = 2\nsnapshot_entries = 200\nlease_ms_max = 5000\n";
+const OPTIONS: &str = "[options]\nshards = 2\nsnapshot_entries = 200\n";
+pub const SHORT_LEASES: &str = "lease_ms_max = 5000\n";
 
 /// The clients' address at the switch.
 pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
@@ -75,7 +76,7 @@ fn built_in(threshold: u32, nodes: &[usize]) -> String {
     }
     let _ = write!(
         out,
-        "[policy.default]\nthreshold = {threshold}\nmembers = [{}]\n\n{OPTIONS}",
+        "[policy.default]\nthreshold = {threshold}\nmembers = [{}]\n\n{OPTIONS}{SHORT_LEASES}",
         members.join(", ")
     );
     out

@@ -38,6 +38,8 @@ nemeses! {
         "the wall clock of one node of a cluster jumps by seconds to an hour";
     "clock-days" ["faketime"] nodes::Clock::new(nodes::ClockError::Days),
         "the wall clock of one node of a cluster jumps by 1 to 30 days";
+    "clock-month" ["faketime"] nodes::Clock::new(nodes::ClockError::MonthAhead),
+        "the wall clock of one node of a cluster jumps 30 days ahead";
     "clock-strobe" ["faketime"] nodes::Clock::new(nodes::ClockError::Strobe),
         "the wall clock of one node jumps back and forth several times a second";
     "clock-drift" ["faketime"] nodes::Clock::new(nodes::ClockError::Drift),

@@ -88,6 +88,7 @@ impl Nemesis for StartedTwice {
 pub enum ClockError {
     Jump,
     Days,
+    MonthAhead,
     /// Jumps back and forth several times a second.
     Strobe,
     Drift,
@@ -137,6 +138,10 @@ impl Nemesis for Clock {
                 let days = offset.signum() * f64::from(rng.random_range(1..=30));
                 clock_control.set(days * 86_400.0)?;
                 format!("wall clock {days:+} days").into()
+            }
+            ClockError::MonthAhead => {
+                clock_control.set(30.0 * 86_400.0)?;
+                "wall clock +30 days".into()
             }
             ClockError::Strobe => {
                 self.tick(clock_control, move |n| if n % 2 == 0 { offset } else { 0.0 });

@@ -25,6 +25,16 @@ pub const POINTS: &[(&str, u32)] = &[
     ("custodian-release-after-commit", 0),
     ("custodian-shred-before-propose", 0),
     ("custodian-shred-after-commit", 0),
+    ("home::deletion_recorded", 2),
+    ("home::rekey_paused", 2),
+    ("home::rekey_intent", 2),
+    ("home::before_switch", 2),
+    ("home::after_switch", 2),
+    ("home::switch_replicated", 2),
+    ("home::before_erase", 2),
+    ("home::after_erase", 2),
+    ("custodian-erase-before-propose", 0),
+    ("custodian-erase-after-commit", 0),
 ];
 const EXIT_FAILPOINT: i32 = 77;
 const READY_MAX: Duration = Duration::from_secs(20);
@@ -50,8 +60,8 @@ impl Crash {
 
 impl Nemesis for Crash {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        // Most workloads never shred.
-        let often: Vec<_> = POINTS.iter().filter(|(n, _)| !n.contains("shred")).collect();
+        // Most workloads never shred or delete. Those points come last.
+        let often: Vec<_> = POINTS.iter().take_while(|(n, _)| !n.contains("shred")).collect();
         let (point, _) = self.point.get_or_insert(*often[rng.random_range(0..often.len())]);
         let nodes = match point.starts_with("home::") {
             true => cluster.home(),

@@ -1,7 +1,7 @@
 //! Extracts records from the nodes' disks at the end of a run.
 //!
 //! ```text
-//!  stop ─▶ quorate-node dump --names ─▶ records/{log,entries,releases,counts,epochs,shares}
+//!  stop ─▶ quorate-node dump --names ─▶ records/{log,entries,releases,counts,epochs,shares,keys}
 //!     └──▶ images ─▶ stolen/ ─▶ attack.json
 //! ```
 
@@ -107,7 +107,7 @@ pub fn read(
     destroyed: Option<&Deletion>,
 ) -> anyhow::Result<()> {
     let delivered = wait_delivered(cluster);
-    let idle = idle(cluster)?;
+    let idle = if cluster.taken.is_empty() { BTreeMap::new() } else { home_memory(cluster)? };
     let late = cluster.stop(STOP_MAX);
     ensure!(late.is_empty(), "did not stop in time: {}", late.join(", "));
     let sound = cluster.nodes.iter().filter(|n| !n.damaged);
@@ -116,6 +116,7 @@ pub fn read(
     let splits = splits(&dumps);
     let gone = shares(&dumps, &splits, records)?;
     epochs(&splits, &gone, records)?;
+    keys(&dumps, &splits, records)?;
     let targets = |which: &dyn Fn(&String, &Value) -> bool| -> Vec<Value> {
         let opened = |d: &Value| d["state"] == "opened" && d["structure"].is_object();
         let all = splits.iter().filter(|(key, d)| opened(d) && which(key, d));
@@ -289,11 +290,35 @@ fn epochs(
     Ok(())
 }
 
-/// In runs with `theft`, dumps the home nodes' memory after all leases have expired.
-fn idle(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<usize, String>> {
-    if cluster.taken.is_empty() {
-        return Ok(BTreeMap::new());
+/// Records for each key who holds it, and when it was retired and erased.
+fn keys(
+    dumps: &[Dump],
+    splits: &BTreeMap<String, Value>,
+    records: &mut Records,
+) -> anyhow::Result<()> {
+    let (mut holders, mut erased) =
+        (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    for (dump, line) in dumps.iter().flat_map(|d| d.with("key").map(move |line| (d, line))) {
+        if line["state"] == "share" {
+            holders.entry(text(&line["key"])).or_default().push(&dump.cluster);
+        } else if line["cause"] == "erased" {
+            erased.entry(text(&line["key"])).or_default().extend(line["at_ms"].as_u64());
+        }
     }
+    let retired = dumps.iter().flat_map(|d| d.with("retired"));
+    let retired = BTreeMap::from_iter(retired.map(|line| (text(&line["retired"]), &line["at_ms"])));
+    splits.iter().try_for_each(|(key, split)| {
+        let line = json!({
+            "key": key, "chat": split["chat"], "epoch": split["epoch"],
+            "holders": holders.remove(key).unwrap_or_default(),
+            "retired_ms": retired.get(key), "erased_ms": erased.get(key).and_then(BTreeSet::first),
+        });
+        records.line("keys", &line)
+    })
+}
+
+/// Dumps the home nodes' memory once they are idle, and short leases have expired.
+pub fn home_memory(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<usize, String>> {
     std::thread::sleep(LEASES_OVER);
     let mut home = cluster.home();
     home.retain(|at| cluster.nodes[*at].running());

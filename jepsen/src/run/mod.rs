@@ -206,10 +206,14 @@ fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
             .collect();
     }
     let workload = &spec.workload;
-    if ["custody", "members", "orders"].contains(&&**workload) && spec.injects("policy") {
+    if ["custody", "deletion", "members", "orders"].contains(&&**workload) && spec.injects("policy")
+    {
         return vec![format!(
             "the fault policy cannot be used with {workload}, which assumes a fixed policy"
         )];
+    }
+    if workload == "deletion" && spec.injects("theft") {
+        return vec!["the fault theft needs short leases, and deletion needs long ones".into()];
     }
     let mut needed = vec!["root", "namespaces", "netns", "tun", "loop"];
     needed.extend(nemesis::needs(&spec.nemesis));
@@ -280,8 +284,13 @@ async fn in_cluster(
     steps: &[nemesis::Step],
 ) -> anyhow::Result<(Observations, History)> {
     let common = &spec.common;
+    let mut topology = topology::find(&common.topology)?;
+    if spec.workload == "deletion" {
+        // A lease that survives its key must not simply expire before the memory is searched.
+        topology = topology.replace(topology::SHORT_LEASES, "");
+    }
     let options = Options {
-        topology: topology::find(&common.topology)?,
+        topology,
         seed: spec.seed,
         distances: common.distances,
         thin: spec.injects("fsync"),
@@ -395,6 +404,11 @@ async fn settle(
             let (cluster, destroyed) = deletion::destroy(clients, cluster).await?;
             let told = destroyed.map_err(|why| say(&format!("shredding failed: {why:#}")));
             (cluster, told.ok())
+        }
+        "deletion" if spec.attach.is_none() => {
+            let (cluster, cores) = blocking(cluster, disks::home_memory).await?;
+            cores?.values().try_for_each(|core| records.line("memory", &json!(core)))?;
+            (cluster, None)
         }
         _ => (cluster, None),
     };

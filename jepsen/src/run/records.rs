@@ -19,9 +19,10 @@ const EVERY_RUN: [&str; 6] = [
 ];
 
 /// Pairs of a workload or fault, and a checker that it enables.
-const SOME_RUNS: [(&str, &str); 10] = [
+const SOME_RUNS: [(&str, &str); 11] = [
     ("custody", "late-nodes"),
     ("custody", "deletion-permanence"),
+    ("deletion", "unreadable"),
     ("grants", "ceilings"),
     ("eio", "fsync-discipline"),
     ("freeze", "frozen-releases"),

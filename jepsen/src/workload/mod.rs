@@ -5,6 +5,7 @@
 mod append;
 pub mod client;
 mod custody;
+mod deletion;
 mod grants;
 mod import;
 mod keys;
@@ -130,6 +131,7 @@ pub const WORKLOADS: &[(&str, &str)] = &[
     ("append", "append numbers to chats and read the chats, like Jepsen's list-append"),
     ("members", "add and remove members, who try to read: must be linearizable"),
     ("custody", "write messages, shred their keys, and read: shredded keys must stay gone"),
+    ("deletion", "write, edit and delete, with timers: removed texts must become unreadable"),
     ("import", "kill and resume imports: the export must equal the imported file"),
     ("grants", "read with valid, expired, altered and misdirected grants, and revoked devices"),
     ("orders", "execute disclosure orders that have enough approvals, or one too few"),
@@ -143,6 +145,7 @@ pub fn find(name: &str, env: Environment) -> anyhow::Result<Box<dyn Workload>> {
         "append" => Box::new(append::Append::new(env.accounts)),
         "members" => Box::new(members::Members::new(env)),
         "custody" => Box::new(custody::Custody::new(env)?),
+        "deletion" => Box::new(deletion::Deletions::new(env.accounts)),
         "import" => Box::new(import::Import::new(env)),
         "grants" => Box::new(grants::Grants::new(env)),
         "orders" => Box::new(orders::Orders::new(env)),

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::history::Value;
 use crate::workload::client::{Client, Failure, Signer};
-use quorate_protocol::api::{Edit, EditMessage};
+use quorate_client::DeletionScope;
+use quorate_protocol::api::{DeletionTarget, Edit, EditMessage};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
@@ -66,7 +67,14 @@ impl Workload for Register {
             _ => return Err(malformed()),
         };
         tokio::time::sleep(Duration::from_millis(rand::random_range(THINK_MS))).await;
-        let body = Edit { idempotency_key: new_idempotency_key(), content: content(new) };
+        let target = DeletionTarget::new(DeletionScope::Former, &[MESSAGE]);
+        let former = client.sign_deletion(&access, &target).await?;
+        let body = Edit {
+            idempotency_key: new_idempotency_key(),
+            content: content(new),
+            former,
+            now: false,
+        };
         let edit = EditMessage { chat: access.id, id: MESSAGE, revision: message.revision, body };
         client.call(&access, &edit).await.map(|_| of.value.clone())
     }

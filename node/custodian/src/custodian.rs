@@ -114,6 +114,7 @@ pub(crate) struct Inner {
     pub publisher: Publisher,
     pub requests: tokio::sync::Semaphore,
     pub feeds_held: tokio::sync::Semaphore,
+    pub log_searches: tokio::sync::Semaphore,
     /// Wakes long-polling feed requests when a freeze or thaw may have been committed.
     pub restrictions: tokio::sync::watch::Sender<u64>,
 }

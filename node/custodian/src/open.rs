@@ -168,11 +168,13 @@ impl Custodian {
             metrics,
             publisher: Default::default(),
             requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
+            log_searches: tokio::sync::Semaphore::new(1),
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),
         }));
         custodian.supervise("key-maintenance", &stop, key_versions::maintenance::run);
         custodian.supervise("statement-exchange", &stop, statements::exchange::run);
+        custodian.supervise("close-accounts", &stop, statements::closing::run);
         custodian.supervise("publish-log", &stop, log::publish::run);
         custodian.supervise("cosigning", &stop, log::cosigning::run);
         if let Some(config) = parts.config {

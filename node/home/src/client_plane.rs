@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
-use quorate_core::types::{BlobId, ChatId};
+use quorate_core::types::{AccountId, BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
@@ -28,10 +28,13 @@ use quorate_protocol::api::{
     ListChats, StatementAcks, Status, SubmitAccountStatement,
 };
 use quorate_protocol::operation::{Operation, PageLimit};
-use quorate_protocol::peer::ChainId;
+use quorate_protocol::peer::{ChainId, CustodianReply, CustodianRequest};
+use quorate_protocol::releases::{KeyReleases, ListKeyReleases};
 
 /// Timeout for asking another node about one of its sessions or streams.
 const SESSION_MS_MAX: u64 = 2_000;
+/// Timeout for a custodian's search of a part of its log.
+const RELEASES_MS_MAX: u64 = 5_000;
 
 impl<O> Perform<O> for Home
 where
@@ -52,6 +55,16 @@ impl Home {
     /// Admits a caller for a request that is not about a chat.
     async fn admitted(&self, caller: &Caller) -> Result<AuthorizedCaller, HomeError> {
         Ok(admit(&self.parts, caller, GrantAction::Read, None).await?)
+    }
+
+    /// Admits only the account itself: its devices, authorities and releases are private.
+    async fn admit_owner(&self, caller: &Caller, account: AccountId) -> Result<(), HomeError> {
+        if self.admitted(caller).await?.account() != account {
+            let why = GrantRefusal::DeviceUnknown;
+            let detail = format!("the grant does not belong to account {account}");
+            return Err(HomeError::Denied { why, detail });
+        }
+        Ok(())
     }
 
     /// The peer service that carries chunks of large objects.
@@ -120,7 +133,7 @@ impl Perform<SubmitAccountStatement> for Home {
         let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
         let statement =
             NumberAccountStatement::parse(&self.parts.config.deployment, account, signed)?;
-        let restricts = statement.payload.change.restricts();
+        let restricts = statement.payload.change.removes_rights();
         let done = self.run(caller, statement).await?;
         if restricts && !done.value.acks.is_empty() {
             self.forget_everywhere(ChainId::Account(account)).await;
@@ -136,14 +149,24 @@ impl Perform<GetAccountChain> for Home {
         operation: GetAccountChain,
     ) -> HomeResult<AccountChain> {
         let account = operation.account;
-        // An account's devices and authorities are private.
-        if self.admitted(&caller).await?.account() != account {
-            let why = GrantRefusal::DeviceUnknown;
-            let detail = format!("the grant does not belong to account {account}");
-            return Err(HomeError::Denied { why, detail });
-        }
+        self.admit_owner(&caller, account).await?;
         let from = operation.query.from.unwrap_or(0);
         Ok(without_position(statements::account_chain(&self.parts, account, from).await?))
+    }
+}
+
+impl Perform<ListKeyReleases> for Home {
+    async fn perform(&self, caller: Caller, operation: ListKeyReleases) -> HomeResult<KeyReleases> {
+        let ListKeyReleases { account, query } = operation;
+        self.admit_owner(&caller, account).await?;
+        let mut all = self.parts.config.policy.custodians().into_iter();
+        let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
+        let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
+        let request = CustodianRequest::KeyReleases { account, from: query.from.unwrap_or(0) };
+        match self.parts.custodians.ask(&custodian, &request, RELEASES_MS_MAX).await {
+            Ok(CustodianReply::KeyReleases(page)) => Ok(without_position(page)),
+            _ => Err(unavailable(format!("custodian {custodian} does not answer")).into()),
+        }
     }
 }
 

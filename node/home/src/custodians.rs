@@ -113,6 +113,8 @@ pub(crate) struct CustodianState {
     /// When it last sent a false share.
     pub lied_at: Option<u64>,
     answered_at: Option<u64>,
+    /// From its latest feed, on its own wall clock.
+    pub rolled_back_ms: u64,
     /// Whether each node answered its last request.
     pub up: BTreeMap<NodeId, bool>,
     /// The program that each node claims to run.

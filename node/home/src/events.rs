@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
-use quorate_home::events::{ChatEvent, Cursor, EditRow, Watcher, latest};
+use quorate_home::events::{ChatEvent, Cursor, EditRow, Removal, Watcher, latest};
 use quorate_http::home_api::{Caller, HomeError, Notification};
 use quorate_protocol::api::events::{EVENT_ID_BYTES_MAX, Event, StreamRenewed};
 use std::collections::{BTreeMap, VecDeque};
@@ -369,6 +369,7 @@ impl Stream {
             return Ok(Duration::ZERO);
         }
         let chats = self.subscription.chats.clone();
+        let mut has_more = false;
         for chat in &chats {
             let state = &self.chats[chat];
             let mut watcher = state.watcher;
@@ -380,6 +381,7 @@ impl Stream {
             };
             // A failed read is retried later.
             let news = news.unwrap_or_default();
+            has_more |= news.len() >= AT_ONCE_MAX;
             if news.is_empty() && frozen == state.frozen {
                 continue;
             }
@@ -392,13 +394,18 @@ impl Stream {
                 Err(_) => return Ok(Duration::from_millis(HOLD_BACK_MS)),
             }
         }
-        let rest = ends_ms.saturating_sub(self.cx.clock.wall());
+        let rest = if has_more { 0 } else { ends_ms.saturating_sub(self.cx.clock.wall()) };
         Ok(Duration::from_millis(rest.clamp(1, RECHECK_MS)))
     }
 
     fn enqueue(&mut self, chat: ChatId, news: Vec<(ChatEvent, Cursor)>, frozen: bool) {
         for (what, at) in news {
             self.chats.get_mut(&chat).expect("a chat of this stream").watcher = Watcher::at(at);
+            let is_wanted =
+                self.cx.shard(&chat).view(|kv| what.is_for(kv, &chat, &self.subscription.account));
+            if matches!(is_wanted, Ok(false)) {
+                continue;
+            }
             let position = at.to_string();
             let chat_text = chat.to_string();
             let event = match what {
@@ -407,6 +414,10 @@ impl Stream {
                 }
                 ChatEvent::Edited(EditRow { message, revision }) => {
                     Event::Message { chat: chat_text, id: message, revision, position }
+                }
+                ChatEvent::Deleted(Removal { messages, objects, .. }) => {
+                    let objects = objects.iter().map(ToString::to_string).collect();
+                    Event::Deleted { chat: chat_text, messages, objects, position }
                 }
                 ChatEvent::Missed => Event::Missed { chat: chat_text, position },
                 ChatEvent::Members(number) => Event::Members { chat: chat_text, number, position },

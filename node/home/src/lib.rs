@@ -9,6 +9,7 @@
 //!                                     ├─ objects ─▶ chunks in files ◀─▶ other home nodes
 //!                                     └─ shard (raft group of `quorate_home`)
 //!  admin::maintenance: lease sweep, outbox delivery, intents left by other leaders
+//!  deletion: replaces keys after deletions, and has custodians destroy the old ones
 //! ```
 //!
 //! The module `context` describes the layers. The deterministic logic (state machine, choice of
@@ -19,6 +20,7 @@ mod client_plane;
 mod context;
 pub mod custodians;
 mod data_keys;
+mod deletion;
 mod error;
 mod events;
 mod forward;

@@ -147,10 +147,7 @@ fn planted_bugs_are_caught_by_the_invariant_meant_for_them() {
 #[test]
 fn an_audit_of_the_logs_finds_patched_custodians_and_no_others() {
     for seed in 0..(seed_count() / 4).min(AUDITED_SEEDS_MAX) {
-        let mut found = run_and_audit(seed, None);
-        // If a share arrived late, logs cannot show whether its epoch is within an order's dates.
-        // The audit reports this as inconclusive.
-        found.retain(|f| f.code != Code::OrderDatesDoubtful);
+        let found = run_and_audit(seed, None);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
     for (fault, code) in [

@@ -8,6 +8,7 @@ mod audits;
 mod canaries;
 mod chats;
 mod custody;
+mod deletion;
 mod failures;
 mod hostile_home;
 mod load;

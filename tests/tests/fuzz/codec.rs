@@ -2,7 +2,7 @@
 
 use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
-use quorate_authz::deletion::MandateRefusal;
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::identity::device_id;
@@ -11,14 +11,18 @@ use quorate_authz::service::{ServiceKey, service_id};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::message::RecordKind;
+use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::{Margins, Policy};
+use quorate_core::types::DeviceId;
 use quorate_core::types::codec::{DECODE_BYTES_MAX, decode, encode};
 use quorate_core::types::kv::{Machine, MemKv, Position};
 use quorate_core::types::*;
 use quorate_home::command::*;
 use quorate_home::{Command, HomeMachine, Proposal, Reply};
+use quorate_protocol::api;
+use quorate_protocol::erasure::*;
 use quorate_protocol::peer::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -148,6 +152,17 @@ pub(crate) fn custodian_request() -> Target {
         }),
         CustodianRequest::Abandon(AbandonRequest { home: home(), deployment, keys: vec![key(1)] }),
         CustodianRequest::Feed { since: 1 << 40 },
+        CustodianRequest::Erase(EraseRequest {
+            home: home(),
+            deployment,
+            chat: key(1).chat,
+            cause: EraseCause::Statement(statement().statement),
+            keys: vec![EraseKey {
+                epoch: 3,
+                key_id: key(1).key_id,
+                successor: Some(key(2).key_id),
+            }],
+        }),
         CustodianRequest::ChatStatement(statement()),
         CustodianRequest::AccountStatement(statement()),
         CustodianRequest::Lookup(LookupRequest {
@@ -161,6 +176,28 @@ pub(crate) fn custodian_request() -> Target {
     ];
     let corpus = requests.iter().map(|r| encode(PROTOCOL_VERSION, r)).collect();
     target(corpus, round_trips::<CustodianRequest>)
+}
+
+fn attestation() -> Attestation {
+    Attestation {
+        custodian: name("ch"),
+        chat: ChatId([1; 32]),
+        epoch: 3,
+        key_id: KeyId([1; 16]),
+        policy: Some(PolicyId([2; 32])),
+        entry: 300,
+        time_ms: 1_800_000_000_000,
+        purged: true,
+        signature: quorate_log::HexBytes([7; 64]),
+    }
+}
+
+fn erase_outcomes() -> Vec<EraseOutcome> {
+    vec![
+        EraseOutcome::Destroyed(attestation()),
+        EraseOutcome::Kept(KeptReason::Held { until_ms: 1 << 41 }),
+        EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::NotMember)),
+    ]
 }
 
 pub(crate) fn custodian_reply() -> Target {
@@ -191,9 +228,11 @@ pub(crate) fn custodian_reply() -> Target {
             ],
         }),
         CustodianReply::Abandon(vec![AbandonOutcome::Tombstoned, AbandonOutcome::Refused]),
+        CustodianReply::Erased(erase_outcomes()),
         CustodianReply::Feed(Feed {
             position: 9,
             freezes: vec![(FreezeScope::All, 3), (FreezeScope::Chat(ChatId([1; 32])), 8)],
+            ..Feed::default()
         }),
         CustodianReply::Statement(Ok(SignedTip {
             custodian: name("is"),
@@ -210,6 +249,7 @@ pub(crate) fn custodian_reply() -> Target {
             have: Some(7),
         })),
         CustodianReply::Lookup(LookupReply {
+            expires_ms: u64::MAX,
             position: 12,
             device: DeviceStanding::Live { public: [5; 32] },
             chats: vec![
@@ -228,7 +268,7 @@ pub(crate) fn custodian_reply() -> Target {
 fn record(rng: &mut FuzzRng, n: u8) -> NewRecord {
     NewRecord {
         account: AccountId([6; 32]),
-        device: "phone".into(),
+        device: DeviceId([1; 32]),
         idempotency: format!("m{n}"),
         digest: [n; 32],
         kind: if n == 0 { RecordKind::Profile } else { RecordKind::Message },
@@ -268,15 +308,77 @@ fn chat_statements() -> [ChatStatement; 2] {
     [genesis, opened]
 }
 
-/// Commands that build on one another: each applies to the state the former ones made.
-fn script() -> Vec<Command> {
-    let mut rng = FuzzRng::new(0, "corpus", 2);
+/// A deletion in epoch 0 of that chat, by its creator.
+fn deletion(what: DeletionScope, messages: Vec<MessageId>) -> RecordDeletion {
+    let [genesis, _] = chat_statements();
+    let ChatStatement { deployment, account, device, .. } = genesis;
+    let home = HomeId::new("ae").expect("a valid name");
+    let deletion = Deletion {
+        deployment,
+        home: home.clone(),
+        chat: genesis.chat(),
+        account,
+        device: device_id(&device),
+        what,
+        messages,
+        range: None,
+        objects: Vec::new(),
+        epochs: vec![0],
+        at_ms: 1_800_000_000_000,
+        nonce: Nonce([1; 16]),
+    };
+    let statement =
+        deletion.sign(&SigningKey::from_seed(&Secret::take(&mut [8; 32]))).expect("well-formed");
+    RecordDeletion { deployment, home, statement, account, device, now: true }
+}
+
+/// No change to a proof makes it show a destruction that the custodian did not sign.
+pub(crate) fn deletion_proof() -> Target {
+    let RecordDeletion { deployment, statement, .. } = deletion(DeletionScope::Own, vec![1]);
+    let mandate = Mandate::read(&statement).expect("well-formed");
+    let (policy, log_key) = (policy(), SigningKey::from_seed(&Secret::take(&mut [9; 32])));
+    let chat = mandate.deletion().chat;
+    let signed = Attestation { chat, epoch: 0, policy: Some(policy.id()), ..attestation() }
+        .sign(&deployment, &log_key);
+    let key = api::OldKey {
+        epoch: 0,
+        key_id: signed.key_id,
+        policy: policy.clone(),
+        stage: api::KeyStage::Erasing,
+        shares: [(name("is"), api::ShareStatus::Destroyed { at_ms: 1 })].into(),
+        reduced_fault_tolerance: None,
+    };
+    let deletion = api::Deletion::new(&mandate, 1).with_keys(vec![key]);
+    let proof =
+        api::DeletionProof { statement: (&statement).into(), deletion, attestations: vec![signed] };
+    let log_keys = ["br", "ch", "is"].map(|c| (name(c), log_key.public())).into();
+    let check = move |bytes: &[u8]| {
+        let Ok(proof) = serde_json::from_slice::<api::DeletionProof>(bytes) else { return false };
+        let verified = proof.verify(&deployment, &log_keys, std::slice::from_ref(&policy));
+        verified.inspect(|shown| assert_eq!(shown.level, api::DeletionLevel::Hidden)).is_ok()
+    };
+    Target {
+        corpus: vec![serde_json::to_vec(&proof).expect("proofs serialise")],
+        kind: Kind::Text,
+        iterations: 5_000,
+        allocation_bytes_max: ALLOCATION_BYTES_MAX,
+        check: Box::new(check),
+    }
+}
+
+fn policy() -> Policy {
     let structure = Structure::Gate {
         threshold: 2,
         children: ["br", "ch", "is"].map(|c| Structure::Leaf(name(c))).into(),
     };
     let identities = ["br", "ch", "is"].iter().enumerate().map(|(i, c)| (name(c), [i as u8; 32]));
-    let policy = Policy::new(structure, identities.collect()).expect("a valid policy");
+    Policy::new(structure, identities.collect()).expect("a valid policy")
+}
+
+/// Commands that build on one another: each applies to the state the former ones made.
+fn script() -> Vec<Command> {
+    let mut rng = FuzzRng::new(0, "corpus", 2);
+    let policy = policy();
     let [genesis, opened] = chat_statements();
     let key = KeyRef { chat: genesis.chat(), key_id: KeyId([2; 16]) };
     let undo =
@@ -299,6 +401,18 @@ fn script() -> Vec<Command> {
         lost: vec![(name("is"), StoreOutcome::BadShare)],
         waited,
     };
+    let split = EpochIntent {
+        chat: key.chat,
+        epoch: 0,
+        previous: None,
+        key_id: key.key_id,
+        policy: policy.id(),
+        check: [9; 32],
+        leaves: ["br", "ch", "is"].map(|c| leaf(&mut rng, c)).into(),
+        expires_ms: None,
+    };
+    let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
+    let retired = RetiredKeyId { chat, epoch: 0, covers: 0, key_id: key.key_id };
     vec![
         Command::SetPolicy(SetPolicy {
             canonical: policy.canonical(),
@@ -314,16 +428,7 @@ fn script() -> Vec<Command> {
             session(&mut rng, "ch"),
             session(&mut rng, "is"),
         ]),
-        Command::EpochIntent(EpochIntent {
-            chat: key.chat,
-            epoch: 0,
-            previous: None,
-            key_id: key.key_id,
-            policy: policy.id(),
-            check: [9; 32],
-            leaves: ["br", "ch", "is"].map(|c| leaf(&mut rng, c)).into(),
-            expires_ms: None,
-        }),
+        Command::EpochIntent(split.clone()),
         Command::EpochAcks(vec![acks(true)]),
         Command::WriteMessages(WriteMessages {
             key,
@@ -346,6 +451,25 @@ fn script() -> Vec<Command> {
         Command::Abandon(key),
         Command::AbandonAcks(vec![(name("ch"), key.key_id)]),
         Command::CloseEpoch(key),
+        Command::Deletion(DeletionStep::Record(deletion(DeletionScope::Anyone, vec![2]))),
+        Command::Deletion(DeletionStep::Pause(key)),
+        Command::Deletion(DeletionStep::Intent(RekeyIntent {
+            split: EpochIntent { previous: Some(key.key_id), key_id: new.key_id, ..split },
+            removals: 1,
+            list: vec![ListPart { last: ListItem::Record(1, 1), sealed: rng.bytes(130) }],
+        })),
+        Command::EpochAcks(vec![EpochAck {
+            acked: ["br", "ch", "is"].map(name).into(),
+            ..EpochAck::new(new)
+        }]),
+        Command::Deletion(DeletionStep::Switch { chat, epoch: 0 }),
+        Command::Deletion(DeletionStep::Replicated { index: 64 }),
+        Command::Deletion(DeletionStep::Erased {
+            custodian: name("ch"),
+            answers: erase_outcomes().into_iter().map(|outcome| (retired, outcome)).collect(),
+        }),
+        Command::Deletion(DeletionStep::Record(deletion(DeletionScope::Clear, Vec::new()))),
+        Command::Deletion(DeletionStep::DropGarbage),
         Command::Sweep,
     ]
 }

@@ -21,6 +21,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Machine, MemKv, Position};
 use quorate_core::types::*;
 use quorate_custody::*;
+use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{FreezeScope, KeyRef, Reason};
 
 const IDENTITY: [u8; 32] = [1; 32];
@@ -134,7 +135,9 @@ fn mandate(member: &Member) -> MandateRelease {
         chat: member.chat,
         account: member.account,
         device: device_id(&PublicKey(member.device.public())),
-        whose: DeletionScope::Anyone,
+        range: None,
+        objects: Vec::new(),
+        what: DeletionScope::Anyone,
         messages: vec![1, 2],
         epochs: vec![EPOCH],
         at_ms: START_MS,
@@ -149,6 +152,21 @@ fn mandate(member: &Member) -> MandateRelease {
         lease_key: [8; 32],
         keys: (0..2).map(|n| key(member, n)).collect(),
     }
+}
+
+/// Erases live, destroyed and unknown keys, each with another as its successor.
+fn erase(member: &Member) -> Command {
+    let MandateRelease { statement, home, ca, .. } = mandate(member);
+    let id = |n| key(member, n).key_id;
+    let keys = (0..5).map(|n| EraseKey { epoch: EPOCH, key_id: id(n), successor: Some(id(n + 2)) });
+    let cause = EraseCause::Statement(statement);
+    Command::Erase(quorate_custody::Erase {
+        home,
+        ca,
+        chat: member.chat,
+        cause,
+        keys: keys.collect(),
+    })
 }
 
 fn key(member: &Member, n: u8) -> KeyRef {
@@ -212,6 +230,10 @@ fn script() -> Vec<Vec<u8>> {
             Action::Shred { keys: vec![ShredKey { chat: key(1).chat, key: key(1).key_id }] },
         )],
         vec![Command::ExpireShares(ExpireShares { up_to_ms: START_MS + 2000 })],
+        vec![by_quorum(&operator, Action::Hold { chat: member.chat })],
+        vec![erase(&member)],
+        vec![by_quorum(&operator, Action::EndHold { chat: member.chat })],
+        vec![erase(&member), Command::Audits(quorate_custody::Audits::ExpireFields)],
         vec![Command::DropVersion(DropVersion { kind, version })],
         vec![Command::EraseOpenings(EraseOpenings {
             operator: operator.clone(),

@@ -49,6 +49,7 @@ targets! {
     custodian_reply: codec::custodian_reply();
     home_command: codec::home_command();
     home_reply: codec::home_reply();
+    deletion_proof: codec::deletion_proof();
     policy_canonical: files::policy_canonical();
     policy_file: files::policy_file();
     node_config: files::node_config();

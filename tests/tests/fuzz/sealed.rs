@@ -4,6 +4,7 @@ use super::codec::name;
 use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_core::crypto::blob::{self, BlobKey, Manifest};
+use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::seal::{
     ENCAPSULATED_LEN, PUBLIC_LEN, Receiver, RecipientKey, RecipientPublic, Sender, ShareBinding,
@@ -48,6 +49,10 @@ pub(crate) fn sealed_bytes() -> Target {
     let manifest =
         Manifest::new(5, 16, vec![blob::chunk_tag(&chunk).expect("a tag")]).expect("adds up");
     let signing = sign::SigningKey::generate(rng.inner());
+    let (list, item) = (ListKey::derive(&DataKey::generate(rng.inner())), ListItem::Record(1, 0));
+    let ShareBinding { deployment, chat, key_id, .. } = b;
+    let part = ListBinding { deployment, chat, epoch: 0, key_id, part: 0, parts: 1, removals: 1 };
+    let record_key = RecordKey::derive(&keys, item, &[7; 24]);
     let originals = vec![
         message::seal(&keys, &record, [7; 24], b"a record"),
         sender.seal(&b, None, [8; 24], &share),
@@ -56,6 +61,7 @@ pub(crate) fn sealed_bytes() -> Target {
         manifest.seal(&blob_key, &id, [11; 24]),
         chunk,
         signing.sign(b"statement").to_vec(),
+        list.seal(&part, [12; 24], &[(item, RecordKey::derive(&keys, item, &[7; 24]))]),
     ];
     let corpus = originals.clone();
     let check = move |bytes: &[u8]| {
@@ -67,7 +73,9 @@ pub(crate) fn sealed_bytes() -> Target {
             Manifest::open(&blob_key, &id, bytes).is_ok(),
             manifest.open_chunk(&blob_key, &id, 0, bytes).is_ok(),
             sign::verify(&signing.public(), b"statement", bytes).is_ok(),
+            list.open(&part, bytes).is_ok(),
         ];
+        assert_eq!(record_key.open(&record, bytes).is_ok(), opened[0]);
         for (opened, original) in opened.iter().zip(&originals) {
             assert_eq!(
                 *opened,

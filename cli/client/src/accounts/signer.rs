@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
 use lru::LruCache;
 use parking_lot::Mutex;
-use quorate_authz::deletion::{Deletion, DeletionScope, MandateRefusal};
+use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal};
 use quorate_authz::identity::device_id;
@@ -18,12 +18,11 @@ use quorate_authz::membership::{
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, MessageId, Nonce,
-    PublicKey,
+    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey,
 };
 use quorate_net::pki::files;
+use quorate_protocol::api::DeletionTarget;
 use quorate_protocol::operation::Access;
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -243,14 +242,12 @@ impl Signer {
         self.sign(&ChatPayload::Statement(statement), invite)
     }
 
-    /// Signs which messages are to be deleted, and that the home may open their epochs for it. Fails when it
-    /// names too many messages or epochs.
+    /// Signs what is to be deleted, and that the home may replace the keys of `epochs` for it.
     pub fn deletion(
         &self,
         chat: ChatId,
-        whose: DeletionScope,
-        messages: &BTreeSet<MessageId>,
-        epochs: &BTreeSet<EpochNo>,
+        target: &DeletionTarget,
+        epochs: Vec<EpochNo>,
     ) -> Result<Envelope, MandateRefusal> {
         let deletion = Deletion {
             deployment: self.deployment,
@@ -258,9 +255,11 @@ impl Signer {
             chat,
             account: self.account,
             device: self.device,
-            whose,
-            messages: messages.iter().copied().collect(),
-            epochs: epochs.iter().copied().collect(),
+            what: target.what,
+            messages: target.messages.clone(),
+            range: target.range,
+            objects: target.objects.clone(),
+            epochs,
             at_ms: now_ms(),
             nonce: Nonce(rand::random()),
         };

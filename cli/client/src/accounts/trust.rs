@@ -13,7 +13,7 @@ use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::layout::Layout;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
-use quorate_protocol::api::{StatementAck, StatementAcks};
+use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::peer::{SignedTip, UNCONFIRMED};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -145,6 +145,20 @@ impl TrustedCustodians {
             unreachable: acks.unreachable.clone(),
             missing: unblocked.map_or_else(Vec::new, |policy| missing_sets(policy, &confirmed)),
         }
+    }
+
+    /// Verifies a proof offline. Returns the deletion with the level that its attestations support.
+    pub fn verify_deletion(&self, proof: &DeletionProof) -> Result<Deletion, Failure> {
+        proof.verify(&self.deployment, &self.log_keys, &self.policies).map_err(|why| {
+            let next =
+                "check that the descriptors are this deployment's; if so, the proof was modified";
+            Failure::new(
+                Exit::Failed,
+                "proof_invalid",
+                format!("the proof is invalid: {why}"),
+                next,
+            )
+        })
     }
 
     fn verify(&self, chain: ChainId, ack: &StatementAck) -> Option<CustodianId> {

@@ -27,6 +27,9 @@ pub enum ClientError {
     /// The grant for this operation would exceed a limit.
     #[error("no grant can be signed for this: {0}")]
     Grant(String),
+    /// The deletion statement would be malformed, or exceed a limit.
+    #[error("cannot sign this deletion: {0}")]
+    Statement(String),
     /// The home refused, with its reasons.
     #[error("{}", .0.detail)]
     Problem(Box<Problem>),
@@ -50,7 +53,9 @@ impl ClientError {
     /// Whether the request took effect.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::NotSent { .. } | Self::NoKeystore | Self::Grant(_) => Outcome::NotDone,
+            Self::NotSent { .. } | Self::NoKeystore | Self::Grant(_) | Self::Statement(_) => {
+                Outcome::NotDone
+            }
             Self::Unknown { .. } | Self::TooLarge { .. } | Self::Malformed { .. } => {
                 Outcome::Unknown
             }
@@ -91,6 +96,7 @@ impl From<ClientError> for Failure {
             ClientError::TooLarge { .. } | ClientError::Malformed { .. } => Self::bad_answer(e),
             ClientError::NoKeystore => Self::no_keystore(e),
             ClientError::Grant(_) => Self::usage(e, "ask for fewer chats at once"),
+            ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),
             ClientError::Problem(p) => problem_failure(p),
         }
     }

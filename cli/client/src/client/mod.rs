@@ -4,12 +4,14 @@
 //! timeout the outcome is unknown, not failed: the client repeats the request at the next node, and returns
 //! [`ClientError::Unknown`] only when it has used up its attempts.
 
+mod deletions;
 mod error;
 mod events;
 mod failover;
 mod operations;
 pub mod transport;
 
+pub use deletions::Replacement;
 pub use error::ClientError;
 pub use events::EventStream;
 pub use operations::NewChat;

@@ -1,6 +1,6 @@
 //! Shorter calls of frequent operations, and those that are not plain JSON.
 
-use super::{Client, ClientError, Request};
+use super::{Client, ClientError, Replacement, Request};
 use bytes::Bytes;
 use hyper::Method;
 use quorate_authz::membership::ChatKind;
@@ -10,11 +10,11 @@ use quorate_protocol::api::objects::{
 };
 use quorate_protocol::api::{
     AddChat, Append, AppendMessages, Appended, Availability, Chat, ChatList, ChatQuery, ChatsQuery,
-    Content, CreateChat, Edit, EditMessage, GetChat, GetDeployment, GetMessage, GetStatus,
-    ListChats, ListMembers, ListMessages, Members, MembersQuery, Message, NewMessage, Page,
-    PageQuery, Status, Written,
+    Content, CreateChat, GetChat, GetDeployment, GetMessage, GetStatus, ListChats, ListMembers,
+    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
 };
-use quorate_protocol::operation::{Access, PageLimit};
+use quorate_protocol::operation::{Access, PAGE_ITEMS_MAX, PageLimit};
+use std::ops::RangeInclusive;
 
 /// A chat that is to be created.
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ impl Client {
         super::decode(&request.uri, &self.send(&request).await?)
     }
 
-    /// Replaces a message that is at `revision`.
+    /// Replaces a message that is at `revision`, and deletes its former content.
     pub async fn edit(
         &self,
         chat: &str,
@@ -114,8 +114,8 @@ impl Client {
         key: String,
         content: Content,
     ) -> Result<Written, ClientError> {
-        let body = Edit { idempotency_key: key, content };
-        self.call(&EditMessage { chat: id(chat)?, id: message, revision, body }).await
+        let new = Replacement { id: message, revision, idempotency_key: key, content, now: false };
+        Ok(self.replace(id(chat)?, &new).await?.0)
     }
 
     /// Gets one message; number 0 is the chat's profile.
@@ -133,6 +133,24 @@ impl Client {
                 other => return other,
             }
         }
+    }
+
+    /// Passes the messages with these ids to `visit`. Returns how many precede the membership.
+    pub async fn each_message(
+        &self,
+        chat: &str,
+        ids: RangeInclusive<u64>,
+        mut visit: impl FnMut(Message),
+    ) -> Result<u64, ClientError> {
+        let (mut next, mut skipped) = (Some(*ids.start()), 0);
+        while let Some(from) = next.filter(|from| ids.contains(from)) {
+            let limit = (ids.end() - from).min(PAGE_ITEMS_MAX as u64 - 1) + 1;
+            let page = self.page(chat, from, limit as usize).await?;
+            page.messages.into_iter().filter(|m| ids.contains(&m.id)).for_each(&mut visit);
+            skipped += page.skipped;
+            next = page.next.filter(|next| *next > from);
+        }
+        Ok(skipped)
     }
 
     /// Lists a chat's members, one page.

@@ -1,6 +1,8 @@
-//! Log in, manage devices, recover an account.
+//! Log in, manage devices, and recover, export or close an account.
 
+pub(crate) mod account;
 pub(crate) mod device;
+mod export;
 pub(crate) mod forks;
 pub(crate) mod login;
 pub(crate) mod recover;

@@ -84,10 +84,8 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
         }
         RecoverCommand::SetSecret { remove, secret_fd, old_secret_fd } => {
             let mut session = Session::open(context)?;
-            let AccountCard { account, secret, .. } = session.card().await?;
-            // A keystore may not know of a secret that another device has set.
-            let is_set = secret || (session.authorities.is_none() && old_secret_fd.is_some());
-            let old = is_set.then(|| secret_key(&account, old_secret_fd, false)).transpose()?;
+            let account = session.keystore.account;
+            let old = present_secret(&session, old_secret_fd).await?;
             let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;
             let public = new.as_ref().map(|key| PublicKey(key.public()));
             let mut keys: Vec<_> = old.into_iter().chain(new).collect();
@@ -99,6 +97,17 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
             session.change(AccountChange::SetSecret { public }, &keys, text).await
         }
     }
+}
+
+/// Asks for the account secret, if one is set.
+pub async fn present_secret(
+    session: &Session<'_>,
+    fd: Option<u32>,
+) -> Result<Option<SigningKey>, Failure> {
+    let AccountCard { account, secret, .. } = session.card().await?;
+    // A keystore may not know of a secret that another device has set.
+    let is_set = secret || (session.authorities.is_none() && fd.is_some());
+    is_set.then(|| secret_key(&account, fd, false)).transpose()
 }
 
 fn secret_key(account: &AccountId, fd: Option<u32>, new: bool) -> Result<SigningKey, Failure> {

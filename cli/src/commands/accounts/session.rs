@@ -124,7 +124,7 @@ impl<'a> Session<'a> {
         Ok(Self { context, deployment, keystore, authorities, views: AccountViews::new() })
     }
 
-    fn client(&self) -> Result<Client, Failure> {
+    pub fn client(&self) -> Result<Client, Failure> {
         self.deployment.client(Some(self.deployment.signer(&self.keystore)?))
     }
 

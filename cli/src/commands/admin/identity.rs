@@ -126,6 +126,9 @@ pub struct SignArgs {
     /// Where to write the signed request [default: over the request]
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Sign `close` or `set_inactivity`; check first that the account's owner wants it
+    #[arg(long, value_name = "CHANGE")]
+    confirm: Option<String>,
 }
 
 pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
@@ -224,6 +227,12 @@ impl SignArgs {
             let what = format!("the request is not for device {}", self.device);
             let next = "do not sign it; ask the person again, over a channel that you trust";
             return Err(Failure::new(Exit::Conflict, "device", what, next));
+        }
+        // A thief could present these as a routine request, and they destroy data.
+        if matches!(change, "close" | "set_inactivity") && self.confirm.as_deref() != Some(change) {
+            let what = format!("the request is for {change}, which can destroy the account's data");
+            let next = format!("ask the owner, not over the device; then add --confirm {change}");
+            return Err(Failure::usage(what, next));
         }
         request.sign(&statement_key(&authority)?);
         Ok(change)

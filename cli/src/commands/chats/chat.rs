@@ -1,9 +1,12 @@
-//! `quorate chat create|list|show`. Members are in [`super::members`].
+//! `quorate chat create|list|show|clear|delete`. Members are in [`super::members`].
 
 use super::content;
+use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
+use super::timers::{self, TimersCommand};
 use crate::commands::Context;
 use crate::output::{more, table, time};
+use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -55,8 +58,14 @@ pub enum ChatCommand {
         #[arg(long)]
         no_profile: bool,
     },
+    /// Delete all messages and files for everyone; the profile and the members stay
+    Clear(WholeChatArgs),
+    /// Delete the chat for everyone; its id can never be used again
+    Delete(WholeChatArgs),
     #[command(flatten)]
     Members(MembersCommand),
+    #[command(flatten)]
+    Timers(TimersCommand),
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -105,7 +114,10 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
             let chat = chat.map_err(|e| with_key(e.into(), &key))?;
             context.done(&chat, || chat.id.clone())
         }
+        ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
+        ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
         ChatCommand::Members(command) => members::run(command, context).await,
+        ChatCommand::Timers(command) => timers::run(command, context).await,
         ChatCommand::List { limit, after, profile } => list(limit, after, profile, context).await,
         ChatCommand::Show { chat, no_profile } => {
             let chat = context.client()?.chat(&chat.to_string(), !no_profile).await?;

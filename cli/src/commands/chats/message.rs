@@ -1,22 +1,23 @@
 //! `quorate message`: send, edit, read, watch and delete messages.
 
 use super::chat::with_key;
+use super::deletion::messages::{self, DeleteMessagesArgs};
+use super::deletion::{DeleteArgs, Tracker};
 use super::watch::watch;
 use super::{content, line};
 use crate::commands::Context;
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
 use crate::telegram::files;
-use quorate_authz::deletion::{DELETION_EPOCHS_MAX, DELETION_MESSAGES_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::idempotency_key;
 use quorate_client::objects::Source;
+use quorate_client::{Client, Replacement, idempotency_key};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{
-    Content, MESSAGES_PER_CALL_MAX, NewMessage, PostDeletion, SubmitDeletion, Written,
+    Content, DeletionLevel, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written,
 };
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +57,7 @@ pub enum MessageCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Replace the text or content of your message; admins can replace the profile, message 0
+    /// Replace your message and delete its former content; admins can replace the profile, message 0
     Edit {
         /// The chat
         chat: ChatId,
@@ -67,6 +68,8 @@ pub enum MessageCommand {
         /// Edit only this revision [default: the current one]
         #[arg(long)]
         revision: Option<u32>,
+        #[command(flatten)]
+        former: DeleteArgs,
     },
     /// Show a range of messages
     History {
@@ -85,20 +88,11 @@ pub enum MessageCommand {
         /// The chat
         chat: ChatId,
     },
-    /// Sign a request to delete messages. This release records it and erases nothing yet
-    SignDeletion {
-        /// The chat
-        chat: ChatId,
-        /// The messages
-        #[arg(required = true, num_args = 1..)]
-        ids: Vec<u64>,
-        /// Include messages of other accounts; needs the creator or an admin
-        #[arg(long)]
-        anyone: bool,
-        /// Ask the custodians once for the keys under this request, to see that they accept it
-        #[arg(long)]
-        check: bool,
-    },
+    /// Delete messages for everyone, or only for yourself
+    ///
+    /// Admins, and both people in a dialogue, can delete any message. Other members can delete their own, which admins can
+    /// then read for another 48 hours.
+    Delete(DeleteMessagesArgs),
     /// Show one message
     Get {
         /// The chat
@@ -113,16 +107,14 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
         MessageCommand::Send { chat, body, reply_to, file } => {
             send(&chat.to_string(), body, reply_to, file, context).await
         }
-        MessageCommand::Edit { chat, id, body, revision } => {
-            edit(&chat.to_string(), id, body, revision, context).await
+        MessageCommand::Edit { chat, id, body, revision, former } => {
+            edit(chat, id, body, revision, former, context).await
         }
         MessageCommand::History { chat, from, limit } => {
             history(&chat.to_string(), from, limit, context).await
         }
         MessageCommand::Watch { chat } => watch(chat, context).await,
-        MessageCommand::SignDeletion { chat, ids, anyone, check } => {
-            sign_deletion(chat, ids.into_iter().collect(), anyone, check, context).await
-        }
+        MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id } => {
             let message = context.client()?.message(&chat.to_string(), id).await?;
             context.done(&message, || {
@@ -159,97 +151,94 @@ async fn send(
 }
 
 async fn edit(
-    chat: &str,
+    chat: ChatId,
     id: u64,
     body: Body,
     revision: Option<u32>,
+    former: DeleteArgs,
     context: &Context,
 ) -> CommandResult {
     let client = context.client()?;
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {
-            let now = client.message(chat, id).await?;
+            let now = client.message(&chat.to_string(), id).await?;
             let message = given.as_deref().map_or(Ok(now.content), content)?;
             (message, revision.unwrap_or(now.revision))
         }
     };
     body.add_text_to(&mut message);
     let key = body.key.unwrap_or_else(idempotency_key);
-    let written = client.edit(chat, id, at, key.clone(), message).await;
-    show("Edited", &written.map_err(|e| with_key(e.into(), &key))?, context)
-}
-
-async fn sign_deletion(
-    chat: ChatId,
-    ids: BTreeSet<u64>,
-    anyone: bool,
-    check: bool,
-    context: &Context,
-) -> CommandResult {
-    let (first, last) = (ids.first().copied(), ids.last().copied().unwrap_or(0));
-    if first == Some(0) || ids.len() > DELETION_MESSAGES_MAX {
-        let what =
-            format!("a request names 1 to {DELETION_MESSAGES_MAX} messages, and never message 0");
-        let next = "0 is the chat's profile; name fewer messages, and sign again for the others";
-        return Err(Failure::usage(what, next));
+    let tracker = Tracker::new(&client, chat, former.until, context)?;
+    let new = Replacement {
+        id,
+        revision: at,
+        idempotency_key: key.clone(),
+        content: message,
+        now: former.now,
+    };
+    let (written, mut deletion) =
+        client.replace(chat, &new).await.map_err(|e| with_key(e.into(), &key))?;
+    show("Edited", &written, context)?;
+    if former.until.wait == DeletionLevel::Hidden {
+        return Ok(Exit::Ok);
     }
-    let deployment = context.deployment()?;
-    let signer = deployment.signer(&context.keystore(&deployment)?)?;
-    let client = deployment.client(Some(signer.clone()))?;
-    let mut epochs = BTreeSet::new();
-    let mut next = first;
-    // Page by page: only a message names its key epoch.
-    while let Some(from) = next {
-        let limit = usize::try_from(last - from + 1).unwrap_or(usize::MAX);
-        let page = client.page(&chat.to_string(), from, limit.min(MESSAGES_PER_CALL_MAX)).await?;
-        let named = page.messages.iter().filter(|m| ids.contains(&m.id));
-        epochs.extend(named.map(|m| m.epoch));
-        let seen = page.messages.last().map_or(last, |m| m.id);
-        next = ids.range(seen.saturating_add(1)..).next().copied();
+    if written.repeated {
+        // The home recorded the statement of the first attempt, at the time of the edit.
+        let mut all = client.deletions(chat).await?.into_iter();
+        let first = all.find(|d| d.recorded_ms == written.at_ms && d.target.messages == [id]);
+        deletion = first.map_or(deletion, |d| d.id);
     }
-    let whose = if anyone { DeletionScope::Anyone } else { DeletionScope::Own };
-    let statement = signer.deletion(chat, whose, &ids, &epochs).map_err(|e| {
-        let found = epochs.len();
-        Failure::usage(
-            format!("{e}: the messages are in {found} key epochs, 1 to {DELETION_EPOCHS_MAX} are allowed"),
-            "check the ids with `quorate message history`, or name fewer messages",
-        )
-    })?;
-    let body = PostDeletion { statement: (&statement).into(), check };
-    let recorded = client.call(&SubmitDeletion { chat, body }).await?;
-    context.done(&recorded, || {
-        let (id, messages, epochs) = (&recorded.id, recorded.messages, recorded.epochs.len());
-        let until = time(recorded.mandate_ends_ms);
-        let mut text = format!(
-            "Recorded deletion {id}: {messages} messages in {epochs} key epochs\n\
-             now:   nothing is erased; members can read these messages as before\n\
-             later: until {until} the home may fetch the keys of these epochs, to store the other messages again without these.\n\
-             This release does not do that yet."
-        );
-        for one in recorded.checked.iter().flatten() {
-            let (epoch, n, by) = (one.epoch, one.messages, one.custodians.join(", "));
-            text += &format!("\nchecked: epoch {epoch}: {n} of them open with shares of {by}");
-        }
-        text
-    })
+    tracker.follow(deletion).await
 }
 
 fn show(verb: &str, written: &Written, context: &Context) -> CommandResult {
     context.done(written, || {
-        let repeated = if written.repeated { " (it was there already)" } else { "" };
+        let repeated = match written {
+            Written { deleted: true, .. } => " (it was there already, and has been deleted)",
+            Written { repeated: true, .. } => " (it was there already)",
+            _ => "",
+        };
         let at = time(written.at_ms);
         format!("{verb} message {} revision {} at {at}{repeated}", written.id, written.revision)
     })
 }
 
+/// Reads the last `limit` messages up to id `last`. Also counts those from before the membership.
+async fn newest(
+    client: &Client,
+    chat: &str,
+    mut last: u64,
+    limit: usize,
+) -> Result<(VecDeque<Message>, u64), Failure> {
+    let (mut found, mut skipped, mut span) = (VecDeque::new(), 0, limit as u64);
+    // Deleted messages leave gaps, so the search goes back in growing steps.
+    while found.len() < limit && last > 0 && skipped == 0 {
+        let (first, mut older) = (last.saturating_sub(span) + 1, VecDeque::new());
+        let keep = |message| {
+            older.push_back(message);
+            if older.len() + found.len() > limit {
+                older.pop_front();
+            }
+        };
+        skipped = client.each_message(chat, first..=last, keep).await?;
+        older.append(&mut found);
+        (found, last, span) = (older, first - 1, span.saturating_mul(2));
+    }
+    Ok((found, skipped))
+}
+
 async fn history(chat: &str, from: Option<u64>, limit: usize, context: &Context) -> CommandResult {
     let client = context.client()?;
-    let mut next = match from {
-        Some(from) => from,
-        None => client.chat(chat, false).await?.messages.saturating_sub(limit as u64) + 1,
-    };
-    let (mut left, mut skipped) = (limit, 0);
+    let (mut next, mut left, mut skipped) = (from.unwrap_or(1), limit, 0);
+    if from.is_none()
+        && let last = client.chat(chat, false).await?.messages
+        && last > limit as u64
+    {
+        let (messages, before_membership) = newest(&client, chat, last, limit).await?;
+        messages.iter().try_for_each(|message| context.show(message, || line(message)))?;
+        (left, skipped) = (0, before_membership);
+    }
     while left > 0 {
         let page = client.page(chat, next, left.min(MESSAGES_PER_CALL_MAX)).await?;
         for message in &page.messages {

@@ -1,8 +1,10 @@
 //! Chats, their members and their messages.
 
 pub(crate) mod chat;
+pub(crate) mod deletion;
 pub(crate) mod members;
 pub(crate) mod message;
+pub(crate) mod timers;
 pub(crate) mod watch;
 use crate::output::time;
 use quorate_client::exit::Failure;

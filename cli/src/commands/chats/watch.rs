@@ -39,8 +39,18 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
             // No event of this stream covers messages written before it was opened.
             Event::Opened { .. } | Event::Message { revision: 0, .. } => reader.catch_up().await?,
             Event::Message { id, .. } => reader.edited(id).await?,
+            Event::Deleted { ref messages, .. } if messages.is_empty() => {}
+            Event::Deleted { ref messages, .. } => context.show(&event, || {
+                let line = |(first, last): &(u64, u64)| match first == last {
+                    true => format!("{first:>6}  was deleted"),
+                    false => format!("{first:>6}  to {last} were deleted"),
+                };
+                messages.iter().map(line).collect::<Vec<_>>().join("\n")
+            })?,
             Event::Missed { .. } => {
-                remark("Missed some edits; `quorate message history` shows the current texts.");
+                remark(
+                    "Missed some edits or deletions; `quorate message history` shows the current texts.",
+                );
             }
             Event::Members { .. } => remark("The members changed."),
             Event::Unavailable { unavailable: true, .. } => {
@@ -76,7 +86,8 @@ impl Watcher<'_> {
             for message in &page.messages {
                 self.context.show(message, || line(message))?;
             }
-            self.shown += page.messages.len() as u64 + page.skipped;
+            let last = page.messages.last().map_or(self.shown, |message| message.id);
+            self.shown = last.max(page.next.unwrap_or(0).saturating_sub(1));
             if page.next.is_none() {
                 self.behind = false;
                 return Ok(());

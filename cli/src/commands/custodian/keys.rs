@@ -97,13 +97,15 @@ pub enum KeysCommand {
     /// Copy a slot to the nodes that lack it
     #[command(alias = "spread")]
     SyncSlot(Slot),
-    /// Put the next version of the wrapping or sealing key into use; shares follow in the background
+    /// Put the next versions of the wrapping and sealing keys into use; shares follow in the background
+    ///
+    /// Former sealing keys are destroyed after about 30 minutes. Shares that a home has not delivered by then are lost.
     Rotate {
         #[command(flatten)]
         at: At,
-        /// `wrapping` (stored shares) or `sealing` (shares in transit)
-        #[arg(long, value_parser = ["wrapping", "sealing"], default_value = "wrapping")]
-        kind: String,
+        /// `wrapping` (stored shares) or `sealing` (shares in transit) [default: both]
+        #[arg(long, value_parser = ["wrapping", "sealing"])]
+        kind: Option<String>,
     },
     /// Remove a key slot; the other slots get a new root key
     Remove(Slot),
@@ -281,8 +283,15 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
         }
         KeysCommand::Rotate { at: At { custodian, reason }, kind } => {
             let operator = context.deployment()?.operator(&custodian)?;
-            let request = RotateRequest { kind, reason };
-            let done: KeysReply = operator.post("/v1/keys/rotate", &request).await?;
+            let rotate = async |kind: &str| -> Result<KeysReply, Failure> {
+                let request = RotateRequest { kind: kind.to_owned(), reason: reason.clone() };
+                Ok(operator.post("/v1/keys/rotate", &request).await?)
+            };
+            let mut done = rotate(kind.as_deref().unwrap_or("wrapping")).await?;
+            if kind.is_none() {
+                let next = rotate("sealing").await?;
+                done = KeysReply { detail: format!("{}; {}", done.detail, next.detail), ..next };
+            }
             context.done(&done, || done.detail.clone())
         }
         KeysCommand::SyncSlot(Slot { at, slot }) => {

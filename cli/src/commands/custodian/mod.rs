@@ -5,10 +5,13 @@ pub(crate) mod status;
 
 use super::args::At;
 use super::entity::{self, EntityCommand};
+use super::officers::{propose::Proposer, statements::submit_and_show};
 use super::operator::operate;
 use crate::commands::Context;
 use keys::KeysCommand;
+use quorate_authz::officers::Action;
 use quorate_client::exit::CommandResult;
+use quorate_core::types::ChatId;
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
 use quorate_protocol::api::operator::FreezeRequest;
@@ -22,7 +25,7 @@ pub enum CustodianCommand {
         /// The custodian
         custodian: String,
     },
-    /// Stop a custodian from releasing shares, of one chat or of all
+    /// Stop a custodian from releasing and erasing shares, of one chat or of all
     ///
     /// Only the custodian's officers can end a freeze: `quorate officer propose … thaw`.
     Freeze {
@@ -31,6 +34,22 @@ pub enum CustodianCommand {
         /// A chat's id [default: everything]
         #[arg(long, value_name = "ID")]
         chat: Option<String>,
+    },
+    /// Propose a legal hold: keep a chat's shares for 90 days, even if its members delete messages
+    ///
+    /// It takes effect once a quorum of officers has approved it and other custodians have cosigned that. It releases
+    /// nothing, and members who delete see it. Repeat it for another 90 days.
+    Hold {
+        #[command(flatten)]
+        at: At,
+        /// The chat's id
+        #[arg(long, value_name = "ID")]
+        chat: ChatId,
+        /// End the hold, and destroy the shares that it kept
+        #[arg(long)]
+        end: bool,
+        #[command(flatten)]
+        by: Proposer,
     },
     /// Unlock nodes: with a passphrase, holders' shares, or the nodes' own provider
     Unlock(keys::UnlockArgs),
@@ -48,6 +67,10 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
         CustodianCommand::Lock(args) => keys::lock(args, context).await,
         CustodianCommand::Keys(command) => keys::run(command, context).await,
         CustodianCommand::Status { custodian } => status::show(&custodian, context).await,
+        CustodianCommand::Hold { at, chat, end, by } => {
+            let action = if end { Action::EndHold { chat } } else { Action::Hold { chat } };
+            submit_and_show(&at.custodian, &by.sign(&at, action, context)?, context).await
+        }
         CustodianCommand::Freeze { at, chat } => {
             let request = FreezeRequest { scope: chat.unwrap_or("all".into()), reason: at.reason };
             operate(&at.custodian, "/v1/freeze", &request, context).await

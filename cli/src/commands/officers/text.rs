@@ -154,6 +154,10 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         }
         Action::Thaw { scope: ThawScope::All } => "end the freeze of everything".into(),
         Action::Thaw { scope: ThawScope::Chat(chat) } => format!("end the freeze of chat {chat}"),
+        Action::Hold { chat } => format!(
+            "keep the shares of chat {chat} for 90 days, even if its members delete messages"
+        ),
+        Action::EndHold { chat } => format!("end the legal hold of chat {chat}"),
         Action::Shred { keys } => {
             let keys = keys.iter().map(|k| format!("\n    chat {} key {}", k.chat, k.key));
             format!("destroy these shares for good:{}", keys.collect::<String>())

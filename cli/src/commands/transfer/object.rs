@@ -1,15 +1,20 @@
 //! `quorate object`: photos, videos and documents of a chat.
 
 use crate::commands::Context;
+use crate::commands::chats::deletion::{DeleteArgs, delete};
+use crate::commands::chats::timers::parse_seconds;
 use crate::output::{StdoutWriter, more, table, time, until_reader_leaves};
 use crate::progress::Progress;
+use quorate_authz::deletion::DeletionScope;
 use quorate_client::directory::{is_plain, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_core::types::{BlobId, ChatId};
+use quorate_protocol::api::DeletionTarget;
 use quorate_protocol::api::objects::{
     AbandonUpload, ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,
 };
+use quorate_protocol::api::timers::SEEN_TTL_S_MAX;
 use quorate_protocol::operation::PageLimit;
 use std::path::PathBuf;
 
@@ -30,6 +35,9 @@ pub enum ObjectCommand {
         /// Idempotency key; another key uploads another object [default: from the file's path, length and time]
         #[arg(long, value_name = "KEY")]
         key: Option<String>,
+        /// In a dialogue: delete the object this long after the other person has downloaded it, 1s to 1h
+        #[arg(long, value_name = "TIME", value_parser = parse_seconds::<SEEN_TTL_S_MAX>)]
+        seen_ttl: Option<u32>,
         /// Show no progress
         #[arg(long)]
         quiet: bool,
@@ -61,6 +69,16 @@ pub enum ObjectCommand {
         #[arg(long, value_name = "ID")]
         after: Option<BlobId>,
     },
+    /// Delete objects for everyone
+    Delete {
+        /// The chat
+        chat: ChatId,
+        /// The objects, at most 32
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<BlobId>,
+        #[command(flatten)]
+        how: DeleteArgs,
+    },
     /// Cancel an unfinished upload and delete its data
     Abandon {
         /// The chat
@@ -72,24 +90,31 @@ pub enum ObjectCommand {
 
 pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
     match command {
-        ObjectCommand::Put { chat, file, name, media_type, key, quiet } => {
+        ObjectCommand::Put { chat, file, name, media_type, key, seen_ttl, quiet } => {
             let mut source = Source::of(&file, &context.deployment()?.secret()?)?;
             source.name = name.or(source.name);
             source.media_type = media_type.or(source.media_type);
+            source.seen_ttl_s = seen_ttl;
             source.key = key.unwrap_or(source.key);
             let object = put(&chat.to_string(), &source, quiet, context).await?;
             context.done(&object, || object.id.clone())
         }
         ObjectCommand::Get { chat, id, out, force, quiet } => {
-            let (client, chat) = (context.client()?, chat.to_string());
+            let (client, chat_id, chat) = (context.client()?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
+            let mark_seen = async {
+                let Some(_) = object.seen_ttl_s else { return Ok(None) };
+                client.mark_seen(chat_id, id).await
+            };
             if out.as_ref().is_some_and(|o| o.as_os_str() == "-") {
                 let stream = async {
                     objects::write_rest(&client, &chat, &object, 0, &mut StdoutWriter, &|_| {})
                         .await?;
                     Ok(Exit::Ok)
                 };
-                return until_reader_leaves(stream).await;
+                let exit = until_reader_leaves(stream).await?;
+                mark_seen.await?;
+                return Ok(exit);
             }
             let out = out.unwrap_or_else(|| file_name(&id, &object));
             let progress = Progress::of_bytes("download", context.output, quiet);
@@ -100,10 +125,18 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             downloaded?;
             let mut value = serde_json::json!(object);
             value["file"] = out.to_string_lossy().into();
-            context
-                .done(&value, || format!("Downloaded {} ({} bytes)", out.display(), object.length))
+            let mut text = format!("Downloaded {} ({} bytes)", out.display(), object.length);
+            if let Some(timer) = mark_seen.await? {
+                value["expires_ms"] = timer.expires_ms.into();
+                text += &format!("\nThe home deletes it at {}.", time(timer.expires_ms));
+            }
+            context.done(&value, || text.clone())
         }
         ObjectCommand::List { chat, limit, after } => list(chat, limit, after, context).await,
+        ObjectCommand::Delete { chat, ids, how } => {
+            let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&ids);
+            delete(&context.client()?, chat, &[target], how, context).await
+        }
         ObjectCommand::Abandon { chat, id } => {
             context.client()?.call(&AbandonUpload { chat, object: id }).await?;
             let value = serde_json::json!({"id": id, "abandoned": true});

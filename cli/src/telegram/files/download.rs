@@ -36,6 +36,10 @@ impl<'a> MediaWriter<'a> {
         Self { dir, json, written: BTreeMap::new(), renamed: Vec::new() }
     }
 
+    pub fn objects(&self) -> impl Iterator<Item = BlobId> {
+        self.written.keys().map(|(_, id)| *id)
+    }
+
     pub fn files_written(&self) -> u64 {
         self.written.values().collect::<BTreeSet<_>>().len() as u64
     }

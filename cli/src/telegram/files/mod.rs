@@ -6,6 +6,7 @@
 pub mod download;
 pub mod upload;
 
+use quorate_core::types::BlobId;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -70,6 +71,12 @@ fn search(parent: &Value, prefix: &str, found: &mut NamedFiles) {
 fn is_path(key: &str, text: &str) -> bool {
     (PATH_FIELDS.contains(&key) || (PATH_OR_ID_FIELDS.contains(&key) && text.contains('/')))
         && !(text.is_empty() || (text.starts_with('(') && text.ends_with(')')))
+}
+
+/// Returns the objects that a stored message refers to.
+pub fn attached(content: &Map<String, Value>) -> impl Iterator<Item = BlobId> {
+    let ids = content.get(FILES).and_then(Value::as_object).into_iter().flat_map(Map::values);
+    ids.filter_map(|id| id.as_str()?.parse().ok())
 }
 
 /// Makes the fields with which a new message refers to an uploaded object.

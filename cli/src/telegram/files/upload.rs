@@ -8,7 +8,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::objects::{self, OpenFile, Source};
 use quorate_client::{Client, idempotency_key};
 use quorate_core::types::Secret;
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,10 +92,18 @@ impl MediaUploader {
 
     /// Makes the stored record `id` refer to the present content of `files`. Record 0 is the profile.
     pub fn update(&self, chat: &str, id: u64, files: &NamedFiles) -> Result<(), Failure> {
+        if self.mode != MediaMode::Upload || files.is_empty() {
+            return self.upload_all(chat, files).map(drop);
+        }
+        let stored =
+            Handle::current().block_on(self.client.message(chat, id)).map_err(Failure::from);
+        // Repeating an import must not bring back the files of a deleted message.
+        if stored.as_ref().is_err_and(|e| e.code == "not_found") {
+            return Ok(());
+        }
         let ids = self.upload_all(chat, files)?;
-        if self.mode == MediaMode::Upload
-            && !files.is_empty()
-            && let Err(e) = Handle::current().block_on(self.edit(chat, id, files, ids))
+        if let Err(e) =
+            stored.and_then(|m| Handle::current().block_on(self.edit(chat, m, files, ids)))
         {
             if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum) {
                 return Err(e);
@@ -108,12 +116,11 @@ impl MediaUploader {
     async fn edit(
         &self,
         chat: &str,
-        id: u64,
+        stored: Message,
         files: &NamedFiles,
         mut ids: Content,
     ) -> Result<(), Failure> {
-        let stored = self.client.message(chat, id).await?;
-        let mut content = stored.content;
+        let (id, mut content) = (stored.id, stored.content);
         let old = content.shift_remove(FILES).unwrap_or_default();
         if id != 0 && !content.contains_key(PART) && named(&content.clone().into()) != *files {
             return Err(Failure::usage("it was edited and names other files now", ""));

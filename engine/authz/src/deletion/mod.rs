@@ -1,7 +1,7 @@
 //! Deletion statements and their mandates.
 //!
-//! A device names the messages to delete. This gives its home a mandate to fetch the keys of their
-//! epochs, so that the home can re-encrypt the remaining messages.
+//! A device names what to delete. This gives its home a mandate to fetch the keys of the epochs
+//! concerned, to replace them, and to have custodians destroy the old ones.
 //!
 //! Custodians know nothing about messages. They check the device, the membership, the epochs and
 //! the time. The home checks that the messages belong to the account and to the named epochs. A
@@ -14,32 +14,66 @@ pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
 use super::envelope::Envelope;
+use super::grant::ADMIN_EPOCH;
+use super::membership::ChatKind;
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, HomeId, MessageId, Nonce, StatementHash,
-    WallMs,
+    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EpochNo, HomeId, MessageId, Nonce,
+    StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 
-pub const DELETION_EPOCHS_MAX: usize = 16;
+pub const DELETION_EPOCHS_MAX: usize = 256;
+pub const DELETION_OBJECTS_MAX: usize = 32;
 /// Keeps the payload within the size limit of an envelope.
 pub const DELETION_MESSAGES_MAX: usize = 512;
 /// Maximum releases of one epoch under one mandate, per custodian.
 pub const MANDATE_RELEASES_MAX: usize = 8;
-/// A mandate expires this long after its statement was signed (the shred horizon).
+/// How long after its date a statement releases keys.
 pub const MANDATE_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
+/// How long after its date a statement destroys keys, for custodians that were unreachable.
+pub const ERASURE_LIFE_MS: u64 = 60 * MANDATE_LIFE_MS;
 
-/// Whose messages a statement names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What a statement deletes. Both people in a dialogue are admins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum DeletionScope {
-    /// The account's own, from any of its devices: any member may sign.
+    /// The account's own messages and objects, for everyone.
     Own,
-    /// Anybody's: an admin or the creator of the chat must sign.
+    /// Anybody's messages and objects, for everyone. An admin must sign.
     Anyone,
+    /// Messages, from this member's view. They are destroyed once no member of a chat with fixed
+    /// members sees them.
+    Me,
+    /// The texts that the account's messages had before they were edited.
+    Former,
+    /// Everything but the profile, up to and including the one named epoch. An admin must sign.
+    Clear,
+    /// The chat, for ever. Its creator or a person in a dialogue must sign.
+    Chat,
+}
+
+impl DeletionScope {
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+
+    /// Whether whole epochs are deleted, so that their keys need no successor.
+    pub fn ends_epochs(self) -> bool {
+        matches!(self, Self::Clear | Self::Chat)
+    }
+
+    fn required_role(self, kind: ChatKind) -> Role {
+        match self {
+            Self::Own | Self::Me | Self::Former => Role::Member,
+            Self::Chat if kind.partner().is_none() => Role::Creator,
+            Self::Anyone | Self::Clear | Self::Chat => Role::Admin,
+        }
+    }
 }
 
 /// The payload of a deletion statement.
@@ -52,10 +86,14 @@ pub struct Deletion {
     pub chat: ChatId,
     pub account: AccountId,
     pub device: DeviceId,
-    pub whose: DeletionScope,
-    /// 1 to [`DELETION_MESSAGES_MAX`], ascending; never 0, the chat's profile.
+    pub what: DeletionScope,
+    /// At most [`DELETION_MESSAGES_MAX`], ascending. Only `former` may name 0, the chat's profile.
     pub messages: Vec<MessageId>,
-    /// The key epochs they are sealed under: 1 to [`DELETION_EPOCHS_MAX`], ascending.
+    /// Only for `me`, instead of `messages`: the first and the last message.
+    pub range: Option<(MessageId, MessageId)>,
+    /// Only for `own` and `anyone`: at most [`DELETION_OBJECTS_MAX`], ascending.
+    pub objects: Vec<BlobId>,
+    /// The epochs whose keys may be replaced: at most [`DELETION_EPOCHS_MAX`], ascending.
     pub epochs: Vec<EpochNo>,
     pub at_ms: WallMs,
     /// Makes every statement unique.
@@ -63,7 +101,7 @@ pub struct Deletion {
 }
 
 fn ascending<T: PartialOrd>(items: &[T], max: usize) -> bool {
-    (1..=max).contains(&items.len()) && items.windows(2).all(|w| w[0] < w[1])
+    items.len() <= max && items.windows(2).all(|w| w[0] < w[1])
 }
 
 impl Deletion {
@@ -78,9 +116,42 @@ impl Deletion {
         self.at_ms.saturating_add(MANDATE_LIFE_MS)
     }
 
+    /// Returns the named messages as inclusive ranges, ascending.
+    pub fn ranges(&self) -> impl Iterator<Item = (MessageId, MessageId)> + '_ {
+        self.messages.iter().map(|id| (*id, *id)).chain(self.range)
+    }
+
+    /// Whether the statement permits destroying keys of `epoch`.
+    pub fn covers(&self, epoch: EpochNo) -> bool {
+        match self.what {
+            DeletionScope::Chat => true,
+            DeletionScope::Clear => {
+                self.epochs.last().is_some_and(|last| epoch & !ADMIN_EPOCH <= *last)
+            }
+            _ => self.epochs.binary_search(&epoch).is_ok(),
+        }
+    }
+
     fn check(&self) -> Result<(), MandateRefusal> {
-        let messages = ascending(&self.messages, DELETION_MESSAGES_MAX) && self.messages[0] > 0;
-        require(messages && ascending(&self.epochs, DELETION_EPOCHS_MAX), MandateRefusal::Form)
+        use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+        let (messages, objects) = (!self.messages.is_empty(), !self.objects.is_empty());
+        let fits_scope = match self.what {
+            Own | Anyone => (messages || objects) && !self.epochs.is_empty(),
+            Former => messages && !objects && !self.epochs.is_empty(),
+            Me => messages != self.range.is_some() && !objects,
+            Clear => !messages && !objects && self.epochs.len() == 1,
+            Chat => !messages && !objects && self.epochs.is_empty(),
+        };
+        let valid = fits_scope
+            && (self.range.is_none() || self.what == Me)
+            && self
+                .ranges()
+                .all(|(first, last)| first <= last && (first > 0 || self.what == Former))
+            && ascending(&self.messages, DELETION_MESSAGES_MAX)
+            && ascending(&self.objects, DELETION_OBJECTS_MAX)
+            && ascending(&self.epochs, DELETION_EPOCHS_MAX)
+            && self.epochs.iter().all(|epoch| *epoch < ADMIN_EPOCH);
+        require(valid, MandateRefusal::Form)
     }
 }
 
@@ -129,6 +200,12 @@ impl Mandate {
     /// # Errors
     /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
     pub fn decide(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
+        self.decide_erasure(shown)?;
+        require(shown.now_ms < self.deletion.ends_ms(), MandateRefusal::HorizonOver)
+    }
+
+    /// Like [`Mandate::decide`], but accepts the statement for [`ERASURE_LIFE_MS`].
+    pub fn decide_erasure(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
         require(d.deployment == *shown.deployment, MandateRefusal::OtherDeployment)?;
         require(d.home == *shown.home, MandateRefusal::OtherHome)?;
@@ -143,33 +220,55 @@ impl Mandate {
         require(signed, MandateRefusal::Signature)?;
         let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
         require(d.at_ms <= latest_ms, MandateRefusal::NotYetValid)?;
-        require(shown.now_ms < d.ends_ms(), MandateRefusal::HorizonOver)
+        require(shown.now_ms < d.at_ms.saturating_add(ERASURE_LIFE_MS), MandateRefusal::HorizonOver)
     }
 
-    /// Checks one requested epoch. Call [`Mandate::decide`] first.
-    ///
-    /// `member` is the status of the statement's account in the chat.
-    pub fn decide_key(
+    /// Checks that the account may sign this statement, and returns the first epoch it may read.
+    pub fn decide_member(
         &self,
+        kind: ChatKind,
         member: MemberStanding,
+    ) -> Result<EpochNo, MandateRefusal> {
+        let d = &self.deletion;
+        let (role, from_epoch) = match member {
+            MemberStanding::UnknownChat => return Err(MandateRefusal::ChatUnknown),
+            MemberStanding::Forked => return Err(MandateRefusal::ChatForked),
+            MemberStanding::NotMember => return Err(MandateRefusal::NotMember),
+            MemberStanding::Member { role, from_epoch } => (role, from_epoch),
+        };
+        require(role >= d.what.required_role(kind), MandateRefusal::RoleMissing)?;
+        // In a group, hiding a message from oneself never destroys a key.
+        let hides_only = d.what == DeletionScope::Me && !kind.has_fixed_members();
+        require(!hides_only || d.epochs.is_empty(), MandateRefusal::RoleMissing)?;
+        Ok(from_epoch)
+    }
+
+    /// Checks that a key of `epoch` may be destroyed, given [`Mandate::decide_member`]'s result.
+    pub fn decide_destruction(
+        &self,
+        from_epoch: EpochNo,
         chat: &ChatId,
         epoch: EpochNo,
     ) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
         require(d.chat == *chat, MandateRefusal::ChatNotNamed)?;
-        require(d.epochs.binary_search(&epoch).is_ok(), MandateRefusal::EpochNotNamed)?;
-        match member {
-            MemberStanding::UnknownChat => Err(MandateRefusal::ChatUnknown),
-            MemberStanding::Forked => Err(MandateRefusal::ChatForked),
-            MemberStanding::NotMember => Err(MandateRefusal::NotMember),
-            MemberStanding::Member { role, from_epoch } => {
-                require(
-                    d.whose == DeletionScope::Own || role >= Role::Admin,
-                    MandateRefusal::RoleMissing,
-                )?;
-                require(epoch >= from_epoch, MandateRefusal::EpochBeforeMembership)
-            }
-        }
+        require(d.covers(epoch), MandateRefusal::EpochNotNamed)?;
+        require(d.what.ends_epochs() || epoch >= from_epoch, MandateRefusal::EpochBeforeMembership)
+    }
+
+    /// Checks that a key of `epoch` may be released or replaced. Call [`Mandate::decide`] first.
+    ///
+    /// `member` is the status of the statement's account in the chat.
+    pub fn decide_key(
+        &self,
+        kind: ChatKind,
+        member: MemberStanding,
+        chat: &ChatId,
+        epoch: EpochNo,
+    ) -> Result<(), MandateRefusal> {
+        self.decide_destruction(self.decide_member(kind, member)?, chat, epoch)?;
+        // Nothing survives in these epochs, so the home has no reason to open them.
+        require(!self.deletion.what.ends_epochs(), MandateRefusal::EpochNotNamed)
     }
 }
 

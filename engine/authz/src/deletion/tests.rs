@@ -22,8 +22,10 @@ fn good() -> Deletion {
         chat: CHAT,
         account: AccountId([0xac; 32]),
         device: DeviceId([0xd1; 32]),
-        whose: DeletionScope::Own,
+        what: DeletionScope::Own,
         messages: vec![1, 4, 700],
+        range: None,
+        objects: Vec::new(),
         epochs: vec![2, 3, 9],
         at_ms: T,
         nonce: Nonce([0x22; 16]),
@@ -51,7 +53,16 @@ fn decide(
 fn each_form_that_is_not_the_one_documented_is_refused() {
     let many = |n: u64| (1..=n).collect::<Vec<_>>();
     type Change<'a> = &'a dyn Fn(&mut Deletion);
-    let changes: [Change<'_>; 10] = [
+    let changes: [Change<'_>; 19] = [
+        &|d| d.range = Some((1, 2)),
+        &|d| (d.what, d.range) = (DeletionScope::Me, Some((1, 2))),
+        &|d| (d.what, d.range, d.messages) = (DeletionScope::Me, Some((2, 1)), vec![]),
+        &|d| (d.what, d.range, d.messages) = (DeletionScope::Me, Some((0, 1)), vec![]),
+        &|d| (d.what, d.objects) = (DeletionScope::Former, vec![BlobId([1; 16])]),
+        &|d| (d.what, d.messages) = (DeletionScope::Clear, vec![]),
+        &|d| (d.what, d.epochs) = (DeletionScope::Chat, vec![]),
+        &|d| d.objects = vec![BlobId([1; 16]); 2],
+        &|d| d.epochs = vec![ADMIN_EPOCH],
         &|d| d.messages.clear(),
         &|d| d.messages = vec![0, 1],
         &|d| d.messages = vec![4, 1],
@@ -73,8 +84,9 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
     let first = u64::MAX - DELETION_MESSAGES_MAX as u64;
     let d = Deletion {
         messages: (first..u64::MAX).collect(),
-        epochs: (0..DELETION_EPOCHS_MAX as u32).map(|n| u32::MAX - 15 + n).collect(),
-        whose: DeletionScope::Anyone,
+        epochs: (ADMIN_EPOCH - DELETION_EPOCHS_MAX as u32..ADMIN_EPOCH).collect(),
+        objects: (0..DELETION_OBJECTS_MAX as u8).map(|n| BlobId([n; 16])).collect(),
+        what: DeletionScope::Anyone,
         ..good()
     };
     let signed = d.sign(&key(1)).unwrap();
@@ -85,8 +97,8 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
         String::new(),
         "{}".into(),
         text.replacen('{', r#"{"note":1,"#, 1),
-        text.replacen(r#""whose":"anyone""#, r#""whose":"everyone""#, 1),
-        text.replacen(r#""whose":"anyone","#, "", 1),
+        text.replacen(r#""what":"anyone""#, r#""what":"everyone""#, 1),
+        text.replacen(r#""what":"anyone","#, "", 1),
         text.replacen(r#""at_ms":"#, r#""at_ms":1,"at_ms":"#, 1),
     ] {
         let signatures = good().sign(&key(1)).unwrap().signatures;
@@ -139,10 +151,10 @@ fn a_mandate_is_its_devices_its_homes_and_a_days() {
 #[test]
 fn a_key_is_given_for_a_named_epoch_to_a_member_with_the_role() {
     let member = |role, from_epoch| MemberStanding::Member { role, from_epoch };
-    let decide = |whose, member, chat: &ChatId, epoch| {
-        let d = Deletion { whose, ..good() };
+    let decide = |what, member, chat: &ChatId, epoch| {
+        let d = Deletion { what, ..good() };
         let mandate = Mandate::read(&d.sign(&key(1)).unwrap()).unwrap();
-        let decided = mandate.decide_key(member, chat, epoch);
+        let decided = mandate.decide_key(ChatKind::Group, member, chat, epoch);
         decided.err().map(MandateRefusal::code)
     };
     use DeletionScope::{Anyone, Own};
@@ -168,6 +180,37 @@ fn a_key_is_given_for_a_named_epoch_to_a_member_with_the_role() {
     assert_eq!(decide(Anyone, plain, &CHAT, 2), Some("role_missing"));
     for role in [Admin, Creator] {
         assert_eq!(decide(Anyone, member(role, 0), &CHAT, 2), None);
+    }
+}
+
+#[test]
+fn each_scope_needs_its_role_and_destroys_only_its_epochs() {
+    use ChatKind::{Channel, Group};
+    use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+    use Role::{Admin, Creator, Member};
+    let dialogue = ChatKind::Dialogue { with: AccountId([2; 32]) };
+    // The signer reads from epoch 3 on. The last column lists the destroyed epochs out of 0 to 4.
+    for (what, epochs, kind, lowest_role, destroyed) in [
+        (Own, vec![2, 3], Channel, Some(Member), &[3][..]),
+        (Former, vec![4], Group, Some(Member), &[4]),
+        (Anyone, vec![3], Group, Some(Admin), &[3]),
+        (Me, vec![], Group, Some(Member), &[]),
+        (Me, vec![3], Group, None, &[3]),
+        (Me, vec![3], dialogue, Some(Member), &[3]),
+        (Clear, vec![3], Group, Some(Admin), &[0, 1, 2, 3]),
+        (Chat, vec![], Group, Some(Creator), &[0, 1, 2, 3, 4]),
+        (Chat, vec![], dialogue, Some(Admin), &[0, 1, 2, 3, 4]),
+    ] {
+        let messages = if what.ends_epochs() { vec![] } else { vec![1] };
+        let d = Deletion { what, messages, epochs, ..good() };
+        let mandate = Mandate::read(&d.sign(&key(1)).unwrap()).unwrap();
+        let member = |role| MemberStanding::Member { role, from_epoch: 3 };
+        let may_sign = |role: &Role| mandate.decide_member(kind, member(*role)).is_ok();
+        assert_eq!([Member, Admin, Creator].into_iter().find(may_sign), lowest_role, "{d:?}");
+        let destroys = |epoch: &u32| mandate.decide_destruction(3, &CHAT, *epoch).is_ok();
+        assert_eq!((0..5).filter(destroys).collect::<Vec<_>>(), destroyed, "{d:?}");
+        let releases = mandate.decide_key(kind, member(Creator), &CHAT, 3).is_ok();
+        assert!(!(releases && what.ends_epochs()), "{d:?}");
     }
 }
 

@@ -17,7 +17,7 @@ pub use cache::{KnownGrants, NoGrantCache};
 pub use quorate_core::refusal::GrantRefusal;
 
 use super::jws::{self, Object, Token};
-use super::standing::{DeviceStanding, MemberStanding};
+use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::refusal::require;
@@ -31,12 +31,16 @@ use std::collections::BTreeSet;
 pub const GRANT_BYTES_MAX: usize = 8 << 10;
 pub const GRANT_CHATS_MAX: usize = 64;
 pub const GRANT_LIFE_S_MAX: u64 = 900;
+/// Marks the epoch number of a key that only admins get. It opens texts removed from that epoch.
+pub const ADMIN_EPOCH: EpochNo = 1 << 31;
 pub const GRANT_TYP: &str = "quorate-grant+jwt";
 
 /// What a home may do with the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GrantAction {
+    /// Index or analyse the content. Custodians refuse it for a restricted account.
+    Search,
     Read,
     /// Implies `Read`, because a data key allows both.
     Write,
@@ -159,7 +163,7 @@ impl Grant {
     }
 
     pub fn allows(&self, action: GrantAction) -> bool {
-        // `Write` implies `Read` and is the greater of the two.
+        // Each action implies the lesser ones.
         self.claims().actions.iter().any(|granted| *granted >= action)
     }
 }
@@ -206,6 +210,7 @@ pub fn decide_key(
     chat: &ChatId,
     epoch: EpochNo,
 ) -> Result<(), GrantRefusal> {
+    let (for_admins, epoch) = (epoch >= ADMIN_EPOCH, epoch & !ADMIN_EPOCH);
     let named = grant.claims().chats.iter().find(|c| c.chat == *chat);
     let range = named.ok_or(GrantRefusal::ChatNotGranted)?;
     require(epoch >= range.from, GrantRefusal::EpochBeforeRange)?;
@@ -214,7 +219,8 @@ pub fn decide_key(
         MemberStanding::UnknownChat => Err(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Err(GrantRefusal::ChatForked),
         MemberStanding::NotMember => Err(GrantRefusal::NotMember),
-        MemberStanding::Member { from_epoch, .. } => {
+        MemberStanding::Member { from_epoch, role } => {
+            require(!for_admins || role >= Role::Admin, GrantRefusal::ActionNotGranted)?;
             require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
         }
     }

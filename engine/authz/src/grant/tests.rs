@@ -297,6 +297,7 @@ fn every_reason_of_a_decision_is_its_own() {
         assert_eq!(whole(s), Err(why));
     }
     let (one, two) = (ChatId([1; 32]), ChatId([2; 32]));
+    let admin = MemberStanding::Member { role: Role::Admin, from_epoch: 4 };
     for (m, chat, epoch, want) in [
         (member(0), ChatId([3; 32]), 3, Err(R::ChatNotGranted)),
         (member(0), one, 2, Err(R::EpochBeforeRange)),
@@ -304,7 +305,11 @@ fn every_reason_of_a_decision_is_its_own() {
         (member(0), one, 4, Ok(())),
         (member(0), one, 5, Err(R::EpochAfterRange)),
         (member(0), two, 6, Err(R::EpochBeforeRange)),
-        (member(0), two, u32::MAX, Ok(())),
+        (member(0), two, ADMIN_EPOCH - 1, Ok(())),
+        (member(0), one, ADMIN_EPOCH | 3, Err(R::ActionNotGranted)),
+        (admin, one, ADMIN_EPOCH | 3, Err(R::EpochBeforeMembership)),
+        (admin, one, ADMIN_EPOCH | 4, Ok(())),
+        (admin, one, ADMIN_EPOCH | 5, Err(R::EpochAfterRange)),
         (MemberStanding::UnknownChat, one, 3, Err(R::ChatUnknown)),
         (MemberStanding::Forked, one, 3, Err(R::ChatForked)),
         (MemberStanding::NotMember, one, 3, Err(R::NotMember)),

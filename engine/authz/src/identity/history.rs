@@ -5,15 +5,16 @@
 //! they have exchanged them. No branch is ever dropped: a stolen device could otherwise undo
 //! changes by starting a branch before them.
 //!
-//! 1. Revocations, vetoes and renewals count on every branch. A revocation outweighs a renewal.
+//! 1. Revocations, vetoes, closings and renewals count on every branch. Renewals have least weight.
 //! 2. A revocation also covers devices that its target added on other branches.
 //! 3. Other changes are *disputed* if they are on different branches. A disputed device has no
 //!    access. Revoking it ends its dispute.
-//! 4. A revocation is disputed, but stays in force, if another branch revoked its signer.
+//! 4. A revocation or closing is disputed, but stays in force, if another branch revoked its signer.
 //! 5. Officers settle the remaining disputes by discarding statements.
 
 use super::state::{
-    AccountState, DeviceRecord, ForkStatus, ForkedStatement, Recovery, RevokedDevice,
+    AccountState, DeviceRecord, ForkStatus, ForkedStatement, INACTIVITY_MONTHS, Recovery,
+    RevokedDevice, absence_ms,
 };
 use super::statement::{AccountChange, AccountGenesis, device_id};
 use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
@@ -83,6 +84,8 @@ pub struct AccountHistory {
     genesis: AccountGenesis,
     /// In order of arrival.
     links: Vec<Link>,
+    /// When the custodians agreed to close the account. No statement or ruling undoes that.
+    final_ms: Option<WallMs>,
     state: AccountState,
 }
 
@@ -94,24 +97,52 @@ impl std::ops::Deref for AccountHistory {
 }
 
 impl AccountHistory {
-    pub(super) fn new(account: AccountId, genesis: AccountGenesis, hash: StatementHash) -> Self {
+    pub(super) fn new(
+        account: AccountId,
+        genesis: AccountGenesis,
+        hash: StatementHash,
+        now_ms: WallMs,
+    ) -> Self {
         let AccountGenesis { device: public, expires_ms, created_ms, .. } = genesis;
         let links = vec![Link {
             tip: Tip { number: 0, hash, at_ms: created_ms },
             previous: None,
             change: AccountChange::AddDevice { public, expires_ms },
             signers: BTreeSet::new(),
-            accepted_ms: created_ms,
+            accepted_ms: now_ms,
             recovery_wait_ms: 0,
             ruling: None,
         }];
         let state = Tree::of(&links).state(account, &genesis);
-        Self { genesis, links, state }
+        Self { genesis, links, final_ms: None, state }
     }
 
     fn with_links(&self, links: Vec<Link>) -> Self {
-        let state = Tree::of(&links).state(self.account, &self.genesis);
-        Self { genesis: self.genesis.clone(), links, state }
+        let mut state = Tree::of(&links).state(self.account, &self.genesis);
+        if let Some(at_ms) = self.final_ms {
+            state.close(at_ms);
+        }
+        Self { genesis: self.genesis.clone(), links, final_ms: self.final_ms, state }
+    }
+
+    /// Returns the account closed for good.
+    #[must_use]
+    pub fn closed_at(mut self, at_ms: WallMs) -> Self {
+        self.state.close(*self.final_ms.get_or_insert(at_ms));
+        self
+    }
+
+    /// Returns when the account closes by this custodian's clock, or 0 if it is closed.
+    pub fn closes_ms(&self) -> WallMs {
+        // An authority can revoke a device without the owner.
+        let by_owner = self.links.iter().filter(|link| link.revoked().is_none());
+        let seen_ms = by_owner.map(|link| link.accepted_ms).max().unwrap_or(0);
+        self.closed_ms.map_or(seen_ms.saturating_add(absence_ms(self.inactivity_months)), |_| 0)
+    }
+
+    /// Returns the changes that are dated after `after_ms`.
+    pub(super) fn changes_after(&self, after_ms: WallMs) -> impl Iterator<Item = &AccountChange> {
+        self.links.iter().filter(move |link| link.tip.at_ms > after_ms).map(|link| &link.change)
     }
 
     pub(super) fn with(&self, link: Link) -> Self {
@@ -140,10 +171,11 @@ impl AccountHistory {
 
     pub(super) fn without_revocations(&self) -> Self {
         let mut links = self.links.clone();
-        for link in links.iter_mut().filter(|link| link.revoked().is_some()) {
+        let revokes = |link: &Link| link.revoked().is_some() || link.change == AccountChange::Close;
+        for link in links.iter_mut().filter(|link| revokes(link)) {
             link.ruling = Some(Ruling::Discarded);
         }
-        self.with_links(links)
+        Self { final_ms: None, ..self.clone() }.with_links(links)
     }
 
     /// Whether any branch added this device.
@@ -275,6 +307,9 @@ impl<'a> Tree<'a> {
             revoked: BTreeMap::new(),
             secret: genesis.secret,
             recovery: None,
+            closed_ms: None,
+            inactivity_months: INACTIVITY_MONTHS[2],
+            restricted: false,
             fork: Vec::new(),
         };
         let mut renewals = Vec::new();
@@ -294,6 +329,18 @@ impl<'a> Tree<'a> {
                 AccountChange::RecoverFinish { public, .. } => {
                     let vetoed = state.recovery.take().is_none_or(|r| r.public != *public);
                     contested = vetoed && !adds_revoked(link);
+                }
+                AccountChange::Close => {
+                    contested = self.is_contested(n, &revocations);
+                    state.closed_ms.get_or_insert(link.tip.at_ms.max(link.accepted_ms));
+                }
+                // While disputed, a setting can only protect the account's data.
+                AccountChange::SetInactivity { months } => {
+                    let least = if disputed.contains(&n) { state.inactivity_months } else { 0 };
+                    state.inactivity_months = least.max(*months);
+                }
+                AccountChange::SetRestricted { restricted } => {
+                    state.restricted = *restricted || (state.restricted && disputed.contains(&n));
                 }
                 // A device signed these two, so the account needs no recovery.
                 AccountChange::SetSecret { public } => {
@@ -324,6 +371,9 @@ impl<'a> Tree<'a> {
                 let record = state.devices.remove(&device).unwrap_or(added);
                 state.revoked.entry(device).or_insert(RevokedDevice { record, revoked_ms });
             }
+        }
+        if let Some(at_ms) = state.closed_ms {
+            state.close(at_ms);
         }
         state.fork = self.forked(tip, &disputed);
         state

@@ -25,7 +25,10 @@ pub use authority::{
     AuthorityRefusal, ENTITY_BYTES_MAX,
 };
 pub use history::{AccountHistory, SettlementError};
-pub use state::{AccountState, DeviceRecord, ForkStatus, ForkedStatement, Recovery, RevokedDevice};
+pub use state::{
+    AccountState, DEVICE_LIFE_MS_MAX, DeviceRecord, ForkStatus, ForkedStatement, INACTIVITY_MONTHS,
+    Recovery, RevokedDevice, absence_ms,
+};
 pub use statement::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
 };
@@ -34,20 +37,20 @@ use super::chain::{BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, ch
 use super::envelope::{Envelope, EnvelopeError};
 use history::Link;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_core::policy::Policy;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, AuthorityId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
+    AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
 };
+use state::DAY_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-pub const DEVICE_LIFE_MS_MAX: u64 = 30 * DAY_MS;
-/// Maximum number of unrevoked devices per account.
+/// Maximum number of unrevoked devices per account. A recovery can exceed it.
 pub const DEVICES_MAX: usize = 32;
-/// Maximum including revoked devices, which are kept so that they cannot be added again.
-///
-/// It is checked when a device is added, so a revocation never fails for lack of room.
-pub const DEVICES_EVER_MAX: usize = 128;
+/// Maximum number of new devices, settings and early renewals within 30 days.
+pub const CHANGES_PER_MONTH_MAX: usize = 128;
+/// Statements beyond [`ACCOUNT_STATEMENTS_MAX`] that only recoveries and regular renewals can use.
+const RESERVED_STATEMENTS: usize = 4_096;
 /// Maximum number of statements per account: monthly renewals of 32 devices for 40 years.
 pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
 /// With this many statements on other branches, a statement must follow the tip.
@@ -110,9 +113,7 @@ pub enum IdentityRefusal {
     Revoked(DeviceId),
     #[error("device {0} is not a device of this account")]
     NoDevice(DeviceId),
-    #[error(
-        "the account has {DEVICES_MAX} devices, or {DEVICES_EVER_MAX} including revoked ones; revoke one, or create a new account"
-    )]
+    #[error("the account has {DEVICES_MAX} devices; revoke one")]
     TooMany,
     #[error(
         "recovery needs two authorities of different entities, neither of an entity that runs a home"
@@ -137,6 +138,12 @@ pub enum IdentityRefusal {
     Forked,
     #[error("the account has {ACCOUNT_STATEMENTS_MAX} statements; create a new account")]
     Full,
+    #[error("the account changed {CHANGES_PER_MONTH_MAX} times in 30 days; try again later")]
+    TooOften,
+    #[error("the account is closed, by its owner or after a long absence; create a new one")]
+    Closed,
+    #[error("an account can close after 6, 12 or 18 months of absence, not {0}")]
+    Inactivity(u8),
 }
 
 impl IdentityRefusal {
@@ -205,7 +212,7 @@ pub fn genesis(
     require_signed(g.secret.is_none_or(|s| signers.contains(&s.0)), "the account secret")?;
     check_lifetime(g.expires_ms, g.created_ms)?;
     let account = account_id(envelope);
-    Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()))))
+    Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()), ctx.now_ms)))
 }
 
 /// Returns the account with one more statement, which may start or extend another branch.
@@ -233,6 +240,11 @@ pub fn advance(
     let hash = StatementHash(envelope.hash());
     let branch = find_predecessor(history, &s, hash, vouched)?;
     let restricts = s.change.restricts();
+    if !restricts && !vouched {
+        // This custodian may have told its peers that the account is due to close.
+        require(ctx.now_ms < history.closes_ms(), IdentityRefusal::Closed)?;
+        check_room(history, &s)?;
+    }
     // A stolen device must not delay its revocation by dating its own statement ahead.
     let before_ms = branch.as_ref().filter(|_| !restricts).map_or(0, |b| b.head.at_ms);
     check_date(s.at_ms, before_ms, ctx.now_ms, ctx.source, restricts)?;
@@ -276,6 +288,30 @@ pub fn advance(
     Ok(next)
 }
 
+/// Limits the number of statements, but leaves room to recover, keep and close the account.
+fn check_room(history: &AccountHistory, s: &AccountStatement) -> Result<(), IdentityRefusal> {
+    let within = |ms| history.changes_after(s.at_ms.saturating_sub(ms));
+    let essential = match s.change {
+        AccountChange::Close => return Ok(()),
+        AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. } => true,
+        AccountChange::Renew { device, .. } => {
+            within(DEVICE_LIFE_MS_MAX / 2).all(|change| change.device() != Some(device))
+        }
+        _ => false,
+    };
+    let limit = ACCOUNT_STATEMENTS_MAX + if essential { RESERVED_STATEMENTS } else { 0 };
+    require(history.hashes().len() < limit, IdentityRefusal::Full)?;
+    let recent = within(30 * DAY_MS).filter(|change| !change.restricts()).count();
+    require(essential || recent < CHANGES_PER_MONTH_MAX, IdentityRefusal::TooOften)
+}
+
+/// Whether these custodians can close an account: they are a blocking set and a majority.
+pub fn agree_to_close(policy: &Policy, agreed: &BTreeSet<CustodianId>) -> bool {
+    let all = policy.custodians();
+    let others = &all - agreed;
+    !policy.satisfied_by(&others) && 2 * others.len() < all.len()
+}
+
 /// Returns the branch that a new statement continues. Only a revocation needs none.
 fn find_predecessor(
     history: &AccountHistory,
@@ -312,8 +348,6 @@ fn find_predecessor(
         let follows_tip = branch.is_some() && s.previous == history.head.hash;
         let may_fork = history.fork.len() < FORKED_STATEMENTS_MAX;
         require(follows_tip || may_fork, IdentityRefusal::Outdated)?;
-        let has_room = history.hashes().len() < ACCOUNT_STATEMENTS_MAX;
-        require(has_room || s.change.restricts(), IdentityRefusal::Full)?;
     }
     Ok(branch)
 }
@@ -343,6 +377,11 @@ impl AccountStep<'_> {
     fn require_key(&self, key: &PublicKey, whose: &'static str) -> Result<(), IdentityRefusal> {
         require_signed(self.signers.contains(&key.0), whose)
     }
+    fn require_owner(&self) -> Result<(), IdentityRefusal> {
+        self.require_live_device(None)?;
+        self.require_authority()?;
+        self.require_secret()
+    }
     fn require_secret(&self) -> Result<(), IdentityRefusal> {
         match &self.state.secret {
             Some(secret) => self.require_key(secret, "the account secret"),
@@ -350,14 +389,12 @@ impl AccountStep<'_> {
         }
     }
 
-    /// Refuses a current or revoked device, and any device beyond the limits.
+    /// Refuses a current or revoked device.
     fn check_new_device(&self, public: &PublicKey) -> Result<DeviceId, IdentityRefusal> {
         let id = device_id(public);
         let AccountState { devices, revoked, .. } = self.state;
         require(!revoked.contains_key(&id), IdentityRefusal::Revoked(id))?;
         require(!devices.contains_key(&id), IdentityRefusal::AlreadyThere(id))?;
-        let ever = devices.len() + revoked.len();
-        require(devices.len() < DEVICES_MAX && ever < DEVICES_EVER_MAX, IdentityRefusal::TooMany)?;
         Ok(id)
     }
 
@@ -365,6 +402,7 @@ impl AccountStep<'_> {
         match change {
             AccountChange::AddDevice { public, expires_ms } => {
                 let id = self.check_new_device(public)?;
+                require(self.state.devices.len() < DEVICES_MAX, IdentityRefusal::TooMany)?;
                 self.require_authority()?;
                 self.require_live_device(Some(id))?;
                 self.require_key(public, "the new device")?;
@@ -389,10 +427,17 @@ impl AccountStep<'_> {
             AccountChange::RecoverFinish { public, expires_ms } => {
                 self.recover_finish(public, *expires_ms)?;
             }
-            AccountChange::SetSecret { public } => {
+            AccountChange::Close => self.require_owner()?,
+            AccountChange::SetInactivity { months } => {
+                require(INACTIVITY_MONTHS.contains(months), IdentityRefusal::Inactivity(*months))?;
+                self.require_owner()?;
+            }
+            AccountChange::SetRestricted { .. } => {
                 self.require_live_device(None)?;
                 self.require_authority()?;
-                self.require_secret()?;
+            }
+            AccountChange::SetSecret { public } => {
+                self.require_owner()?;
                 if let Some(public) = public {
                     self.require_key(public, "the new account secret")?;
                 }

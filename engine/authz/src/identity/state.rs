@@ -51,6 +51,18 @@ pub struct Recovery {
     pub wait_ms: u64,
 }
 
+/// The periods of absence that an account can choose. The longest is the default.
+pub const INACTIVITY_MONTHS: [u8; 3] = [6, 12, 18];
+pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+pub const DEVICE_LIFE_MS_MAX: u64 = 30 * DAY_MS;
+
+/// Returns how long after its last statement an account closes.
+///
+/// A device can be in use until it expires, so the absence counts from then. No month is too short.
+pub fn absence_ms(months: u8) -> u64 {
+    DEVICE_LIFE_MS_MAX + u64::from(months) * 31 * DAY_MS
+}
+
 /// A custodian's state of one account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountState {
@@ -63,6 +75,12 @@ pub struct AccountState {
     /// The public key of the account secret, where one is set.
     pub secret: Option<PublicKey>,
     pub recovery: Option<Recovery>,
+    /// When the account was closed. That revoked all its devices.
+    pub closed_ms: Option<WallMs>,
+    /// The absence after which the account closes.
+    pub inactivity_months: u8,
+    /// Whether its owner has restricted the use of its data to reading and writing.
+    pub restricted: bool,
     /// Empty if the account never forked.
     pub fork: Vec<ForkedStatement>,
 }
@@ -71,6 +89,14 @@ impl AccountState {
     /// Returns the statements of a fork that is not settled.
     pub fn disputed(&self) -> impl Iterator<Item = &ForkedStatement> {
         self.fork.iter().filter(|s| s.status == ForkStatus::Disputed)
+    }
+
+    pub(super) fn close(&mut self, at_ms: WallMs) {
+        let revoked_ms = *self.closed_ms.get_or_insert(at_ms);
+        self.recovery = None;
+        for (device, record) in std::mem::take(&mut self.devices) {
+            self.revoked.insert(device, RevokedDevice { record, revoked_ms });
+        }
     }
 
     /// Returns the status of `device` at `now_ms`.

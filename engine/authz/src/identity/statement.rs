@@ -77,6 +77,12 @@ pub enum AccountChange {
     SetSecret { public: Option<PublicKey> },
     /// Replaces the set. Signed by a live device, one old authority and every new one.
     SetAuthorities { authorities: BTreeSet<AuthorityId> },
+    /// Permanent. Signed by a live device, an authority, and the account secret if set.
+    Close,
+    /// Sets after how long an absence the account closes. Signed like `Close`.
+    SetInactivity { months: u8 },
+    /// Sets whether keys are refused for searches. Signed by a live device and an authority.
+    SetRestricted { restricted: bool },
 }
 
 impl AccountChange {
@@ -98,10 +104,14 @@ impl AccountChange {
 
     /// Whether the change counts on every branch of a fork, because its position does not matter.
     pub fn merges(&self) -> bool {
-        self.restricts() || matches!(self, AccountChange::Renew { .. })
+        self.removes_rights() || matches!(self, AccountChange::Renew { .. })
     }
 
-    /// Whether the change only removes rights.
+    pub fn removes_rights(&self) -> bool {
+        self.restricts() || *self == AccountChange::Close
+    }
+
+    /// Whether the change defends the account: it needs one signature and may bypass the home.
     pub fn restricts(&self) -> bool {
         matches!(self, AccountChange::Revoke { .. } | AccountChange::Veto)
     }

@@ -423,32 +423,73 @@ fn statements_dated_back_or_ahead_do_not_count() {
 }
 
 #[test]
-fn devices_are_limited_and_a_revocation_always_finds_room() {
+fn a_thief_who_uses_up_every_limit_stops_no_recovery_renewal_or_revocation() {
     let mut w = World::new();
-    let device = |n: u8| (2..=200).contains(&n).then_some(n).unwrap();
-    for n in 2..=32 {
-        assert_eq!(w.add(device(n), &[101, 1, n]), "ok");
-    }
-    assert_eq!(w.add(33, &[101, 1, 33]), "too_many");
+    let renew = |w: &mut World, n| {
+        let expires_ms = w.now + DEVICE_LIFE_MS_MAX;
+        w.act(AccountChange::Renew { device: id(n), expires_ms }, &[100, n])
+    };
     // Keys 100 to 103 sign for authorities; devices take others.
-    let mut taken = 32;
-    for n in (33..100).chain(110..150) {
-        let oldest = *w.state.devices.keys().find(|d| **d != id(1)).unwrap();
-        let revoke = AccountChange::Revoke { device: oldest };
-        assert_eq!(w.act(revoke, &[1]), "ok");
-        let expected = if taken < DEVICES_EVER_MAX { "ok" } else { "too_many" };
-        assert_eq!(w.add(n, &[101, 1, n]), expected);
-        taken += usize::from(expected == "ok");
-        if expected == "too_many" {
-            break;
+    for n in (2..100).chain(110..139) {
+        if n > 32 {
+            assert_eq!(w.add(n, &[101, 1, n]), "too_many");
+            let device = *w.state.devices.keys().find(|d| **d != id(1)).unwrap();
+            assert_eq!(w.act(AccountChange::Revoke { device }, &[1]), "ok");
         }
+        assert_eq!(w.add(n, &[101, 1, n]), "ok");
     }
-    assert_eq!(taken, DEVICES_EVER_MAX);
-    let all: Vec<DeviceId> = w.state.devices.keys().copied().collect();
-    for device in all {
-        assert_eq!(w.act(AccountChange::Revoke { device }, &[100]), "ok");
+    assert_eq!(renew(&mut w, 1), "too_often");
+    assert_eq!(w.begin(200, &[100, 101, 200]), "ok");
+    w.now += RECOVERY_WAIT_MS;
+    assert_eq!(w.finish(200, &[100, 200]), "ok");
+    for device in w.state.devices.clone().into_keys().filter(|d| *d != id(200)) {
+        assert_eq!(w.act(AccountChange::Revoke { device }, &[200]), "ok");
     }
-    assert_eq!(w.state.revoked.len(), DEVICES_EVER_MAX);
+    w.now += 15 * DAY_MS;
+    assert_eq!((renew(&mut w, 200), w.add(201, &[101, 200, 201])), ("ok", "too_often"));
+    w.now += 8 * DAY_MS;
+    assert_eq!(w.add(201, &[101, 200, 201]), "ok");
+    assert_eq!((w.state.devices.len(), w.state.revoked.len()), (2, 128));
+}
+
+#[test]
+fn closing_needs_device_authority_and_secret_and_cannot_be_undone() {
+    let mut w = World::with(Some(9));
+    assert_eq!(w.begin(2, &[100, 101, 2, 9]), "ok");
+    for change in [AccountChange::SetInactivity { months: 6 }, AccountChange::Close] {
+        for by in [&[1][..], &[1, 9], &[1, 100], &[100, 101, 9]] {
+            assert_eq!(w.act(change.clone(), by), "unsigned");
+        }
+        assert_eq!(w.act(change, &[1, 100, 9]), "ok");
+    }
+    assert_eq!(w.state.device(&id(1), w.now), DeviceStanding::Revoked);
+    w.now += RECOVERY_WAIT_MS;
+    assert_eq!((w.finish(2, &[100, 2]), w.begin(3, &[100, 101, 3, 9])), ("closed", "closed"));
+}
+
+#[test]
+fn absence_counts_from_the_last_statement_of_the_owner() {
+    let mut w = World::new();
+    assert_eq!(w.state.closes_ms(), T0 + 588 * DAY_MS);
+    for (months, code, days) in [(5, "inactivity", 588), (12, "ok", 402), (6, "ok", 216)] {
+        assert_eq!(w.act(AccountChange::SetInactivity { months }, &[1, 100]), code);
+        assert_eq!(w.state.closes_ms(), T0 + days * DAY_MS);
+    }
+    let before = w.state.clone();
+    w.now += 216 * DAY_MS;
+    let renew = AccountChange::Renew { device: id(1), expires_ms: w.now + DAY_MS };
+    assert_eq!(w.act(renew.clone(), &[1, 100]), "closed");
+    assert_eq!(w.act(AccountChange::Revoke { device: id(1) }, &[100]), "ok");
+    assert_eq!(w.state.closes_ms(), w.now);
+
+    (w.state, w.now) = (before.clone(), w.now - 1);
+    assert_eq!(w.act(renew.clone(), &[1, 100]), "ok");
+    assert_eq!(w.state.closes_ms(), w.now + 216 * DAY_MS);
+
+    // Not even a renewal that peers accepted reopens it.
+    (w.state, w.source) = (before.closed_at(w.now), Source::Vouched);
+    assert_eq!(w.act(renew, &[1, 100]), "ok");
+    assert_eq!(w.state.device(&id(1), w.now), DeviceStanding::Revoked);
 }
 
 #[test]

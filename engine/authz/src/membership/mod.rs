@@ -20,6 +20,7 @@
 
 mod rights;
 mod statement;
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ pub use rights::{ChatAction, ChatKind, ChatRefusal};
 pub use statement::{
     ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
 };
+pub use succession::{ClosureTables, Succession};
 
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
@@ -52,12 +54,14 @@ pub struct Member {
     pub from_epoch: EpochNo,
     /// The invite that the member joined with.
     pub invite: Option<PublicKey>,
+    /// The number of the statement that added the member.
+    pub since: u64,
 }
 
 impl Member {
     /// Creates a member who did not use an invite.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
-        Self { role, from_epoch, invite: None }
+        Self { role, from_epoch, invite: None, since: 0 }
     }
 }
 
@@ -99,6 +103,13 @@ pub struct MembershipDelta {
 
 /// Read access to the stored rows of one chat.
 pub trait MembershipReads {
+    /// Returns `None` unless a member of the chat has closed its account.
+    fn succession(&self) -> Result<Option<Succession>, KvError> {
+        Ok(None)
+    }
+    fn is_closed(&self, _: &AccountId) -> Result<bool, KvError> {
+        Ok(false)
+    }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError>;
     fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError>;
     /// Returns all invites, of which there are at most [`INVITES_MAX`].
@@ -309,7 +320,9 @@ fn check_statement(
     let at_ms = s.at_ms.max(chat.head.at_ms);
     let head = ChatHead { head: Tip { number: s.number, hash, at_ms }, ..*chat };
     let delta = MembershipDelta { head, members: Vec::new(), invites: Vec::new() };
-    ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta }.apply()
+    let mut step = ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta };
+    step.promote_acting_admin(ctx.source)?;
+    step.apply()
 }
 
 /// Checks that a right that begins at epoch `first` includes one that begins at `granted`.
@@ -342,7 +355,8 @@ impl ChatStep<'_> {
             ChatChange::Remove { account } => {
                 let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
                 require(account != signer, Refusal::LeaveInstead)?;
-                self.require_rank_over(member)?;
+                let role = if self.reads.is_closed(&account)? { Role::Member } else { member.role };
+                self.require_rank_over(Member { role, ..member })?;
                 self.remove(account, member)?;
                 // The removed member still has the link, and could return with it.
                 if let Some(key) = member.invite
@@ -370,7 +384,7 @@ impl ChatStep<'_> {
                         require_held(first, from_epoch)?;
                     }
                 }
-                self.add(signer, Member { role: Role::Member, from_epoch, invite })?;
+                self.add(signer, Member { invite, ..Member::new(Role::Member, from_epoch) })?;
             }
             ChatChange::SetPublic { public } => {
                 let admin = self.require_admin()?;
@@ -379,6 +393,24 @@ impl ChatStep<'_> {
             }
         }
         Ok(self.delta)
+    }
+
+    /// Writes the role of an acting admin into the chain, with the first statement that needs it.
+    fn promote_acting_admin(&mut self, source: Source) -> Checked {
+        let ChatStatement { account, change, .. } = self.statement;
+        let about_self = change.subject() == Some(*account)
+            || matches!(change, ChatChange::Leave | ChatChange::Join { .. });
+        // Since the peers accepted the statement, the signer may have closed its account, too.
+        if let Some(actor) = self.actor.as_mut().filter(|a| a.role == Role::Member && !about_self)
+            && let Some(succession) = self.reads.succession()?
+            && (succession.acting_admin == Some(*account)
+                || (source == Source::Vouched && self.reads.is_closed(account)?))
+        {
+            actor.role = Role::Admin;
+            self.delta.head.admins += 1;
+            self.delta.members.push((*account, Some(*actor)));
+        }
+        Ok(())
     }
 
     fn require_admin(&self) -> Result<Member, Refusal> {
@@ -407,7 +439,7 @@ impl ChatStep<'_> {
         require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;
         chat.members += 1;
         chat.admins += u32::from(member.role == Role::Admin);
-        self.delta.members.push((account, Some(member)));
+        self.delta.members.push((account, Some(Member { since: self.statement.number, ..member })));
         Ok(())
     }
 

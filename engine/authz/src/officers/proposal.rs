@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
+/// How long a legal hold lasts unless the officers decide it again.
+pub const HOLD_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 pub const PROPOSALS_OPEN_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -114,6 +116,13 @@ pub enum Action {
     SettleFork {
         account: AccountId,
         discard: BTreeSet<StatementHash>,
+    },
+    /// Keeps the chat's shares for [`HOLD_MS`] despite deletions and expiries. Releases nothing.
+    Hold {
+        chat: ChatId,
+    },
+    EndHold {
+        chat: ChatId,
     },
 }
 

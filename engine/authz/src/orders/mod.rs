@@ -294,6 +294,7 @@ pub struct ScopedEpoch {
 
 /// Returns `epoch` with its period, if that overlaps the dates of `scope`.
 ///
+/// `epoch.stored_ms` must be of the epoch's first key, so that a deletion does not move its dates.
 /// `next_ms` is when the chat's next epoch was stored, even if it was shredded since. If a share
 /// arrived after its successor's, its start is unknown and taken as seven days before `next_ms`.
 pub fn in_scope(
@@ -309,7 +310,8 @@ pub fn in_scope(
         Some(next) => (at, next.max(at + 1).min(longest)),
     };
     let overlaps = from_ms < scope.to_ms && to_ms > scope.from_ms;
-    overlaps.then_some(ScopedEpoch {
+    // Keys for admins open only deleted texts, which no order covers.
+    (overlaps && epoch.epoch < crate::grant::ADMIN_EPOCH).then_some(ScopedEpoch {
         epoch: epoch.epoch,
         key: epoch.key,
         from_ms,

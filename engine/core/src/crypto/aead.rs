@@ -100,6 +100,28 @@ pub(crate) fn open_into(
     })
 }
 
+/// Derives the key of the ciphertext whose nonce begins with `deriving`.
+pub(crate) fn record_key(key: &[u8; 32], deriving: &[u8; DERIVING_LEN]) -> Secret<32> {
+    Secret::take(&mut hchacha::<R20>(key.into(), deriving.into()).0)
+}
+
+/// Like [`open`], with the result of [`record_key`].
+pub(crate) fn open_with_record_key(
+    key: &Secret<32>,
+    aad: &[u8],
+    sealed: &[u8],
+) -> Option<Zeroizing<Vec<u8>>> {
+    let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    let mut short = [0; 12];
+    short[4..].copy_from_slice(&nonce[DERIVING_LEN..]);
+    let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key.expose()).ok()?);
+    let mut out = Zeroizing::new(rest.to_vec());
+    let plain = key.open_in_place(Nonce::assume_unique_for_key(short), Aad::from(aad), &mut out);
+    let len = plain.ok()?.len();
+    out.truncate(len);
+    Some(out)
+}
+
 #[cfg(test)]
 #[path = "tests/aead.rs"]
 mod tests;

@@ -60,7 +60,7 @@ pub enum BlobError {
     Layout { length: u64, chunk_bytes: u32, chunks: usize },
 }
 
-fn key_associated_data(b: &BlobBinding) -> Vec<u8> {
+pub(super) fn key_associated_data(b: &BlobBinding) -> Vec<u8> {
     Fields::new(labels::BLOB_KEY)
         .add(&b.deployment.0)
         .add(&b.chat.0)

@@ -21,6 +21,7 @@ impl Run<'_> {
         match c {
             Audits::Signed(c) => self.audit_signed(draft, c),
             Audits::Prune(c) => self.prune(draft, *c),
+            Audits::ExpireFields => self.expire_fields(draft),
             Audits::Register(c) => self.extend_register(draft, c),
         }
     }

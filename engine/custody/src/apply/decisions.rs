@@ -59,6 +59,8 @@ fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
             matches!(
                 p.act,
                 Action::Shred { .. }
+                    | Action::Hold { .. }
+                    | Action::EndHold { .. }
                     | Action::SettleFork { .. }
                     | Action::Thaw { scope: ThawScope::Chat(_) }
             )

@@ -7,7 +7,7 @@ use crate::command::reply::Effect;
 use crate::state::rows::{self, ShareRow};
 use crate::state::view;
 use crate::state::waiting::order_status;
-use quorate_authz::orders::{Order, OrderState, StoredEpoch, in_scope};
+use quorate_authz::orders::{Order, OrderState};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId, OrderId, WallMs};
 use quorate_protocol::peer::Refusal;
@@ -59,9 +59,8 @@ impl Permission for ValidOrder {
         row: &ShareRow,
         _: bool,
     ) -> Result<(), Denial> {
-        let stored = StoredEpoch { epoch: row.epoch, stored_ms: row.stored_ms, key: id };
-        let next = view::next_store_ms(kv, &row.chat, row.epoch)?;
-        let covered = in_scope(&stored, next, &self.order.scope).is_some_and(|e| e.closed);
+        let scoped = view::scoped_epoch(kv, &row.chat, (row.epoch, id), &self.order.scope)?;
+        let covered = scoped.is_some_and(|e| e.closed);
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }
 

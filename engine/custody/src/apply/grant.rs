@@ -5,6 +5,7 @@ use super::{Draft, Run};
 use crate::command::Release;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
+use crate::state::chains;
 use crate::state::rows::{self, GRANT, GRANT_AGE, GrantRow, ShareRow};
 use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, GrantRefusal};
 use quorate_authz::standing::MemberStanding;
@@ -25,6 +26,7 @@ impl Run<'_> {
         let (reason, action) = match c.reason {
             Reason::Read => ("read", GrantAction::Read),
             Reason::Write => ("write", GrantAction::Write),
+            Reason::Search => ("search", GrantAction::Search),
             Reason::Drill => ("drill", GrantAction::Read),
         };
         let hash = GrantHash::of(&c.grant);
@@ -56,6 +58,11 @@ impl Run<'_> {
             now_ms,
         };
         grant::decide_grant(&grant, &shown)?;
+        if action == GrantAction::Search
+            && chains::account(self.kv, &account)?.is_some_and(|state| state.restricted)
+        {
+            return Err(GrantRefusal::ActionNotGranted.into());
+        }
         let row = rows::get::<GrantRow>(self.kv, &rows::grant_key(&device, &grant.claims().id))?;
         match row {
             Some(row) if row.hash != hash.0 => return Err(GrantRefusal::IdReused.into()),

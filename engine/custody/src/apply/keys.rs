@@ -19,6 +19,8 @@ use std::collections::BTreeSet;
 
 /// The minimum interval between two key handovers to the same restarted node.
 pub const HANDOVER_MS_MIN: u64 = 15 * 60 * 1000;
+/// How long former sealing keys last after an operator's rotation. Homes use one for 20 minutes.
+const SEALING_RETIRE_MS: u64 = 30 * 60 * 1000;
 
 fn record_version(draft: &mut Draft<'_>, kind: KeyKind, version: u32) {
     draft.entry.key_kind = Some(kind.as_str().to_owned());
@@ -35,6 +37,9 @@ impl Run<'_> {
         draft.entry.node = Some(c.node);
         draft.entry.operator = c.operator.as_ref().map(Operator::mark);
         draft.entry.reason = Some(c.reason.clone());
+        if c.what == KeyEventKind::Rotation {
+            self.retire_sealing_keys(draft.time_ms() + SEALING_RETIRE_MS)?;
+        }
         if c.what != KeyEventKind::HandedOver {
             return Ok(Effect::Done);
         }
@@ -46,6 +51,18 @@ impl Run<'_> {
         }
         rows::put(self.kv, &key, &now)?;
         Ok(Effect::Done)
+    }
+
+    /// Makes former sealing keys expire by `end_ms`. Their statements are no longer sent to homes.
+    fn retire_sealing_keys(&mut self, end_ms: WallMs) -> Result<(), KvError> {
+        let current = view::version_in_use(self.kv, KeyKind::Sealing)?;
+        for (version, mut row) in view::versions(self.kv, KeyKind::Sealing)? {
+            if let Some(statement) = row.statement.as_mut().filter(|_| Some(version) < current) {
+                statement.expires_ms = statement.expires_ms.min(end_ms);
+                rows::put(self.kv, &rows::version_key(KeyKind::Sealing, version), &row)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn attest_key(
@@ -62,6 +79,7 @@ impl Run<'_> {
             attested: BTreeSet::new(),
             since_ms: draft.time_ms(),
             statement: None,
+            used_from: None,
         });
         if row.fingerprint != c.fingerprint {
             return Ok(draft.refuse("another key has this version number; use the next one"));
@@ -117,6 +135,7 @@ impl Run<'_> {
             return Ok(draft.refuse(reason));
         }
         row.state = VersionState::InUse;
+        row.used_from = Some(draft.entry.index);
         row.since_ms = draft.time_ms();
         row.statement = c.statement.clone();
         rows::put(self.kv, &key, &row)?;

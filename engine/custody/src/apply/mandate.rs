@@ -1,4 +1,4 @@
-//! Releases under a deletion's mandate, which let a home rewrite the remaining records.
+//! Releases under a deletion's mandate, which let a home give the remaining records a new key.
 //!
 //! The user's device is offline by then, so the signed deletion statement gives the permission.
 
@@ -7,8 +7,10 @@ use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
+use crate::state::chains;
 use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow, ShareRow};
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
+use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId};
@@ -43,18 +45,20 @@ impl Run<'_> {
         let device = standings.device(self.kv, &d.account, &d.device, now_ms)?;
         mandate.decide(&MandateContext { deployment, home: &c.home, device, now_ms })?;
         let member = standings.member(self.kv, &d.chat, &d.account)?;
+        let kind = chains::chat(self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
         let budget = ReleaseBudget::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
         let row: Option<MandateRow> = rows::get(self.kv, &rows::mandate_key(&mandate.id()))?;
         if row.is_none() {
             prune(self.kv, MANDATE, MANDATE_AGE, now_ms)?;
         }
         let row = row.unwrap_or_default();
-        Ok(ValidMandate { mandate, member, lease_key: c.lease_key, row, budget })
+        Ok(ValidMandate { mandate, kind, member, lease_key: c.lease_key, row, budget })
     }
 }
 
 struct ValidMandate {
     mandate: Mandate,
+    kind: ChatKind,
     member: MemberStanding,
     lease_key: [u8; 32],
     row: MandateRow,
@@ -68,7 +72,7 @@ impl Permission for ValidMandate {
     }
 
     fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow, _: bool) -> Result<(), Denial> {
-        self.mandate.decide_key(self.member, &row.chat, row.epoch)?;
+        self.mandate.decide_key(self.kind, self.member, &row.chat, row.epoch)?;
         // Counted by epoch, so a home gains nothing by storing several keys for one epoch.
         if let Some(served) = self.row.served.get(&row.epoch) {
             if served.contains(&self.lease_key) {

@@ -166,7 +166,11 @@ impl Draft<'_> {
 
     fn key(&mut self, chat: &ChatId, key: KeyId, outcome: KeyOutcome, version: Option<u32>) {
         let chat = self.chat(chat);
-        self.entry.keys.push(KeyLine { key, chat, outcome, version });
+        self.entry.keys.push(KeyLine::new(key, chat, outcome, version));
+    }
+
+    fn last_key(&mut self) -> &mut KeyLine {
+        self.entry.keys.last_mut().expect("the caller has just added a key")
     }
 
     fn refuse_keys(&mut self, keys: &[KeyRef], outcome: KeyOutcome) {
@@ -222,6 +226,7 @@ impl Run<'_> {
             Command::StoreShares(c) => self.store(draft, c),
             Command::Release(c) => self.release(draft, c),
             Command::Abandon(c) => self.abandon(draft, c),
+            Command::Erase(c) => self.erase(draft, c),
             Command::ExpireShares(c) => self.expire(draft, *c),
             Command::Freeze(c) => self.freeze(draft, c),
             Command::EraseOpenings(c) => self.erase_openings(draft, c),
@@ -232,6 +237,7 @@ impl Run<'_> {
             Command::RotateAuthority(e) => self.rotate_authority(draft, e),
             Command::AccountStatement(c) => self.account_statement(draft, c),
             Command::ChatStatement(c) => self.chat_statement(draft, c),
+            Command::CloseAccount(c) => self.close_account(draft, c),
             Command::KeyEvent(c) => self.key_event(draft, c),
             Command::RecoverOfficers(c) => self.recover_officers(draft, c),
             Command::Unapproved(c) => Ok(trust::unapproved(draft, c)),
@@ -259,9 +265,7 @@ impl Run<'_> {
     ) -> Result<(), KvError> {
         if let Some(row) = held {
             self.kv.delete(&rows::share_key(key_id))?;
-            if let Some(at) = row.expires_ms {
-                self.kv.delete(&rows::expiry_key(at, key_id))?;
-            }
+            self.unschedule(key_id, row)?;
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {
@@ -273,7 +277,11 @@ impl Run<'_> {
             cause,
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
-            held: held.is_some(),
+            held: held.map(|row| rows::DestroyedShare {
+                chat: row.chat,
+                epoch: row.epoch,
+                policy: row.policy,
+            }),
         };
         rows::put(self.kv, &rows::tombstone_key(key_id), &stone)
     }

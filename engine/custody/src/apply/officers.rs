@@ -8,7 +8,7 @@ use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
-use quorate_authz::officers::{Action, Roster, ShredKey, ThawScope};
+use quorate_authz::officers::{Action, HOLD_MS, Roster, ShredKey, ThawScope};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_log::Subject;
@@ -120,6 +120,7 @@ impl Run<'_> {
             Action::WithdrawAuthority { authority } => {
                 approved(&rows::authority_key(authority), format!("authority {authority}"))
             }
+            Action::EndHold { chat } => approved(&rows::hold_key(chat), "hold of this chat".into()),
             _ => Ok(()),
         }
     }
@@ -142,6 +143,10 @@ impl Run<'_> {
                 rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
             }
             Action::Thaw { scope } => self.kv.delete(&rows::freeze_key(&freeze_scope(scope)))?,
+            Action::Hold { chat } => {
+                rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
+            }
+            Action::EndHold { chat } => self.kv.delete(&rows::hold_key(chat))?,
             Action::Shred { keys } => {
                 let key = |k: &ShredKey| KeyRef { chat: k.chat, key_id: k.key };
                 return Ok(self.shred_keys(draft, &keys.iter().map(key).collect::<Vec<_>>())?);

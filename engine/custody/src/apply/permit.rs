@@ -22,6 +22,10 @@ fn record_subject(draft: &mut Draft<'_>, act: &Action) {
     let entry = &mut draft.entry;
     match act {
         Action::Thaw { scope } => record_scope(draft, &freeze_scope(scope)),
+        Action::Hold { chat } | Action::EndHold { chat } => {
+            draft.entry.change = Some(act.name().to_owned());
+            draft.chat(chat);
+        }
         Action::ApproveHome { home, .. } | Action::WithdrawHome { home } => {
             entry.home = Some(home.clone())
         }

@@ -81,6 +81,10 @@ impl Run<'_> {
                 | StoreOutcome::HomeNotApproved => (KeyOutcome::PolicyNotApproved, None),
             };
             draft.key(&item.chat, item.key_id, line, version);
+            if outcome == StoreOutcome::Stored {
+                let line = draft.last_key();
+                (line.epoch, line.due_ms) = (Some(item.epoch), item.expires_ms);
+            }
             outcomes.push(outcome);
         }
         Ok(Effect::Stored(outcomes))

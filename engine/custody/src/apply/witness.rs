@@ -132,6 +132,7 @@ impl Run<'_> {
         if row.heads.len() < LOST_MAX {
             row.heads.insert((c.size, c.root));
         }
+        row.noticed_ms = draft.time_ms();
         row.closed.get_or_insert(draft.entry.index);
         rows::put(self.kv, &[LOST], &row)?;
         Ok(Effect::Done)

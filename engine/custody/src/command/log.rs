@@ -11,6 +11,8 @@ pub enum Audits {
     Signed(AuditSigned),
     Prune(Prune),
     Register(RegisterTip),
+    /// Erases the oldest disclosed fields that have reached the retention limit.
+    ExpireFields,
 }
 
 /// Records that an auditor signed for a prefix of this log.

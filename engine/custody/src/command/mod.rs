@@ -16,13 +16,14 @@ use quorate_authz::identity::ENTITY_BYTES_MAX;
 use quorate_authz::officers::Statement;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
-use quorate_core::types::{ChatId, CustodianId, NodeId, WallMs};
+use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, WallMs};
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{EntryKind, EntryRandomness, HexBytes, OperatorMark};
+use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const PROPOSAL_VERSION: u8 = 1;
 pub const COMMANDS_PER_PROPOSAL_MAX: usize = 256;
@@ -111,6 +112,16 @@ pub enum Command {
     Audits(Audits),
     RecoverOfficers(RecoverOfficers),
     Unapproved(Unapproved),
+    Erase(Erase),
+    CloseAccount(CloseAccount),
+}
+
+/// Closes an account for good, if its owner signed that or has been absent for long enough.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CloseAccount {
+    pub account: AccountId,
+    /// The custodians that found it due. The leader checks that they are enough.
+    pub agreed: BTreeSet<CustodianId>,
 }
 
 /// The next signed statement of an account chain or chat chain.
@@ -215,6 +226,8 @@ impl Command {
             Command::StoreShares(_) => EntryKind::Store,
             Command::Release(_) => EntryKind::Release,
             Command::Abandon(_) => EntryKind::Abandon,
+            Command::Erase(_) => EntryKind::Erase,
+            Command::Audits(Audits::ExpireFields) => EntryKind::FieldsExpired,
             Command::Freeze(_) => EntryKind::Freeze,
             Command::AttestKey(_) => EntryKind::AttestKey,
             Command::UseVersion(_) => EntryKind::UseVersion,
@@ -225,6 +238,7 @@ impl Command {
             Command::RotateAuthority(_) => EntryKind::RotateAuthority,
             Command::AccountStatement(_) => EntryKind::AccountStatement,
             Command::ChatStatement(_) => EntryKind::ChatStatement,
+            Command::CloseAccount(_) => EntryKind::AccountClosed,
             Command::Rewrap(_) => EntryKind::Rewrap,
             Command::KeyEvent(c) => match c.what {
                 KeyEventKind::Unlocked => EntryKind::NodeUnlocked,
@@ -264,6 +278,12 @@ impl Command {
                 count("keys", c.keys.len())
             }
             Command::Abandon(c) => count("keys", c.keys.len()),
+            Command::Erase(c) => {
+                if let EraseCause::Statement(statement) = &c.cause {
+                    enveloped(statement)?;
+                }
+                count("keys", c.keys.len())
+            }
             Command::Freeze(c) => signed_off(&c.operator, &c.reason),
             Command::AttestKey(_) | Command::UseVersion(_) | Command::DropVersion(_) => Ok(()),
             Command::Voters(c) => at_most("voters", c.voters.len(), VOTERS_MAX),
@@ -277,6 +297,7 @@ impl Command {
                 fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;
                 enveloped(&c.envelope)
             }
+            Command::CloseAccount(c) => at_most("custodians", c.agreed.len(), CUSTODIANS_MAX),
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
             Command::KeyEvent(c) => {
                 if let Some(by) = &c.operator {
@@ -314,7 +335,9 @@ impl Command {
             Command::Audits(Audits::Signed(c)) => {
                 at_most("bytes of checkpoint", c.note.len(), AUDIT_NOTE_BYTES_MAX)
             }
-            Command::Audits(Audits::Prune(_) | Audits::Register(_)) => Ok(()),
+            Command::Audits(Audits::Prune(_) | Audits::Register(_) | Audits::ExpireFields) => {
+                Ok(())
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use quorate_core::types::kv::Position;
 use quorate_core::types::{ChatId, KeyId, NodeId, PolicyId, RequestId, StatementHash};
 use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
+use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{AbandonOutcome, Refusal, StoreOutcome};
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,8 @@ pub enum Effect {
         retry_ms: u64,
     },
     Shredded(Vec<ShredOutcome>),
+    /// The attestations are not signed yet.
+    SharesErased(Vec<EraseOutcome>),
     /// `more` is set if further shares have expired.
     Expired {
         destroyed: u32,

@@ -7,6 +7,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::{
     ChatId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
 };
+use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -68,7 +69,17 @@ pub struct Abandon {
     pub keys: Vec<KeyRef>,
 }
 
-/// Destroys expired shares.
+/// Destroys shares of one chat after a deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erase {
+    pub home: HomeId,
+    pub ca: [u8; 32],
+    pub chat: ChatId,
+    pub cause: EraseCause,
+    pub keys: Vec<EraseKey>,
+}
+
+/// Destroys expired shares, and those whose erasure had to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireShares {
     /// `apply` caps this at the entry time.

@@ -5,10 +5,12 @@ pub(crate) mod possession;
 
 use crate::command::reply::{Applied, Committed, Effect, Granted, ReleaseGranted};
 use crate::command::{
-    Abandon, Command, MandateRelease, OrderRelease, Release, RewrapItem, StoreItem, StoreShares,
-    Wrapped,
+    Abandon, Command, Erase, MandateRelease, OrderRelease, Release, RewrapItem, StoreItem,
+    StoreShares, Wrapped,
 };
+use crate::state::erasure::{ErasePlan, EraseStep};
 use crate::state::rows::ShareRow;
+use crate::state::standings::Rows;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::grant::{GRANT_BYTES_MAX, GrantHash, KnownGrants};
 use quorate_authz::standing::DeviceStanding;
@@ -21,10 +23,12 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::wrap::{unwrap, wrap};
 use quorate_core::planted::planted;
 use quorate_core::sharing::commitment_holds;
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, NodeId, PolicyId, Share,
     WallMs, WrappingKey,
 };
+use quorate_protocol::erasure::{EraseOutcome, EraseRequest};
 use quorate_protocol::peer::{
     AbandonRequest, KEYS_PER_REQUEST_MAX, KeyRef, MandateReleaseRequest, OrderReleaseRequest,
     Receipt, Refusal, ReleaseReply, ReleaseRequest, SealSession, SealedItem, ShareResult,
@@ -316,6 +320,32 @@ pub fn prepare_abandon(
         ca: *authorised.ca(),
         keys: request.keys.clone(),
     }))
+}
+
+/// Validates the request and builds its command. `apply` checks the cause.
+pub fn prepare_erase(
+    authorised: &AuthorisedPeer,
+    request: EraseRequest,
+) -> Result<Erase, RequestError> {
+    let EraseRequest { chat, cause, keys, .. } = request;
+    check_keys(keys.iter().map(|k| &k.key_id))?;
+    Ok(Erase { home: authorised.home().clone(), ca: *authorised.ca(), chat, cause, keys })
+}
+
+/// Returns the outcomes of a command that would neither change nor refuse anything.
+pub fn answer_erase(
+    kv: &dyn KvRead,
+    place: &Place,
+    command: &Erase,
+    now_ms: WallMs,
+) -> Result<Option<Vec<EraseOutcome>>, KvError> {
+    let mut plan =
+        ErasePlan::new((&place.custodian, Some(&place.deployment)), &Rows, command, now_ms);
+    let answer = |key| match plan.step(kv, key)? {
+        EraseStep::Answer(outcome) => Ok(Some(outcome)),
+        _ => Ok(None),
+    };
+    command.keys.iter().map(answer).collect()
 }
 
 /// An encapsulation to a lease key, reused for many releases.

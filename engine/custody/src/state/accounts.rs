@@ -1,7 +1,7 @@
-//! Queries about the statements of an account, which may have several branches.
+//! Queries about accounts: their statements on all branches, closings, and releases.
 
-use crate::state::chains::STATEMENTS_BYTES_MAX;
-use crate::state::rows::{self, LinkRow};
+use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
+use crate::state::rows::{self, ANNOUNCED, AccountRow, CLOSES, CLOSURE, CLOSURES, LinkRow};
 use crate::state::view;
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
@@ -9,8 +9,17 @@ use quorate_authz::identity::{
     self, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal, account_id,
 };
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AccountId, DeploymentId, StatementHash, WallMs};
+use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
+use quorate_log::{DisclosedKind, Entry, EntryKind, KeyOutcome, Log};
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, ChainChanges};
+use quorate_protocol::releases::{KeyRelease, KeyReleases};
 use std::collections::BTreeMap;
+
+/// The feed can name the changes of this many of the newest log entries.
+pub(crate) const ANNOUNCED_ENTRIES: u64 = 1 << 20;
+const CHANGES_PER_FEED_MAX: usize = 4_096;
+const ENTRIES_SEARCHED_MAX: u64 = 4_096;
+const RELEASES_PER_PAGE: usize = 64;
 
 pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountHistory>, KvError> {
     rows::get(kv, &rows::history_key(id))
@@ -84,4 +93,93 @@ pub fn account_branch(
 fn link_at(kv: &dyn KvRead, id: &AccountId, position: usize) -> Result<LinkRow, KvError> {
     let row = rows::get(kv, &rows::link_key(&ChainId::Account(*id), position as u64))?;
     row.ok_or_else(|| KvError("a statement of an account is missing".into()))
+}
+
+/// Returns the changes that the feed names, from log entry `since` on if there are not too many.
+pub fn announced_changes(kv: &dyn KvRead, since: u64) -> Result<ChainChanges, KvError> {
+    let mut from = since.max(Log::load(kv)?.size().saturating_sub(ANNOUNCED_ENTRIES));
+    let start = rows::keyed(ANNOUNCED, &[&from.to_be_bytes()]);
+    let found = kv.scan(&start, &[ANNOUNCED + 1], CHANGES_PER_FEED_MAX, true)?;
+    let chains: Vec<(ChainId, u64)> =
+        found.iter().map(|(_, row)| rows::decode(row)).collect::<Result<_, _>>()?;
+    if let Some((_, oldest)) = chains.get(CHANGES_PER_FEED_MAX - 1) {
+        from = oldest + 1;
+    }
+    Ok(ChainChanges { from, chains })
+}
+
+/// Whether this custodian agrees at `now_ms` that the account is to be closed.
+pub fn is_due_to_close(kv: &dyn KvRead, id: &AccountId, now_ms: WallMs) -> Result<bool, KvError> {
+    let row: Option<AccountRow> = rows::get(kv, &rows::account_key(id))?;
+    Ok(row.is_some_and(|row| row.closes_ms <= now_ms))
+}
+
+/// Returns the next page of accounts whose closing is due but not complete.
+///
+/// `cursor` starts empty, and is empty again after the last page.
+pub fn due_to_close(
+    kv: &dyn KvRead,
+    now_ms: WallMs,
+    cursor: &mut Vec<u8>,
+) -> Result<Vec<AccountId>, KvError> {
+    let end = rows::keyed(CLOSES, &[&now_ms.saturating_add(1).to_be_bytes()]);
+    let found = kv.scan(&rows::keyed(CLOSES, &[cursor]), &end, ACCOUNTS_PER_PAGE, false)?;
+    *cursor = found.get(ACCOUNTS_PER_PAGE - 1).map_or(Vec::new(), |(key, _)| key[1..].to_vec());
+    found.iter().map(|(key, _)| rows::suffix(key, 9).map(AccountId)).collect()
+}
+
+pub fn closure_count(kv: &dyn KvRead) -> Result<u64, KvError> {
+    let last = kv.scan(&[CLOSURE], &[CLOSURE + 1], 1, true)?.pop();
+    last.map_or(Ok(0), |(key, _)| Ok(u64::from_be_bytes(rows::suffix(&key, 1)?) + 1))
+}
+
+/// Returns a page of the closed accounts in order of closing, without the first `skip`.
+pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvError> {
+    let found = kv.scan(&rows::closure_key(skip), &[CLOSURE + 1], ACCOUNTS_PER_PAGE, false)?;
+    found.iter().map(|(_, row)| rows::decode(row)).collect()
+}
+
+/// Whether closed accounts have left an own chat or a dialogue without anybody who can read it.
+pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
+    let fixed = chains::chat(kv, chat)?.is_some_and(|head| head.kind.has_fixed_members());
+    Ok(fixed && CLOSURES.is_deserted(kv, chat)?)
+}
+
+/// Searches a part of the log for the requests of keys that `home` made for `account`.
+///
+/// An index by account would slow every release, and would outlive the disclosed fields. Releases
+/// under disclosure orders are left out.
+pub fn account_releases(
+    kv: &dyn KvRead,
+    home: &HomeId,
+    account: &AccountId,
+    from: u64,
+) -> Result<KeyReleases, KvError> {
+    let (size, mut releases) = (Log::load(kv)?.size(), Vec::new());
+    for index in from..size {
+        if index - from == ENTRIES_SEARCHED_MAX || releases.len() == RELEASES_PER_PAGE {
+            return Ok(KeyReleases { releases, next: Some(index) });
+        }
+        let fields = quorate_log::openings(kv, index)?;
+        let of = |kind| fields.iter().filter(move |f| f.kind == kind).map(|f| f.value);
+        if of(DisclosedKind::Account).next().is_none_or(|id| id.0 != account.0) {
+            continue;
+        }
+        let Some(json) = quorate_log::entry_bytes(kv, index)? else { continue };
+        let entry = Entry::from_json(&json).map_err(|e| KvError(e.to_string()))?;
+        let is_release = matches!(entry.kind, EntryKind::Release | EntryKind::MandateRelease);
+        if is_release && entry.home.as_ref() == Some(home) {
+            let released = entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released).count();
+            releases.push(KeyRelease {
+                entry: index,
+                time_ms: entry.time_ms,
+                reason: entry.reason,
+                device: of(DisclosedKind::Device).next().map(|id| id.to_string()),
+                chats: of(DisclosedKind::Chat).map(|id| id.to_string()).collect(),
+                released,
+                refused: entry.keys.len() - released,
+            });
+        }
+    }
+    Ok(KeyReleases { releases, next: None })
 }

@@ -8,12 +8,17 @@ use crate::state::rows::{self, AUDITED, PRUNED, get};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, CheckpointRef, HomeId, WallMs};
 use quorate_log::publish::WIDTH;
-use quorate_log::{Entry, entry_bytes};
+use quorate_log::{Entry, Log, entry_bytes};
 use quorate_protocol::peer::DisclosureSeen;
 use serde::{Deserialize, Serialize};
 
 /// Limit for one [`Prune`] command.
 pub const PRUNE_ENTRIES_MAX: u64 = 4 * WIDTH as u64;
+
+/// Disclosed fields may be erased at this age, which leaves a day until the limit of 365.
+pub const FIELDS_KEEP_MS: u64 = 364 * 24 * 60 * 60 * 1000;
+/// Erasure begins this much later, so that one log entry records it for many entries.
+const FIELDS_BATCH_MS: u64 = 12 * 60 * 60 * 1000;
 
 /// The latest signed audit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +49,18 @@ pub fn pruned(kv: &dyn KvRead) -> Result<Option<PrunedRow>, KvError> {
 /// Returns the index of the first entry that was not pruned.
 pub fn kept_from(kv: &dyn KvRead) -> Result<u64, KvError> {
     Ok(pruned(kv)?.map_or(0, |p| p.kept_from))
+}
+
+/// Returns the index of the first entry whose disclosed fields have not expired.
+pub(crate) fn fields_kept_from(kv: &dyn KvRead) -> Result<u64, KvError> {
+    Ok(kept_from(kv)?.max(get(kv, &[rows::FIELDS_KEPT])?.unwrap_or(0)))
+}
+
+/// Returns whether disclosed fields have to be erased for their age.
+pub fn fields_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+    let first = fields_kept_from(kv)?;
+    Ok(first < Log::load(kv)?.size()
+        && entry_time(kv, first)? + FIELDS_KEEP_MS + FIELDS_BATCH_MS <= now_ms)
 }
 
 /// Returns the recorded tip of a home's register of metadata disclosures.

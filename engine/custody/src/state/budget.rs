@@ -17,6 +17,9 @@ pub struct Budget {
 /// Abandoned keys. A busy home that loses its leader abandons a few hundred at once.
 pub const ABANDON_BUDGET: Budget =
     Budget { name: "abandon", capacity: 8192, per_hour: 8192, id: 1 };
+/// Log entries for one home's requests to erase shares that changed nothing.
+pub const ERASE_REFUSAL_BUDGET: Budget =
+    Budget { name: "refused erasures", capacity: 256, per_hour: 64, id: 0x60 };
 /// Shredded keys.
 pub const SHRED_BUDGET: Budget = Budget { name: "shred", capacity: 4096, per_hour: 4096, id: 2 };
 /// Submitted orders, limited so that they cannot fill the store.
@@ -99,6 +102,20 @@ impl Budget {
         put(kv, &self.key(subject), &BucketRow { level, time_ms })?;
         Ok(Ok(()))
     }
+}
+
+/// Removes an account's buckets that were last used before `before_ms`, and so are full.
+pub(crate) fn forget_account(
+    kv: &mut dyn Kv,
+    account: &AccountId,
+    before_ms: WallMs,
+) -> Result<(), KvError> {
+    for key in [ACCOUNT_BUDGET, REFUSAL_BUDGET, REPETITION_BUDGET].map(|b| b.key(&account.0)) {
+        if get::<BucketRow>(kv, &key)?.is_some_and(|row| row.time_ms < before_ms) {
+            kv.delete(&key)?;
+        }
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

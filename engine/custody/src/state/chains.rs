@@ -62,7 +62,10 @@ pub fn member(
     if kv.get(&rows::chat_key(id))?.is_none() {
         return Ok(MemberStanding::UnknownChat);
     }
-    let row: Option<Member> = get(kv, &rows::member_key(id, account))?;
+    let mut row: Option<Member> = get(kv, &rows::member_key(id, account))?;
+    if let Some(succession) = rows::CLOSURES.succession(kv, id)? {
+        row = row.map(|member| succession.promote(account, member));
+    }
     Ok(row.map_or(MemberStanding::NotMember, |m| MemberStanding::Member {
         role: m.role,
         from_epoch: m.from_epoch,

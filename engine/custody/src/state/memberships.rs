@@ -4,11 +4,14 @@
 //! index; they check the current member rows.
 
 use crate::state::rows::{self, MEMBERSHIP, get};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_authz::membership::Member;
 use quorate_authz::orders::{OrderScope, SCOPE_MAX};
+use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, ChatId, WallMs};
+use quorate_core::types::{AccountId, ChatId, EpochNo, WallMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit for the chats that the accounts of one order resolve to.
 pub const ORDER_CHATS_MAX: usize = 4 * SCOPE_MAX;
@@ -45,6 +48,59 @@ pub(crate) fn moved(
         until_ms: (!is_in).then_some(made_ms.max(taken_ms)),
     };
     if before == Some(period) { Ok(()) } else { rows::put(kv, &key, &period) }
+}
+
+/// The roles that an account lost in a chat, each with its first epoch and the time of the loss.
+type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
+
+/// Remembers a role that the account loses by becoming `next`. Call it before storing `next`.
+pub(crate) fn keep_former_role(
+    kv: &mut dyn Kv,
+    (account, chat): (&AccountId, &ChatId),
+    next: Option<&Member>,
+    now_ms: WallMs,
+) -> Result<(), KvError> {
+    let old: Option<Member> = get(&*kv, &rows::member_key(chat, account))?;
+    let succession = rows::CLOSURES.succession(kv, chat)?;
+    let old = old.map(|old| succession.map_or(old, |s| s.promote(account, old)));
+    let Some(old) = old.filter(|old| next.is_none_or(|next| next.role < old.role)) else {
+        return Ok(());
+    };
+    let key = rows::former_role_key(account, chat);
+    let mut roles: FormerRoles = get(&*kv, &key)?.unwrap_or_default();
+    roles.insert(old.role, (old.from_epoch, now_ms));
+    rows::put(kv, &key, &roles)
+}
+
+/// Returns the highest role that the account lost after `at_ms`, a time by its device's clock.
+pub(crate) fn former_role(
+    kv: &dyn KvRead,
+    (account, chat): (&AccountId, &ChatId),
+    at_ms: WallMs,
+) -> Result<Option<MemberStanding>, KvError> {
+    let roles: FormerRoles = get(kv, &rows::former_role_key(account, chat))?.unwrap_or_default();
+    let then =
+        roles.into_iter().rfind(|(_, (_, lost_ms))| at_ms <= lost_ms + STATEMENT_AHEAD_MS_MAX);
+    Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch }))
+}
+
+/// Removes a membership and roles that ended before `before_ms`.
+pub(crate) fn forget(
+    kv: &mut dyn Kv,
+    (account, chat): (&AccountId, &ChatId),
+    before_ms: WallMs,
+) -> Result<(), KvError> {
+    let key = rows::membership_key(account, chat);
+    if get::<MembershipPeriod>(&*kv, &key)?
+        .and_then(|p| p.until_ms)
+        .is_some_and(|at| at < before_ms)
+    {
+        kv.delete(&key)?;
+    }
+    let key = rows::former_role_key(account, chat);
+    let Some(mut roles) = get::<FormerRoles>(&*kv, &key)? else { return Ok(()) };
+    roles.retain(|_, (_, lost_ms)| *lost_ms >= before_ms);
+    if roles.is_empty() { kv.delete(&key) } else { rows::put(kv, &key, &roles) }
 }
 
 /// Returns the chats that the scope's accounts were in during its dates, or a refusal.

@@ -4,6 +4,7 @@ pub(crate) mod accounts;
 pub(crate) mod audits;
 pub(crate) mod budget;
 pub(crate) mod chains;
+pub(crate) mod erasure;
 pub(crate) mod memberships;
 pub(crate) mod rows;
 pub(crate) mod standings;

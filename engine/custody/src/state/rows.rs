@@ -7,7 +7,7 @@ use crate::command::{KeyKind, Operator, Wrapped};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountState, AuthorityRecord};
-use quorate_authz::membership::ChatHead;
+use quorate_authz::membership::{ChatHead, ClosureTables};
 use quorate_authz::officers::{ApprovedCustodian, ProposalId};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::codec;
@@ -91,7 +91,20 @@ tables! {
     AUDITED = 0x58 "signed-audit",
     PRUNED = 0x59 "pruned-entries",
     REGISTER = 0x5a "metadata-register",
+    PENDING = 0x60 "pending-erasure",
+    HOLD = 0x61 "legal-hold",
+    FORMER_ROLE = 0x62 "former-role",
+    FIELDS_KEPT = 0x63 "first-disclosed-field",
+    CLOSED = 0x78 "closed-account",
+    SUCCESSION = 0x79 "succession",
+    CLOSURE = 0x7a "closing-order",
+    // Time, account → nothing, or the chat at which its closing continues.
+    CLOSES = 0x7b "closing-time",
+    ANNOUNCED = 0x7c "announced-change",
 }
+
+pub const CLOSURES: ClosureTables =
+    ClosureTables { members: MEMBER, closed: CLOSED, successions: SUCCESSION };
 
 /// An approved home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +134,7 @@ pub struct ShareRow {
     pub wrapped: Wrapped,
     pub stored_ms: WallMs,
     pub expires_ms: Option<WallMs>,
-    /// Whether the share was ever released.
+    /// Whether the share was ever released or replaced another. It can then not be abandoned.
     pub released: bool,
 }
 
@@ -131,6 +144,24 @@ pub enum TombstoneCause {
     Abandoned,
     Shredded,
     Expired,
+    Erased,
+}
+
+/// A share whose destruction waits for a successor, or for the end of a hold or freeze.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PendingRow {
+    pub(crate) cause: TombstoneCause,
+    pub(crate) due_ms: WallMs,
+    /// The share's place in the expiry index.
+    pub(crate) sweep_ms: WallMs,
+}
+
+/// What attestations state about a destroyed share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DestroyedShare {
+    pub chat: ChatId,
+    pub epoch: EpochNo,
+    pub policy: PolicyId,
 }
 
 /// Marks a key id as permanently refused.
@@ -139,8 +170,8 @@ pub struct Tombstone {
     pub cause: TombstoneCause,
     pub entry: u64,
     pub time_ms: WallMs,
-    /// Whether a share was destroyed when the tombstone was written.
-    pub held: bool,
+    /// `None` if no share had arrived.
+    pub held: Option<DestroyedShare>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,6 +206,8 @@ pub struct AccountRow {
     pub last: u64,
     /// Identifies the set of statements.
     pub digest: [u8; 32],
+    /// When it closes for absence; 0 if it is closed.
+    pub closes_ms: WallMs,
 }
 
 /// A chat. Its members and invitations have their own rows.
@@ -227,6 +260,8 @@ pub struct VersionRow {
     pub since_ms: WallMs,
     /// For sealing keys in use, the statement that homes receive.
     pub statement: Option<SealingKeyStatement>,
+    /// The entry that put the version into use.
+    pub used_from: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -303,6 +338,9 @@ keys! {
     request_key(id: &RequestId) = REQUEST, id.0;
     grant_key(device: &DeviceId, id: &GrantId) = GRANT, device.0, id.0;
     mandate_key(id: &StatementHash) = MANDATE, id.0;
+    pending_key(id: &KeyId) = PENDING, id.0;
+    hold_key(chat: &ChatId) = HOLD, chat.0;
+    former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
     policy_key(id: &PolicyId) = POLICY, id.0;
     version_key(kind: KeyKind, version: u32) = VERSION, [kind as u8], version.to_be_bytes();
     live_key(version: u32) = LIVE, version.to_be_bytes();
@@ -311,6 +349,9 @@ keys! {
     started_key(node: NodeId) = STARTED, node.to_be_bytes();
 
     account_key(id: &AccountId) = ACCOUNT, id.0;
+    closure_key(number: u64) = CLOSURE, number.to_be_bytes();
+    closes_key(at_ms: WallMs, id: &AccountId) = CLOSES, at_ms.to_be_bytes(), id.0;
+    announced_key(entry: u64, chain: &ChainId) = ANNOUNCED, entry.to_be_bytes(), chain_bytes(chain);
     history_key(id: &AccountId) = HISTORY, id.0;
     disputed_key(id: &AccountId) = DISPUTED, id.0;
     unlogged_key(subject: &[u8]) = UNLOGGED, subject;

@@ -9,8 +9,11 @@ use crate::state::rows::{
 use crate::state::waiting::order_status;
 use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster};
-use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order, OrderState, ScopedEpoch, in_scope};
+use quorate_authz::orders::{
+    EPOCH_RUN_MS_MAX, Order, OrderScope, OrderState, ScopedEpoch, StoredEpoch, in_scope,
+};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, ChatId, EpochNo, KeyId, NodeId, OrderId, PolicyId, WallMs};
 use quorate_log::Log;
@@ -24,8 +27,6 @@ pub const FREEZES_MAX: usize = 65_536;
 /// Limit for lists of policies and key versions.
 const LIST_MAX: usize = 4096;
 const ORDERS_LISTED_MAX: usize = 1024;
-/// Per epoch. A home makes one key split, or a few after failures.
-const KEY_SPLITS_READ_MAX: usize = 16;
 /// Per chat, when computing an order's scope.
 const EPOCHS_READ_MAX: usize = 65_536;
 /// Per chat, in an order's scope.
@@ -147,7 +148,12 @@ pub fn feed(kv: &dyn KvRead) -> Result<Feed, KvError> {
     if let Some(entry) = lost(kv)?.and_then(|l| l.closed).filter(|_| !frozen) {
         all.push((FreezeScope::All, entry));
     }
-    Ok(Feed { position: Log::load(kv)?.size(), freezes: all })
+    Ok(Feed {
+        position: Log::load(kv)?.size(),
+        freezes: all,
+        rolled_back_ms: lost(kv)?.map_or(0, |lost| lost.noticed_ms),
+        ..Feed::default()
+    })
 }
 
 /// Returns the version that new shares use.
@@ -194,10 +200,16 @@ pub fn sealing_statement(kv: &dyn KvRead) -> Result<Option<SealingKeyStatement>,
     Ok(row.filter(|r| r.state == VersionState::InUse).and_then(|r| r.statement))
 }
 
-/// Returns whether any share has expired by `now_ms`.
+/// Returns whether everything is frozen, by an operator or after a rollback.
+pub(crate) fn is_all_frozen(kv: &dyn KvRead) -> Result<bool, KvError> {
+    Ok(kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some()
+        || lost(kv)?.is_some_and(|lost| lost.closed.is_some()))
+}
+
+/// Returns whether a sweep of expired shares has work to do at `now_ms`.
 pub fn due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
     let end = rows::expiry_key(now_ms.saturating_add(1), &KeyId([0; 16]));
-    Ok(!kv.scan(&[EXPIRY], &end, 1, false)?.is_empty())
+    Ok(!kv.scan(&[EXPIRY], &end, 1, false)?.is_empty() && !is_all_frozen(kv)?)
 }
 
 pub fn approved_policy(kv: &dyn KvRead, id: &PolicyId) -> Result<Option<PolicyRow>, KvError> {
@@ -249,22 +261,35 @@ pub fn orders(kv: &dyn KvRead) -> Result<Vec<OrderState>, KvError> {
     rows::scan(kv, ORDER, ORDERS_LISTED_MAX)?.iter().map(|(_, v)| rows::decode(v)).collect()
 }
 
-/// Returns when the first share of the chat's next epoch was stored.
-pub(crate) fn next_store_ms(
+/// Returns when the first key of `epoch`, or else of the next known epoch, was stored.
+///
+/// Every deletion adds a key to an epoch, and the rows of destroyed keys stay.
+fn first_store_ms(
     kv: &dyn KvRead,
     chat: &ChatId,
     epoch: EpochNo,
 ) -> Result<Option<WallMs>, KvError> {
-    let Some(after) = epoch.checked_add(1) else {
-        return Ok(None);
+    let scan = |end: EpochNo, limit| -> Result<Vec<StoredEpoch>, KvError> {
+        let (from, end) = (rows::chat_epochs_from(chat, epoch), rows::chat_epochs_from(chat, end));
+        kv.scan(&from, &end, limit, false)?.iter().map(|(k, v)| rows::stored_epoch(k, v)).collect()
     };
-    let (from, end) = (rows::chat_epochs_from(chat, after), rows::chat_epochs_end(chat));
-    let found = kv.scan(&from, &end, KEY_SPLITS_READ_MAX, false)?;
-    let found: Result<Vec<_>, _> = found.iter().map(|(k, v)| rows::stored_epoch(k, v)).collect();
-    let found = found?;
-    let next = found.first().map(|e| e.epoch);
-    let of_next = found.iter().filter(|e| Some(e.epoch) == next);
-    Ok(of_next.map(|e| e.stored_ms).min())
+    if epoch >= ADMIN_EPOCH {
+        return Ok(None);
+    }
+    let Some(first) = scan(ADMIN_EPOCH, 1)?.pop() else { return Ok(None) };
+    Ok(scan(first.epoch + 1, EPOCHS_READ_MAX)?.iter().map(|e| e.stored_ms).min())
+}
+
+/// Returns the period of a key's epoch, if it overlaps the dates of `scope`.
+pub(crate) fn scoped_epoch(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    (epoch, key): (EpochNo, KeyId),
+    scope: &OrderScope,
+) -> Result<Option<ScopedEpoch>, KvError> {
+    let Some(stored_ms) = first_store_ms(kv, chat, epoch)? else { return Ok(None) };
+    let next_ms = first_store_ms(kv, chat, epoch + 1)?;
+    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, next_ms, scope))
 }
 
 /// The epochs of one chat that an order covers.
@@ -335,9 +360,9 @@ pub fn order_scope(
                 more = true;
                 break;
             }
-            let next = next_store_ms(kv, chat, stored.epoch)?;
-            let held = matches!(share(kv, &stored.key)?, Held::Share(_));
-            epochs.extend(in_scope(&stored, next, scope).filter(|_| held));
+            if matches!(share(kv, &stored.key)?, Held::Share(_)) {
+                epochs.extend(scoped_epoch(kv, chat, (stored.epoch, stored.key), scope)?);
+            }
         }
         epochs.reverse();
         out.push(ChatEpochs { chat: *chat, named: scope.chats.contains(chat), epochs, more });

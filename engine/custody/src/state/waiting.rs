@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, policy, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, policy, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -166,6 +166,7 @@ pub fn order_status(
 pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
     match act {
         Action::Thaw { .. }
+        | Action::Hold { .. }
         | Action::ApprovePolicy { .. }
         | Action::ApproveHome { .. }
         | Action::ApproveAuthority { .. }
@@ -187,6 +188,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         Action::RemoveOfficer { .. }
         | Action::RaiseFloor { .. }
         | Action::Shred { .. }
+        | Action::EndHold { .. }
         | Action::DismissAuditor { .. }
         | Action::WithdrawHome { .. }
         | Action::WithdrawAuthority { .. }
@@ -205,6 +207,7 @@ pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
         (Action::DismissAuditor { auditor: id }, Action::AdmitAuditor { auditor }) => {
             *id == auditor.id()
         }
+        (Action::EndHold { chat: id }, Action::Hold { chat }) => id == chat,
         (Action::SetQuorum { .. }, Action::SetQuorum { .. }) => true,
         (Action::SetWaits { waits: new }, Action::SetWaits { waits: old }) => {
             new.cool_off_ms.and(old.cool_off_ms).or(new.recovery_ms.and(old.recovery_ms)).is_some()

@@ -48,6 +48,8 @@ pub struct LostRow {
     pub heads: BTreeSet<(u64, Hash)>,
     /// The entry that stopped releases. `None` once the officers have resumed them.
     pub closed: Option<u64>,
+    /// When the newest loss was noticed.
+    pub noticed_ms: WallMs,
 }
 
 pub fn witnessed(kv: &dyn KvRead, log: &CustodianId) -> Result<Option<WitnessedRow>, KvError> {

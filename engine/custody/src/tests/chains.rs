@@ -434,3 +434,55 @@ fn refused_statements_are_logged_within_a_budget_for_each_account() {
     assert_eq!(logged(b, &own, 1), 1);
     assert!(b.last_entry().refused.unwrap().ends_with("(5 earlier refusals were not logged)"));
 }
+
+fn close(account: AccountId) -> Command {
+    Command::CloseAccount(CloseAccount { account, agreed: [custodian("ch")].into() })
+}
+
+#[test]
+fn an_account_closes_only_when_it_is_due_and_all_its_groups_get_an_admin() {
+    let mut w = World::new();
+    let ([first, second], group) = (w.accounts, w.chat());
+    w.b.effect(of_chat(w.add(group), Source::Client));
+    // These sort first, and fill the first command.
+    for n in 0..=u8::MAX {
+        let mut other = ChatId::default();
+        other.0[31] = n;
+        w.b.kv.0.insert(crate::state::rows::membership_key(&first, &other), Vec::new());
+    }
+    assert!(refused(&w.b.effect(close(first)), "the account's owner has not"));
+    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100]), Source::Client));
+    let named = announced_changes(&w.b.kv, 1).unwrap().chains;
+    assert_eq!(named, [(ChainId::Account(first), w.b.last_entry().index)]);
+    let due = |w: &World| due_to_close(&w.b.kv, w.b.clock, &mut Vec::new()).unwrap();
+    for role in [Role::Member, Role::Admin] {
+        assert_eq!(due(&w), [first]);
+        assert_eq!(w.b.effect(close(first)), Effect::Done);
+        assert_eq!(w.stands(group), MemberStanding::Member { role, from_epoch: 3 });
+    }
+    w.b.clock += absence_ms(18) - DAY;
+    assert!(due(&w).is_empty() && refused(&w.b.effect(close(second)), "the account's owner"));
+    w.b.clock += DAY;
+    assert_eq!(w.b.effect(close(second)), Effect::Done);
+    assert_eq!(closed_accounts(&w.b.kv, 0).unwrap(), w.accounts);
+    assert!(!chat_is_orphaned(&w.b.kv, &group).unwrap());
+}
+
+#[test]
+fn a_restricted_account_gets_keys_for_reading_but_not_for_searches() {
+    let mut w = World::new();
+    let is_refused = |w: &mut World, request, reason| {
+        let Command::Release(c) = release(request, vec![key_ref(1, 1)]) else { unreachable!() };
+        // The bench's grants name another account, so it gets this one's state.
+        let row = w.b.kv.0[&crate::state::rows::account_key(&w.accounts[0])].clone();
+        w.b.kv.0.insert(crate::state::rows::account_key(&person()), row);
+        w.b.effect(Command::Release(Release { reason, ..c }));
+        w.b.last_entry().refused.is_some()
+    };
+    for (request, restricted) in [(1, true), (3, false)] {
+        let change = w.account_next(AccountChange::SetRestricted { restricted }, &[1, 100]);
+        w.b.effect(of_account(change, Source::Client));
+        assert_eq!(is_refused(&mut w, request, Reason::Search), restricted);
+        assert!(!is_refused(&mut w, request + 1, Reason::Read));
+    }
+}

@@ -56,6 +56,8 @@ struct Share {
     chat: u8,
     secret: u8,
     expires: Option<u64>,
+    /// When a sweep next considers the share.
+    sweep: Option<u64>,
     stored: u64,
     released: bool,
     version: u32,
@@ -138,6 +140,7 @@ impl Model {
             chat,
             secret,
             expires,
+            sweep: expires,
             stored: self.now,
             released: false,
             version,
@@ -222,7 +225,11 @@ impl Model {
 
     fn expire(&mut self) -> u32 {
         let now = self.now;
-        let due = |s: &Share| s.expires.is_some_and(|e| e <= now);
+        let due = |s: &Share| s.sweep.is_some_and(|at| at <= now);
+        let frozen = |s: &Share| self.frozen.contains(&None) || self.frozen.contains(&Some(s.chat));
+        for kept in self.shares.values_mut().filter(|s| due(s) && frozen(s)) {
+            kept.sweep = Some((now / HOUR + 1) * HOUR);
+        }
         let gone: Vec<u8> = self.shares.iter().filter(|(_, s)| due(s)).map(|(k, _)| *k).collect();
         for k in &gone {
             self.kill(*k);

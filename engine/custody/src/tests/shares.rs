@@ -196,7 +196,7 @@ fn shredding_deletes_the_bytes_and_leaves_a_tombstone() {
             cause: TombstoneCause::Shredded,
             entry: b.last_entry().index,
             time_ms: T0,
-            held: true
+            held: Some(DestroyedShare { chat: chat(1), epoch: EPOCH, policy: policy().id() })
         })
     );
     assert_eq!(b.effect(shred(vec![key_ref(1, 1)])), Effect::Shredded(vec![AlreadyTombstoned]));

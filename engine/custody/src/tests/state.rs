@@ -34,7 +34,11 @@ fn freezes_are_idempotent_and_the_feed_tells_where_they_began() {
     assert_eq!(effects, [Done, Unchanged, Unchanged, Done]);
     assert_eq!(
         feed(&b.kv).unwrap(),
-        Feed { position: began + 4, freezes: vec![(FreezeScope::All, began + 3), (scope, began)] }
+        Feed {
+            position: began + 4,
+            freezes: vec![(FreezeScope::All, began + 3), (scope, began)],
+            ..Feed::default()
+        }
     );
     assert_eq!(b.effect(thaw(scope)), Done);
     assert_eq!(feed(&b.kv).unwrap().freezes, [(FreezeScope::All, began + 3)]);

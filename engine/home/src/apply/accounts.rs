@@ -1,14 +1,18 @@
-//! Gives each number of an account's chain to one statement.
+//! Gives each number of an account's chain to one statement, and closes accounts.
 //!
 //! The custodians store the chain. The shard keeps only the newest statement, so that a new leader
 //! can deliver it before it accepts another.
 
 use crate::apply::context::Context;
+use crate::apply::deletions;
 use crate::command::{NumberedStatement, Reply};
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{self, CLOSURES, KvResult, table};
 use quorate_authz::identity::AccountPayload;
-use quorate_core::types::StatementHash;
+use quorate_core::types::{AccountId, ChatId, StatementHash};
+
+/// Chats that one closing command updates.
+const CHATS_PER_COMMAND: usize = 16;
 
 pub(super) fn assign_number(cx: &mut Context<'_>, c: &NumberedStatement) -> KvResult<Reply> {
     let Ok(AccountPayload::Statement(s)) = c.statement.read("account statement") else {
@@ -28,4 +32,28 @@ pub(super) fn assign_number(cx: &mut Context<'_>, c: &NumberedStatement) -> KvRe
     let key = rows::key(table::ACCOUNT_STATEMENT, &[&s.account.0]);
     rows::put(cx.kv, &key, &(number, &c.statement))?;
     Ok(Reply::Chained { number, hash, repeated: false })
+}
+
+/// Records that the custodians closed an account, and updates some of its chats.
+pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply> {
+    CLOSURES.close(cx.kv, account)?;
+    let prefix = rows::key(table::ACCOUNT, &[&account.0]);
+    let chat_of = |key: &[u8], _: &[u8]| rows::tail(key, prefix.len()).map(ChatId);
+    for chat in rows::scan(cx.kv, &prefix, None, CHATS_PER_COMMAND, chat_of)? {
+        cx.kv.delete(&rows::account_key(account, &chat))?;
+        CLOSURES.update(cx.kv, &chat, account)?;
+        end_if_orphaned(cx, &chat)?;
+    }
+    cx.kv.delete(&rows::key(table::ACCOUNT_STATEMENT, &[&account.0]))?;
+    Ok(Reply::Done)
+}
+
+/// Ends an own chat or a dialogue that no open account can read any more.
+pub(super) fn end_if_orphaned(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Reply> {
+    if CLOSURES.is_deserted(cx.kv, chat)?
+        && cx.chat(chat)?.is_some_and(|row| row.head.kind.has_fixed_members())
+    {
+        deletions::end_chat(cx, chat, None)?;
+    }
+    Ok(Reply::Done)
 }

@@ -1,9 +1,16 @@
 //! State and helpers that all commands share.
 
 use crate::command::{Conflict, ConflictReason, Reply};
+use crate::deletion::plan::former_epochs;
+use crate::deletion::read::rekey;
+use crate::deletion::rows::{RekeyRow, epoch_prefix, former_key};
+use crate::deletion::timers::Timer;
+use crate::limits::EXTRA_EPOCHS_MAX;
+use crate::read;
 use crate::rows::{self, ChatRow, KvResult, Meta};
 use quorate_core::types::kv::{Kv, Position, Row};
-use quorate_core::types::{ChatId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
+use quorate_protocol::peer::KeyRef;
 
 pub(super) struct Context<'a> {
     pub kv: &'a mut dyn Kv,
@@ -19,6 +26,45 @@ impl Context<'_> {
     /// Scans a table whose keys begin with a timestamp.
     pub fn older_than(&self, table: u8, time: WallMs, limit: usize) -> KvResult<Vec<Row>> {
         self.kv.scan(&[table], &rows::key(table, &[&time.to_be_bytes()]), limit, false)
+    }
+    /// Deletes a row at `at_ms`.
+    pub fn forget_at(&mut self, at_ms: WallMs, key: &[u8]) -> KvResult<()> {
+        Timer::Row(key.to_vec()).start(self.kv, at_ms)
+    }
+    pub fn rekey(&self, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
+        rekey(self.kv, chat, epoch)
+    }
+    pub fn put_rekey(&mut self, chat: &ChatId, epoch: EpochNo, row: &RekeyRow) -> KvResult<()> {
+        rows::put(self.kv, &epoch_prefix(rows::table::REKEY, chat, epoch), row)
+    }
+    /// Notes that the epoch's key opens something that is no longer stored.
+    pub fn count_removal(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
+        let row = self.rekey(chat, epoch)?;
+        self.put_rekey(chat, epoch, &RekeyRow { removals: row.removals + 1, ..row })
+    }
+    /// Notes that old raft entries hold a version of message `id` under a key of `epoch`.
+    pub fn note_copy(&mut self, chat: &ChatId, id: MessageId, epoch: EpochNo) -> KvResult<()> {
+        let mut epochs = former_epochs(self.kv, chat, id)?;
+        if epochs.insert(epoch) && epochs.len() > EXTRA_EPOCHS_MAX {
+            epochs.pop_first();
+        }
+        rows::put(self.kv, &former_key(chat, id), &epochs)?;
+        self.count_removal(chat, epoch)
+    }
+    /// Notes that old raft entries hold records under `key` that were never stored.
+    ///
+    /// Without `message`, they may become any later message, so the epoch is stained.
+    pub fn note_refused(&mut self, key: &KeyRef, message: Option<MessageId>) -> KvResult<()> {
+        let split = read::key_split(self.kv, &key.key_id)?;
+        let Some(split) = split.filter(|s| s.chat == key.chat && s.abandoned_ms.is_none()) else {
+            return Ok(());
+        };
+        if let Some(id) = message {
+            return self.note_copy(&key.chat, id, split.epoch);
+        }
+        let row = self.rekey(&key.chat, split.epoch)?;
+        let row = RekeyRow { stained: true, removals: row.removals + 1, ..row };
+        self.put_rekey(&key.chat, split.epoch, &row)
     }
     pub fn put_chat(&mut self, chat: &ChatId, row: &ChatRow) -> KvResult<()> {
         rows::put(self.kv, &rows::chat_key(chat), row)

@@ -1,19 +1,20 @@
 //! Applies the life cycle of an epoch: intent, acknowledgements, opening, abandoning, closing.
 //!
-//! A key id is never reused: `table::KEY_SPLIT` keeps all of them, including abandoned ones. A second
+//! A key id is never reused: `table::KEY_SPLIT` keeps even abandoned ones for a year. A second
 //! leader that opens the same epoch with another key gets a conflict, so shares of two key splits
 //! are never mixed under one id.
 
 use crate::apply::context::{Context, conflict};
 use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
-use crate::limits::BATCH_ITEMS_MAX;
+use crate::deletion::timers::Timer;
+use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
 use crate::read;
 use crate::rows::{
     self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, OpenEpoch, OutboxRow, missing, table,
 };
 use quorate_core::crypto::labels;
 use quorate_core::planted::planted;
-use quorate_core::types::{CustodianId, EpochNo, KeyId, codec};
+use quorate_core::types::{CustodianId, EpochNo, KeyId, MessageId, codec};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
@@ -41,6 +42,20 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
     if let Some(reason) = validate(cx, &intent)? {
         return Ok(Reply::invalid(reason));
     }
+    let row = store_split(cx, intent, hash)?;
+    rows::put(cx.kv, &rows::epoch_key(&key.chat, next), &row)?;
+    cx.kv.put(&rows::key(table::INTENT, &[&key.chat.0]), &[])?;
+    chat.intent = Some((next, key.key_id));
+    cx.put_chat(&key.chat, &chat)?;
+    Ok(Reply::Intent(key))
+}
+
+/// Puts a key split's shares into the outbox, and uses up its key id.
+pub(super) fn store_split(
+    cx: &mut Context<'_>,
+    intent: EpochIntent,
+    hash: [u8; 32],
+) -> KvResult<EpochRow> {
     let mut leaves = Vec::with_capacity(intent.leaves.len());
     for leaf in intent.leaves {
         let session = leaf.sealed.as_ref().map(|s| s.session);
@@ -71,19 +86,18 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         intent_ms: cx.now,
         opened_ms: None,
         closed_ms: None,
+        first: 0,
+        term: 0,
+        ended: false,
         under_replicated: false,
     };
-    rows::put(cx.kv, &rows::epoch_key(&intent.chat, intent.epoch), &row)?;
     let key_split = KeySplitRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
     rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
-    cx.kv.put(&rows::key(table::INTENT, &[&intent.chat.0]), &[])?;
-    chat.intent = Some((intent.epoch, intent.key_id));
-    cx.put_chat(&intent.chat, &chat)?;
-    Ok(Reply::Intent(key))
+    Ok(row)
 }
 
 /// Returns why an intent is invalid regardless of the chat's state.
-fn validate(cx: &Context<'_>, intent: &EpochIntent) -> KvResult<Option<String>> {
+pub(super) fn validate(cx: &Context<'_>, intent: &EpochIntent) -> KvResult<Option<String>> {
     let Some((policy, _)) = read::policy(cx.kv, &intent.policy)? else {
         return Ok(Some(format!("policy {} was never set here", intent.policy)));
     };
@@ -118,17 +132,10 @@ pub(super) fn acks(cx: &mut Context<'_>, acks: Vec<EpochAck>) -> KvResult<Reply>
 
 fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     let Some((epoch, mut row)) = read::epoch_of(cx.kv, &ack.key)? else {
-        let abandoned = is_known(cx, &ack.key)?;
-        return Ok(if abandoned { KeySplitState::Abandoned } else { KeySplitState::Unknown });
+        return ack_successor(cx, ack);
     };
-    let (chat_id, key_id) = (ack.key.chat, ack.key.key_id);
-    let before = row.clone();
-    for custodian in &ack.acked {
-        settle(cx, &mut row, custodian, LeafState::Acked, &key_id)?;
-    }
-    for (custodian, outcome) in &ack.lost {
-        settle(cx, &mut row, custodian, (*outcome).into(), &key_id)?;
-    }
+    let (chat_id, before) = (ack.key.chat, row.clone());
+    settle_all(cx, &mut row, ack)?;
     let (policy, margins) =
         read::policy(cx.kv, &row.policy)?.ok_or_else(|| missing("policy", &chat_id))?;
     let tolerance = policy.margin_of(&row.acked());
@@ -137,7 +144,8 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     if row.opened_ms.is_none() && acceptable {
         row.opened_ms = Some(cx.now);
         row.under_replicated = !full;
-        open(cx, &ack.key, epoch, !full)?;
+        row.term = cx.at.term;
+        row.first = open(cx, &ack.key, epoch, &row)?;
     } else if row.under_replicated && full {
         row.under_replicated = false;
         mark_replicated(cx, &ack.key, epoch)?;
@@ -152,27 +160,65 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     })
 }
 
-fn open(
+fn settle_all(cx: &mut Context<'_>, row: &mut EpochRow, ack: &EpochAck) -> KvResult<()> {
+    let acked = ack.acked.iter().map(|custodian| (custodian, LeafState::Acked));
+    let lost = ack.lost.iter().map(|(custodian, outcome)| (custodian, (*outcome).into()));
+    acked
+        .chain(lost)
+        .try_for_each(|(custodian, to)| settle(cx, row, custodian, to, &ack.key.key_id))
+}
+
+/// Handles answers about a key that no epoch uses. Those about a retired key come too late.
+fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
+    if update_successor(cx, &ack.key, |cx, row| settle_all(cx, row, ack))? {
+        return Ok(KeySplitState::Intent);
+    }
+    Ok(if is_known(cx, &ack.key)? { KeySplitState::Abandoned } else { KeySplitState::Unknown })
+}
+
+/// Changes the split of a key that is to replace an epoch's key. Returns whether `key` is one.
+fn update_successor(
     cx: &mut Context<'_>,
     key: &KeyRef,
-    epoch: EpochNo,
-    under_replicated: bool,
-) -> KvResult<()> {
+    change: impl FnOnce(&mut Context<'_>, &mut EpochRow) -> KvResult<()>,
+) -> KvResult<bool> {
+    let Some(split) = read::key_split(cx.kv, &key.key_id)? else { return Ok(false) };
+    let mut row = cx.rekey(&key.chat, split.epoch)?;
+    let Some(next) = row.successor.as_mut().filter(|next| next.split.key_id == key.key_id) else {
+        return Ok(false);
+    };
+    change(cx, &mut next.split)?;
+    cx.put_rekey(&key.chat, split.epoch, &row).map(|()| true)
+}
+
+/// Returns the id of the epoch's first message.
+fn open(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo, row: &EpochRow) -> KvResult<MessageId> {
+    let EpochRow { under_replicated, expires_ms, .. } = *row;
+    if let Some(at_ms) = expires_ms {
+        Timer::Epoch(key.chat, epoch).start(cx.kv, at_ms)?;
+    }
     let mut chat = cx.chat(&key.chat)?.ok_or_else(|| missing("row", &key.chat))?;
     if let Some(open) = chat.open.take() {
         close_row(cx, key, &open)?;
     }
     cx.meta.epochs += 1;
     if under_replicated {
-        cx.meta.under_replicated += 1;
-        cx.kv.put(&under_replicated_key(key, epoch), &[])?;
+        mark_under_replicated(cx, key, epoch)?;
     }
     let key_id = key.key_id;
     chat.intent = None;
     chat.last = Some((epoch, key_id));
-    chat.open = Some(OpenEpoch { epoch, key_id, opened_ms: cx.now, records: 0, under_replicated });
+    chat.open = Some(OpenEpoch {
+        epoch,
+        key_id,
+        opened_ms: cx.now,
+        expires_ms,
+        records: 0,
+        under_replicated,
+    });
     cx.put_chat(&key.chat, &chat)?;
-    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))
+    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
+    Ok(chat.next)
 }
 
 /// Moves a pending leaf to its final state.
@@ -214,7 +260,13 @@ pub(super) fn expire_leaf(
     key: &KeyRef,
     custodian: &CustodianId,
 ) -> KvResult<()> {
-    let Some((epoch, mut row)) = read::epoch_of(cx.kv, key)? else { return Ok(()) };
+    let Some((epoch, mut row)) = read::epoch_of(cx.kv, key)? else {
+        let expired = LeafState::Expired;
+        return update_successor(cx, key, |cx, row| {
+            settle(cx, row, custodian, expired, &key.key_id)
+        })
+        .map(drop);
+    };
     settle(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
     rows::put(cx.kv, &rows::epoch_key(&key.chat, epoch), &row)
 }
@@ -243,7 +295,9 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
     cx.kv.delete(&rows::epoch_key(&key.chat, epoch))?;
     cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
     let tombstone = KeySplitRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
-    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&key.key_id.0]), &tombstone)?;
+    let split_key = rows::key(table::KEY_SPLIT, &[&key.key_id.0]);
+    rows::put(cx.kv, &split_key, &tombstone)?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &split_key)?;
     chat.intent = None;
     cx.put_chat(&key.chat, &chat)?;
     Ok(Reply::Done)
@@ -266,8 +320,13 @@ pub(super) fn close(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
     if let Some(open) = chat.open.take_if(|open| open.key_id == key.key_id) {
         close_row(cx, &key, &open)?;
         cx.put_chat(&key.chat, &chat)?;
-    } else if read::epoch_of(cx.kv, &key)?.is_none_or(|(_, row)| row.closed_ms.is_none()) {
-        return Ok(conflict(&chat, ConflictReason::NotOpen));
+        return Ok(Reply::Done);
+    }
+    let closed = read::epoch_of(cx.kv, &key)?.filter(|(_, row)| row.closed_ms.is_some());
+    let Some((epoch, _)) = closed else { return Ok(conflict(&chat, ConflictReason::NotOpen)) };
+    let mut row = cx.rekey(&key.chat, epoch)?;
+    if row.paused.take().is_some() {
+        cx.put_rekey(&key.chat, epoch, &row)?;
     }
     Ok(Reply::Done)
 }
@@ -277,6 +336,10 @@ fn close_row(cx: &mut Context<'_>, key: &KeyRef, open: &OpenEpoch) -> KvResult<(
     let mut row: EpochRow =
         rows::get(cx.kv, &epoch_key)?.ok_or_else(|| missing("open epoch", &key.chat))?;
     row.closed_ms = Some(cx.now);
+    if row.term != cx.at.term {
+        // A former leader's disk may hold writes that never committed.
+        cx.note_refused(&KeyRef { key_id: open.key_id, ..*key }, None)?;
+    }
     rows::put(cx.kv, &epoch_key, &row)
 }
 
@@ -289,7 +352,16 @@ fn under_replicated_key(key: &KeyRef, epoch: u32) -> Vec<u8> {
     rows::key(table::UNDER_REPLICATED, &[&key.chat.0, &epoch.to_be_bytes()])
 }
 
-fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
+pub(super) fn mark_under_replicated(
+    cx: &mut Context<'_>,
+    key: &KeyRef,
+    epoch: EpochNo,
+) -> KvResult<()> {
+    cx.meta.under_replicated += 1;
+    cx.kv.put(&under_replicated_key(key, epoch), &[])
+}
+
+pub(super) fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
     cx.meta.under_replicated = cx.meta.under_replicated.saturating_sub(1);
     cx.kv.delete(&under_replicated_key(key, epoch))?;
     let Some(mut chat) = cx.chat(&key.chat)? else { return Ok(()) };

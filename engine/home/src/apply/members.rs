@@ -13,7 +13,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     self, ChatChange, ChatPayload, IssuedInvite, Member, MembershipContext, MembershipDelta,
-    MembershipReads, MembershipRefusal,
+    MembershipReads, MembershipRefusal, Succession,
 };
 use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::types::kv::Kv;
@@ -33,6 +33,12 @@ impl MemberReader<'_> {
 }
 
 impl MembershipReads for MemberReader<'_> {
+    fn succession(&self) -> KvResult<Option<Succession>> {
+        rows::CLOSURES.succession(self.kv, &self.chat)
+    }
+    fn is_closed(&self, account: &AccountId) -> KvResult<bool> {
+        rows::CLOSURES.is_closed(self.kv, account)
+    }
     fn member(&self, account: &AccountId) -> KvResult<Option<Member>> {
         rows::get(self.kv, &rows::member_key(&self.chat, account))
     }
@@ -65,6 +71,9 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
     if let Some(row) = cx.chat(&chat)? {
         return Ok(Reply::Chat { chat, created_ms: row.created_ms, repeated: true });
     }
+    if read::cleared(cx.kv, &chat)?.is_some() {
+        return Ok(Reply::refused("chat_deleted", "this chat was deleted; create a new one", None));
+    }
     // The custodians checked the statement's age when they accepted it.
     let reads = MemberReader { kv: cx.kv, chat, by: c };
     let delta = match membership::genesis(&c.statement, &reads.context(cx.now, Source::Vouched))? {
@@ -72,7 +81,15 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         Err(e) => return Ok(refused(&e)),
     };
     let head = delta.head;
-    let row = ChatRow { head, created_ms: cx.now, next: 0, open: None, last: None, intent: None };
+    let row = ChatRow {
+        head,
+        created_ms: cx.now,
+        next: 0,
+        open: None,
+        last: None,
+        intent: None,
+        ttl_s: None,
+    };
     store_statement(cx, &chat, &c.statement, &delta)?;
     cx.put_chat(&chat, &row)?;
     cx.meta.chats += 1;
@@ -114,7 +131,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     }
     let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
     for (account, member) in &mut undo.members {
-        *member = read::member(cx.kv, &chat, account)?;
+        *member = rows::get(cx.kv, &rows::member_key(&chat, account))?;
     }
     for (key, invite) in &mut undo.invites {
         *invite = read::invite(cx.kv, &chat, key)?;
@@ -200,6 +217,7 @@ fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResu
             cx.kv.delete(&rows::member_key(chat, who))?;
             cx.kv.delete(&rows::account_key(who, chat))?;
         }
+        rows::CLOSURES.update(cx.kv, chat, who)?;
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
         Some(invite) => rows::put(cx.kv, &rows::invite_key(chat, key), invite),

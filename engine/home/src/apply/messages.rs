@@ -9,15 +9,20 @@ use crate::command::{
     ConflictReason, EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
     WriteResult,
 };
+use crate::deletion::rows::item_key;
+use crate::deletion::timers::{Deadline, Timer, Writing, deadline_key, expiry_fits};
 use crate::events::{self, EditRow};
 use crate::limits::{
-    DEVICE_BYTES_MAX, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
-    IDEMPOTENCY_MS_MAX, SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
+    EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
+    SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
 };
+use crate::read;
 use crate::rows::{self, ChatRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, table};
 use quorate_authz::membership::ChatAction;
+use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
 use quorate_core::types::KeyId;
+use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
 pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
@@ -33,6 +38,9 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     for (key, record) in keys.iter().zip(&c.records) {
         found.extend(repeat(cx, key, record, &c.key.key_id)?);
     }
+    for earlier in &found {
+        note_duplicate(cx, &c.key, earlier)?;
+    }
     if found.len() == c.records.len() {
         return Ok(Reply::Written(found));
     }
@@ -40,7 +48,8 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         return Ok(conflict(&chat, ConflictReason::Repeats));
     }
     let count = u32::try_from(c.records.len()).unwrap_or(u32::MAX);
-    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, count) {
+    let deadline = Writing::New(count).deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, count, deadline) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
@@ -70,6 +79,10 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             sealed: record.sealed,
         };
         rows::put(cx.kv, &rows::record_key(&c.key.chat, id), &row)?;
+        if let Some(deadline) = deadline {
+            rows::put(cx.kv, &deadline_key(&c.key.chat, id), &deadline)?;
+            Timer::Message(c.key.chat, id).start(cx.kv, deadline.at_ms)?;
+        }
     }
     remember_time(cx, keys)?;
     chat.next = c.first + u64::from(count);
@@ -80,6 +93,15 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
 }
 
 pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
+    edit_after(cx, c, |_| Ok(None))
+}
+
+/// Runs `first` once the edit has passed all checks. If that returns a refusal, the edit fails.
+pub(super) fn edit_after(
+    cx: &mut Context<'_>,
+    c: EditMessage,
+    first: impl FnOnce(&mut Context<'_>) -> KvResult<Option<Reply>>,
+) -> KvResult<Reply> {
     let records = std::slice::from_ref(&c.record);
     if let Some(reason) = validate(records, c.message) {
         return Ok(Reply::invalid(reason));
@@ -89,10 +111,11 @@ pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
     };
     let key = rows::idempotency_key(&c.key.chat, &c.record.device, &c.record.idempotency);
     if let Some(result) = repeat(cx, &key, &c.record, &c.key.key_id)? {
+        note_duplicate(cx, &c.key, &result)?;
         return Ok(Reply::Written(vec![result]));
     }
     let record_key = rows::record_key(&c.key.chat, c.message);
-    let Some(old) = rows::get::<RecordRow>(cx.kv, &record_key)? else {
+    let Some(old) = read::record(cx.kv, &c.key.chat, c.message)? else {
         return Ok(Reply::NotFound);
     };
     let action = rights::record_action(c.message, Some(old.account), &c.record.account);
@@ -100,15 +123,24 @@ pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
         return Ok(Reply::Forbidden(why));
     }
     if old.revision != c.revision {
+        cx.note_refused(&c.key, Some(c.message))?;
         return Ok(Reply::RevisionMismatch { current: old.revision });
     }
     let Some(revision) = c.revision.checked_add(1) else {
         return Ok(Reply::invalid("the record has used up its revisions"));
     };
-    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, 1) {
+    let deadline = Writing::Again(c.message).deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, 1, deadline) {
         Ok(open) => open.epoch,
-        Err(why) => return Ok(conflict(&chat, why)),
+        Err(why) => return cx.note_refused(&c.key, Some(c.message)).map(|()| conflict(&chat, why)),
     };
+    cx.note_copy(&c.key.chat, c.message, old.epoch)?;
+    if let Some(refusal) = first(cx)? {
+        return cx.note_refused(&c.key, Some(c.message)).map(|()| refusal);
+    }
+    let item = ListItem::Record(c.message, 0);
+    cx.kv.delete(&item_key(&c.key.chat, old.epoch, item))?;
+    cx.kv.put(&item_key(&c.key.chat, epoch, item), &[])?;
     let result = remember(cx, &key, c.record.digest, c.key.key_id, c.message, revision)?;
     remember_time(cx, vec![key])?;
     let row = RecordRow {
@@ -144,10 +176,11 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
     if old.revision != c.revision {
         return Ok(Reply::RevisionMismatch { current: old.revision });
     }
-    let epoch = match writable_epoch(cx, &chat, &key_id, 1) {
+    let epoch = match writable_epoch(cx, &chat, &key_id, 1, None) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
+    cx.note_copy(&id, 0, old.epoch)?;
     rows::put(cx.kv, &record_key, &RecordRow { epoch, key_id, sealed: c.sealed, ..old })?;
     count_records(&mut chat, 1);
     cx.put_chat(&id, &chat)?;
@@ -164,7 +197,7 @@ fn validate(records: &[NewRecord], first: u64) -> Option<String> {
         return Some("message ids are used up".into());
     }
     for (id, r) in (first..).zip(records) {
-        if let Some(reason) = check_writer(&r.device, &r.idempotency) {
+        if let Some(reason) = check_idempotency(&r.idempotency) {
             return Some(reason.into());
         }
         if r.sealed.len() > SEALED_BYTES_MAX {
@@ -178,11 +211,8 @@ fn validate(records: &[NewRecord], first: u64) -> Option<String> {
     None
 }
 
-/// Returns why a device name or idempotency key cannot be part of a row's key.
-pub(super) fn check_writer(device: &str, idempotency: &str) -> Option<&'static str> {
-    if !(1..=DEVICE_BYTES_MAX).contains(&device.len()) {
-        return Some("the device name is empty or too long");
-    }
+/// Returns why an idempotency key cannot be part of a row's key.
+pub(super) fn check_idempotency(idempotency: &str) -> Option<&'static str> {
     let fits = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&idempotency.len());
     (!fits).then_some("the idempotency key is empty or too long")
 }
@@ -193,13 +223,16 @@ pub(super) fn writable_epoch<'c>(
     chat: &'c ChatRow,
     key_id: &KeyId,
     count: u32,
+    deadline: Option<Deadline>,
 ) -> Result<&'c OpenEpoch, ConflictReason> {
     let open = chat.open.as_ref().filter(|o| &o.key_id == key_id);
     let open = open.ok_or(ConflictReason::NotOpen)?;
     if open.records.saturating_add(count) > EPOCH_RECORDS_MAX {
         return Err(ConflictReason::EpochFull);
     }
-    if cx.now.saturating_sub(open.opened_ms) >= EPOCH_AGE_MS_MAX {
+    if cx.now.saturating_sub(open.opened_ms) >= EPOCH_AGE_MS_MAX
+        || !expiry_fits(open.expires_ms, deadline)
+    {
         return Err(ConflictReason::EpochOld);
     }
     Ok(open)
@@ -233,6 +266,14 @@ fn repeat(
         Repeat::Mismatch
     };
     Ok(Some(WriteResult { id: row.id, revision: row.revision, at_ms: row.at_ms, repeat }))
+}
+
+/// Notes a repeated write that left a copy of its record under another key.
+fn note_duplicate(cx: &mut Context<'_>, key: &KeyRef, earlier: &WriteResult) -> KvResult<()> {
+    match earlier.repeat {
+        Repeat::Elsewhere { .. } => cx.note_refused(key, Some(earlier.id)),
+        Repeat::First | Repeat::Same | Repeat::Mismatch => Ok(()),
+    }
 }
 
 fn remember(

@@ -19,15 +19,17 @@ mod register;
 pub mod rights;
 mod services;
 mod sweep;
+mod timers;
 
-use crate::command::{Command, Proposal, Reply, SetPolicy};
+use crate::command::{Command, DeletionStep, Proposal, Reply, SetPolicy};
 use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
+use crate::objects::UploadStep;
 use crate::read;
 use crate::rows::{self, KvResult, Meta, PolicyRow, table};
 use context::Context;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, Machine, Position};
-use quorate_protocol::peer::SealSession;
+use quorate_protocol::peer::{KeyRef, SealSession};
 
 /// An X-Wing encapsulation has 1,120 bytes.
 const ENCAPSULATED_BYTES_MAX: usize = 4096;
@@ -57,6 +59,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
     let before = read::meta(kv)?;
     let now = before.time_ms.max(proposal.now_ms);
     let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
+    let sealed_under = sealed_under(&proposal.command);
     let reply = match proposal.command {
         Command::SetPolicy(c) => set_policy(&mut cx, c)?,
         Command::CreateChat(c) => members::create_chat(&mut cx, &c)?,
@@ -71,7 +74,8 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::WriteMessages(c) => messages::write(&mut cx, c)?,
         Command::ResealProfile(c) => messages::reseal_profile(&mut cx, c)?,
         Command::EditMessage(c) => messages::edit(&mut cx, c)?,
-        Command::RecordDeletion(c) => deletions::record(&mut cx, &c)?,
+        Command::Deletion(c) => deletions::step(&mut cx, c)?,
+        Command::Timer(c) => timers::step(&mut cx, c)?,
         Command::Journal(c) => receipts::journal(&mut cx, &c)?,
         Command::Sweep => {
             cx.meta.sweep_ms = before.sweep_ms.max(proposal.now_ms);
@@ -83,12 +87,17 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::Prove(c) => receipts::prove(&mut cx, c)?,
         Command::Register(c) => register::step(&mut cx, c)?,
         Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
+        Command::CloseAccount(account) => accounts::close(&mut cx, &account)?,
+        Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(&mut cx, &chat)?,
         Command::SetTimeBack => {
             cx.meta.time_ms = proposal.now_ms;
             cx.meta.sweep_ms = before.sweep_ms.min(proposal.now_ms);
             Reply::Done
         }
     };
+    if let (Some(key), Reply::Conflict(_) | Reply::Forbidden(_)) = (sealed_under, &reply) {
+        cx.note_refused(&key, None)?;
+    }
     if at.index.is_multiple_of(SWEEP_EVERY) {
         sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;
     }
@@ -96,6 +105,18 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         rows::put(cx.kv, &[table::META], &cx.meta)?;
     }
     Ok(reply)
+}
+
+/// Returns the key of the content in a command. A refusal leaves that content in the raft log.
+fn sealed_under(command: &Command) -> Option<KeyRef> {
+    match command {
+        Command::WriteMessages(c) => Some(c.key),
+        Command::EditMessage(c) => Some(c.key),
+        Command::Deletion(DeletionStep::Edit(c, _)) => Some(c.key),
+        Command::ResealProfile(c) => Some(c.key),
+        Command::Upload(UploadStep::Begin(c)) => Some(c.key),
+        _ => None,
+    }
 }
 
 fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {

@@ -3,6 +3,8 @@
 use crate::apply::context::{Context, conflict};
 use crate::apply::messages;
 use crate::command::Reply;
+use crate::deletion::rows::item_key;
+use crate::deletion::timers::{Timer, Writing};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHead,
@@ -12,7 +14,8 @@ use crate::objects::{
 use crate::read;
 use crate::rows::{self, KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
-use quorate_core::types::{BlobId, ChatId, WallMs};
+use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::{BlobId, ChatId, DeviceId, EpochNo, WallMs};
 
 pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
     match step {
@@ -53,12 +56,14 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     if !has_room(cx, &chat_id, &c.device)? {
         return Ok(Reply::Upload(UploadReply::TooMany));
     }
-    let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1) {
+    let deadline = Writing::New(1).deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1, deadline) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
     let row = UploadRow {
         head: ObjectHead {
+            account: c.account,
             device: c.device,
             epoch,
             key_id: c.key.key_id,
@@ -71,7 +76,11 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
         stored: 0,
         changes: 0,
     };
+    if let Some(deadline) = deadline {
+        Timer::Object(of).start(cx.kv, deadline.at_ms)?;
+    }
     rows::put(cx.kv, &name, &blob)?;
+    cx.kv.put(&item_key(&chat_id, epoch, ListItem::Object(blob)), &[])?;
     rows::put(cx.kv, &rows::object_key(table::UPLOAD, &of), &row)?;
     cx.kv.put(&time_key(row.expires_ms, &of), &[])?;
     messages::count_records(&mut chat, 1);
@@ -81,7 +90,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
 
 /// Returns why an upload is invalid regardless of the state.
 fn validate(c: &BeginUpload) -> Option<&'static str> {
-    if let Some(reason) = messages::check_writer(&c.device, &c.idempotency) {
+    if let Some(reason) = messages::check_idempotency(&c.idempotency) {
         return Some(reason);
     }
     if c.wrapped_key.len() != WRAPPED_KEY_LEN {
@@ -97,11 +106,11 @@ fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
         || !read::chunks(cx.kv, of, 0, 1)?.is_empty())
 }
 
-fn has_room(cx: &Context<'_>, chat: &ChatId, device: &str) -> KvResult<bool> {
+fn has_room(cx: &Context<'_>, chat: &ChatId, device: &DeviceId) -> KvResult<bool> {
     let prefix = rows::key(table::UPLOAD, &[&chat.0]);
     let found: Vec<UploadRow> =
         rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, rows::decode)?;
-    let own = found.iter().filter(|row| row.head.device == device).count();
+    let own = found.iter().filter(|row| row.head.device == *device).count();
     Ok(found.len() < UPLOADS_OF_CHAT_MAX && own < UPLOADS_OF_DEVICE_MAX)
 }
 
@@ -156,7 +165,7 @@ fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
     }
     cx.kv.delete(&time_key(row.expires_ms, &c.upload))?;
     cx.kv.delete(&rows::object_key(table::UPLOAD, &c.upload))?;
-    let object = ObjectRow { head: row.head, at_ms: cx.now };
+    let object = ObjectRow { head: row.head, idempotency: row.idempotency, at_ms: cx.now };
     rows::put(cx.kv, &rows::object_key(table::OBJECT, &c.upload), &object)?;
     cx.kv.put(&rows::object_key(table::MANIFEST, &c.upload), &c.manifest)?;
     Ok(Reply::Upload(UploadReply::Complete))
@@ -172,12 +181,24 @@ fn abandon(cx: &mut Context<'_>, upload: &ObjectRef) -> KvResult<Reply> {
     Ok(Reply::Done)
 }
 
-/// Ends an upload. Later sweeps delete its chunk rows.
+pub(super) fn end_uploads(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+    let prefix = rows::key(table::UPLOAD, &[&chat.0]);
+    let all =
+        rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, |key, _| read::object_ref(key, 1))?;
+    all.iter().try_for_each(|upload| abandon(cx, upload).map(drop))
+}
+
 fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
     let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
     cx.kv.delete(&name)?;
     cx.kv.delete(&rows::object_key(table::UPLOAD, of))?;
     cx.kv.delete(&time_key(row.expires_ms, of))?;
+    discard(cx, of, row.head.epoch)
+}
+
+/// Takes an upload or object out of its epoch. Later sweeps delete its chunk rows.
+pub(super) fn discard(cx: &mut Context<'_>, of: &ObjectRef, epoch: EpochNo) -> KvResult<()> {
+    cx.kv.delete(&item_key(&of.chat, epoch, ListItem::Object(of.blob)))?;
     cx.kv.put(&time_key(0, of), &[])
 }
 

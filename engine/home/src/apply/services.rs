@@ -2,7 +2,7 @@
 
 use crate::apply::context::Context;
 use crate::command::{Reply, ServiceChange};
-use crate::limits::{DEVICE_BYTES_MAX, SERVICES_MAX};
+use crate::limits::{OPERATOR_NAME_BYTES_MAX, SERVICES_MAX};
 use crate::rows::{self, KvResult, ServiceRow, table};
 use quorate_authz::service::{ServiceKey, service_id};
 use quorate_protocol::api::services::ServiceView;
@@ -34,7 +34,7 @@ fn enrol(cx: &mut Context<'_>, key: ServiceKey, by: String) -> KvResult<Reply> {
     if let Err(reason) = key.check(cx.now) {
         return Ok(Reply::invalid(reason));
     }
-    if by.len() > DEVICE_BYTES_MAX {
+    if by.len() > OPERATOR_NAME_BYTES_MAX {
         return Ok(Reply::invalid("the operator's name is too long"));
     }
     let (from, to) = ([table::SERVICE], [table::SERVICE + 1]);

@@ -1,10 +1,10 @@
-//! Deletes expired idempotency keys, seal sessions with their outbox, receipts and uploads.
+//! Ends timers, and deletes expired idempotency keys, seal sessions, receipts and uploads.
 //!
 //! Expiry follows the time of the last `Sweep` command. So every node deletes the same rows at the
 //! same log index, and an entry time that ran ahead deletes nothing.
 
 use crate::apply::context::Context;
-use crate::apply::{epochs, objects, receipts};
+use crate::apply::{epochs, objects, receipts, timers};
 use crate::limits::IDEMPOTENCY_MS_MAX;
 use crate::rows::{self, IdempotencyRow, KeyList, KvResult, OutboxRow, table, tail};
 use quorate_core::types::{KeyId, SessionId};
@@ -14,6 +14,7 @@ pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     idempotency(cx, limit)?;
     sessions(cx, limit)?;
     receipts::sweep(cx, limit)?;
+    timers::sweep(cx, limit)?;
     objects::sweep(cx, limit)
 }
 

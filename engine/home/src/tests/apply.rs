@@ -6,7 +6,7 @@ use crate::rows::LeafState;
 use crate::{EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, HomeMachine, IDEMPOTENCY_MS_MAX, read};
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::{Machine, MemKv, Position};
-use quorate_core::types::{KeyId, RequestId};
+use quorate_core::types::{DeviceId, KeyId, RequestId};
 use quorate_protocol::peer::{KeyRef, Receipt, StoreOutcome};
 
 fn ready() -> (Shard, KeyRef) {
@@ -262,7 +262,7 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     // Forgotten after seven days of entry time, and the row is swept.
     let later = 30 + IDEMPOTENCY_MS_MAX;
     shard.apply(later, Command::Sweep);
-    assert_eq!(read::first_result(&shard.kv, &key.chat, "phone", "x").unwrap(), None);
+    assert_eq!(read::first_result(&shard.kv, &key.chat, &DeviceId([1; 32]), "x").unwrap(), None);
     assert!(shard.kv.0.keys().all(|k| k[0] != crate::rows::table::IDEMPOTENCY_TIME));
 }
 

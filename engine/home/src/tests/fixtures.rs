@@ -16,8 +16,8 @@ use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing;
 use quorate_core::types::kv::{MemKv, Position};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, KeyId, Nonce, PublicKey, Secret, SessionId,
-    Share, Structure, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyId, Nonce, PublicKey, Secret,
+    SessionId, Share, Structure, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
@@ -185,7 +185,7 @@ pub fn ack(key: KeyRef, acked: &[CustodianId], waited: bool) -> EpochAck {
 pub fn record(id: u64, idempotency: &str, content: u8) -> NewRecord {
     NewRecord {
         account: account(1),
-        device: "phone".into(),
+        device: DeviceId([1; 32]),
         idempotency: idempotency.into(),
         digest: [content; 32],
         kind: if id == 0 { RecordKind::Profile } else { RecordKind::Message },

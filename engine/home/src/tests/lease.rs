@@ -26,7 +26,7 @@ fn grantee(n: u8, asked: Mono, releases: &[(&str, u64)]) -> NewLease<u8> {
 }
 
 fn feed(position: u64, freezes: &[(FreezeScope, u64)]) -> Feed {
-    Feed { position, freezes: freezes.to_vec() }
+    Feed { position, freezes: freezes.to_vec(), ..Feed::default() }
 }
 
 fn table(max: usize) -> LeaseTable<u8> {
@@ -176,4 +176,25 @@ proptest! {
             prop_assert!(t.len() <= max);
         }
     }
+}
+
+#[test]
+fn only_feeds_without_gaps_extend_an_answer_until_they_name_its_chain() {
+    use quorate_protocol::peer::{ChainChanges, ChainId};
+    let (ours, other) = (ChainId::Chat(key(1).chat), ChainId::Chat(key(2).chat));
+    // The answer was requested at time 1, and reflects position 10.
+    let after = |position, from, chains: &[_]| {
+        let mut view = crate::feed::ChangeView::default();
+        for (now, position, from, chains) in
+            [(2, 12, 5, &[(ours, 9)][..]), (3, position, from, chains)]
+        {
+            let changes = Some(ChainChanges { from, chains: chains.to_vec() });
+            view.on_feed(now, now, &id("ch"), &Feed { changes, ..feed(position, &[]) });
+        }
+        view.valid_at(&id("ch"), (1, 10), [ours])
+    };
+    assert_eq!(after(20, 12, &[(other, 15)]), Some(3));
+    assert_eq!(after(20, 12, &[(ours, 15)]), None);
+    assert_eq!(after(20, 13, &[]), Some(1), "a gap");
+    assert_eq!(after(11, 5, &[]), Some(1), "a rollback");
 }

@@ -82,7 +82,10 @@ fn members_come_and_go_and_their_chats_are_listed() {
     };
     assert_eq!(take(&mut shard, &statement), chained(false));
     let member = Member::new;
-    let both = [(account(1), member(Role::Creator, 0)), (account(2), member(Role::Member, 3))];
+    let both = [
+        (account(1), member(Role::Creator, 0)),
+        (account(2), Member { since: 1, ..member(Role::Member, 3) }),
+    ];
     assert_eq!(accounts(&shard, a), both);
     let page = read::members(&shard.kv, &a, Some(&account(1)), 1).unwrap();
     assert_eq!(page, both[1..]);
@@ -313,7 +316,7 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     let key = shard.open(NOW, chat, 1);
     let by = |n: u8, id, name| NewRecord {
         account: account(n),
-        device: n.to_string(),
+        device: device_id(&public(n)),
         ..record(id, name, 1)
     };
     shard.apply(NOW, write(key, 0, vec![by(1, 0, "profile"), by(3, 1, "first")]));
@@ -338,5 +341,8 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     assert_eq!(reseal(1, 0), Reply::RevisionMismatch { current: 1 });
     assert_eq!(reseal(1, 1), Reply::Done);
     let row = read::record(&shard.kv, &chat, 0).unwrap().unwrap();
-    assert_eq!((row.account, &*row.device, row.revision, row.epoch), (account(2), "2", 1, 1));
+    assert_eq!(
+        (row.account, row.device, row.revision, row.epoch),
+        (account(2), device_id(&public(2)), 1, 1)
+    );
 }

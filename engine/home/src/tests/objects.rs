@@ -11,7 +11,7 @@ use crate::{EPOCH_RECORDS_MAX, apply, read};
 use proptest::prelude::*;
 use quorate_core::crypto::blob::{Layout, WRAPPED_KEY_LEN};
 use quorate_core::types::kv::{MemKv, Position};
-use quorate_core::types::{BlobId, ChatId};
+use quorate_core::types::{BlobId, ChatId, DeviceId};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
 
@@ -34,8 +34,9 @@ fn of(chat: ChatId, n: u8) -> ObjectRef {
 fn new(key: KeyRef, n: u8, name: &str, chunks: u32) -> BeginUpload {
     BeginUpload {
         key,
+        account: account(1),
         blob: BlobId([n; 16]),
-        device: "phone".into(),
+        device: DeviceId([1; 32]),
         idempotency: name.into(),
         layout: Layout::new(u64::from(chunks * CHUNK - 3), CHUNK).unwrap(),
         wrapped_key: vec![n; WRAPPED_KEY_LEN],
@@ -177,9 +178,7 @@ fn what_cannot_be_an_upload_changes_nothing() {
     shard.apply(30, Command::Sweep);
     let before = shard.kv.clone();
     let good = new(key, 1, "k", 1);
-    let bad: [fn(&mut BeginUpload); 5] = [
-        |c| c.device.clear(),
-        |c| c.device = "x".repeat(65),
+    let bad: [fn(&mut BeginUpload); 3] = [
         |c| c.idempotency = "x".repeat(1_000),
         |c| c.wrapped_key.push(0),
         |c| c.about = vec![0; ABOUT_BYTES_MAX + 1],
@@ -215,7 +214,7 @@ fn one_device_cannot_take_the_room_of_others_and_uploads_wear_an_epoch_out() {
     let full = Reply::Upload(UploadReply::TooMany);
     assert_eq!(begin(&mut shard, 30, new(key, 99, "more", 1)), full);
     let mut other = new(key, 99, "more", 1);
-    other.device = "laptop".into();
+    other.device = DeviceId([2; 32]);
     assert_eq!(begin(&mut shard, 30, other), begun(99, false));
     let chat = crate::read::chat(&shard.kv, &key.chat).unwrap().unwrap();
     let sealed = chat.open.unwrap().records;
@@ -272,7 +271,7 @@ proptest! {
                 ObjectOp::Begin { name, device } => {
                     fresh += 1;
                     let mut c = new(key, fresh, &name.to_string(), CHUNKS);
-                    if device { c.device = "laptop".into() }
+                    if device { c.device = DeviceId([2; 32]) }
                     UploadStep::Begin(c)
                 }
                 ObjectOp::Store { name, index, tag, aged } => UploadStep::Stored(ChunksStored {

@@ -91,6 +91,12 @@ pub struct Account {
     pub secret: bool,
     /// A pending recovery.
     pub recovery: Option<AccountRecovery>,
+    /// When it was closed, Unix milliseconds.
+    pub closed_ms: Option<u64>,
+    /// The absence after which it closes.
+    pub inactivity_months: u8,
+    /// Whether custodians refuse its keys for searches.
+    pub restricted: bool,
 }
 
 impl From<&AccountState> for Account {
@@ -112,6 +118,9 @@ impl From<&AccountState> for Account {
             authorities: state.authorities.iter().map(ToString::to_string).collect(),
             devices: live.chain(revoked).collect(),
             secret: state.secret.is_some(),
+            closed_ms: state.closed_ms,
+            inactivity_months: state.inactivity_months,
+            restricted: state.restricted,
             recovery: state
                 .recovery
                 .map(|r| AccountRecovery { public: r.public.to_string(), begun_ms: r.begun_ms }),

@@ -66,7 +66,12 @@ fn is_sensitive(entry: &Entry) -> bool {
         K::Store | K::Release | K::MandateRelease | K::Abandon | K::Expire | K::ChatStatement => {
             false
         }
-        K::AttestKey | K::Rewrap | K::Possession => false,
+        K::AccountClosed
+        | K::AttestKey
+        | K::Rewrap
+        | K::Possession
+        | K::Erase
+        | K::FieldsExpired => false,
         K::AccountStatement => {
             entry.done
                 && matches!(

@@ -85,6 +85,12 @@ impl Narrator {
             K::OrderRelease => format!("{shares} under {order}"),
             K::Abandon => format!("{shares}, which the home never used"),
             K::Expire => format!("{shares} at their expiry"),
+            K::Erase if entry.accounts.is_empty() => format!("{shares} for home {home}"),
+            K::Erase => format!("{shares} for a deletion by {account}"),
+            K::FieldsExpired => {
+                format!("erased the year-old disclosed fields before entry {number}")
+            }
+            K::AccountClosed => format!("closed {account} for good, as agreed by {reason}"),
             K::Freeze => format!("{operator} froze {chats}"),
             K::AttestKey => format!("node {node} stored {key}"),
             K::UseVersion => format!("began to use {key}"),
@@ -134,6 +140,7 @@ impl Narrator {
             (false, "revoke") => format!("revoked {device}"),
             (false, "recover_begin") => format!("is being recovered for {device}"),
             (false, "recover_finish") => format!("was recovered for {device}"),
+            (false, "close") => "was closed by its owner".into(),
             (false, "veto") => "stopped its recovery".into(),
             (false, change) => format!("changed its settings: {}", change.replace('_', " ")),
             (true, "genesis") if entry.accounts.len() > 1 => format!("created {chat} with {other}"),
@@ -216,6 +223,7 @@ fn outcomes(entry: &Entry) -> String {
             KeyOutcome::AlreadyStored => ("already had", String::new()),
             KeyOutcome::Released => ("released", String::new()),
             KeyOutcome::Destroyed => ("destroyed", String::new()),
+            KeyOutcome::Scheduled => ("scheduled the destruction of", String::new()),
             KeyOutcome::NotHeld => ("did not have", String::new()),
             why => ("refused", format!(" ({why})").replace('_', " ")),
         };

@@ -4,7 +4,8 @@
 //! or member that the log does not know means that the custodian runs modified software.
 
 use super::disclosed_fields::DisclosedFields;
-use quorate_core::types::{AccountId, ChatId, DeviceId};
+use quorate_authz::identity::{INACTIVITY_MONTHS, absence_ms};
+use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
 use quorate_log::{Entry, EntryKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +18,22 @@ pub(super) struct Accounts {
     /// `false` means revoked.
     devices: BTreeMap<(AccountId, DeviceId), bool>,
     members: BTreeSet<(ChatId, AccountId)>,
+    activity: BTreeMap<AccountId, Activity>,
+    closed: BTreeSet<AccountId>,
+    former_members: BTreeSet<(ChatId, AccountId)>,
     /// Some statements are unreadable, so the absence of a device or member proves nothing.
     gaps: bool,
     /// The log was pruned, so a chain may start at any number.
     late: bool,
+}
+
+/// What allows an account to be closed.
+#[derive(Debug, Default)]
+struct Activity {
+    seen_ms: WallMs,
+    /// The log does not say which period the owner chose.
+    chose_period: bool,
+    signed_closing: bool,
 }
 
 /// Advances a chain if `number` is its next statement, and returns whether it did.
@@ -47,18 +60,34 @@ impl Accounts {
             return false;
         };
         match entry.kind {
-            EntryKind::AccountStatement => self.account(number, change, fields),
+            EntryKind::AccountStatement => self.account(entry.time_ms, number, change, fields),
             _ => self.chat(number, change, fields),
         }
     }
 
-    fn account(&mut self, number: u64, change: &str, fields: &DisclosedFields) -> bool {
+    fn account(
+        &mut self,
+        at_ms: WallMs,
+        number: u64,
+        change: &str,
+        fields: &DisclosedFields,
+    ) -> bool {
         let Some(account) = fields.account(0) else {
             self.gaps = true;
             return false;
         };
         // After a fork, numbers repeat or skip, and a statement of any branch can count.
         let is_new = self.accounts.insert((account, number, change.to_owned(), fields.device(0)));
+        if is_new && change != "revoke" {
+            let activity = self.activity.entry(account).or_default();
+            activity.seen_ms = at_ms;
+            activity.chose_period |= change == "set_inactivity";
+            activity.signed_closing |= change == "close";
+        }
+        if is_new && change == "close" {
+            let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
+            self.devices.range_mut(all).for_each(|(_, live)| *live = false);
+        }
         let live = match change {
             "genesis" | "add_device" | "renew" | "recover_finish" => true,
             "revoke" => false,
@@ -69,6 +98,28 @@ impl Accounts {
             Some(device) => *self.devices.entry((account, device)).or_insert(live) &= live,
         }
         is_new
+    }
+
+    /// Closes an account. Returns `false` if the log proves that it was not due.
+    pub(super) fn close(&mut self, entry: &Entry, fields: &DisclosedFields) -> bool {
+        let Some(account) = fields.account(0) else {
+            self.gaps = true;
+            return true;
+        };
+        let is_due = self.activity.get(&account).map_or(self.gaps, |activity| {
+            let [shortest, _, default] = INACTIVITY_MONTHS;
+            let months = if activity.chose_period || self.gaps { shortest } else { default };
+            activity.signed_closing
+                || entry.time_ms.saturating_sub(activity.seen_ms) >= absence_ms(months)
+        });
+        !self.closed.insert(account) || is_due
+    }
+
+    /// Returns `false` if the log proves that a member of the chat has an open account.
+    pub(super) fn is_orphaned(&self, chat: &ChatId) -> bool {
+        let mut members =
+            self.members.range((*chat, AccountId([0; 32]))..=(*chat, AccountId([0xff; 32])));
+        self.gaps || members.all(|(_, account)| self.closed.contains(account))
     }
 
     /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
@@ -107,7 +158,7 @@ impl Accounts {
         match (who, comes) {
             (None, _) => self.gaps = true,
             (Some(who), true) => drop(self.members.insert((chat, who))),
-            (Some(who), false) => drop(self.members.remove(&(chat, who))),
+            (Some(who), false) => self.former_members.extend(self.members.take(&(chat, who))),
         }
         true
     }
@@ -115,11 +166,19 @@ impl Accounts {
     /// Returns the reason if the log proves that a device may not act for an account.
     pub(super) fn refusal(&self, account: &AccountId, device: &DeviceId) -> Option<&'static str> {
         match self.devices.get(&(*account, *device)) {
+            _ if self.closed.contains(account) => Some("a closed account"),
             Some(true) => None,
             Some(false) => Some("a revoked device"),
             None if self.gaps => None,
             None => Some("a device that was never enrolled"),
         }
+    }
+
+    /// Whether a device may have had the right to sign a deletion. The log lacks that one's date.
+    pub(super) fn could_sign(&self, account: &AccountId, device: &DeviceId, chat: &ChatId) -> bool {
+        let member =
+            !self.is_non_member(chat, account) || self.former_members.contains(&(*chat, *account));
+        member && (self.gaps || self.devices.contains_key(&(*account, *device)))
     }
 
     /// Whether the log proves that an account is not a member of a chat.

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 pub(super) const FORK_SETTLED: &str = "settled the fork of an account";
+pub(super) const HOLD_BEGUN: &str = "put one chat under a legal hold for 90 days";
+pub(super) const HOLD_ENDED: &str = "ended the legal hold of one chat";
 
 /// A decision of a custodian's officers or operators. It names no user and no chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +112,8 @@ impl Names {
                 None => "approved a policy that cannot be read".into(),
             },
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
+            Action::Hold { .. } => HOLD_BEGUN.into(),
+            Action::EndHold { .. } => HOLD_ENDED.into(),
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
             Action::SettleFork { .. } => FORK_SETTLED.into(),
             Action::AdmitAuditor { auditor } => {

@@ -4,7 +4,9 @@
 //! therefore allows both outcomes: it never accuses an honest custodian, and still notices a signer
 //! whom no quorum admitted.
 
-use super::changes::{Change, FORK_SETTLED, Names, appointed, decode_policy};
+use super::changes::{
+    Change, FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names, appointed, decode_policy,
+};
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
     Action, Bootstrap, Decision, OFFICERS_MIN, OfficerKey, Statement, Subject, Verdict,
@@ -119,8 +121,9 @@ impl Governance {
                 self.propose(entry, (p.act.name(), p.reason), Some(p.act), signers)?;
             }
             (EntryKind::OfficerProposal, None) => {
-                let kind =
-                    ["thaw", "shred", "settle_fork"].into_iter().find(|kind| has_act(entry, kind));
+                let kind = ["thaw", "shred", "settle_fork", "hold", "end_hold"]
+                    .into_iter()
+                    .find(|kind| has_act(entry, kind));
                 let kind = kind.ok_or("the entry lacks the signed proposal")?;
                 self.propose(
                     entry,
@@ -247,6 +250,8 @@ impl Governance {
                 ("ended the freeze of one chat".into(), Some(quorate_log::Subject::Chats))
             }
             None if kind == "settle_fork" => (FORK_SETTLED.into(), None),
+            None if kind == "hold" => (HOLD_BEGUN.into(), None),
+            None if kind == "end_hold" => (HOLD_ENDED.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
@@ -256,6 +261,10 @@ impl Governance {
             _ => None,
         };
         let as_signed = (entry.policy, entry.scope) == (policy, scope)
+            && entry
+                .change
+                .as_ref()
+                .is_none_or(|change| *change == kind || !change.ends_with("hold"))
             && (kind == "shred" || entry.keys.is_empty())
             && (kind == "settle_fork" || entry.devices.is_empty());
         let mut by: Vec<String> = approvals.iter().map(|id| self.names.officer(id)).collect();
@@ -313,6 +322,8 @@ impl Governance {
             | Action::ApprovePolicy { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
+            | Action::Hold { .. }
+            | Action::EndHold { .. }
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveHome { .. }

@@ -2,6 +2,7 @@
 
 mod accounts;
 pub(crate) mod changes;
+pub(crate) mod deletions;
 pub(crate) mod disclosed_fields;
 pub(crate) mod governance;
 pub(crate) mod orders;
@@ -17,11 +18,12 @@ use orders::{DateMatch, OrderState, StoredKey, dates};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::grant::GRANT_LIFE_S_MAX;
-use quorate_authz::orders::Order;
+use quorate_authz::officers::HOLD_MS;
+use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
-    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, OrderId,
-    PolicyId, RequestId, WallMs,
+    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId,
+    OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_custody::ReleaseBudget;
 use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyLine, KeyOutcome, Subject};
@@ -36,6 +38,12 @@ pub(crate) struct Share {
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
+    epoch: EpochNo,
+    /// From when it may be destroyed, by its expiry or by a deletion.
+    due_ms: Option<WallMs>,
+    /// Whether a deletion covers it.
+    erased: bool,
+    lacks_successor: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +120,12 @@ pub struct Replay {
     /// Keys that were destroyed before their share arrived.
     tombstones: BTreeSet<KeyId>,
     stored: BTreeMap<ChatId, Vec<StoredKey>>,
+    /// Until this time, shares may have been stored whose chat is not known.
+    unknown_stores_ms: Option<WallMs>,
+    /// When each key was first released or erased for a deletion.
+    deleted: BTreeMap<KeyId, WallMs>,
+    /// The end of each chat's latest legal hold.
+    holds: BTreeMap<ChatId, WallMs>,
     orders: BTreeMap<OrderId, OrderState>,
     signed_orders: BTreeMap<OrderId, Order>,
     accounts: Accounts,
@@ -172,6 +186,9 @@ impl Replay {
             self.withheld.insert(entry.index);
         }
         self.time_ms = self.time_ms.max(entry.time_ms);
+        if self.from > 0 && self.times.is_empty() {
+            self.unknown_stores_ms = Some(entry.time_ms);
+        }
         self.times.push(entry.time_ms);
         self.tally.entry(&self.period, entry);
         match entry.kind {
@@ -179,7 +196,8 @@ impl Replay {
             EntryKind::Release | EntryKind::OrderRelease | EntryKind::MandateRelease => {
                 self.release(entry, leaf, &fields);
             }
-            EntryKind::Abandon | EntryKind::Expire => self.destroy(entry),
+            EntryKind::Abandon | EntryKind::Expire => self.destroy_due(entry),
+            EntryKind::Erase => self.erase(entry, &fields),
             EntryKind::RegisterAuthority
             | EntryKind::RegisterHome
             | EntryKind::RegisterCustodians => {
@@ -210,6 +228,12 @@ impl Replay {
             EntryKind::AccountStatement | EntryKind::ChatStatement => {
                 self.statement(entry, &fields);
             }
+            EntryKind::AccountClosed => {
+                if !self.accounts.close(entry, &fields) {
+                    let what = "an account was closed without its owner's statement or absence";
+                    self.find(Code::DecisionUnauthorised, entry, what);
+                }
+            }
             EntryKind::HeadLost => {
                 let last = entry.number.and_then(|kept| kept.checked_sub(self.from + 1));
                 let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
@@ -230,6 +254,7 @@ impl Replay {
                 self.checks.extend(asked);
             }
             EntryKind::AuditSigned => self.audited.extend(entry.head.as_ref().map(|h| h.size)),
+            EntryKind::FieldsExpired => self.expire_fields(entry),
             EntryKind::Pruned => self.prune(entry),
             EntryKind::MetadataDisclosed => self.registers.extend(registered(entry)),
             EntryKind::EraseOpenings => {
@@ -293,11 +318,24 @@ impl Replay {
                 self.find(Code::ReleaseDestroyed, entry, what);
             }
             let chat = fields.chat(line.chat.into());
-            let share = Share { home, chat, stored_ms: entry.time_ms, destroyed: None };
+            let epoch = line.epoch.unwrap_or(0);
+            let share = Share {
+                home,
+                chat,
+                stored_ms: entry.time_ms,
+                destroyed: None,
+                epoch,
+                due_ms: line.due_ms,
+                erased: false,
+                lacks_successor: false,
+            };
             self.shares.insert(line.key, share);
             if let Some(chat) = chat {
-                let stored = StoredKey { key: line.key, at_ms: entry.time_ms, abandoned: false };
+                let stored =
+                    StoredKey { key: line.key, epoch, at_ms: entry.time_ms, abandoned: false };
                 self.stored.entry(chat).or_default().push(stored);
+            } else {
+                self.unknown_stores_ms = Some(entry.time_ms);
             }
         }
     }
@@ -375,6 +413,11 @@ impl Replay {
         self.destroy(entry);
         self.policies.extend(entry.policy);
         self.accounts.settle(entry, fields);
+        if let Some(change @ ("hold" | "end_hold")) = entry.change.as_deref() {
+            let end_ms = entry.time_ms.saturating_add(if change == "hold" { HOLD_MS } else { 0 });
+            self.holds.extend(fields.chat(0).map(|chat| (chat, end_ms)));
+            self.tally.holds += u64::from(change == "hold" && self.period.has(entry.time_ms));
+        }
         if entry.scope.is_some() {
             self.freeze(entry, fields, false);
         }
@@ -402,6 +445,9 @@ impl Replay {
         }
         for line in &lines {
             self.check_share(entry, line, fields);
+            if entry.kind == EntryKind::MandateRelease {
+                self.deleted.entry(line.key).or_insert(entry.time_ms);
+            }
         }
         match entry.kind {
             EntryKind::OrderRelease => self.check_order(entry, &lines, fields),
@@ -547,17 +593,16 @@ impl Replay {
                 continue;
             }
             let all = self.stored.get(&chat).map(Vec::as_slice);
-            // The entry that stored the share may have been pruned.
-            let known = self.from == 0 || self.shares.contains_key(&key);
+            // The epoch's first key may have been stored by an entry that is no longer readable.
+            let known = |order: &&Order| {
+                let after = |at: WallMs| at.saturating_add(EPOCH_RUN_MS_MAX) <= order.scope.from_ms;
+                self.unknown_stores_ms.is_none_or(after)
+            };
             let judged =
-                signed.filter(|_| known).map(|p| dates(all.unwrap_or_default(), &key, &p.scope));
+                signed.filter(known).map(|p| dates(all.unwrap_or_default(), &key, &p.scope));
             match judged {
                 Some(DateMatch::Outside) => {
                     find(Code::OrderWider, format!("key {key} is outside the dates of order {id}"));
-                }
-                Some(DateMatch::Doubtful) => {
-                    let what = format!("order {id} covers key {key} only if a share arrived late");
-                    find(Code::OrderDatesDoubtful, what);
                 }
                 Some(DateMatch::Overlaps { beyond: true }) => {
                     order.fate.beyond += 1;

@@ -5,10 +5,11 @@
 //! does not enforce a larger quorum or notice that an approving officer has left.
 
 use super::disclosed_fields::DisclosedFields;
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::orders::{
-    APPROVALS_MIN, COOL_OFF_MS_MIN, EPOCH_RUN_MS_MAX, Order, OrderScope, StoredEpoch, in_scope,
+    APPROVALS_MIN, COOL_OFF_MS_MIN, Order, OrderScope, StoredEpoch, in_scope,
 };
-use quorate_core::types::{ChatId, KeyId, OfficerId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyId, OfficerId, WallMs};
 use quorate_log::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +102,7 @@ impl OrderState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredKey {
     pub(super) key: KeyId,
+    pub(super) epoch: EpochNo,
     pub(super) at_ms: WallMs,
     /// The home abandoned the key before its epoch opened.
     pub(super) abandoned: bool,
@@ -111,32 +113,23 @@ pub(super) struct StoredKey {
 pub(super) enum DateMatch {
     /// In scope. With `beyond`, the epoch also covers time outside the order.
     Overlaps { beyond: bool },
-    /// In scope only if a share was delivered late.
-    Doubtful,
     /// Out of scope, or still open for writing.
     Outside,
 }
 
 /// Compares the epoch of `key` with an order's dates. `stored` lists the chat's shares.
-///
-/// The log has no epoch numbers. Shares normally arrive in epoch order, but one from a home's
-/// outbox can be up to seven days late.
 pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> DateMatch {
-    let Some(at) = stored.iter().position(|s| s.key == *key) else {
-        return DateMatch::Outside;
+    let first_store_ms = |from: EpochNo| {
+        let later =
+            stored.iter().filter(|s| !s.abandoned && (from..ADMIN_EPOCH).contains(&s.epoch));
+        later.map(|s| (s.epoch, s.at_ms)).min().map(|(_, at_ms)| at_ms)
     };
-    let own = StoredEpoch { epoch: 0, stored_ms: stored[at].at_ms, key: *key };
-    let judged = |next: &StoredKey| in_scope(&own, Some(next.at_ms), scope).filter(|e| e.closed);
-    let others = |s: &&StoredKey| !s.abandoned && s.key != *key;
-    let next = stored[at..].iter().find(others);
-    if let Some(e) = next.and_then(judged) {
-        let beyond = e.from_ms < scope.from_ms || e.to_ms > scope.to_ms;
-        return DateMatch::Overlaps { beyond };
-    }
-    let near = |s: &&StoredKey| s.at_ms.abs_diff(own.stored_ms) <= EPOCH_RUN_MS_MAX;
-    let mut late = stored.iter().filter(others).filter(near);
-    match late.any(|s| judged(s).is_some()) {
-        true => DateMatch::Doubtful,
-        false => DateMatch::Outside,
-    }
+    let scoped =
+        stored.iter().find(|s| s.key == *key).and_then(|&StoredKey { key, epoch, .. }| {
+            let own = StoredEpoch { epoch, stored_ms: first_store_ms(epoch)?, key };
+            in_scope(&own, first_store_ms(epoch + 1), scope).filter(|e| e.closed)
+        });
+    scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
+        beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
+    })
 }

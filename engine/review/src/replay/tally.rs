@@ -38,6 +38,16 @@ pub struct Tally {
     pub refused: u64,
     pub stored: u64,
     pub destroyed: u64,
+    /// The destroyed shares that a deletion covered.
+    pub erased: u64,
+    /// Hashes of the deletion statements that first erased a share in the period.
+    #[serde(skip)]
+    pub(crate) deletions: BTreeSet<HexBytes<32>>,
+    /// The same, from any period.
+    #[serde(skip)]
+    pub(super) deletions_seen: BTreeSet<HexBytes<32>>,
+    /// Legal holds decided or renewed.
+    pub holds: u64,
     pub freezes: u64,
     pub thaws: u64,
     /// Account recoveries started.

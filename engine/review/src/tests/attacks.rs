@@ -100,7 +100,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         ("mandate_exceeded", &|l| {
             for n in 0..9 {
                 let how = (EntryKind::MandateRelease, "deletion");
-                l.release(LATE + n, how, 8, (CHAT, &[1]));
+                l.release(NOW - DAY + n, how, 8, (CHAT, &[1]));
             }
         }),
         ("budget_exceeded", &|l| {
@@ -144,9 +144,14 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
         });
         assert_eq!(wider, ["order_wider_than_approved"], "{key}");
     }
-    // An epoch from the day after the date range is in scope only if its share arrived late.
-    let doubtful = after(|w| give(w, LATE, CHAT, &[4]));
-    assert_eq!(doubtful, ["order_dates_doubtful"]);
+    // A new key has the dates of its epoch, whenever it was stored.
+    for (key, found) in [(4, &wider[..]), (104, &wider), (101, &[])] {
+        let replaced = after(|w| {
+            w.logs.iter_mut().for_each(|log| log.store(LATE, CHAT, &[101, 104]));
+            give(w, LATE, CHAT, &[key]);
+        });
+        assert_eq!(replaced, found, "{key}");
+    }
     let not_in_force: [&dyn Fn(&mut World); 4] = [
         // The order has expired.
         &|w| give(w, T0 + 16 * DAY, CHAT, &[1]),
@@ -355,4 +360,23 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
     }
     // If both witnesses are malicious, neither auditor detects the fork.
     assert_eq!(shown(&other, &["is", "sg"]), [""; 0]);
+}
+
+#[test]
+fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
+    let codes = |change: &str, reads: bool| {
+        after(|w| {
+            w.logs[0].put(EntryKind::AccountStatement, LATE, |l| {
+                (l.entry.number, l.entry.change) = (Some(1), Some(change.into()));
+                l.person(ANNA, PHONE);
+            });
+            w.logs[0].put(EntryKind::AccountClosed, LATE, |l| l.person(ANNA, PHONE));
+            if reads {
+                w.logs[0].read(LATE, 77, &[5]);
+            }
+        })
+    };
+    assert_eq!(codes("close", false), [""; 0]);
+    assert_eq!(codes("set_inactivity", false), ["decision_unauthorised"]);
+    assert_eq!(codes("close", true), ["release_to_stranger"]);
 }

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod bundles;
+mod deletions;
 mod journal;
 mod lifecycle;
 mod possession;

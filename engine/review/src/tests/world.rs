@@ -86,7 +86,9 @@ impl Line {
     pub(super) fn keys(&mut self, chat: ChatId, keys: &[u8], outcome: KeyOutcome) {
         let chat = self.chat(chat);
         for k in keys {
-            self.entry.keys.push(KeyLine { key: key(*k), chat, outcome, version: None });
+            // Keys from 100 on replace those with the same last two digits.
+            let epoch = (outcome == KeyOutcome::Stored).then_some(u32::from(*k) % 100);
+            self.entry.keys.push(KeyLine { epoch, ..KeyLine::new(key(*k), chat, outcome, None) });
         }
     }
     fn link(&mut self, number: u64, change: &str) {

@@ -16,6 +16,7 @@
 
 pub mod search;
 mod shares;
+pub mod texts;
 
 use quorate_core::crypto::subkeys::{Subkeys, key_check};
 use quorate_core::sharing::combine;

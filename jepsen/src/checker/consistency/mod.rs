@@ -1,6 +1,7 @@
 //! Checkers for the consistency of messages and replicas.
 
 pub(crate) mod convergence;
+pub(crate) mod deletions;
 pub(crate) mod imports;
 pub mod linearizable;
 pub(crate) mod list_append;

@@ -18,6 +18,7 @@ const FAILOVER: &[&str] = &[
     "clock",
     "clock-days",
     "clock-drift",
+    "clock-month",
     "clock-strobe",
     "clone",
     "dead-disk",

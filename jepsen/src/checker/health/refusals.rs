@@ -21,6 +21,7 @@ const CONFLICTS: &[&str] = &[
     "statement_already_member",
     "statement_not_a_member",
     "statement_behind",
+    "statement_epochs",
     "statement_fork",
     "unpublished",
 ];

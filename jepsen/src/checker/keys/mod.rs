@@ -10,3 +10,4 @@ pub(crate) mod late_nodes;
 pub(crate) mod liars_caught;
 pub(crate) mod no_release_below_quorum;
 pub(crate) mod theft;
+pub(crate) mod unreadable;

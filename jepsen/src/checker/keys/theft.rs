@@ -9,13 +9,22 @@ use serde_json::json;
 
 pub const CHECKER: Checker = Checker::new("theft", judge);
 
-/// Runs the attack that `file` describes, or loads its saved result if the images are gone.
 pub(super) fn run_attack(test: &TestRecord, file: &str) -> Result<(Attack, AttackResult), String> {
+    attack_or_load(test, file, "loot.json", |of| attack(&test.dir, of))
+}
+
+/// Runs the attack that `file` describes, or loads its saved result if the images are gone.
+pub(super) fn attack_or_load<T: serde::Serialize + serde::de::DeserializeOwned>(
+    test: &TestRecord,
+    file: &str,
+    result_extension: &str,
+    run: impl FnOnce(&Attack) -> Result<T, String>,
+) -> Result<(Attack, T), String> {
     let path = test.dir.join(file);
     let text = std::fs::read_to_string(&path)
         .map_err(|e| format!("{file}: {e}: the run did not record it"))?;
     let of: Attack = serde_json::from_str(&text).map_err(|e| format!("{file}: {e}"))?;
-    let kept = path.with_extension("loot.json");
+    let kept = path.with_extension(result_extension);
     let mut stolen = of.sites.iter().flat_map(|site| &site.files);
     if !stolen.all(|f| test.dir.join(f).exists())
         && let Ok(text) = std::fs::read_to_string(&kept)
@@ -23,7 +32,7 @@ pub(super) fn run_attack(test: &TestRecord, file: &str) -> Result<(Attack, Attac
         let loot = serde_json::from_str(&text).map_err(|e| format!("{}: {e}", kept.display()))?;
         return Ok((of, loot));
     }
-    let loot = attack(&test.dir, &of)?;
+    let loot = run(&of)?;
     crate::store::write_json(&kept, &loot).map_err(|e| format!("{e:#}"))?;
     Ok((of, loot))
 }

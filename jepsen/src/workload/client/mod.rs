@@ -132,6 +132,17 @@ impl Client {
             .map_err(Failure::without_effect)
     }
 
+    /// Signs a deletion statement with the epochs that the home names.
+    pub async fn sign_deletion(
+        &mut self,
+        access: &ChatAccess,
+        target: &api::DeletionTarget,
+    ) -> Result<api::registry::Statement, Failure> {
+        let signed =
+            self.0.with_signer(access.signer.clone()).sign_deletion(access.id, target).await;
+        Ok((&signed.map_err(|e| Failure::from(e).without_effect())?).into())
+    }
+
     /// Reads a message with the given grant.
     pub async fn message_under(
         &mut self,

@@ -192,6 +192,7 @@ impl Custodian {
         warnings.extend(self.key_warnings());
         warnings.extend(self.trust_warnings());
         warnings.extend(self.rewrap_warnings(&overview));
+        warnings.extend(self.erasure_warnings().map_err(|e| e.0)?);
         warnings.extend(self.possession_warnings());
         match overview.sealing_expires_ms {
             None => warnings.push("no sealing key in use: homes cannot store shares".into()),

@@ -12,6 +12,7 @@ use quorate_custody::{AttestKey, Command, Effect, KeyEvent, KeyEventKind, KeyKin
 use quorate_log::publish::WitnessRefusal;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use zeroize::{ZeroizeOnDrop, Zeroizing};
 
@@ -58,6 +59,8 @@ pub(crate) enum NodeRequest {
     Forget,
     AddCheckpoint(serde_bytes::ByteBuf),
     AuditSigned(String),
+    /// List the key versions in the vault, even if it is locked.
+    Versions,
 }
 
 /// A fact about a node that it asks the leader to record.
@@ -81,6 +84,7 @@ pub(crate) enum NodeReply {
     HandedOver { keys: Vec<(KeyKind, u32, KeyBytes)>, slots: Vec<serde_bytes::ByteBuf> },
     Cosigned(Result<String, WitnessRefusal>),
     AuditSigned(Result<(), String>),
+    Versions(BTreeSet<(KeyKind, u32)>),
 }
 
 pub(crate) async fn ask(
@@ -145,6 +149,7 @@ impl Custodian {
             NodeRequest::AuditSigned(note) => {
                 NodeReply::AuditSigned(self.audit_signed(note).await?)
             }
+            NodeRequest::Versions => NodeReply::Versions(self.0.vault.lock().stored_versions()),
             NodeRequest::IsUnlocked => NodeReply::IsUnlocked(self.unlocked()),
             NodeRequest::Keep { kind, version, key } => {
                 let key = key.take();

@@ -336,6 +336,10 @@ impl Vault {
         Ok(())
     }
 
+    pub(crate) fn stored_versions(&self) -> std::collections::BTreeSet<(KeyKind, u32)> {
+        self.entries.iter().map(|entry| (entry.kind, entry.version)).collect()
+    }
+
     fn write(&mut self, table: SlotTable, entries: Vec<Entry>) -> Result<(), VaultProblem> {
         let bytes = codec::encode(FORMAT, &(serde_bytes::ByteBuf::from(table.encode()), &entries));
         files::replace(&self.path, &bytes, Access::Secret)?;

@@ -56,6 +56,11 @@ impl Custodian {
     pub(crate) async fn prune_old(&self) -> TaskResult {
         let keep_ms = ms(self.0.options.keep_entries);
         for _ in 0..PRUNE_STEPS_MAX {
+            // Fields come first, because they name the other rows that expire with them.
+            if self.view(|kv| quorate_custody::fields_are_due(kv, self.now()))? {
+                self.execute(Command::Audits(Audits::ExpireFields)).await?;
+                continue;
+            }
             let due = self.view(|kv| quorate_custody::due_for_pruning(kv, self.now(), keep_ms))?;
             let Some(due) = due else { break };
             self.execute(Command::Audits(Audits::Prune(due))).await?;

@@ -23,8 +23,8 @@ use quorate_log::Log;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
 use quorate_protocol::peer::{
-    AbandonRequest, CustodianReply, CustodianRequest, FEED_HOLD_MS, PROTOCOL_VERSION, ReleaseReply,
-    ReleaseRequest, SealSession, ShareResult, StoreOutcome, StoreRequest,
+    AbandonRequest, CustodianReply, CustodianRequest, FEED_HOLD_MS, Feed, PROTOCOL_VERSION,
+    ReleaseReply, ReleaseRequest, SealSession, ShareResult, StoreOutcome, StoreRequest,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,6 +86,7 @@ impl Custodian {
             CustodianRequest::Store(_) => "store",
             CustodianRequest::Release(_) => "release",
             CustodianRequest::Abandon(_) => "abandon",
+            CustodianRequest::Erase(_) => "erase",
             CustodianRequest::Feed { .. } => "feed",
             CustodianRequest::ChatStatement(_) => "chat_statement",
             CustodianRequest::AccountStatement(_) => "account_statement",
@@ -95,6 +96,8 @@ impl Custodian {
             CustodianRequest::MandateRelease(_) => "mandate_release",
             CustodianRequest::AccountChain(_) => "account_chain",
             CustodianRequest::OrderAccounts(_) => "order_accounts",
+            CustodianRequest::ClosedAccounts { .. } => "closed_accounts",
+            CustodianRequest::KeyReleases { .. } => "key_releases",
             CustodianRequest::Programs => "programs",
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
@@ -142,6 +145,8 @@ impl Custodian {
             let who = self.authorise(from, home, deployment, None)?;
             self.approved(&who).map(|()| who)
         };
+        let caller =
+            || approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment);
         let reply = match request {
             CustodianRequest::SealingKey => self.sealing_key(),
             CustodianRequest::Store(r) => {
@@ -164,15 +169,40 @@ impl Custodian {
                 let command = prepare_mandate_release(&self.0.place, &who, &r)?;
                 return self.release_shares(&who, r.lease_key, command).await;
             }
+            CustodianRequest::Erase(r) => {
+                self.erase(&self.authorise(from, &r.home, r.deployment, None)?, r).await
+            }
             CustodianRequest::Abandon(r) => {
                 self.abandon(&self.authorise(from, &r.home, r.deployment, None)?, &r).await
             }
             CustodianRequest::Feed { since } => {
-                approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment)?;
+                caller()?;
                 self.feed(since).await
             }
+            CustodianRequest::ClosedAccounts { skip } => {
+                caller()?;
+                let page = self.view(|kv| quorate_custody::closed_accounts(kv, skip))?;
+                Ok(CustodianReply::ClosedAccounts(page))
+            }
+            CustodianRequest::KeyReleases { account, from } => {
+                let (this, who) = (self.clone(), caller()?);
+                let search = move || {
+                    this.view(|kv| {
+                        quorate_custody::account_releases(kv, who.home(), &account, from)
+                    })
+                };
+                // Any user can ask, so searches must not take the workers that releases need.
+                let _turn = self
+                    .0
+                    .log_searches
+                    .try_acquire()
+                    .map_err(|_| busy("the log is being searched"))?;
+                Ok(CustodianReply::KeyReleases(
+                    tokio::task::spawn_blocking(search).await.map_err(busy)??,
+                ))
+            }
             CustodianRequest::Programs => {
-                approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment)?;
+                caller()?;
                 Ok(CustodianReply::Programs(self.view(quorate_custody::programs)?))
             }
             CustodianRequest::ChatStatement(r) => {
@@ -271,7 +301,15 @@ impl Custodian {
             let _ = tokio::time::timeout(hold, restrictions.changed()).await;
         }
         self.0.consensus.read_index().await?;
-        Ok(CustodianReply::Feed(read()?))
+        Ok(CustodianReply::Feed(self.view(|kv| {
+            let changes = (since > 0).then(|| quorate_custody::announced_changes(kv, since));
+            let closed_accounts = quorate_custody::closure_count(kv)?;
+            Ok(Feed {
+                changes: changes.transpose()?,
+                closed_accounts,
+                ..quorate_custody::feed(kv)?
+            })
+        })?))
     }
 
     async fn store(

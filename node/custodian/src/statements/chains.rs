@@ -10,6 +10,7 @@ use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountPayload, AccountState, IdentityRefusal, account_id};
 use quorate_authz::membership::{ChatPayload, chat_id};
+use quorate_authz::standing::DeviceStanding;
 use quorate_core::crypto::labels;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, CustodianId, Outcome, StatementHash};
@@ -333,9 +334,12 @@ impl Custodian {
         let now = self.now();
         let reply = self.view(|kv| {
             let chats = r.chats.iter().map(|c| quorate_custody::member(kv, c, &r.account));
+            let account = quorate_custody::account(kv, &r.account)?;
+            let record = account.as_ref().and_then(|state| state.devices.get(&r.device));
             Ok(LookupReply {
-                position: quorate_custody::feed(kv)?.position,
-                device: quorate_custody::device(kv, &r.account, &r.device, now)?,
+                expires_ms: record.map_or(0, |record| record.expires_ms),
+                position: quorate_log::Log::load(kv)?.size(),
+                device: account.map_or(DeviceStanding::Unknown, |s| s.device(&r.device, now)),
                 chats: chats.collect::<Result<_, _>>()?,
             })
         });

@@ -25,6 +25,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
 use quorate_custody::ChainTip;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
+use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -65,6 +66,8 @@ pub enum ExchangeRequest {
     Witnessed,
     /// Asks which new officers of the caller this custodian's officers endorsed.
     Endorsed,
+    /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
+    DueToClose(Vec<AccountId>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +84,7 @@ pub enum ExchangeReply {
     Witnessed(Option<String>),
     /// The hash of the endorsed appointment.
     Endorsed(Option<[u8; 32]>),
+    DueToClose(Vec<AccountId>),
 }
 
 impl Exchange {
@@ -190,6 +194,10 @@ impl Custodian {
             ExchangeRequest::Statements { chain, from } => ExchangeReply::Statements(
                 self.view(|kv| quorate_custody::statements(kv, &chain, from))?,
             ),
+            ExchangeRequest::DueToClose(accounts) => {
+                self.0.consensus.read_index().await?;
+                ExchangeReply::DueToClose(self.due_among(accounts)?)
+            }
             ExchangeRequest::Endorsed => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
                 ExchangeReply::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
@@ -198,6 +206,20 @@ impl Custodian {
                 ExchangeReply::Witnessed(self.witnessed_checkpoint(&from.cluster)?)
             }
         })
+    }
+
+    /// Returns the accounts that this custodian agrees to close.
+    pub(super) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
+        // An unchecked clock must not count anybody as absent.
+        let (now, mut due) = (self.0.clock.checked().unwrap_or(0), Vec::new());
+        for account in accounts.into_iter().take(ACCOUNTS_PER_PAGE) {
+            if self.require_current([], Some(account)).is_ok()
+                && self.view(|kv| quorate_custody::is_due_to_close(kv, &account, now))?
+            {
+                due.push(account);
+            }
+        }
+        Ok(due)
     }
 
     /// Fails if peers may have newer statements about these chats or this account.

@@ -2,5 +2,6 @@
 
 mod accounts;
 pub(crate) mod chains;
+pub(crate) mod closing;
 pub(crate) mod exchange;
 pub(crate) mod reservations;

@@ -1,9 +1,10 @@
 //! Looks up devices and memberships at the custodians, and caches the answers.
 //!
 //! An answer counts when the custodians that agree on it satisfy the policy. They could release the
-//! chat's keys to anyone, so this adds no trust. Answers are cached for [`STANDING_MS`], or until a
-//! statement about the account or chat passes through this home. Chat statements pass through the
-//! shard's leader, so a new leader clears its cache.
+//! chat's keys to anyone, so this adds no trust. An answer is cached until the device expires, until
+//! the feed of an agreeing custodian names the account or chat or falls silent, or until a statement
+//! about them passes through this home. Chat statements pass through the shard's leader, so a new
+//! leader clears its cache.
 
 use crate::context::Context;
 use crate::context::locks::LockMap;
@@ -14,7 +15,9 @@ use parking_lot::Mutex;
 use quorate_authz::grant::{ChatRange, GrantRefusal};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, EpochNo, StatementHash};
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, DeviceId, EpochNo, StatementHash, WallMs,
+};
 use quorate_home::FEED_GRACE_MS;
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
@@ -25,8 +28,7 @@ use quorate_protocol::peer::{
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 
-/// How long an answer is cached. This bounds the delay of a removal that bypassed this home, and
-/// is well below [`FEED_GRACE_MS`].
+/// How long an answer is used without a feed that confirms it. It is well below [`FEED_GRACE_MS`].
 pub const STANDING_MS: u64 = 5_000;
 /// Lookup timeout. It allows for an election at the custodian and a second attempt.
 const LOOKUP_MS_MAX: u64 = 6_000;
@@ -54,13 +56,49 @@ pub struct Standing {
 }
 
 /// A cached answer. Times are on the monotonic clock.
-#[derive(Clone, Copy)]
 struct CachedStanding {
+    who: Subject,
     standing: Standing,
+    /// The agreeing custodians, each with the log position of its answer.
+    by: Vec<(CustodianId, u64)>,
+    /// When the device expires, on the wall clock.
+    expires_ms: WallMs,
     /// When the successful lookup began: the answer is at least this recent.
     confirmed: u64,
     /// The time of the last lookup, successful or not.
     asked: u64,
+}
+
+impl CachedStanding {
+    /// Evaluates the answers about the `nth` chat of a lookup that began at `asked`.
+    fn of(
+        cx: &Context,
+        who: Subject,
+        replies: &LookupReplies,
+        nth: usize,
+        asked: u64,
+    ) -> Result<Self, HomeError> {
+        let standing = evaluate(cx, replies, nth)?;
+        let agree = replies.iter().filter(|(_, reply)| standing_of(reply, nth) == Some(standing));
+        let expires_ms = agree.clone().map(|(_, reply)| reply.expires_ms).min().unwrap_or(0);
+        let by = agree.map(|(id, reply)| (id.clone(), reply.position)).collect();
+        Ok(Self { who, standing, by, expires_ms, confirmed: asked, asked })
+    }
+
+    /// Returns the latest time at which the answer was true, unless it is outdated.
+    fn valid_at(&self, cx: &Context) -> Option<u64> {
+        let chains = self
+            .who
+            .chat
+            .map(ChainId::Chat)
+            .into_iter()
+            .chain([ChainId::Account(self.who.account)]);
+        let changes = cx.changes.read();
+        let times = self.by.iter().map(|(id, position)| {
+            changes.valid_at(id, (self.confirmed, *position), chains.clone())
+        });
+        times.min()?.filter(|_| cx.clock.wall() < self.expires_ms)
+    }
 }
 
 #[derive(Default)]
@@ -71,36 +109,29 @@ struct CacheEntry {
 }
 
 impl CacheEntry {
-    fn confirmed(standing: Standing, asked: u64) -> Self {
-        Self { cached: Some(CachedStanding { standing, confirmed: asked, asked }), failed: None }
-    }
-
-    fn is_fresh(&self, now: u64) -> bool {
-        self.cached.is_some_and(|cached| now.saturating_sub(cached.asked) < STANDING_MS)
+    fn is_fresh(&self, cx: &Context, now: u64) -> bool {
+        let checked = self.cached.as_ref().and_then(|c| Some(c.valid_at(cx)?.max(c.asked)));
+        checked.is_some_and(|at| now.saturating_sub(at) < STANDING_MS)
     }
 
     /// While custodians are unreachable, their last answer has the same grace period as leases.
-    fn fallback(&self, now: u64) -> Option<CachedStanding> {
-        self.cached.filter(|cached| now.saturating_sub(cached.confirmed) < FEED_GRACE_MS)
+    fn has_fallback(&self, cx: &Context, now: u64) -> bool {
+        let valid = self.cached.as_ref().and_then(|cached| cached.valid_at(cx));
+        valid.is_some_and(|at| now.saturating_sub(at) < FEED_GRACE_MS)
     }
 
     /// Caches the result of a lookup that began at `asked`, and returns the caller's answer.
     fn settle(
         &mut self,
-        result: Result<Standing, HomeError>,
+        cx: &Context,
+        result: Result<CachedStanding, HomeError>,
         asked: u64,
-        now: u64,
     ) -> Result<Standing, HomeError> {
-        let fallback = self.fallback(asked);
-        *self = Self::default();
-        match (result, fallback) {
-            (Ok(standing), _) => {
-                *self = Self::confirmed(standing, asked);
-                Ok(standing)
-            }
+        let (has_fallback, now) = (self.has_fallback(cx, asked), cx.clock.mono());
+        match (result, std::mem::take(self).cached.filter(|_| has_fallback)) {
+            (Ok(cached), _) => Ok(self.cached.insert(cached).standing),
             (Err(HomeError::Quorum { .. }), Some(fallback)) => {
-                self.cached = Some(CachedStanding { asked: now, ..fallback });
-                Ok(fallback.standing)
+                Ok(self.cached.insert(CachedStanding { asked: now, ..fallback }).standing)
             }
             (Err(e @ HomeError::Quorum { .. }), None) => {
                 self.failed = Some((now, e.clone()));
@@ -143,7 +174,7 @@ impl Directory {
         let public = self.device_key(who.account, who.device)?;
         let slot = self.slots.get(*who);
         // A locked entry means a lookup in progress, perhaps for another chat of the same grant.
-        let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(cx.clock.mono()));
+        let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(cx, cx.clock.mono()));
         (!fresh).then_some(public)
     }
 
@@ -177,7 +208,7 @@ impl Directory {
         let of = |chat: ChatId| {
             let who = Subject { chat: Some(chat), ..*who };
             let entry = self.slots.get(who).try_lock_owned().ok()?;
-            let alike = !entry.is_fresh(now) && entry.fallback(now).is_some() == fallback;
+            let alike = !entry.is_fresh(cx, now) && entry.has_fallback(cx, now) == fallback;
             alike.then_some((chat, entry))
         };
         let others = along.iter().map(|range| range.chat);
@@ -198,7 +229,7 @@ impl Directory {
         let mut entry = slot.lock().await;
         let now = cx.clock.mono();
         if let Some(cached) = &entry.cached
-            && entry.is_fresh(now)
+            && entry.is_fresh(cx, now)
         {
             return Ok(cached.standing);
         }
@@ -207,7 +238,7 @@ impl Directory {
         {
             return Err(OperationError::Home(e.clone()));
         }
-        let fallback = entry.fallback(now).is_some();
+        let fallback = entry.has_fallback(cx, now);
         let wait_ms = if fallback { RENEWAL_MS_MAX } else { LOOKUP_MS_MAX };
         let extra_chats = match who.chat {
             Some(_) => self.extra_chats(cx, &who, along, fallback),
@@ -218,20 +249,20 @@ impl Directory {
         // The extra chats must not delay the caller.
         let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
         let replies = look_up(cx, who.account, who.device, &chats, None, wait_ms, enough).await;
-        let answered = cx.clock.mono();
-        let result = evaluate(cx, &replies, 0);
+        let result = CachedStanding::of(cx, who, &replies, 0, now);
         let silence = matches!(result, Err(HomeError::Quorum { .. }));
-        for (n, (_, mut entry)) in extra_chats.into_iter().enumerate() {
-            match evaluate(cx, &replies, n + 1) {
+        for (n, (chat, mut entry)) in extra_chats.into_iter().enumerate() {
+            match CachedStanding::of(cx, Subject { chat: Some(chat), ..who }, &replies, n + 1, now)
+            {
                 // The lookup ended before this chat was decided, so there is no failure to cache.
                 Err(HomeError::Quorum { .. }) if !silence => {}
-                result => drop(entry.settle(result, now, answered)),
+                result => drop(entry.settle(cx, result, now)),
             }
         }
-        if let Ok(standing) = &result {
+        if let Ok(CachedStanding { standing, .. }) = &result {
             self.remember(who.account, who.device, standing.public);
         }
-        entry.settle(result, now, answered).map_err(OperationError::Home)
+        entry.settle(cx, result, now).map_err(OperationError::Home)
     }
 
     /// Fills the cache for many chats of one account with few lookups.
@@ -247,11 +278,12 @@ impl Directory {
             });
             let replies = replies.await;
             for (n, slot) in slots.iter().enumerate() {
+                let who = Subject { account, device, chat: Some(chats[n]) };
                 // A locked entry has its own lookup in progress.
-                if let Ok(standing) = evaluate(cx, &replies, n)
+                if let Ok(cached) = CachedStanding::of(cx, who, &replies, n, now)
                     && let Ok(mut entry) = slot.try_lock()
                 {
-                    *entry = CacheEntry::confirmed(standing, now);
+                    *entry = CacheEntry { cached: Some(cached), failed: None };
                 }
             }
         }
@@ -400,7 +432,7 @@ mod tests {
     }
 
     fn says(device: DeviceStanding, chat: Option<MemberStanding>) -> LookupReply {
-        LookupReply { position: 1, device, chats: chat.into_iter().collect() }
+        LookupReply { position: 1, expires_ms: u64::MAX, device, chats: chat.into_iter().collect() }
     }
 
     fn member(key: u8, from_epoch: EpochNo) -> LookupReply {

@@ -17,7 +17,7 @@ use quorate_authz::grant::{
 use quorate_authz::membership::ChatAction;
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
-use quorate_core::types::{AccountId, ChatId, EpochNo, PublicKey, ServiceId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, PublicKey, ServiceId};
 use quorate_home::apply::rights;
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
@@ -63,9 +63,8 @@ impl AuthorizedCaller {
         self.grant.claims().account
     }
 
-    /// Returns the device id in the form used by records and idempotency rows.
-    pub fn device(&self) -> String {
-        self.grant.device().to_string()
+    pub fn device(&self) -> DeviceId {
+        *self.grant.device()
     }
 
     /// Whether the caller's membership begins after `epoch`.
@@ -200,10 +199,10 @@ impl Author {
         }
     }
 
-    pub fn device(&self) -> String {
+    pub fn device(&self) -> DeviceId {
         match self {
             Self::Person(who) => who.device(),
-            Self::Service(id, _) => id.to_string(),
+            Self::Service(id, _) => DeviceId(id.0),
         }
     }
 

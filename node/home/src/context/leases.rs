@@ -4,7 +4,9 @@ use crate::error::{Result, not_done};
 use crate::shard::Clock;
 use parking_lot::Mutex;
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, CustodianId, DataKey};
+use quorate_core::planted::planted;
+use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, KeyId};
+use quorate_home::deletion::Opener;
 use quorate_home::lease::{LeaseLimits, LeaseRefusal, LeaseTable, NewLease};
 use quorate_net::locked::{LockedKey, LockedSlab};
 use quorate_protocol::peer::{Feed, FreezeScope, KeyRef};
@@ -17,12 +19,17 @@ const SPARE_SLOTS: usize = 1024;
 /// A leased key. Dropping the last clone wipes it.
 #[derive(Clone, Debug)]
 pub struct LeasedKey {
+    id: KeyRef,
     key: Arc<LockedKey>,
     /// This node generated the key, so no custodian released it.
     pub generated: bool,
 }
 
 impl LeasedKey {
+    pub(super) fn opener(&self, deployment: DeploymentId) -> Opener {
+        Opener::new(deployment, self.id, &self.key.key())
+    }
+
     /// Derives the subkeys. They are not in locked memory, so drop them soon.
     pub fn subkeys(&self) -> Subkeys {
         Subkeys::derive(&self.key.key())
@@ -60,7 +67,7 @@ impl Leases {
     pub fn insert(&self, lease: NewLease<DataKey>) -> Result<Result<LeasedKey, LeaseRefusal>> {
         let NewLease { key, epoch, policy, releases, asked, holder } = lease;
         let locked = self.slab.store(holder).ok_or_else(|| not_done("all key slots are in use"))?;
-        let leased = LeasedKey { key: Arc::new(locked), generated: releases.is_empty() };
+        let leased = LeasedKey { id: key, key: Arc::new(locked), generated: releases.is_empty() };
         let lease = NewLease { key, epoch, policy, releases, asked, holder: leased.clone() };
         let inserted = self.table.lock().insert(self.clock.mono(), lease);
         Ok(inserted.map(|_evicted| leased).map_err(|(refused, _)| refused))
@@ -81,6 +88,14 @@ impl Leases {
         count_dropped("age", removed.len());
         metrics::gauge!("quorate_home_leases_live").set(live as f64);
         metrics::gauge!("quorate_home_leases_oldest_seconds").set(oldest as f64 / 1000.0);
+    }
+
+    pub fn remove_retired(&self, key_id: &KeyId) {
+        if planted("lease-survives-switch") {
+            return;
+        }
+        let removed = self.table.lock().remove(key_id);
+        count_dropped("deletion", removed.iter().len());
     }
 
     pub fn remove_if(&self, which: impl FnMut(&KeyRef) -> bool) {

@@ -18,10 +18,15 @@ use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
 use leases::LeasedKey;
 use leases::Leases;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
+use quorate_core::crypto::message::record_keys::RecordKey;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, HomeId, NodeId, PolicyId};
+use quorate_core::types::{
+    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeId, NodeId, PolicyId,
+};
+use quorate_home::deletion::list::{Ciphertext, Opener};
+use quorate_home::feed::ChangeView;
 use quorate_home::lease::{LeaseLimits, NewLease};
 use quorate_home::quorum::NoQuorum;
 use quorate_home::read;
@@ -67,6 +72,7 @@ pub struct Context {
     pub custodians: Custodians,
     pub leases: Leases,
     pub receipts: ReceiptQueue,
+    pub changes: RwLock<ChangeView>,
     pub poll_feeds: Notify,
     pub stop: CancellationToken,
     policies: Mutex<BTreeMap<PolicyId, Arc<Policy>>>,
@@ -86,6 +92,7 @@ impl Context {
             custodians: Custodians::new(config.deployment, transport.clone(), clock.clone()),
             transport,
             receipts: ReceiptQueue::default(),
+            changes: RwLock::default(),
             poll_feeds: Notify::new(),
             stop: CancellationToken::new(),
             policies: Mutex::default(),
@@ -190,6 +197,25 @@ impl Context {
         let (frozen, silent): (BTreeSet<_>, _) = others.partition(|c| self.leases.frozen(c, chat));
         let refused = frozen.into_iter().map(|c| (c, Refusal::Frozen)).collect();
         NoQuorum { refused, ..no_quorum(policy, usable, silent) }
+    }
+
+    pub fn opener(&self, lease: &LeasedKey) -> Opener {
+        lease.opener(self.config.deployment)
+    }
+
+    /// Returns the key of a record or object. After a concurrent deletion, a retry succeeds.
+    pub fn record_key(&self, opener: &mut Opener, of: Ciphertext<'_>) -> Result<RecordKey> {
+        let key = match opener.known_key(of) {
+            None => self.shard(&opener.key().chat).view(|kv| opener.record_key(kv, of))?,
+            known => known,
+        };
+        key.ok_or_else(|| not_done("a deletion has just replaced the epoch's key"))
+    }
+
+    /// Returns the key that opens an epoch's records now.
+    pub fn current_key(&self, chat: ChatId, epoch: EpochNo) -> Result<KeyRef> {
+        let key_id = self.shard(&chat).view(|kv| read::current_key(kv, &chat, epoch))?;
+        Ok(KeyRef { chat, key_id: key_id.ok_or_else(|| not_done("the epoch was just deleted"))? })
     }
 
     /// Moves a key into locked memory and leases it. On failure the key is wiped.

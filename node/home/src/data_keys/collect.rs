@@ -14,6 +14,7 @@ use quorate_core::crypto::subkeys;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::{CustodianId, DataKey, EpochNo, KeyId, OrderId, PolicyId, RequestId};
+use quorate_home::command::EpochIntent;
 use quorate_home::quorum::{
     Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum, WantedKey,
 };
@@ -55,6 +56,22 @@ impl KeySplit {
         let policy = policy.ok_or_else(|| not_done("the key's policy is not known here"))?;
         let commitments = row.leaves.into_iter().map(|l| (l.custodian, l.commitment)).collect();
         Ok(Self { key, epoch, policy, commitments, entries: BTreeMap::new(), check: row.check })
+    }
+
+    /// Describes a key that belongs to no epoch's row.
+    pub fn of(cx: &Context, split: EpochIntent) -> Result<Self> {
+        let EpochIntent { chat, epoch, key_id, policy, check, leaves, .. } = split;
+        let policy = cx.shard(&chat).view(|kv| cx.policy(kv, &policy))?;
+        let policy = policy.ok_or_else(|| not_done("the key's policy is not known here"))?;
+        let commitments = leaves.into_iter().map(|l| (l.custodian, l.commitment)).collect();
+        Ok(Self {
+            key: KeyRef { chat, key_id },
+            epoch,
+            policy,
+            commitments,
+            entries: BTreeMap::new(),
+            check,
+        })
     }
 
     /// Combines the shares and checks the resulting key.

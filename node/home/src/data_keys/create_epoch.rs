@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, SessionId};
 use quorate_home::command::EpochAck;
+use quorate_home::deletion::timers::{Deadline, Writing, expiry_fits};
 use quorate_home::lease::NewLease;
 use quorate_home::opening::{self, Effect, End, EpochTarget, IntentError, KeySplitError, Opening};
 use quorate_home::quorum::{NoQuorum, join_names};
@@ -29,20 +30,26 @@ const ATTEMPTS_MAX: usize = 6;
 /// Writes to an epoch stop this long before its age limit, to allow for clock skew between leaders.
 const AGE_SLACK_MS: u64 = 1_000;
 
-/// Returns the key of an open epoch that has room for `count` records and that `who` may write to.
+/// Returns the key of an open epoch that has room for `what` and that `who` may write to.
 ///
-/// Opens a new epoch if the current one is full, too old, or its key cannot be obtained.
+/// Opens a new epoch if the current one is full or too old, if its expiry does not fit the
+/// timer, or if its key cannot be obtained.
 pub async fn writable_key(
     cx: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
-    count: u32,
+    what: Writing,
     who: &Author,
 ) -> Result<(KeyRef, LeasedKey)> {
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
         let row = shard.chat(chat)?;
-        if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, count)
+        let deadline = match (what, row.ttl_s) {
+            (Writing::New(_), None) => None,
+            _ => shard
+                .view(|kv| what.deadline(kv, &row, cx.clock.wall().max(read::meta(kv)?.time_ms)))?,
+        };
+        if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, what.count(), deadline)
             .filter(|(k, _)| Some(k.key_id) != unobtainable)
         {
             match cx.key_to_write(key, epoch, who).await {
@@ -65,7 +72,7 @@ pub async fn writable_key(
         if again.intent.is_none() {
             who.may(chat, next_epoch(&again))?;
         }
-        if let Some(key) = open_next(cx, shard, chat, &again).await? {
+        if let Some(key) = open_next(cx, shard, chat, &again, deadline).await? {
             return Ok(key);
         }
     }
@@ -89,8 +96,9 @@ fn open_epoch_with_room(
     row: &ChatRow,
     chat: &ChatId,
     count: u32,
+    deadline: Option<Deadline>,
 ) -> Option<(KeyRef, EpochNo)> {
-    let open = row.open.as_ref()?;
+    let open = row.open.as_ref().filter(|open| expiry_fits(open.expires_ms, deadline))?;
     let age = cx.clock.wall().saturating_sub(open.opened_ms);
     let fits = open.records.saturating_add(count) <= EPOCH_RECORDS_MAX;
     let key = KeyRef { chat: *chat, key_id: open.key_id };
@@ -103,6 +111,7 @@ async fn open_next(
     shard: &Shard,
     chat: &ChatId,
     row: &ChatRow,
+    deadline: Option<Deadline>,
 ) -> Result<Option<(KeyRef, LeasedKey)>> {
     if row.intent.is_some() {
         resume(cx, shard, chat).await?;
@@ -119,7 +128,7 @@ async fn open_next(
         chat: *chat,
         epoch: next_epoch(row),
         previous: row.last.map(|(_, key)| key),
-        expires_ms: None,
+        expires_ms: deadline.map(Deadline::key_expires_ms),
     };
     let asked = cx.clock.mono();
     let prepared = {
@@ -180,7 +189,7 @@ pub async fn resume_locked(cx: &Arc<DataKeys>, shard: &Shard, chat: ChatId) {
     }
 }
 
-type ShareSends = FuturesUnordered<BoxFuture<'static, (CustodianId, Delivery)>>;
+pub type ShareSends = FuturesUnordered<BoxFuture<'static, (CustodianId, Delivery)>>;
 
 /// Runs an opening to its end. Sends that are still in flight continue in the background.
 async fn drive(
@@ -256,7 +265,7 @@ async fn drive(
 }
 
 /// Late answers shrink the outbox and raise fault tolerance. Unanswered shares stay in the outbox.
-async fn record_late_acks(
+pub async fn record_late_acks(
     shard: Shard,
     key: KeyRef,
     mut sends: ShareSends,

@@ -2,6 +2,7 @@
 
 pub mod collect;
 pub mod create_epoch;
+mod deleters;
 pub mod deliver_shares;
 pub mod fetch;
 pub mod openings;
@@ -10,6 +11,7 @@ pub mod seal_sessions;
 use crate::access::{Access, Author, AuthorizedCaller};
 use crate::context::leases::LeasedKey;
 use crate::error::{Result, not_done};
+use deleters::Deleters;
 use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
 use futures::future::join_all;
@@ -33,6 +35,7 @@ pub struct DataKeys {
     pub sessions: Arc<SealSessions>,
     pub stores: ShareQueues,
     pub openings: Arc<Openings>,
+    pub deleters: Deleters,
 }
 
 impl Deref for DataKeys {
@@ -47,18 +50,25 @@ impl DataKeys {
     pub fn new(access: Arc<Access>, requests: mpsc::Sender<KeyRequest>) -> Self {
         let sessions = Arc::new(SealSessions::new(access.shards.len()));
         let stores = ShareQueues::new(sessions.clone());
-        Self { access, requests, sessions, stores, openings: Arc::default() }
+        Self {
+            access,
+            requests,
+            sessions,
+            stores,
+            openings: Arc::default(),
+            deleters: Deleters::default(),
+        }
     }
 
     /// Starts fetching a key in the background if the grant covers it and it is not leased.
-    pub fn prefetch(&self, grant: &Arc<Grant>, key: KeyRef, epoch: EpochNo) {
+    pub fn prefetch(&self, grant: &Arc<Grant>, key: KeyRef, epoch: EpochNo, reason: Reason) {
         // The custodians check the real membership.
         let member = MemberStanding::Member { role: Role::Member, from_epoch: 0 };
         if decide_key(grant, member, &key.chat, epoch).is_err() || self.leases.get(&key).is_some() {
             return;
         }
         // If the queue is full, the reader requests the key later.
-        let _ = self.enqueue(key, Reason::Read, grant);
+        let _ = self.enqueue(key, reason, grant);
     }
 
     fn enqueue(&self, key: KeyRef, reason: Reason, grant: &Arc<Grant>) -> Result<KeyReceiver> {
@@ -67,8 +77,23 @@ impl DataKeys {
         sent.map(|()| receiver).map_err(|_| not_done("too many key requests are waiting"))
     }
 
-    /// Returns a leased key, or fetches it. The grant must cover the epoch in both cases.
+    /// Returns the key that opens what `key` encrypted: itself, or its successor after a deletion.
     pub async fn key(
+        &self,
+        key: KeyRef,
+        epoch: EpochNo,
+        reason: Reason,
+        who: &AuthorizedCaller,
+    ) -> Result<LeasedKey> {
+        who.may(&key.chat, epoch)?;
+        match self.leases.get(&key) {
+            Some(lease) => Ok(lease),
+            None => self.exact_key(self.current_key(key.chat, epoch)?, epoch, reason, who).await,
+        }
+    }
+
+    /// Returns a leased key, or fetches it. The grant must cover the epoch in both cases.
+    pub async fn exact_key(
         &self,
         key: KeyRef,
         epoch: EpochNo,
@@ -105,7 +130,7 @@ impl DataKeys {
         who: &Author,
     ) -> Result<LeasedKey> {
         match who {
-            Author::Person(who) => self.key(key, epoch, Reason::Write, who).await,
+            Author::Person(who) => self.exact_key(key, epoch, Reason::Write, who).await,
             Author::Service(..) => {
                 self.leases.get(&key).filter(|k| k.generated).ok_or_else(|| {
                     not_done("a service credential cannot fetch keys from custodians")

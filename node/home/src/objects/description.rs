@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::objects::damaged;
 use quorate_core::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
 use quorate_core::types::{DeploymentId, KeyId};
+use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ObjectHead, ObjectRef};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde::{Deserialize, Serialize};
@@ -15,16 +16,18 @@ use serde::{Deserialize, Serialize};
 /// Descriptions are padded to a multiple of this, to hide their length.
 const PAD_BYTES: usize = 256;
 
-/// Name and media type, as given by the uploader.
+/// Name, media type and timer, as given by the uploader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     pub name: Option<String>,
     pub media_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen_ttl_s: Option<u32>,
 }
 
 impl Description {
     pub fn seal(&self, key: &BlobKey, of: &ObjectRef) -> Vec<u8> {
-        let mut text = serde_json::to_vec(self).expect("two optional strings serialize to JSON");
+        let mut text = serde_json::to_vec(self).expect("strings and a number serialize to JSON");
         text.resize(text.len().next_multiple_of(PAD_BYTES), b' ');
         blob::seal_about(key, &of.blob, rand::random(), &text)
     }
@@ -48,7 +51,8 @@ pub fn unwrap_key(
     lease: &LeasedKey,
 ) -> Result<BlobKey> {
     let binding = binding(cx.config.deployment, of, head.key_id);
-    blob::unwrap_key(&lease.subkeys(), &binding, &head.wrapped_key).map_err(|e| damaged(of, &e))
+    let key = cx.record_key(&mut cx.opener(lease), Ciphertext::object(of.blob, head))?;
+    key.unwrap_blob_key(&binding, &head.wrapped_key).map_err(|e| damaged(of, &e))
 }
 
 /// Obtains the epoch's data key and unwraps an object's key.

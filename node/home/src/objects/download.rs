@@ -37,12 +37,13 @@ fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Objec
         id: of.blob.to_string(),
         length: head.layout.length(),
         chunk_bytes: head.layout.chunk_bytes(),
-        device: head.device.clone(),
+        device: head.device.to_string(),
         epoch: head.epoch,
         at_ms: row.at_ms,
         opened,
         name: about.name,
         media_type: about.media_type,
+        seen_ttl_s: about.seen_ttl_s,
     })
 }
 

@@ -27,6 +27,7 @@ fn named(key: &str, length: usize) -> BeginUpload {
         chunk_bytes: Some(CHUNK_BYTES_MIN),
         name: Some("cat.jpg".into()),
         media_type: Some("image/jpeg".into()),
+        seen_ttl_s: None,
     }
 }
 

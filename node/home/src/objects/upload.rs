@@ -13,6 +13,7 @@ use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
+use quorate_home::deletion::timers::Writing;
 use quorate_home::objects::{
     self, ChunkRef, ChunksStored, CompleteUpload, ObjectHead, ObjectRef, UploadReply, UploadRow,
     UploadStep,
@@ -55,7 +56,11 @@ pub async fn begin(
     let layout = layout(&request)?;
     let (device, author) = (who.device(), Author::Person(who.clone()));
     let idempotency = request.idempotency_key;
-    let about = Description { name: request.name, media_type: request.media_type };
+    let about = Description {
+        name: request.name,
+        media_type: request.media_type,
+        seen_ttl_s: request.seen_ttl_s,
+    };
     for _ in 0..ATTEMPTS_MAX {
         let named = shard.view(|kv| read::upload_id(kv, &chat, &device, &idempotency))?;
         if let Some(of) = named.map(|blob| ObjectRef { chat, blob })
@@ -68,7 +73,11 @@ pub async fn begin(
             return Err(no_chat(&chat));
         }
         require_right(shard, &chat, who.account(), ChatAction::Write).await?;
-        let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, &author).await?;
+        if about.seen_ttl_s.is_some() && shard.chat(&chat)?.head.kind.partner().is_none() {
+            return Err(invalid("only objects in a dialogue can expire after being seen"));
+        }
+        let (key, lease) =
+            create_epoch::writable_key(cx, shard, &chat, Writing::New(1), &author).await?;
         who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
@@ -78,7 +87,8 @@ pub async fn begin(
         let step = UploadStep::Begin(objects::BeginUpload {
             key,
             blob,
-            device: device.clone(),
+            account: who.account(),
+            device,
             idempotency: idempotency.clone(),
             layout,
             wrapped_key: wrapped.to_vec(),

@@ -1,26 +1,56 @@
-//! Checks and stores deletion statements, and obtains keys under their mandates. Nothing is erased.
+//! Planning, recording and showing deletions. [`crate::deletion`] destroys their keys.
 
-use crate::context::blocking;
-use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
-use crate::error::{OperationError, Result, invalid, not_found, rejected, unavailable};
+mod timers;
+
+use crate::access::{self, AuthorizedCaller};
+use crate::context::{Context, blocking};
+use crate::data_keys::DataKeys;
+use crate::error::{OperationError, Result, invalid, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::deletion::{Mandate, MandateRefusal};
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
-use quorate_core::crypto::message;
-use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, DeploymentId, KeyId, MessageId, StatementHash};
-use quorate_home::command::{RecordDeletion, Reply};
-use quorate_home::quorum::NoQuorum;
-use quorate_home::rows::RecordRow;
+use quorate_authz::grant::GrantAction;
+use quorate_authz::standing::Role;
+use quorate_core::types::{AccountId, ChatId, StatementHash};
+use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
+use quorate_home::deletion::admin_list::admin_access;
+use quorate_home::deletion::plan::{PlanError, Selection, plan};
+use quorate_home::deletion::read::{deletion, deletions, rekey};
+use quorate_home::deletion::rows::{DeletionId, DeletionRow};
+use quorate_home::deletion::status::{old_admin_keys, old_keys};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::api::{CheckedEpoch, Deletion, SubmitDeletion};
-use quorate_protocol::peer::{KeyRef, Refusal};
-use std::collections::BTreeSet;
+use quorate_protocol::api::registry::Statement;
+use quorate_protocol::api::{
+    Deletion, DeletionList, DeletionPlan, DeletionProof, DeletionTarget, GetDeletion,
+    GetDeletionProof, ListDeletions, PlanDeletion, ShareStatus, SubmitDeletion,
+};
+use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;
 
-/// Attempts to obtain keys. Each needs a new lease key, because a custodian answers each only once.
-const ATTEMPTS_MAX: usize = 2;
+impl LeaderOperation for PlanDeletion {
+    type Reply = DeletionPlan;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, DeletionTarget { what, messages, range, objects }) = (self.chat, self.body);
+        let (account, shard) = (leader.writer(chat).await?.account(), leader.shard.clone());
+        let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
+        let selection = Selection { chat, account, what, ranges, objects };
+        let work = move || {
+            shard.view(|kv| Ok((plan(kv, &selection)?, read::member(kv, &chat, &account)?)))
+        };
+        let (plan, member) = blocking(work).await??;
+        let epochs = match plan {
+            Ok(plan) => plan.epochs.into_iter().collect(),
+            Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat)),
+            Err(why @ PlanError::TooLarge) => return Err(refused("too_large", why)),
+        };
+        let is_admin = member.is_some_and(|member| member.role >= Role::Admin);
+        Ok((leader.index, DeletionPlan { epochs, is_admin }))
+    }
+}
 
 impl LeaderOperation for SubmitDeletion {
     type Reply = Deletion;
@@ -28,132 +58,178 @@ impl LeaderOperation for SubmitDeletion {
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
-    /// Stores the statement and, on request, tests that its mandate opens the messages.
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (chat, request, shard) = (self.chat, self.body, &leader.shard);
+        let (chat, now) = (self.chat, self.body.now);
         let who = leader.writer(chat).await?;
-        let statement = Envelope::from(&request.statement);
-        let mandate = Mandate::read(&statement).map_err(refused)?;
-        let d = mandate.deletion();
-        if d.chat != chat {
-            return Err(invalid(format!("the statement is about chat {}", d.chat)));
-        }
-        if (d.account, d.device) != (who.account(), *who.grant.device()) {
-            return Err(invalid("the statement and the grant are signed by different devices"));
-        }
-        let command = RecordDeletion {
-            deployment: leader.config.deployment,
-            home: leader.config.home.clone(),
-            statement,
-            account: who.account(),
-            device: who.public,
+        let (mandate, command) = command(leader, &who, chat, &self.body.statement, now)?;
+        let step = Command::Deletion(DeletionStep::Record(command));
+        let (index, repeated) = match leader.shard.propose(step).await? {
+            (index, Reply::DeletionRecorded { repeated, .. }) => (index, repeated),
+            (_, Reply::NotFound) => return Err(nothing_to_delete(&chat)),
+            (_, other) => return Err(rejected("deletion", other)),
         };
-        let (index, reply) = shard.propose(Command::RecordDeletion(command)).await?;
-        let (at_ms, repeated) = match reply {
-            Reply::DeletionRecorded { at_ms, repeated } => (at_ms, repeated),
-            Reply::NotFound => {
-                return Err(not_found(format!(
-                    "a message that the statement names in chat {chat}"
-                )));
-            }
-            other => return Err(rejected("deletion", other)),
-        };
-        let checked =
-            if request.check { Some(check(leader, chat, &mandate.id()).await?) } else { None };
-        let shown = Deletion {
-            id: mandate.id().to_string(),
-            messages: d.messages.len() as u64,
-            epochs: d.epochs.clone(),
-            recorded_ms: at_ms,
-            mandate_ends_ms: d.ends_ms(),
-            repeated,
-            checked,
-        };
-        Ok((index, shown))
+        follow_up(leader, &who, &mandate, now, repeated);
+        // The deletion is committed, so a failure here must not be reported as "not done".
+        let shown = show(leader, chat, who.account(), mandate.id()).await;
+        let shown = shown.map_err(|e| OperationError::Unknown(e.to_string()))?;
+        Ok((index, Deletion { repeated, ..shown.deletion }))
     }
 }
 
-fn refused(why: MandateRefusal) -> OperationError {
-    OperationError::Home(HomeError::Statement {
-        code: why.code().to_owned(),
-        reason: why.text().to_owned(),
-    })
-}
-
-/// Decrypts and discards the messages of a stored statement. Uses one of the mandate's releases.
-async fn check(leader: &Leader, chat: ChatId, id: &StatementHash) -> Result<Vec<CheckedEpoch>> {
-    let row = leader.shard.view(|kv| read::deletion(kv, &chat, id))?;
-    let row = row.ok_or_else(|| not_found(format!("deletion {id} of chat {chat}")))?;
-    let mandate = Mandate::read(&row.statement).map_err(refused)?;
-    let d = mandate.deletion();
-    let opened = obtain(leader, &mandate).await?;
-    let records = leader.shard.view(|kv| {
-        let row = |id: &MessageId| Ok(read::record(kv, &chat, *id)?.map(|row| (*id, row)));
-        d.messages.iter().map(row).collect::<Result<Vec<_>, _>>()
-    })?;
-    let deployment = leader.config.deployment;
-    blocking(move || open_named(deployment, chat, records, opened)).await.map_err(unavailable)?
-}
-
-/// Counts the records that each key decrypts. Records edited into another epoch are skipped.
-fn open_named(
-    deployment: DeploymentId,
+/// Checks that a statement is the caller's and about `chat`, and builds its command.
+pub fn command(
+    cx: &Context,
+    who: &AuthorizedCaller,
     chat: ChatId,
-    records: Vec<Option<(MessageId, RecordRow)>>,
-    opened: Vec<(KeyId, UnleasedKey)>,
-) -> Result<Vec<CheckedEpoch>> {
-    let mut out = Vec::with_capacity(opened.len());
-    for (key_id, one) in opened {
-        let keys = Subkeys::derive(&one.data_key);
-        let mut messages = 0;
-        let of_it = records.iter().flatten().filter(|(_, r)| r.key_id == key_id);
-        for (id, row) in of_it {
-            message::open(&keys, &row.binding(deployment, chat, *id), &row.sealed)
-                .map_err(|e| HomeError::Corrupt { chat, message: *id, detail: e.to_string() })?;
-            messages += 1;
-        }
-        let custodians = one.releases.iter().map(|(c, _)| c.to_string()).collect();
-        out.push(CheckedEpoch { epoch: one.epoch, messages, custodians });
+    statement: &Statement,
+    now: bool,
+) -> Result<(Mandate, RecordDeletion)> {
+    let statement = Envelope::from(statement);
+    let mandate = parse(&statement)?;
+    let (d, account) = (mandate.deletion(), who.account());
+    if d.chat != chat {
+        return Err(invalid(format!("the statement is about chat {}", d.chat)));
     }
-    Ok(out)
+    if (d.account, d.device) != (account, *who.grant.device()) {
+        return Err(invalid("the statement and the grant are signed by different devices"));
+    }
+    let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
+    Ok((mandate, RecordDeletion { deployment, home, statement, account, device: who.public, now }))
 }
 
-/// Obtains the keys of all epochs in the mandate, without leasing them.
-async fn obtain(leader: &Leader, mandate: &Mandate) -> Result<Vec<(KeyId, UnleasedKey)>> {
-    let d = mandate.deletion();
-    let chat = d.chat;
-    let mut wanted = BTreeSet::new();
-    for epoch in &d.epochs {
-        let row = leader.shard.view(|kv| read::epoch(kv, &chat, *epoch))?;
-        let row = row.ok_or_else(|| unavailable(format!("chat {chat} has no epoch {epoch}")))?;
-        wanted.insert(KeyRef { chat, key_id: row.key_id });
-    }
-    let authority = Authority::Mandate(Arc::new(mandate.envelope().clone()));
-    let mut opened = Vec::with_capacity(wanted.len());
-    for attempt in 1..=ATTEMPTS_MAX {
-        let found: Result<_> = wanted.iter().map(|key| KeySplit::load(leader, *key)).collect();
-        let found = found.map_err(unavailable)?;
-        for (split, quorum) in gather(leader, new_lease_key(), authority.clone(), found).await {
-            match quorum {
-                Ok(quorum) => {
-                    let key = split.combine(leader, &quorum).await;
-                    opened.push((split.key.key_id, key.map_err(OperationError::without_retry)?));
-                    wanted.remove(&split.key);
-                }
-                Err(e) if attempt < ATTEMPTS_MAX && answer_lost(&e) => {}
-                Err(e) => return Err(e.into()),
+/// Starts the work for a recorded deletion.
+///
+/// The old keys are fetched now, because the caller may leave the chat within the window.
+pub fn follow_up(
+    cx: &DataKeys,
+    who: &AuthorizedCaller,
+    mandate: &Mandate,
+    now: bool,
+    repeated: bool,
+) {
+    quorate_net::failpoint!("home::deletion_recorded");
+    let (d, chat) = (mandate.deletion(), mandate.deletion().chat);
+    metrics::counter!("quorate_home_deletions_total", "what" => d.what.name())
+        .increment(u64::from(!repeated));
+    cx.deleters.insert(chat, who);
+    let to_replace = cx.shard(&chat).view(|kv| {
+        let epochs = match d.what {
+            DeletionScope::Clear => {
+                Vec::from_iter(read::record(kv, &chat, 0)?.map(|row| row.epoch))
+            }
+            _ => d.epochs.clone(),
+        };
+        let mut keys = Vec::new();
+        for epoch in epochs {
+            if rekey(kv, &chat, epoch)?.pending.is_some() {
+                keys.extend(read::current_key(kv, &chat, epoch)?.map(|key_id| (key_id, epoch)));
             }
         }
-        if wanted.is_empty() {
-            break;
-        }
+        Ok(keys)
+    });
+    for (key_id, epoch) in to_replace.unwrap_or_default() {
+        cx.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, Reason::Write);
     }
-    opened.sort_by_key(|(_, one)| one.epoch);
-    Ok(opened)
+    if now || d.what.ends_epochs() {
+        cx.deleters.wake();
+    }
 }
 
-/// Whether a custodian had already released a share under this lease key, which never arrived.
-fn answer_lost(e: &NoQuorum) -> bool {
-    let used = Refusal::Mandate(MandateRefusal::LeaseKeyUsed);
-    e.refused.iter().any(|(_, why)| *why == used)
+impl LeaderOperation for ListDeletions {
+    type Reply = DeletionList;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, after, limit) = (self.chat, self.query.after, self.query.limit.0);
+        let (account, cx) = (signer(leader, &chat).await?, leader.keys.clone());
+        let list = blocking(move || {
+            let rows =
+                cx.shard(&chat).view(|kv| deletions(kv, &chat, &account, after.as_ref(), limit))?;
+            let brief =
+                |row| Ok(Deletion { keys: Vec::new(), ..report(&cx, &chat, row)?.deletion });
+            rows.iter().map(brief).collect::<Result<Vec<_>>>()
+        });
+        let deletions = list.await??;
+        let next = deletions.get(limit - 1).map(|last| last.id);
+        Ok((leader.index, DeletionList { deletions, next }))
+    }
+}
+
+impl LeaderOperation for GetDeletion {
+    type Reply = Deletion;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let Self { chat, deletion } = self;
+        let (index, proof) = GetDeletionProof { chat, deletion }.run(leader).await?;
+        Ok((index, proof.deletion))
+    }
+}
+
+impl LeaderOperation for GetDeletionProof {
+    type Reply = DeletionProof;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let account = signer(leader, &self.chat).await?;
+        Ok((leader.index, show(leader, self.chat, account, self.deletion).await?))
+    }
+}
+
+/// Admits a caller who need not be a member any more. It sees only its account's deletions.
+async fn signer(leader: &Leader, chat: &ChatId) -> Result<AccountId> {
+    let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
+    access::require_chat(&who.grant, chat).map(|()| who.account())
+}
+
+async fn show(
+    cx: &Arc<Context>,
+    chat: ChatId,
+    account: AccountId,
+    hash: StatementHash,
+) -> Result<DeletionProof> {
+    let row = cx.shard(&chat).view(|kv| deletion(kv, &chat, &DeletionId { account, hash }))?;
+    let row = row.ok_or_else(|| not_found(format!("deletion {hash} of chat {chat}")))?;
+    let cx = cx.clone();
+    blocking(move || report(&cx, &chat, &row)).await?
+}
+
+fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProof> {
+    let mandate = parse(&row.statement)?;
+    let (found, admins_until_ms) = cx.shard(chat).view(|kv| {
+        let admins = admin_access(kv, mandate.deletion(), row)?;
+        let mut found = old_keys(kv, chat, row, cx.clock.wall())?;
+        found.extend(old_admin_keys(kv, &admins.retired)?);
+        Ok((found, admins.until_ms))
+    })?;
+    let (mut keys, attestations): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    let trusted = cx.transport.custodians();
+    for (custodian, status) in keys.iter_mut().flat_map(|key| &mut key.shares) {
+        // Operators declare a custodian lost by removing its descriptor.
+        if status.destroyed_ms().is_none() && !trusted.contains_key(custodian) {
+            *status = ShareStatus::Lost;
+        }
+    }
+    let facts = Deletion {
+        kept_by_others: row.kept_by_others,
+        admins_until_ms,
+        ..Deletion::new(&mandate, row.at_ms)
+    };
+    let (statement, attestations) = (Statement::from(&row.statement), attestations.concat());
+    Ok(DeletionProof { statement, deletion: facts.with_keys(keys), attestations })
+}
+
+fn parse(statement: &Envelope) -> Result<Mandate> {
+    Mandate::read(statement).map_err(|why| refused(why.code(), why))
+}
+
+fn refused(code: &str, why: impl ToString) -> OperationError {
+    HomeError::Statement { code: code.to_owned(), reason: why.to_string() }.into()
+}
+
+fn nothing_to_delete(chat: &ChatId) -> OperationError {
+    not_found(format!("a message or object to delete in chat {chat}"))
 }

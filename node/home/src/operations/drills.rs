@@ -11,9 +11,9 @@ use crate::error::{OperationError, Result, invalid, not_found};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
 use crate::shard::Shard;
-use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::sharing::possession;
-use quorate_core::types::{ChatId, CustodianId, DataKey, KeyId};
+use quorate_core::types::{AccountId, ChatId, CustodianId, EpochNo, KeyId};
+use quorate_home::deletion::Opener;
 use quorate_home::quorum::{NoQuorum, Quorum};
 use quorate_home::read;
 use quorate_protocol::api::Message;
@@ -72,11 +72,14 @@ impl LeaderOperation for DrillChat {
             if let Ok(quorum) = &result {
                 let key =
                     split.combine(leader, quorum).await.map_err(OperationError::without_retry)?;
-                opened.insert(split.key.key_id, key.data_key);
+                opened.insert(
+                    split.epoch,
+                    Opener::new(leader.config.deployment, split.key, &key.data_key),
+                );
             }
             keys.push(report(&split, &result, nonce));
         }
-        let messages = open(leader, chat, opened).await?;
+        let messages = open(leader, chat, who.account(), opened).await?;
         Ok((leader.index, Drilled { keys, messages }))
     }
 }
@@ -92,7 +95,8 @@ fn epochs(shard: &Shard, chat: &ChatId) -> Result<Vec<(u32, KeyId)>> {
         let first = last.saturating_sub(most - 1);
         let mut out = Vec::new();
         for epoch in first..=last {
-            let row = read::epoch(kv, chat, epoch)?.filter(|row| row.opened_ms.is_some());
+            let row =
+                read::epoch(kv, chat, epoch)?.filter(|row| row.opened_ms.is_some() && !row.ended);
             out.extend(row.map(|row| (epoch, row.key_id)));
         }
         Ok(out)
@@ -140,19 +144,18 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
 async fn open(
     cx: &Arc<DataKeys>,
     chat: ChatId,
-    keys: BTreeMap<KeyId, DataKey>,
+    reader: AccountId,
+    mut keys: BTreeMap<EpochNo, Opener>,
 ) -> Result<Vec<Message>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
     let cx = cx.clone();
     let work = move || {
-        let (records, _) = open_records::load(&cx, &chat, 1, MESSAGES_MAX)?;
-        let keys: BTreeMap<_, _> =
-            keys.iter().map(|(id, key)| (*id, Subkeys::derive(key))).collect();
+        let (records, _) = open_records::load(&cx, &chat, &reader, 1, MESSAGES_MAX)?;
         let mut out = Vec::with_capacity(records.len());
         for (id, row) in records {
-            if let Some(key) = keys.get(&row.key_id) {
+            if let Some(key) = keys.get_mut(&row.epoch) {
                 out.push(open_records::open(&cx, key, &chat, id, row)?);
             }
         }

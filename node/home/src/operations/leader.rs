@@ -55,6 +55,9 @@ impl ShardRef {
 /// Chats whose entry in [`Parts::chains`] is kept while not in use.
 const CHAINS_MAX: usize = 4_096;
 
+/// After an outage, reads wait for the timers that are later than this.
+const TIMER_LATE_MS_MAX: u64 = 1_000;
+
 /// The parts of a node that operations work with.
 pub struct Parts {
     pub keys: Arc<DataKeys>,
@@ -112,6 +115,9 @@ pub async fn perform<O: LeaderOperation>(
     let shard = parts.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
+    if !O::WRITES {
+        shard.end_timers(TIMER_LATE_MS_MAX).await?;
+    }
     let leader = Leader { parts: parts.clone(), shard, caller, index };
     let mut is_current = !O::WRITES;
     let (index, value) = loop {

@@ -3,7 +3,7 @@
 use crate::access::require_right;
 use crate::error::no_chat;
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::membership::{self, ChatAction, Invite};
+use quorate_authz::membership::{ChatAction, Invite};
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
 use quorate_home::read;
@@ -18,20 +18,24 @@ impl LeaderOperation for ListMembers {
         let (chat, after, limit) = (&self.chat, self.query.after, self.query.limit.0);
         leader.reader(*chat).await?;
         let (row, rows) = leader.shard.view(|kv| {
-            let rows = read::members(kv, chat, after.as_ref(), limit)?;
+            let mut rows = Vec::new();
+            for (id, row) in read::members(kv, chat, after.as_ref(), limit)? {
+                rows.push((id, row.from_epoch, read::member(kv, chat, &id)?.map(|m| m.role)));
+            }
             Ok((read::chat(kv, chat)?, rows))
         })?;
         let head = row.ok_or_else(|| no_chat(chat))?.head.head;
-        let next = rows.last().filter(|_| rows.len() == limit).map(|(id, _)| id.to_string());
-        let member = |(account, row): (AccountId, membership::Member)| Member {
+        let next = rows.last().filter(|_| rows.len() == limit).map(|(id, ..)| id.to_string());
+        let member = |(account, from_epoch, role): (AccountId, _, _)| Member {
             account: account.to_string(),
-            role: match row.role {
-                Role::Creator => "creator",
-                Role::Admin => "admin",
-                Role::Member => "member",
+            role: match role {
+                Some(Role::Creator) => "creator",
+                Some(Role::Admin) => "admin",
+                Some(Role::Member) => "member",
+                None => "closed",
             }
             .to_owned(),
-            from_epoch: row.from_epoch,
+            from_epoch,
         };
         let members = rows.into_iter().map(member).collect();
         Ok((leader.index, Members { number: head.number, hash: head.hash, members, next }))

@@ -2,8 +2,8 @@
 
 use crate::access::{self, Author};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::open_records;
 use crate::operations::write_records::{self, NewRecords};
+use crate::operations::{deletions, open_records};
 use quorate_authz::grant::Grant;
 use quorate_core::planted::planted;
 use quorate_home::read;
@@ -40,8 +40,13 @@ impl LeaderOperation for EditMessage {
             let row = leader.shard.view(|kv| read::record(kv, &self.chat, self.id))?;
             self.revision = row.map_or(self.revision, |row| row.revision);
         }
-        let who = Author::Person(leader.writer(self.chat).await?);
-        write_records::edit(leader, &who, self).await
+        let (who, now) = (leader.writer(self.chat).await?, self.body.now);
+        let (mandate, former) =
+            deletions::command(leader, &who, self.chat, &self.body.former, now)?;
+        let (index, written) =
+            write_records::edit(leader, &Author::Person(who.clone()), self, former).await?;
+        deletions::follow_up(leader, &who, &mandate, now, written.repeated);
+        Ok((index, written))
     }
 }
 

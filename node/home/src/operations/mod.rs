@@ -32,11 +32,14 @@ use quorate_protocol::api::events::RenewStream;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, StartUpload,
 };
+use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen, SetChatTimer};
 use quorate_protocol::api::{
-    AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeployment,
-    GetMessage, GetStatus, ListChats, ListInvites, ListMembers, ListMessages, ResealProfile,
-    SubmitAccountStatement, SubmitChatStatement, SubmitDeletion,
+    AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeletion,
+    GetDeletionProof, GetDeployment, GetMessage, GetStatus, ListChats, ListDeletions, ListInvites,
+    ListMembers, ListMessages, PlanDeletion, ResealProfile, SubmitAccountStatement,
+    SubmitChatStatement, SubmitDeletion,
 };
+use quorate_protocol::releases::ListKeyReleases;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -84,10 +87,13 @@ operations! {
     // Client operations that run on the leader of the chat's shard.
     leader:
         AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
-        AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion, DrillChat,
+        AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
+        PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, DrillChat,
+        SetChatTimer, GetChatTimer, MarkSeen, ListRemovedTexts,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).
-    node: ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
+    node: ListKeyReleases,
+        ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
     // Operations without a client route.
     internal:
         ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,

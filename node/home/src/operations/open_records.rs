@@ -8,17 +8,17 @@ use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use quorate_authz::grant::Grant;
-use quorate_core::crypto::message;
-use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
-use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId};
+use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
+use quorate_home::deletion::list::{Ciphertext, Opener};
+use quorate_home::deletion::read::{page_for, record_for};
 use quorate_home::read;
 use quorate_home::rows::RecordRow;
 use quorate_http::home_api::HomeError;
 use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{Content, Message, Page};
 use quorate_protocol::peer::{KeyRef, Reason};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub async fn page(
 ) -> Result<Page> {
     let (work, allowed) = (cx.clone(), who.clone());
     let first = blocking(move || -> Result<_> {
-        let (mut records, next) = load(&work, &chat, from, limit)?;
+        let (mut records, next) = load(&work, &chat, &allowed.account(), from, limit)?;
         let skipped = records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
         let page = Page { messages: Vec::new(), skipped: skipped as u64, next };
         let (keys, missing) = leased(&work, &allowed, &chat, &records)?;
@@ -68,12 +68,12 @@ pub async fn message(
     chat: ChatId,
     id: MessageId,
 ) -> Result<Message> {
-    let row = cx.shard(&chat).view(|kv| read::record(kv, &chat, id))?;
+    let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &who.account(), id))?;
     let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
     let lease = cx.key(KeyRef { chat, key_id: row.key_id }, row.epoch, Reason::Read, who).await?;
     // Decrypting a small record is cheaper than a thread hop.
     let (small, cx) = (row.sealed.len() < 16 << 10, cx.clone());
-    let work = move || open(&cx, &lease.subkeys(), &chat, id, row);
+    let work = move || open(&cx, &mut cx.opener(&lease), &chat, id, row);
     let message = if small { work()? } else { blocking(work).await?? };
     metrics::counter!("quorate_home_records_read_total").increment(1);
     Ok(message)
@@ -90,15 +90,17 @@ pub fn prefetch(
     let (cx, grant) = (cx.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
     tokio::task::spawn_blocking(move || {
-        let Ok((records, _)) = load(&cx, &chat, from, limit) else {
+        let Ok((records, _)) = load(&cx, &chat, &grant.claims().account, from, limit) else {
             return;
         };
-        let keys: BTreeMap<_, _> = records.iter().map(|(_, r)| (r.key_id, r.epoch)).collect();
+        let epochs: BTreeSet<_> = records.iter().map(|(_, row)| row.epoch).collect();
         // Custodians would refuse and log each epoch from before the membership.
         let member = cx.shard(&chat).view(|kv| read::member(kv, &chat, &grant.claims().account));
         let first = member.ok().flatten().map_or(0, |member| member.from_epoch);
-        for (key_id, epoch) in keys.into_iter().filter(|(_, epoch)| *epoch >= first) {
-            cx.prefetch(&grant, KeyRef { chat, key_id }, epoch);
+        for epoch in epochs.into_iter().filter(|epoch| *epoch >= first) {
+            if let Ok(key) = cx.current_key(chat, epoch) {
+                cx.prefetch(&grant, key, epoch, Reason::Read);
+            }
         }
     });
 }
@@ -106,6 +108,7 @@ pub fn prefetch(
 pub fn load(
     cx: &DataKeys,
     chat: &ChatId,
+    reader: &AccountId,
     from: MessageId,
     limit: usize,
 ) -> Result<(Records, Option<MessageId>)> {
@@ -117,7 +120,7 @@ pub fn load(
         let (mut at, mut bytes) = (from, 0);
         while records.len() < limit && bytes < PAGE_BYTES_MAX {
             let step = STEP.min(limit - records.len());
-            let more = read::page(kv, chat, at, step)?;
+            let more = page_for(kv, chat, reader, at, step)?;
             let ended = more.len() < step;
             for (id, record) in more {
                 bytes += record.sealed.len();
@@ -127,7 +130,9 @@ pub fn load(
                     break;
                 }
             }
-            if ended {
+            if ended && bytes < PAGE_BYTES_MAX {
+                // The newest messages may be deleted.
+                at = row.next;
                 break;
             }
         }
@@ -167,10 +172,12 @@ fn open_all(
     records: Records,
     keys: &LeasedKeys,
 ) -> Result<Vec<Message>> {
-    let subkeys: BTreeMap<_, _> = keys.iter().map(|(id, lease)| (id, lease.subkeys())).collect();
+    let mut openers: BTreeMap<_, _> =
+        keys.iter().map(|(id, lease)| (*id, cx.opener(lease))).collect();
     let mut out = Vec::with_capacity(records.len());
     for (id, row) in records {
-        let key = subkeys.get(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
+        let key =
+            openers.get_mut(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
         out.push(open(cx, key, chat, id, row)?);
     }
     metrics::counter!("quorate_home_records_read_total").increment(out.len() as u64);
@@ -188,7 +195,7 @@ fn open_all(
 
 pub fn open(
     cx: &DataKeys,
-    keys: &Subkeys,
+    opener: &mut Opener,
     chat: &ChatId,
     id: MessageId,
     row: RecordRow,
@@ -199,8 +206,18 @@ pub fn open(
         metrics::counter!("quorate_home_corrupt_records_total").increment(1);
         OperationError::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
     };
-    let plain = message::open(keys, &place, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
+    let key = cx.record_key(opener, Ciphertext::record(id, &row))?;
+    let plain = key.open(&place, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
     let content: Content = serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
     let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
-    Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, content })
+    Ok(Message {
+        id,
+        revision,
+        sent_ms,
+        edited_ms,
+        account,
+        device: device.to_string(),
+        epoch,
+        content,
+    })
 }

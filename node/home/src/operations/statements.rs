@@ -17,6 +17,7 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey, StatementHash};
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
+use quorate_home::rows::CLOSURES;
 use quorate_home::{Command, read};
 use quorate_protocol::api::registry::{Account, Statement};
 use quorate_protocol::api::{AccountChain, StatementAck, StatementAcks, SubmitChatStatement};
@@ -95,6 +96,11 @@ impl LeaderOperation for SubmitChatStatement {
                 &mut settled,
             )
             .await?;
+        }
+        if replies.is_stored_anywhere()
+            && leader.shard.view(|kv| CLOSURES.is_deserted(kv, &chat))?
+        {
+            leader.shard.propose(Command::EndIfOrphaned(chat)).await?;
         }
         match replies.refused_by_all() {
             Some(why) => Err(why.clone().into()),

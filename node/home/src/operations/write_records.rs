@@ -16,8 +16,10 @@ use quorate_core::planted::planted;
 use quorate_core::types::{ChatId, DeploymentId, MessageId};
 use quorate_home::apply::rights;
 use quorate_home::command::{
-    EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages, WriteResult,
+    DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
+    WriteMessages, WriteResult,
 };
+use quorate_home::deletion::timers::Writing;
 use quorate_home::rows::{IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
@@ -196,17 +198,18 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
             continue;
         }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
-        let (key, lease) = match create_epoch::writable_key(cx, &shard, &chat, count, &who).await {
-            Ok(found) => found,
-            // This finishes at least one job, so the loop ends.
-            Err(e) if create_epoch::is_caller_error(&e) => {
-                let same = |j: &&mut AppendJob| j.append.who.same(&who);
-                let hit = group.iter_mut().filter(|j| j.done.is_some()).filter(same);
-                hit.for_each(|job| job.finish(Err(e.clone())));
-                continue;
-            }
-            Err(e) => return Err(e),
-        };
+        let (key, lease) =
+            match create_epoch::writable_key(cx, &shard, &chat, Writing::New(count), &who).await {
+                Ok(found) => found,
+                // This finishes at least one job, so the loop ends.
+                Err(e) if create_epoch::is_caller_error(&e) => {
+                    let same = |j: &&mut AppendJob| j.append.who.same(&who);
+                    let hit = group.iter_mut().filter(|j| j.done.is_some()).filter(same);
+                    hit.for_each(|job| job.finish(Err(e.clone())));
+                    continue;
+                }
+                Err(e) => return Err(e),
+            };
         turns += 1;
         if reject_uncovered(&shard, &key, group)? {
             continue;
@@ -279,7 +282,13 @@ fn reject_uncovered(shard: &Shard, key: &KeyRef, group: &mut [AppendJob]) -> Res
 }
 
 fn written(result: &WriteResult) -> Written {
-    Written { id: result.id, revision: result.revision, at_ms: result.at_ms, repeated: false }
+    Written {
+        id: result.id,
+        revision: result.revision,
+        at_ms: result.at_ms,
+        repeated: false,
+        deleted: false,
+    }
 }
 
 /// Records the results, and answers the jobs that are now complete.
@@ -338,7 +347,13 @@ async fn answer_repeats(
         }
         if job.append.profile && row.next > 0 {
             // The profile exists, but its idempotency key has expired.
-            let written = Written { id: 0, revision: 0, at_ms: row.created_ms, repeated: true };
+            let written = Written {
+                id: 0,
+                revision: 0,
+                at_ms: row.created_ms,
+                repeated: true,
+                deleted: false,
+            };
             job.finish(Ok((0, vec![written])));
             continue;
         }
@@ -375,7 +390,7 @@ async fn repeated(
 
 /// Returns the original result if `content` matches the row's digest.
 ///
-/// If the digest's key is unavailable or not granted, the comparison is skipped.
+/// If the digest's key is replaced, unavailable or not granted, the comparison is skipped.
 async fn compare(
     cx: &Arc<DataKeys>,
     who: &Author,
@@ -384,14 +399,19 @@ async fn compare(
     content: &[u8],
 ) -> Result<Written> {
     let key = KeyRef { chat: *chat, key_id: row.key_id };
-    let epoch = cx.shard(chat).view(|kv| read::epoch_of(kv, &key))?;
-    let epoch = epoch.map(|(epoch, _)| epoch).unwrap_or_default();
+    let (epoch, record) = cx
+        .shard(chat)
+        .view(|kv| Ok((read::epoch_of(kv, &key)?, read::record(kv, chat, row.id)?)))?;
+    let (IdempotencyRow { id, revision, at_ms, .. }, deleted) = (row.clone(), record.is_none());
+    let first = Written { id, revision, at_ms, repeated: true, deleted };
+    // A comparison would let the writer's device confirm guesses of deleted content.
+    let Some((epoch, _)) = epoch.filter(|_| !deleted) else { return Ok(first) };
     match cx.key_to_write(key, epoch, who).await {
         Ok(lease) if bool::from(lease.subkeys().digest(content).ct_eq(&row.digest)) => {}
         Ok(_) => return Err(HomeError::IdempotencyMismatch.into()),
         Err(e) => tracing::info!(%chat, "answered a retry without comparing its content: {e}"),
     }
-    Ok(Written { id: row.id, revision: row.revision, at_ms: row.at_ms, repeated: true })
+    Ok(first)
 }
 
 fn binding(deployment: DeploymentId, key: KeyRef, id: MessageId, revision: u32) -> RecordBinding {
@@ -447,6 +467,7 @@ pub async fn edit(
     cx: &Arc<DataKeys>,
     who: &Author,
     edit: api::EditMessage,
+    former: RecordDeletion,
 ) -> Result<(u64, Written)> {
     let api::EditMessage { chat, id, revision, body } = edit;
     let (content, idempotency) = (encode_content(&body.content)?, body.idempotency_key);
@@ -460,10 +481,14 @@ pub async fn edit(
         let author = shard.view(|kv| read::record(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
-        let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, who).await?;
+        // Keep new versions of a deleted message out of the raft log.
+        author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
+        let (key, lease) =
+            create_epoch::writable_key(cx, shard, &chat, Writing::Again(id), who).await?;
         let at = binding(cx.config.deployment, key, id, revision.saturating_add(1));
         let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
-        let command = Command::EditMessage(EditMessage { key, message: id, revision, record });
+        let edit = Box::new(EditMessage { key, message: id, revision, record });
+        let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         let (index, reply) = shard.propose(command).await?;
         match reply {
             Reply::Written(results) => match results.first() {
@@ -490,7 +515,8 @@ pub async fn reseal_profile(
 ) -> Result<u64> {
     let (shard, revision) = (cx.shard(&chat), profile.revision);
     let content = encode_content(&profile.content)?;
-    let (key, lease) = create_epoch::writable_key(cx, shard, &chat, 1, admin).await?;
+    let (key, lease) =
+        create_epoch::writable_key(cx, shard, &chat, Writing::Again(0), admin).await?;
     let place = binding(cx.config.deployment, key, 0, revision);
     let sealed = message::seal(&lease.subkeys(), &place, rand::random(), &content);
     let command = ResealProfile { key, admin: admin.account(), revision, sealed };

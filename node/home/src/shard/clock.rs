@@ -1,6 +1,7 @@
 //! The clocks of a home node.
 
 use parking_lot::Mutex;
+use quorate_core::planted::planted;
 use quorate_core::types::WallMs;
 use quorate_net::clock::NodeClock;
 use std::sync::Arc;
@@ -50,6 +51,9 @@ impl Clock {
 
     /// Returns the time if both the system clock and most custodians confirm it.
     pub(crate) fn undisputed(&self) -> Option<WallMs> {
+        if planted("timer-by-one-clock") {
+            return Some(self.node.system_ms());
+        }
         let (now, agreed) = (self.wall(), self.offset_ms.lock().is_some());
         (agreed && now.abs_diff(self.node.system_ms()) <= CLOCK_OFF_MS_MAX).then_some(now)
     }

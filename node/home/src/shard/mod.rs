@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
-use quorate_home::command::Reply;
+use quorate_home::command::{DeletionStep, Reply};
+use quorate_home::deletion::timers::any_due;
 use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
@@ -109,6 +110,15 @@ impl Shard {
         Ok((index, reply))
     }
 
+    /// Ends the timers that are at least `overdue_ms` late. Does nothing while the time is disputed.
+    pub async fn end_timers(&self, overdue_ms: u64) -> Result<()> {
+        let Some(now) = self.clock.undisputed() else { return Ok(()) };
+        while self.view(|kv| any_due(kv, now.saturating_sub(overdue_ms)))? {
+            Box::pin(self.propose_at(now, Command::Sweep)).await?;
+        }
+        Ok(())
+    }
+
     /// See [`ShardGroup::read_index`].
     pub async fn read_index(&self) -> Result<u64> {
         if planted("stale-read") {
@@ -152,7 +162,7 @@ fn adds_data(command: &Command) -> bool {
         command,
         Command::CreateChat(_)
             | Command::WriteMessages(_)
-            | Command::EditMessage(_)
+            | Command::Deletion(DeletionStep::Edit(..))
             | Command::Upload(UploadStep::Begin(_))
     )
 }

@@ -2,7 +2,7 @@
 
 use super::world::{DEPLOYMENT, content, wall};
 use quorate_authz::chain::{SequenceError, Source};
-use quorate_authz::deletion::{self, Mandate, MandateRefusal};
+use quorate_authz::deletion::{self, Deletion, DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{
     ChatRange, Claims, Grant, GrantAction, GrantContext, GrantRefusal, decide, decide_grant,
@@ -97,6 +97,26 @@ impl Person {
             device: self.device(),
             change,
         }))
+    }
+    /// A deletion in the chat's first epoch.
+    pub fn deletion(self, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
+        Deletion {
+            deployment: DEPLOYMENT,
+            home: HomeId::new("ae").unwrap(),
+            chat,
+            account: self.account(),
+            device: self.device(),
+            what,
+            messages: messages.to_vec(),
+            range: None,
+            objects: Vec::new(),
+            epochs: vec![0],
+            at_ms: wall(),
+            nonce: Nonce(rand::random()),
+        }
+    }
+    pub fn sign_deletion(self, d: &Deletion) -> Statement {
+        Statement::from(&d.sign(&self.key()).unwrap())
     }
     fn signs(self, payload: &ChatPayload) -> Envelope {
         Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, payload, &[&self.key()])
@@ -304,7 +324,7 @@ impl Registry {
             now_ms: wall(),
         })?;
         let member = self.member(&d.chat, &d.account);
-        epoch.map_or(Ok(()), |epoch| mandate.decide_key(member, chat, epoch))
+        epoch.map_or(Ok(()), |epoch| mandate.decide_key(ChatKind::Group, member, chat, epoch))
     }
 
     /// Checks that the request's grant covers this epoch.

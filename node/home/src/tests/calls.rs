@@ -1,6 +1,8 @@
 //! Every operation as a method, so that tests stay short.
 
+use super::accounts::ANNA;
 use crate::Home;
+use quorate_authz::deletion::DeletionScope;
 use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, PublicKey, Revision};
 use quorate_http::home_api::{Caller, HomeError, HomeResult, Perform};
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
@@ -29,14 +31,17 @@ impl Home {
     pub async fn append(&self, caller: Caller, chat: ChatId, body: Append) -> HomeResult<Appended> {
         self.perform(caller, AppendMessages { chat, body }).await
     }
+    /// Edits a message of the first epoch, with a statement of Anna's.
     pub async fn edit(
         &self,
         caller: Caller,
         chat: ChatId,
         id: MessageId,
         revision: Revision,
-        body: Edit,
+        (idempotency_key, content): (String, Content),
     ) -> HomeResult<Written> {
+        let former = ANNA.sign_deletion(&ANNA.deletion(chat, DeletionScope::Former, &[id]));
+        let body = Edit { idempotency_key, content, former, now: false };
         self.perform(caller, EditMessage { chat, id, revision, body }).await
     }
     pub async fn message(

@@ -1,192 +1,201 @@
-//! Storing deletion statements, and obtaining keys under their mandates.
+//! The leader's work after a deletion, with shards and custodians in memory.
 
-use super::accounts::{ANNA, BORIS, Person};
-use super::world::{DEPLOYMENT, World, append, caller, id, policy, wall};
+use super::accounts::{ANNA, BORIS};
+use super::world::{Mode, World, append, caller, content, id, policy, until, wall};
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
-use quorate_authz::grant::{Claims, GrantAction};
-use quorate_authz::membership::ChatChange;
-use quorate_authz::standing::{DeviceStanding, Role};
-use quorate_core::types::{ChatId, HomeId, Nonce};
-use quorate_home::read;
-use quorate_http::home_api::{Caller, HomeError};
-use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{Deletion as DeletionReply, PostDeletion};
-use quorate_protocol::peer::{FreezeScope, KeyRef};
+use quorate_authz::grant::GrantAction;
+use quorate_core::types::{BlobId, ChatId};
+use quorate_http::home_api::{HomeApi, HomeError, Perform};
+use quorate_protocol::api::objects::BeginUpload;
+use quorate_protocol::api::{
+    self, DeletionLevel, GetDeletion, KeyStage, PostDeletion, ShareStatus,
+};
+use quorate_protocol::peer::Refusal;
+use std::sync::atomic::Ordering;
 
-/// A chat of Anna's with messages 1 and 2 in its first epoch.
+const WAIT_MS: u64 = 60_000;
+
+/// A chat of Anna's with the messages "x" and "y" in its first epoch.
 async fn written() -> (World, ChatId) {
     let w = World::new();
     let chat = w.chat("a").await;
-    let done = w.home().append(caller(), chat, append(&["x", "y"]));
-    done.await.unwrap();
-    w.drop_leases();
+    w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap();
     (w, chat)
 }
 
-fn by(who: Person, chat: ChatId, messages: &[u64]) -> Deletion {
-    Deletion {
-        deployment: DEPLOYMENT,
-        home: HomeId::new("ae").unwrap(),
-        chat,
-        account: who.account(),
-        device: who.device(),
-        whose: DeletionScope::Own,
-        messages: messages.to_vec(),
-        epochs: vec![0],
-        at_ms: wall(),
-        nonce: Nonce([7; 16]),
-    }
+pub fn of_messages(chat: ChatId, messages: &[u64]) -> Deletion {
+    ANNA.deletion(chat, DeletionScope::Anyone, messages)
 }
 
-async fn tell(
+pub async fn submit(w: &World, d: &Deletion, now: bool) -> Result<api::Deletion, HomeError> {
+    let request = PostDeletion { statement: ANNA.sign_deletion(d), now };
+    Ok(w.homes[1].delete(caller(), d.chat, request).await?.value)
+}
+
+fn set_lag(w: &World, entries: u64) {
+    w.groups.iter().for_each(|group| group.lag.store(entries, Ordering::Relaxed));
+}
+
+async fn wait_for(
     w: &World,
-    caller: Caller,
     d: &Deletion,
-    signer: Person,
-    check: bool,
-) -> Result<DeletionReply, HomeError> {
-    let statement = Statement::from(&d.sign(&signer.key()).unwrap());
-    let request = PostDeletion { statement, check };
-    // Through the node that does not lead.
-    Ok(w.homes[1].delete(caller, d.chat, request).await?.value)
-}
-
-fn code(told: Result<DeletionReply, HomeError>) -> String {
-    match told {
-        Err(HomeError::Statement { code, .. }) => code,
-        other => format!("{other:?}"),
-    }
-}
-
-fn releases(w: &World) -> u64 {
-    let custodians = policy().custodians();
-    custodians.iter().map(|c| w.net.get(c).releases).sum()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_is_kept_and_its_mandate_opens_its_epochs_without_a_lease() {
-    let (w, chat) = written().await;
-    let d = by(ANNA, chat, &[1, 2]);
-    let told = tell(&w, caller(), &d, ANNA, false).await.unwrap();
-    assert_eq!((told.messages, &told.epochs[..]), (2, &[0][..]));
-    assert_eq!(told.mandate_ends_ms, d.at_ms + MANDATE_LIFE_MS);
-    assert!(!told.repeated && told.checked.is_none());
-    assert_eq!(releases(&w), 0, "keeping it asks for no key");
-
-    // Retry, this time checking that custodians honour the mandate.
-    let again = tell(&w, caller(), &d, ANNA, true).await.unwrap();
-    assert_eq!((&again.id, again.repeated), (&told.id, true));
-    assert_eq!(again.recorded_ms, told.recorded_ms);
-    let checked = again.checked.unwrap();
-    assert_eq!((checked.len(), checked[0].epoch), (1, 0));
-    assert_eq!((checked[0].messages, checked[0].custodians.len()), (2, 3));
-    assert_eq!(releases(&w), 3, "a minimal set, once");
-    let shard = w.home().parts.shard(&chat);
-    let row = shard.view(|kv| read::epoch(kv, &chat, 0)).unwrap().unwrap();
-    let key_id = row.key_id;
-    for home in &w.homes {
-        let leased = home.parts.leases.get(&KeyRef { chat, key_id });
-        assert!(leased.is_none(), "a key taken by mandate is not leased");
-    }
-    // Nothing was erased.
-    let all = w.all(chat).await;
-    assert_eq!(all.iter().map(|m| m.id).collect::<Vec<_>>(), [1, 2]);
-    assert!(all.iter().all(|m| m.epoch == 0));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_answer_is_asked_for_again_under_another_lease_key() {
-    let (w, chat) = written().await;
-    for custodian in policy().custodians() {
-        w.net.get(&custodian).loses_mandates = 1;
-    }
-    let d = by(ANNA, chat, &[1]);
-    let told = tell(&w, caller(), &d, ANNA, true).await.unwrap();
-    assert_eq!(told.checked.unwrap()[0].messages, 1);
-
-    // Refusals are reported, but the statement stays recorded.
-    for custodian in policy().custodians() {
-        let mut custodian = w.net.get(&custodian);
-        custodian.freezes.insert(FreezeScope::Chat(chat), 1);
-    }
-    let other = by(ANNA, chat, &[2]);
-    let e = tell(&w, caller(), &other, ANNA, true).await.unwrap_err();
-    assert!(e.to_string().contains("frozen"), "{e}");
-    for custodian in policy().custodians() {
-        let mut custodian = w.net.get(&custodian);
-        custodian.freezes.clear();
-        let lost = (ANNA.account(), DeviceStanding::Revoked);
-        custodian.registry.devices.insert(ANNA.device(), lost);
-    }
-    w.home().parts.directory.clear();
-    let e = tell(&w, caller(), &other, ANNA, true).await.unwrap_err();
-    assert!(matches!(e, HomeError::Denied { .. }), "{e:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_ones_own_messages_unless_an_admin_says_otherwise() {
-    let (w, chat) = written().await;
-    let shard = w.home().parts.shard(&chat);
-    let row = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap();
-    let head = row.head.head;
-    let add = ChatChange::Add { account: BORIS.account(), role: Role::Member, from_epoch: 0 };
-    let statement = ANNA.says(chat, head.number + 1, head.hash, add);
-    let said = w.home().chat_statement(caller(), chat, Statement::from(&statement));
-    said.await.unwrap();
-    let boris = || BORIS.calls(&[chat]);
-    w.home().append(boris(), chat, append(&["b"])).await.unwrap();
-    // Of another device of Anna's account, revoked since.
-    let phone = Person(3);
-    let stands = |standing: fn([u8; 32]) -> DeviceStanding| {
-        for custodian in policy().custodians() {
-            let row = (ANNA.account(), standing(phone.public()));
-            let mut custodian = w.net.get(&custodian);
-            custodian.registry.devices.insert(phone.device(), row);
+    holds: impl Fn(&api::Deletion) -> bool,
+) -> api::Deletion {
+    let deletion = quorate_core::types::StatementHash(d.sign(&ANNA.key()).unwrap().hash());
+    let deadline = wall() + WAIT_MS;
+    loop {
+        let shown =
+            w.home().perform(caller(), GetDeletion { chat: d.chat, deletion }).await.unwrap().value;
+        if holds(&shown) {
+            return shown;
         }
-        w.home().parts.directory.clear();
-    };
-    stands(|public| DeviceStanding::Live { public });
-    let claims = Claims { account: ANNA.account(), ..phone.claims(&[chat]) };
-    let sent = w.home().append(phone.shows(claims), chat, append(&["p"]));
-    sent.await.unwrap();
-    stands(|_| DeviceStanding::Revoked);
+        assert!(wall() < deadline, "{shown:?}");
+        crate::shard::sleep_ms(10).await;
+    }
+}
 
-    let mine = tell(&w, caller(), &by(ANNA, chat, &[1, 4]), ANNA, false).await;
-    assert_eq!(mine.unwrap().messages, 2, "one account, two devices");
-    let his = tell(&w, caller(), &by(ANNA, chat, &[1, 3]), ANNA, false).await;
-    assert_eq!(code(his), "role_missing");
-    let hers = tell(&w, boris(), &by(BORIS, chat, &[1]), BORIS, false).await;
-    assert_eq!(code(hers), "role_missing");
-    let anyone = |who| Deletion { whose: DeletionScope::Anyone, ..by(who, chat, &[1, 3]) };
-    let member = tell(&w, boris(), &anyone(BORIS), BORIS, false).await;
-    assert_eq!(code(member), "role_missing");
-    let creator = tell(&w, caller(), &anyone(ANNA), ANNA, true).await.unwrap();
-    assert_eq!(creator.checked.unwrap()[0].messages, 2);
+/// Deletes without a collection window, and waits until all custodians have attested.
+pub async fn purge(w: &World, d: &Deletion) {
+    set_lag(w, 0);
+    submit(w, d, true).await.unwrap();
+    wait_for(w, d, |shown| shown.level == DeletionLevel::Purged).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_fit_its_caller_or_the_records_is_not_kept() {
+async fn the_old_key_leaves_the_lease_then_waits_for_all_voters_and_is_erased_again_after_a_rollback()
+ {
     let (w, chat) = written().await;
-    let forged = tell(&w, caller(), &by(ANNA, chat, &[1]), BORIS, false).await;
-    assert_eq!(code(forged), "signature");
-    let anothers = tell(&w, caller(), &by(BORIS, chat, &[1]), BORIS, false).await;
-    let e = anothers.unwrap_err();
-    assert!(e.to_string().contains("different devices"), "{e}");
-    let stranger = by(BORIS, chat, &[1]);
-    let e = tell(&w, BORIS.calls(&[chat]), &stranger, BORIS, false).await;
-    assert!(matches!(e, Err(HomeError::Denied { .. })), "{e:?}");
-    let wide = Deletion { epochs: vec![0, 1], ..by(ANNA, chat, &[1]) };
-    assert_eq!(code(tell(&w, caller(), &wide, ANNA, false).await), "epochs");
-    let missing = tell(&w, caller(), &by(ANNA, chat, &[9]), ANNA, false).await;
-    assert!(matches!(missing, Err(HomeError::NotFound { .. })), "{missing:?}");
-    let old = Deletion { at_ms: wall() - MANDATE_LIFE_MS, ..by(ANNA, chat, &[1]) };
-    assert_eq!(code(tell(&w, caller(), &old, ANNA, false).await), "horizon_over");
-    // A read grant does not allow deletion.
-    let mut claims = ANNA.claims(&[chat]);
-    claims.actions = vec![GrantAction::Read];
-    let reads = tell(&w, ANNA.shows(claims), &by(ANNA, chat, &[1]), ANNA, false).await;
-    assert!(matches!(reads, Err(HomeError::Denied { .. })), "{reads:?}");
-    let told = tell(&w, caller(), &by(ANNA, chat, &[1]), ANNA, false).await.unwrap();
-    assert!(!told.repeated, "none of those was kept");
-    assert!(w.net.get(&id("ch")).releases == 0);
+    let (old, d) = (w.home().parts.current_key(chat, 0).unwrap(), of_messages(chat, &[2]));
+    let first = submit(&w, &d, false).await.unwrap();
+    assert_eq!((first.level, first.keys[0].stage), (DeletionLevel::Hidden, KeyStage::Collecting));
+    assert!(w.home().parts.leases.get(&old).is_some());
+    set_lag(&w, 999);
+    w.net.set(&["sg"], Mode::Lies);
+    assert!(submit(&w, &d, true).await.unwrap().repeated);
+    wait_for(&w, &d, |shown| shown.keys[0].stage == KeyStage::Replicating).await;
+    until("the lease ends", WAIT_MS, || w.home().parts.leases.get(&old).is_none()).await;
+    assert_eq!(w.net.releases(), 0, "the lease was used");
+    let all = w.all(chat).await;
+    assert_eq!((all.len(), &all[0].content), (1, &content("x")));
+    let again = w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap().value;
+    assert!(again.messages.iter().map(|m| (m.id, m.deleted)).eq([(1, false), (2, true)]));
+    let has_erased = |name| w.net.get(&id(name)).tombstones.contains(&old.key_id);
+    assert!(!has_erased("ch"));
+
+    set_lag(&w, 0);
+    until("sg answers", WAIT_MS, || has_erased("sg")).await;
+    let shown = wait_for(&w, &d, |shown| shown.keys[0].remaining().len() <= 1).await;
+    assert_eq!(shown.keys[0].shares[&id("sg")], ShareStatus::Pending, "its signature is false");
+    w.net.get(&id("ch")).tombstones.clear();
+    w.net.get(&id("ch")).rolled_back_ms = wall();
+    until("ch is asked again", WAIT_MS, || has_erased("ch")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_uses_the_mandate_and_asks_again_after_a_lost_answer() {
+    let (w, chat) = written().await;
+    let each = |exhausted| {
+        for custodian in policy().custodians() {
+            let mut custodian = w.net.get(&custodian);
+            (custodian.exhausted, custodian.loses_mandates) = (exhausted, 1);
+        }
+    };
+    w.drop_leases();
+    each(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
+    let d = of_messages(chat, &[1]);
+    assert_eq!(submit(&w, &d, true).await.unwrap().keys[0].stage, KeyStage::Opening);
+    w.elect(2);
+    each(None);
+    wait_for(&w, &d, |shown| shown.level == DeletionLevel::Purged).await;
+    assert_eq!(w.homes[1].parts.leases.metrics().0, 0, "neither key is leased");
+    assert_eq!(w.all(chat).await[0].content, content("y"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_and_readers_go_on_while_keys_are_replaced() {
+    let (w, chat) = written().await;
+    w.home().append(caller(), chat, append(&["3", "4", "5", "6"])).await.unwrap();
+    let is_done = std::sync::atomic::AtomicBool::new(false);
+    let delete = async {
+        for message in 1..=6 {
+            purge(&w, &of_messages(chat, &[message])).await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let write = async {
+        let mut texts = Vec::new();
+        while !is_done.load(Ordering::Relaxed) && texts.len() < 500 {
+            let text = format!("w{}", texts.len());
+            w.home().append(caller(), chat, append(&[&text])).await.unwrap();
+            texts.push(content(&text));
+        }
+        texts
+    };
+    let read = async {
+        while !is_done.load(Ordering::Relaxed) {
+            w.all(chat).await;
+        }
+    };
+    let ((), texts, ()) = tokio::join!(delete, write, read);
+    w.drop_leases();
+    assert_eq!(Vec::from_iter(w.all(chat).await.into_iter().map(|m| m.content)), texts);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_and_uploads_outlive_a_deletion_in_their_epoch_but_not_the_chat() {
+    let (w, chat) = written().await;
+    let (home, mut blobs) = (w.home(), Vec::<BlobId>::new());
+    for name in ["goes", "stays", "unfinished"] {
+        let request = serde_json::json!({"idempotency_key": name, "length": 1, "name": name});
+        let request: BeginUpload = serde_json::from_value(request).unwrap();
+        blobs.push(home.begin(caller(), chat, request).await.unwrap().value.id.parse().unwrap());
+    }
+    let finish = async |blob| {
+        home.put_chunk(caller(), chat, blob, 0, vec![7].into()).await.unwrap();
+        home.complete(caller(), chat, blob).await.unwrap();
+    };
+    finish(blobs[0]).await;
+    finish(blobs[1]).await;
+    purge(&w, &Deletion { objects: vec![blobs[0]], ..of_messages(chat, &[]) }).await;
+    finish(blobs[2]).await;
+    let names = async || {
+        let list = home.list(caller(), chat, None, 9).await.unwrap().value.objects;
+        std::collections::BTreeSet::from_iter(list.into_iter().map(|object| object.name.unwrap()))
+    };
+    assert!(names().await.iter().eq(["stays", "unfinished"]));
+
+    w.drop_leases();
+    purge(&w, &ANNA.deletion(chat, DeletionScope::Clear, &[])).await;
+    assert!(names().await.is_empty() && w.all(chat).await.is_empty());
+    assert_eq!(home.chat(caller(), chat, true).await.unwrap().value.profile, Some(content("a")));
+    let end = Deletion { epochs: Vec::new(), ..ANNA.deletion(chat, DeletionScope::Chat, &[]) };
+    purge(&w, &end).await;
+    assert!(submit(&w, &end, false).await.unwrap().repeated);
+    assert!(w.net.get(&id("ch")).stored.is_empty());
+    assert!(home.create_chat(caller(), ANNA.founds("a")).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
+    let (w, chat) = written().await;
+    let (hers, his) = (of_messages(chat, &[1]), BORIS.deletion(chat, DeletionScope::Own, &[1]));
+    let old = Deletion { at_ms: wall() - MANDATE_LIFE_MS, ..hers.clone() };
+    let mut read_only = ANNA.claims(&[chat]);
+    read_only.actions = vec![GrantAction::Read];
+    for (caller, statement, why) in [
+        (caller(), BORIS.sign_deletion(&hers), "signature"),
+        (caller(), BORIS.sign_deletion(&his), "different devices"),
+        (BORIS.calls(&[chat]), BORIS.sign_deletion(&his), "NotMember"),
+        (caller(), ANNA.sign_deletion(&old), "horizon_over"),
+        (caller(), ANNA.sign_deletion(&of_messages(chat, &[9])), "NotFound"),
+        (ANNA.shows(read_only), ANNA.sign_deletion(&hers), "ActionNotGranted"),
+    ] {
+        let e =
+            w.home().delete(caller, chat, PostDeletion { statement, now: true }).await.unwrap_err();
+        assert!(format!("{e:?}").contains(why), "{e:?}");
+    }
+    assert_eq!(w.all(chat).await.len(), 2);
+    let deletion = submit(&w, &hers, false).await.unwrap().id;
+    let shown = w.home().perform(BORIS.calls(&[chat]), GetDeletion { chat, deletion }).await;
+    assert!(matches!(shown, Err(HomeError::NotFound { .. })), "{shown:?}");
 }

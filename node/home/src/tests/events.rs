@@ -46,8 +46,7 @@ async fn ended(stream: &mut BoxStream<'static, Notification>) -> String {
 }
 
 async fn edit(w: &World, chat: ChatId, id: u64, revision: u32) {
-    let request =
-        Edit { idempotency_key: format!("e-{id}-{revision}"), content: content("edited") };
+    let request = (format!("e-{id}-{revision}"), content("edited"));
     let done = w.home().edit(caller(), chat, id, revision, request).await;
     assert_eq!(done.unwrap().value.revision, revision + 1);
 }

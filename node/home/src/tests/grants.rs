@@ -11,7 +11,7 @@ use quorate_core::types::{ChatId, DeploymentId, EpochNo, HomeId, PublicKey, Requ
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError, HomeResult};
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{ChatHead, Edit, StatementAcks};
+use quorate_protocol::api::{ChatHead, StatementAcks};
 use quorate_protocol::peer::{ChainId, Refusal};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -120,7 +120,7 @@ async fn every_operation_looks_at_the_grant() {
             [message, page, shown, members]
         }
     };
-    let edit = |text: &str| Edit { idempotency_key: format!("e-{text}"), content: content(text) };
+    let edit = |text: &str| (format!("e-{text}"), content(text));
     let mut claims = ANNA.claims(&[chat]);
     claims.actions = vec![GrantAction::Read];
     let reader = ANNA.shows(claims);

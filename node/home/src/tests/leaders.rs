@@ -68,7 +68,7 @@ async fn node(
 async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
     let w = RaftWorld::new();
     let stop = CancellationToken::new();
-    let feed = CustodianReply::Feed(Feed { position: 7, freezes: Vec::new() });
+    let feed = CustodianReply::Feed(Feed { position: 7, freezes: Vec::new(), ..Feed::default() });
     let role = CertRole::Custodian;
     let believed = [
         (forged(&w.ch, role, "ch", 9), true),

@@ -18,7 +18,7 @@ use quorate_home::command::Command;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError};
-use quorate_protocol::api::{CreateChat, Edit};
+use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -94,7 +94,7 @@ async fn an_edit_is_conditional_on_the_revision() {
     let w = World::new();
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
-    let edit = |key: &str, text: &str| Edit { idempotency_key: key.into(), content: content(text) };
+    let edit = |key: &str, text: &str| (key.into(), content(text));
     let done = w.homes[1].edit(caller(), chat, 1, 0, edit("e", "x2")).await.unwrap().value;
     assert_eq!((done.id, done.revision, done.repeated), (1, 1, false));
     let again = w.homes[1].edit(caller(), chat, 1, 0, edit("e", "x2")).await.unwrap().value;
@@ -336,7 +336,7 @@ async fn a_leader_that_has_not_caught_up_does_not_refuse_a_valid_write() {
     // The leader lacks first the message, then its newest revision.
     for revision in 0..2 {
         *group.stale.lock().unwrap() = Some(std::mem::replace(&mut before, state()));
-        let edit = Edit { idempotency_key: revision.to_string(), content: content("y") };
+        let edit = (revision.to_string(), content("y"));
         w.home().edit(caller(), chat, 1, revision, edit).await.unwrap();
     }
 }

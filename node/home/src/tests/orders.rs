@@ -224,6 +224,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
             chunk_bytes: None,
             name: Some("cat.jpg".into()),
             media_type: None,
+            seen_ttl_s: None,
         };
         let upload = objects.begin(caller(), chat, request).await.unwrap().value;
         let id: BlobId = upload.id.parse().unwrap();
@@ -267,4 +268,20 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     for home in &w.homes {
         assert!(home.parts.leases.get(&key_of(&w, chat, 0)).is_none());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_gets_no_deleted_message_and_the_others_under_the_new_key() {
+    let w = World::new();
+    let (chat, sent) = written(&w).await;
+    let signed_order = signed_order(&[chat], sent[0], sent[2]);
+    approve(&w, read_order(&signed_order, &DEPLOYMENT).unwrap().0, &ALL, None);
+    let disclosed =
+        async || Vec::from_iter(result(&w, &signed_order).await.1.iter().map(|r| r.message));
+    assert_eq!(disclosed().await, [1, 2]);
+    let d = super::deletions::of_messages(chat, &[1]);
+    super::deletions::submit(&w, &d, false).await.unwrap();
+    assert_eq!(disclosed().await, [2]);
+    super::deletions::purge(&w, &d).await;
+    assert_eq!(disclosed().await, [2]);
 }

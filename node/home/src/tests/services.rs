@@ -8,7 +8,6 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, HomeId, PublicKey, RequestId, Secret, ServiceId};
 use quorate_home::command::ServiceChange;
 use quorate_http::home_api::{Caller, HomeApi, HomeError};
-use quorate_protocol::api::Edit;
 
 fn key(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
@@ -102,7 +101,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     let said = ["mine", "s1", "s2", "s3", "mine again", "s4"];
     assert_eq!(texts, said.map(content));
     assert_eq!(all[1].device, id(1).to_string());
-    let edit = Edit { idempotency_key: "e".into(), content: content("e") };
+    let edit = ("e".into(), content("e"));
     let home = w.home();
     let denied = [
         home.message(service.clone(), chat, 2).await.map(drop),

@@ -25,12 +25,13 @@ use quorate_core::types::{
 };
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
-use quorate_log::EntryRef;
+use quorate_log::{EntryRef, HexBytes};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerIdentity, PeerTarget, Service, ServiceId, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::descriptor::{Body, PublicKey};
 use quorate_protocol::api::{Append, Content, Message, NewMessage};
+use quorate_protocol::erasure::{Attestation, EraseKey, EraseOutcome};
 use quorate_protocol::peer::*;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,7 @@ pub struct FakeCustodian {
     sealing: RecipientKey,
     pub mode: Mode,
     pub clock_ahead_ms: u64,
+    pub rolled_back_ms: u64,
     pub position: u64,
     pub freezes: BTreeMap<FreezeScope, u64>,
     pub stored: BTreeMap<KeyId, Stored>,
@@ -103,6 +105,7 @@ impl FakeCustodian {
             sealing: RecipientKey::generate(&mut rng),
             mode: Mode::Honest,
             clock_ahead_ms: 0,
+            rolled_back_ms: 0,
             position: 1,
             freezes: BTreeMap::new(),
             stored: BTreeMap::new(),
@@ -157,8 +160,10 @@ impl FakeCustodian {
                 &self.log_key,
             )),
             CustodianRequest::Feed { .. } => CustodianReply::Feed(Feed {
+                rolled_back_ms: self.rolled_back_ms,
                 position: self.position,
                 freezes: self.freezes.iter().map(|(s, at)| (*s, *at)).collect(),
+                ..Feed::default()
             }),
             CustodianRequest::Store(r) => {
                 self.position += 1;
@@ -170,6 +175,9 @@ impl FakeCustodian {
                     self.tombstones.insert(key.key_id);
                 }
                 CustodianReply::Abandon(vec![AbandonOutcome::Tombstoned; r.keys.len()])
+            }
+            CustodianRequest::Erase(r) => {
+                CustodianReply::Erased(r.keys.iter().map(|key| self.erase(r.chat, key)).collect())
             }
             CustodianRequest::Release(r) => CustodianReply::Release(self.release(&r)),
             CustodianRequest::MandateRelease(r) => {
@@ -197,6 +205,7 @@ impl FakeCustodian {
                 let chats = r.chats.iter();
                 let chats = chats.map(|c| self.registry.member(c, &r.account)).collect();
                 CustodianReply::Lookup(LookupReply {
+                    expires_ms: u64::MAX,
                     position: self.position,
                     device: self.registry.device(&r.account, &r.device),
                     chats,
@@ -206,6 +215,25 @@ impl FakeCustodian {
                 CustodianReply::Invalid { reason: format!("not asked in these tests: {other:?}") }
             }
         }
+    }
+
+    fn erase(&mut self, chat: ChatId, &EraseKey { epoch, key_id, .. }: &EraseKey) -> EraseOutcome {
+        self.stored.remove(&key_id);
+        self.tombstones.insert(key_id);
+        let (custodian, signature) = (self.id.clone(), HexBytes([0; 64]));
+        let unsigned = Attestation {
+            custodian,
+            chat,
+            epoch,
+            key_id,
+            policy: None,
+            entry: 0,
+            time_ms: 0,
+            purged: true,
+            signature,
+        };
+        let key = if self.mode == Mode::Lies { &self.identity } else { &self.log_key };
+        EraseOutcome::Destroyed(unsigned.sign(&DEPLOYMENT, key))
     }
 
     fn entry(&mut self) -> EntryRef {
@@ -440,6 +468,8 @@ pub struct Group {
     pub proposals: AtomicU64,
     /// Number of upcoming proposals that are applied but lose their reply.
     pub lose: AtomicU64,
+    /// Entries that node 2 lacks.
+    pub lag: AtomicU64,
     /// The state that nodes see until the next ReadIndex, like a leader that has not caught up.
     pub stale: Mutex<Option<MemKv>>,
 }
@@ -497,7 +527,7 @@ impl ShardGroup for MemShard {
         self.0.kv.lock().unwrap().1
     }
     fn lags(&self) -> Vec<(NodeId, Option<u64>)> {
-        vec![(1, Some(0)), (2, Some(3))]
+        vec![(1, Some(0)), (2, Some(self.0.lag.load(Ordering::Relaxed)))]
     }
     fn members(&self) -> Members {
         Members { voters: [1, 2].into(), learners: BTreeSet::new() }
@@ -528,6 +558,7 @@ impl World {
                 leader: watch::Sender::new((Some(1), 1)),
                 proposals: AtomicU64::new(0),
                 lose: AtomicU64::new(0),
+                lag: AtomicU64::new(3),
                 stale: Mutex::default(),
             })
         };

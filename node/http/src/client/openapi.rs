@@ -32,6 +32,7 @@ Except for the status and this document, every request needs a grant signed by t
     components(schemas(api::Problem, api::QuorumProblem)),
     tags(
         (name = "chats", description = "Chats and their profiles"),
+        (name = "deletions", description = "Delete messages, objects and chats, and prove it"),
         (name = "events", description = "Live notifications about chats"),
         (name = "members", description = "Signed statements about chats and accounts"),
         (name = "messages", description = "Append, read and edit messages"),

@@ -6,8 +6,8 @@ use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{ChatId, Outcome};
 use quorate_protocol::api::{
-    AccountChain, Chat, ChatHead, ChatList, Deletion, Members, Message, Page, QuorumProblem,
-    StatementAcks, Status, Written,
+    AccountChain, Chat, ChatHead, ChatList, Deletion, DeletionLevel, Members, Message, Page,
+    QuorumProblem, StatementAcks, Status, Written,
 };
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn messages_are_appended_paged_edited_and_cached() {
         (304, "\"0\"", 0)
     );
 
-    let edit = r#"{"idempotency_key":"e","content":{"text":"new"}}"#;
+    let edit = r#"{"idempotency_key":"e","content":{"text":"new"},"former":{"payload":"","signatures":[]}}"#;
     let at = |tag: &'static str| [GRANT, ("if-match", tag)];
     let done = bench.call_with("PUT", &format!("{base}/1"), edit, &at("\"0\"")).await;
     let written: Written = serde_json::from_slice(&done.body).unwrap();
@@ -150,7 +150,8 @@ async fn bodies_are_refused_with_what_and_where() {
     let nested = format!("{}{}", "[".repeat(112), "]".repeat(112));
     for value in [nested.as_str(), r#"{"\u0024serde_json::private::RawValue":"1"}"#] {
         let item = format!(r#"{{"idempotency_key":"a","content":{{"a":{value}}}}}"#);
-        assert!(serde_json::from_str::<quorate_protocol::api::Edit>(&item).is_err());
+        let edit = item.replacen('{', r#"{"former":{"payload":"","signatures":[]},"#, 1);
+        assert!(serde_json::from_str::<quorate_protocol::api::Edit>(&edit).is_err());
         let body = format!(r#"{{"messages":[{item}]}}"#);
         bench.call("POST", &path, &body).await.problem(400, "body_invalid");
     }
@@ -255,20 +256,20 @@ async fn members_are_paged_and_statements_passed_on() {
 }
 
 #[tokio::test]
-async fn a_deletion_statement_is_passed_on_and_checked_only_when_asked() {
+async fn a_deletion_statement_is_passed_on_with_its_urgency() {
     let bench = Bench::new().await;
     let chat = bench.chat(0).await;
     let path = format!("/v1/chats/{chat}/deletions");
-    let body = r#"{"statement":{"payload":"said","signatures":[]}}"#;
+    let body = r#"{"statement":{"payload":"clear","signatures":[]}}"#;
     let said = bench.call("POST", &path, body).await;
     assert_eq!(said.status, 201);
     assert_eq!(said.header("quorate-position"), "3:42");
     let said: Deletion = serde_json::from_slice(&said.body).unwrap();
-    assert_eq!((said.id.as_str(), said.checked), ("said", None));
-    let body = r#"{"check":true,"statement":{"payload":"said","signatures":[]}}"#;
+    assert_eq!((said.target.what.name(), said.level), ("clear", DeletionLevel::Hidden));
+    let body = r#"{"now":true,"statement":{"payload":"clear","signatures":[]}}"#;
     let said = bench.call("POST", &path, body).await;
     let said: Deletion = serde_json::from_slice(&said.body).unwrap();
-    assert_eq!(said.checked, Some(Vec::new()));
+    assert_eq!(said.level, DeletionLevel::Unreadable);
     let wrong = bench.call("POST", &path, r#"{"messages":[1]}"#).await;
     wrong.problem(400, "body_invalid");
     let elsewhere = format!("/v1/chats/{}/deletions", "ab".repeat(32));

@@ -156,7 +156,13 @@ impl Perform<AppendMessages> for FakeHome {
             for new in request.messages {
                 let id = messages.len() as u64;
                 messages.push(record(id, device, new.content));
-                written.push(Written { id, revision: 0, at_ms: 5, repeated: false });
+                written.push(Written {
+                    id,
+                    revision: 0,
+                    at_ms: 5,
+                    repeated: false,
+                    deleted: false,
+                });
             }
             Ok(Appended { messages: written })
         })
@@ -177,7 +183,13 @@ impl Perform<EditMessage> for FakeHome {
             }
             found.revision += 1;
             found.content = request.content;
-            Ok(Written { id: message, revision: found.revision, at_ms: 6, repeated: false })
+            Ok(Written {
+                id: message,
+                revision: found.revision,
+                at_ms: 6,
+                repeated: false,
+                deleted: false,
+            })
         })
         .await
     }
@@ -242,15 +254,12 @@ impl Perform<SubmitDeletion> for FakeHome {
         self.run(caller, move |chats, _| {
             let known = chats.get(&chat);
             known.ok_or_else(|| missing(format!("chat {chat}")))?;
-            Ok(Deletion {
-                id: request.statement.payload,
-                messages: 1,
-                epochs: vec![0],
-                recorded_ms: 1,
-                mandate_ends_ms: 2,
-                repeated: false,
-                checked: request.check.then(Vec::new),
-            })
+            let level = if request.now { "unreadable" } else { "hidden" };
+            let reply = serde_json::json!({
+                "id": chat, "account": chat, "target": {"what": request.statement.payload}, "recorded_ms": 1,
+                "repeated": false, "kept_by_others": false, "level": level, "waits_for": [], "keys": [],
+            });
+            Ok(serde_json::from_value(reply).unwrap())
         })
         .await
     }

@@ -60,6 +60,7 @@ fn object(id: BlobId, item: &Item) -> Object {
         opened: true,
         name: item.request.name.clone(),
         media_type: item.request.media_type.clone(),
+        seen_ttl_s: None,
     }
 }
 

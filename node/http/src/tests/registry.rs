@@ -56,6 +56,9 @@ impl RegistryApi for FakeRegistry {
         account: AccountId,
     ) -> BoxFuture<'_, RegistryResult<Account>> {
         let shown = Account {
+            closed_ms: None,
+            inactivity_months: 18,
+            restricted: false,
             id: account.to_string(),
             number: 0,
             hash: "h".into(),

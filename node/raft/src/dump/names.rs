@@ -6,13 +6,14 @@ use crate::store::{View, walk};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, KeyId};
 use quorate_custody::Held;
+use quorate_home::deletion::read::{retired, retired_ids};
 use quorate_home::read;
 use quorate_home::rows::{KeySplitRow, table};
 use quorate_log::{Entry, KeyOutcome, leaf_hash};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-const RECEIPTS_MAX: usize = 1_000_000;
+const ROWS_MAX: usize = 1_000_000;
 
 pub(super) type Printer<'a> = &'a mut dyn FnMut(Value) -> Result<(), KvError>;
 
@@ -49,7 +50,9 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
                 print(json!({"key": id, "state": "share", "chat": row.chat, "epoch": row.epoch}))?;
             }
             Held::Tombstone(t) => {
-                print(json!({"key": id, "state": "tombstone", "cause": t.cause, "held": t.held}))?;
+                print(
+                    json!({"key": id, "state": "tombstone", "cause": t.cause, "at_ms": t.time_ms, "held": t.held}),
+                )?;
             }
             Held::Nothing => {}
         }
@@ -86,7 +89,12 @@ pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
         };
         print(describe_key_split(view, id, &key_split, &unconfirmed)?)?;
     }
-    for r in read::receipts(view, RECEIPTS_MAX)? {
+    for id in retired_ids(view, None, None, ROWS_MAX)? {
+        print(
+            json!({"retired": id.key_id, "at_ms": retired(view, &id)?.map(|row| row.retired_ms)}),
+        )?;
+    }
+    for r in read::receipts(view, ROWS_MAX)? {
         print(
             json!({"receipt": {"custodian": r.custodian, "entry": r.entry, "request": r.request}}),
         )?;
@@ -110,7 +118,8 @@ fn describe_key_split(
         line["state"] = json!(state);
         return Ok(line);
     }
-    let row = read::epoch(view, &chat, key_split.epoch)?.filter(|row| row.key_id == id);
+    let row =
+        read::epoch(view, &chat, key_split.epoch)?.filter(|row| row.key_id == id && !row.ended);
     let Some(row) = row else {
         line["state"] = json!("replaced");
         return Ok(line);

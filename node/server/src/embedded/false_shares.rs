@@ -105,7 +105,7 @@ impl Service for FalseShares {
             },
             // The home asks only custodians whose feed answers.
             CustodianRequest::Feed { .. } => {
-                CustodianReply::Feed(Feed { position: 1, freezes: Vec::new() })
+                CustodianReply::Feed(Feed { position: 1, freezes: Vec::new(), ..Feed::default() })
             }
             _ => CustodianReply::Busy { reason: "not available".into(), retry_ms: 1_000 },
         };

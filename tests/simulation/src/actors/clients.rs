@@ -7,7 +7,7 @@ use crate::nodes::leader::{Leader, LeaderTicket};
 use crate::world::{DEPLOYMENT, Event, World};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, MessageId, Revision};
+use quorate_core::types::{ChatId, DeviceId, MessageId, Revision};
 use quorate_home::command::{EditMessage, NewRecord, Reply, WriteMessages};
 use quorate_home::{Command, read};
 use quorate_protocol::peer::KeyRef;
@@ -56,8 +56,8 @@ pub enum ClientReply {
     NotNow,
 }
 
-fn device() -> String {
-    "phone".into()
+fn device() -> DeviceId {
+    DeviceId([1; 32])
 }
 
 impl World {

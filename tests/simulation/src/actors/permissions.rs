@@ -332,7 +332,9 @@ impl World {
             chat,
             account: self.accounts.users[who].account,
             device: self.accounts.users[who].devices[device].id,
-            whose: match self.chance(30) {
+            range: None,
+            objects: Vec::new(),
+            what: match self.chance(30) {
                 true => DeletionScope::Anyone,
                 false => DeletionScope::Own,
             },

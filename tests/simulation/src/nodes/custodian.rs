@@ -332,6 +332,9 @@ impl World {
             | CustodianRequest::OrderAccounts(_)
             | CustodianRequest::Prove(_)
             | CustodianRequest::Programs
+            | CustodianRequest::ClosedAccounts { .. }
+            | CustodianRequest::KeyReleases { .. }
+            | CustodianRequest::Erase(_)
             | CustodianRequest::Disclosure(_)
             | CustodianRequest::AccountChain(_) => unreachable!("no leader sends it"),
             CustodianRequest::SealingKey => {

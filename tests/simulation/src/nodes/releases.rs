@@ -139,7 +139,7 @@ fn mandated(accounts: &Accounts, statement: &Envelope) -> Option<ObservedMandate
         at_ms: d.at_ms,
         chat: d.chat,
         epochs: d.epochs.iter().copied().collect(),
-        of_anyone: d.whose == DeletionScope::Anyone,
+        of_anyone: d.what == DeletionScope::Anyone,
     })
 }
 

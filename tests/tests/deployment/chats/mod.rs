@@ -2,7 +2,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod browser;
-pub(crate) mod deletions;
+mod closing;
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;

@@ -47,14 +47,14 @@ fn log_of(dir: &Path) -> String {
 }
 
 /// A stopped node's directory, with its vault and root key.
-struct Disk {
+pub(crate) struct Disk {
     dir: PathBuf,
     place: Place,
     node: u64,
 }
 
 impl Disk {
-    fn of(world: &World, name: &NodeName) -> Self {
+    pub(crate) fn of(world: &World, name: &NodeName) -> Self {
         Self {
             dir: dir_of(world, name),
             place: Place {
@@ -66,7 +66,7 @@ impl Disk {
     }
 
     /// Copies the directory, as an attacker who seizes the disk could.
-    fn image(&self, to: &Path) -> Self {
+    pub(crate) fn image(&self, to: &Path) -> Self {
         copy(&self.dir, to);
         Self { dir: to.to_owned(), place: self.place.clone(), node: self.node }
     }
@@ -87,12 +87,12 @@ impl Disk {
         Vault::open(&self.dir.join("data"), &self.place, self.node, root)
     }
 
-    fn vault(&self) -> Vault {
+    pub(crate) fn vault(&self) -> Vault {
         self.open(self.root()).unwrap()
     }
 
     /// Unwraps the stored shares with the keys of `vault`.
-    fn shares(&self, vault: &Vault) -> BTreeMap<KeyId, Share> {
+    pub(crate) fn shares(&self, vault: &Vault) -> BTreeMap<KeyId, Share> {
         let ring = Ring::of(vault);
         let open = |(key_id, row): (KeyId, ShareRow)| {
             let key = ring.wrapping_key(row.version)?;
@@ -119,8 +119,8 @@ pub(crate) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
 }
 
 /// Rotates the key, retrying because a rotation cannot directly follow another.
-fn rotate(world: &World, custodian: &str) -> String {
-    let ask = ["custodian", "keys", "rotate", custodian, "--reason", "a drill"];
+pub(crate) fn rotate(world: &World, custodian: &str) -> String {
+    let ask = ["custodian", "keys", "rotate", custodian, "--kind=wrapping", "--reason", "a drill"];
     let rotated = eventually(WAIT, || {
         let ran = world.quorate(&ask);
         let said = ran.out.contains("is in use");
@@ -404,7 +404,15 @@ fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
                 world.quorate(&["cluster", "transfer-leader", "ch", "--group", "0", "--to", &id]);
                 continue;
             }
-            world.quorate(&["custodian", "keys", "rotate", "ch", "--reason", "a drill"]);
+            world.quorate(&[
+                "custodian",
+                "keys",
+                "rotate",
+                "ch",
+                "--kind=wrapping",
+                "--reason",
+                "a drill",
+            ]);
         }
         // The two surviving nodes serve the stored shares and can rotate.
         restart_home(&mut world);

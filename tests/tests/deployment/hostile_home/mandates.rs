@@ -19,20 +19,27 @@ struct Hand<'a> {
     chat: ChatId,
 }
 
+/// Deletes message 1, in epoch 0.
+pub(super) fn deletion_by(h: &Hostile<'_>, who: &Person, chat: ChatId) -> Deletion {
+    Deletion {
+        deployment: h.deployment,
+        home: home(),
+        chat,
+        account: who.account,
+        device: device_id(&public(&who.device)),
+        range: None,
+        objects: Vec::new(),
+        what: DeletionScope::Own,
+        messages: vec![1],
+        epochs: vec![0],
+        at_ms: now_ms(),
+        nonce: Nonce(draw()),
+    }
+}
+
 impl Hand<'_> {
     fn of(&self, who: &Person) -> Deletion {
-        Deletion {
-            deployment: self.h.deployment,
-            home: home(),
-            chat: self.chat,
-            account: who.account,
-            device: device_id(&public(&who.device)),
-            whose: DeletionScope::Own,
-            messages: vec![1],
-            epochs: vec![0],
-            at_ms: now_ms(),
-            nonce: Nonce(draw()),
-        }
+        deletion_by(self.h, who, self.chat)
     }
 
     fn request(&self, s: &Envelope, lease: &RecipientKey, key_id: KeyId) -> MandateReleaseRequest {

@@ -478,6 +478,7 @@ fn outcome(why: &Refusal) -> String {
     match why {
         Refusal::Grant(why) => format!("grant_{}", why.code()),
         Refusal::Mandate(why) => format!("mandate_{}", why.code()),
+        Refusal::Tombstoned => "tombstoned".into(),
         Refusal::Frozen => "frozen".into(),
         Refusal::RequestMismatch => "request_mismatch".into(),
         Refusal::Order | Refusal::NotAuthorised => "not_authorised".into(),

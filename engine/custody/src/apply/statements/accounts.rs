@@ -25,16 +25,18 @@ impl Run<'_> {
         let Some(deployment) = self.custody.deployment else {
             return Ok(draft.refuse(NO_DEPLOYMENT));
         };
-        let (account, number, change, device, restricts) =
-            match c.envelope.read("account statement") {
-                Ok(AccountPayload::Genesis(g)) => {
-                    (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
-                }
-                Ok(AccountPayload::Statement(s)) => {
-                    (s.account, s.number, s.change.name(), s.change.device(), s.change.restricts())
-                }
-                Err(e) => return Ok(draft.refuse(e.to_string())),
-            };
+        let (account, number, change, device, restricts) = match c
+            .envelope
+            .read("account statement")
+        {
+            Ok(AccountPayload::Genesis(g)) => {
+                (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
+            }
+            Ok(AccountPayload::Statement(s)) => {
+                (s.account, s.number, s.change.name(), s.change.device(), s.change.removes_rights())
+            }
+            Err(e) => return Ok(draft.refuse(e.to_string())),
+        };
         draft.link(number, change);
         draft.open(DisclosedKind::Account, account.0);
         if let Some(device) = device {
@@ -65,8 +67,18 @@ impl Run<'_> {
         history: &AccountHistory,
     ) -> Result<u64, KvError> {
         let (account, last) = (&history.account, history.hashes().len() as u64 - 1);
-        let row =
-            AccountRow { state: AccountState::clone(history), last, digest: history.digest() };
+        let closes_ms = history.closes_ms();
+        if let Some(before) = rows::get::<AccountRow>(self.kv, &rows::account_key(account))? {
+            self.kv.delete(&rows::closes_key(before.closes_ms, account))?;
+            self.announce(&ChainId::Account(*account))?;
+        }
+        self.kv.put(&rows::closes_key(closes_ms, account), &[])?;
+        let row = AccountRow {
+            state: AccountState::clone(history),
+            last,
+            digest: history.digest(),
+            closes_ms,
+        };
         rows::put(self.kv, &rows::account_key(account), &row)?;
         rows::put(self.kv, &rows::history_key(account), history)?;
         match history.disputed().next() {

@@ -3,6 +3,7 @@
 //! `quorate_authz` checks them. This module stores them and commits to their subjects in the log.
 
 mod accounts;
+mod closing;
 mod refusals;
 
 use super::trust::shares_a_key;
@@ -16,7 +17,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::membership::{
     self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipReads,
-    MembershipRefusal, chat_id,
+    MembershipRefusal, Succession, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -31,6 +32,12 @@ struct Reads<'a> {
 }
 
 impl MembershipReads for Reads<'_> {
+    fn succession(&self) -> Result<Option<Succession>, KvError> {
+        rows::CLOSURES.succession(self.kv, &self.chat)
+    }
+    fn is_closed(&self, account: &AccountId) -> Result<bool, KvError> {
+        rows::CLOSURES.is_closed(self.kv, account)
+    }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         rows::get(self.kv, &rows::member_key(&self.chat, account))
     }
@@ -157,10 +164,12 @@ impl Run<'_> {
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
         for (who, member) in &delta.members {
+            memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
             match member {
                 Some(m) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
                 None => self.kv.delete(&rows::member_key(&chat, who))?,
             }
+            rows::CLOSURES.update(self.kv, &chat, who)?;
             let times = (delta.head.head.at_ms, draft.time_ms());
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }
@@ -173,6 +182,9 @@ impl Run<'_> {
         let row = ChatRow { head: delta.head, entry: draft.entry.index };
         rows::put(self.kv, &rows::chat_key(&chat), &row)?;
         let restricts = matches!(&payload, ChatPayload::Statement(s) if s.change.restricts());
+        if restricts {
+            self.announce(&chain)?;
+        }
         self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
         Ok(Effect::Chained { chain, number, hash: delta.head.head.hash })
     }
@@ -229,6 +241,7 @@ impl Run<'_> {
                     theirs: c.envelope.clone(),
                 };
                 rows::put(self.kv, &rows::fork_key(chain), &row)?;
+                self.announce(chain)?;
                 draft.refuse(format!("{reason}; marked"));
                 Ok(Effect::Forked { marked: true })
             }

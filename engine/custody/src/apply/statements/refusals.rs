@@ -23,6 +23,9 @@ impl Run<'_> {
         command: &Command,
         effect: &Effect,
     ) -> Result<bool, KvError> {
+        if let Command::Erase(c) = command {
+            return self.admit_erasure(draft, c);
+        }
         let (Command::AccountStatement(c) | Command::ChatStatement(c)) = command else {
             return Ok(true);
         };

@@ -1,11 +1,101 @@
-//! Signed deletion statements about messages.
+//! Deletions: submit a signed statement, follow its progress, and get its proof.
+
+mod levels;
+mod proof;
+#[cfg(test)]
+mod tests;
+
+pub use levels::{DeletionLevel, KeyStage, OldKey, ShareStatus, level_of};
+pub use proof::{DeletionProof, DeletionProofError};
 
 use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
 use crate::api::registry;
-use crate::operation::RequestBody;
-use quorate_core::types::ChatId;
+use crate::operation::{InvalidRequest, PageLimit, RequestBody};
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
+use quorate_core::types::{AccountId, BlobId, ChatId, StatementHash};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
+
+/// What is to be deleted. The fields are those of the statement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeletionTarget {
+    /// `own`, `anyone`, `me`, `former`, `clear` or `chat`.
+    #[schema(value_type = String)]
+    pub what: DeletionScope,
+    /// At most 512 message ids, ascending.
+    #[serde(default)]
+    pub messages: Vec<u64>,
+    /// Only for `me`, instead of `messages`: the first and the last message.
+    #[serde(default)]
+    #[schema(value_type = Option<Vec<u64>>)]
+    pub range: Option<(u64, u64)>,
+    /// At most 32 object ids, ascending.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    pub objects: Vec<BlobId>,
+}
+
+impl DeletionTarget {
+    /// Names messages, in any order. `clear` and `chat` name none.
+    pub fn new(what: DeletionScope, messages: &[u64]) -> Self {
+        Self { what, messages: ascending(messages), range: None, objects: Vec::new() }
+    }
+
+    /// Names these objects, too.
+    #[must_use]
+    pub fn with_objects(self, objects: &[BlobId]) -> Self {
+        Self { objects: ascending(objects), ..self }
+    }
+}
+
+fn ascending<T: Ord + Copy>(items: &[T]) -> Vec<T> {
+    std::collections::BTreeSet::from_iter(items).into_iter().copied().collect()
+}
+
+impl RequestBody for DeletionTarget {
+    const BYTES_MAX: usize = ONE_STATEMENT_BODY_BYTES_MAX;
+    fn check(&self, _bytes: usize) -> Result<(), InvalidRequest> {
+        if self.messages.len() > DELETION_MESSAGES_MAX || self.objects.len() > DELETION_OBJECTS_MAX
+        {
+            let detail = format!(
+                "a deletion names at most {DELETION_MESSAGES_MAX} messages and {DELETION_OBJECTS_MAX} objects"
+            );
+            return Err(InvalidRequest::body(detail, "split it into several deletions"));
+        }
+        if let Some((first, last)) = self.range.filter(|(first, last)| first > last) {
+            let detail = format!("the range {first}-{last} runs backwards");
+            return Err(InvalidRequest::body(detail, "put the lower id first"));
+        }
+        let profile = self.messages.contains(&0) || matches!(self.range, Some((0, _)));
+        if profile && self.what != DeletionScope::Former {
+            let detail = "message 0 is the chat's profile, and cannot be deleted";
+            return Err(InvalidRequest::body(detail, "edit the profile, or delete the chat"));
+        }
+        Ok(())
+    }
+}
+
+/// What a device must know to sign a deletion statement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeletionPlan {
+    /// The epochs that the statement must name, ascending.
+    pub epochs: Vec<u32>,
+    /// Whether the caller may sign `anyone`.
+    pub is_admin: bool,
+}
+
+operation! {
+    /// Get the epochs that a deletion statement must name. This changes nothing.
+    PlanDeletion "plan_deletion" POST "/v1/chats/{chat}/deletions/plan" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "deletions",
+    body: DeletionTarget,
+    grant: Write, |o| vec![o.chat],
+    reply: 200 DeletionPlan, "The epochs",
+}
 
 /// `POST /v1/chats/{chat}/deletions`
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -13,39 +103,73 @@ use utoipa::ToSchema;
 pub struct PostDeletion {
     /// The deletion statement (`docs/grants.md`).
     pub statement: registry::Statement,
-    /// Also test that custodians honour the mandate: fetch the keys, decrypt the messages and
-    /// discard both. This uses one of the eight releases that each custodian allows.
+    /// Replace the keys at once, without waiting for further deletions in the same epochs.
     #[serde(default)]
-    pub check: bool,
+    pub now: bool,
 }
 
-/// A recorded deletion statement. Recording it erases nothing.
+/// A deletion, and how far it has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Deletion {
     /// The hash of the statement, 64 hex characters.
-    pub id: String,
-    /// How many messages it names.
-    pub messages: u64,
-    /// Their key epochs.
-    pub epochs: Vec<u32>,
-    /// When it was recorded, Unix milliseconds.
+    #[schema(value_type = String)]
+    pub id: StatementHash,
+    /// The account that signed it.
+    #[schema(value_type = String)]
+    pub account: AccountId,
+    pub target: DeletionTarget,
+    /// When the content was hidden, Unix milliseconds.
     pub recorded_ms: u64,
-    /// When the mandate expires, Unix milliseconds.
-    pub mandate_ends_ms: u64,
     /// Whether an earlier request already recorded it.
     pub repeated: bool,
-    /// The result of `check`, if it was requested.
-    pub checked: Option<Vec<CheckedEpoch>>,
+    /// Whether another member still sees some of the messages. Only after `me`.
+    pub kept_by_others: bool,
+    /// Until when admins can still read the deleted texts, Unix milliseconds. Absent afterwards.
+    pub admins_until_ms: Option<u64>,
+    pub level: DeletionLevel,
+    /// What the next level waits for, in words.
+    pub waits_for: Vec<String>,
+    /// The keys that have to be destroyed. Empty in lists.
+    pub keys: Vec<OldKey>,
 }
 
-/// An epoch whose key custodians released under the mandate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CheckedEpoch {
-    pub epoch: u32,
-    /// How many of the statement's messages this key decrypted.
-    pub messages: u64,
-    /// The custodians whose shares opened it.
-    pub custodians: Vec<String>,
+impl Deletion {
+    /// Describes a statement. Set the other facts, then call [`Deletion::with_keys`].
+    pub fn new(mandate: &quorate_authz::deletion::Mandate, recorded_ms: u64) -> Self {
+        let d = mandate.deletion();
+        let (messages, objects) = (d.messages.clone(), d.objects.clone());
+        Self {
+            id: mandate.id(),
+            account: d.account,
+            target: DeletionTarget { what: d.what, messages, range: d.range, objects },
+            recorded_ms,
+            repeated: false,
+            kept_by_others: false,
+            admins_until_ms: None,
+            level: DeletionLevel::Hidden,
+            waits_for: Vec::new(),
+            keys: Vec::new(),
+        }
+    }
+
+    /// Sets the keys, and computes the level and what it waits for.
+    #[must_use]
+    pub fn with_keys(self, keys: Vec<OldKey>) -> Self {
+        let level = if self.has_readers() { DeletionLevel::Hidden } else { level_of(&keys) };
+        let mut waits_for = levels::obstacles(&keys, level);
+        if self.kept_by_others {
+            waits_for.push("the others to delete their copy".into());
+        }
+        if self.admins_until_ms.is_some() {
+            waits_for.push("the end of the 48 hours in which admins can read it".into());
+        }
+        Self { level, waits_for, keys, ..self }
+    }
+
+    /// Whether someone is still allowed to read the content.
+    pub fn has_readers(&self) -> bool {
+        self.kept_by_others || self.admins_until_ms.is_some()
+    }
 }
 
 impl RequestBody for PostDeletion {
@@ -53,13 +177,74 @@ impl RequestBody for PostDeletion {
 }
 
 operation! {
-    /// Record a signed request to delete messages. This erases nothing, and is safe to repeat.
+    /// Delete what a signed statement names. It is hidden when this returns. Safe to repeat.
     SubmitDeletion "delete" POST "/v1/chats/{chat}/deletions" {
         /// Chat id, 64 hex characters
         chat: ChatId,
     }
-    tag: "messages",
+    tag: "deletions",
     body: PostDeletion,
     grant: Write, |o| vec![o.chat],
-    reply: 201 Deletion, "The recorded statement",
+    reply: 201 Deletion, "The deletion and its level",
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DeletionsQuery {
+    /// Start after this deletion. Use `next` from the previous page.
+    #[param(value_type = Option<String>)]
+    pub after: Option<StatementHash>,
+    /// Most deletions in the page, 1 to 256; 50 when omitted.
+    #[param(value_type = Option<usize>)]
+    #[serde(default)]
+    pub limit: PageLimit<50>,
+}
+
+/// `GET /v1/chats/{chat}/deletions?after=ID&limit=N`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeletionList {
+    /// In order of id.
+    pub deletions: Vec<Deletion>,
+    /// Pass as `after` for the next page; absent at the end.
+    #[schema(value_type = Option<String>)]
+    pub next: Option<StatementHash>,
+}
+
+operation! {
+    /// List the deletions that the caller's account signed in a chat.
+    ListDeletions "deletions" GET "/v1/chats/{chat}/deletions" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "deletions",
+    query: DeletionsQuery,
+    grant: Read, |o| vec![o.chat],
+    reply: 200 DeletionList, "A page of deletions",
+}
+
+operation! {
+    /// Get a deletion that the caller's account signed, also after the chat has ended.
+    GetDeletion "deletion" GET "/v1/chats/{chat}/deletions/{deletion}" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+        /// Deletion id, 64 hex characters
+        deletion: StatementHash,
+    }
+    tag: "deletions",
+    grant: Read, |o| vec![o.chat],
+    reply: 200 Deletion, "The deletion and its level",
+}
+
+operation! {
+    /// Get a deletion's statement and the custodians' attestations, to verify them offline.
+    GetDeletionProof "deletion_proof" GET "/v1/chats/{chat}/deletions/{deletion}/proof" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+        /// Deletion id, 64 hex characters
+        deletion: StatementHash,
+    }
+    tag: "deletions",
+    grant: Read, |o| vec![o.chat],
+    reply: 200 DeletionProof, "The proof",
 }

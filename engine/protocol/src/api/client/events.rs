@@ -29,7 +29,17 @@ pub enum Event {
         /// The chat's position after this event: its counts of messages, edits and statements.
         position: String,
     },
-    /// There were too many edits to list. Read the chat again.
+    /// Messages or objects were deleted. Remove your copies of them.
+    Deleted {
+        chat: String,
+        /// Ranges of messages, each with its first and its last id.
+        #[schema(value_type = Vec<Vec<u64>>)]
+        messages: Vec<(u64, u64)>,
+        objects: Vec<String>,
+        /// The chat's position after this event.
+        position: String,
+    },
+    /// There were too many edits or deletions to list. Read the chat again.
     Missed {
         chat: String,
         /// The chat's position after the edits.
@@ -60,6 +70,7 @@ impl Event {
         match self {
             Self::Opened { .. } => "opened",
             Self::Message { .. } => "message",
+            Self::Deleted { .. } => "deleted",
             Self::Missed { .. } => "missed",
             Self::Members { .. } => "members",
             Self::Unavailable { .. } => "unavailable",

@@ -24,7 +24,7 @@ pub struct Members {
 pub struct Member {
     /// Account, 64 hex characters.
     pub account: String,
-    /// `creator`, `admin` or `member`.
+    /// `creator`, `admin` or `member`; `closed` for a closed account, which has no rights.
     pub role: String,
     /// First key epoch the account may read.
     pub from_epoch: u32,

@@ -4,6 +4,8 @@ use super::content::{
     APPEND_BODY_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, ONE_CONTENT_BODY_BYTES_MAX,
     check_content,
 };
+use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
+use crate::api::registry;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_core::types::{AccountId, ChatId, MessageId};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,8 @@ pub struct Written {
     pub at_ms: u64,
     /// True when an earlier request with this idempotency key had written it.
     pub repeated: bool,
+    /// True when that message has been deleted since. It is not written again.
+    pub deleted: bool,
 }
 
 /// `PUT /v1/chats/{chat}/messages/{id}` with `If-Match: "REVISION"`
@@ -58,6 +62,11 @@ pub struct Edit {
     #[schema(value_type = Object)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
+    /// The deletion statement `former` for the content that is replaced.
+    pub former: registry::Statement,
+    /// Replace the key of the former content at once, as in a deletion.
+    #[serde(default)]
+    pub now: bool,
 }
 
 /// A decrypted message.
@@ -85,7 +94,7 @@ pub struct Message {
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page {
-    /// In order of id, starting at `from`.
+    /// In order of id, starting at `from`. Deleted messages leave gaps.
     pub messages: Vec<Message>,
     /// Messages of this page that are left out, because the membership begins with a later epoch.
     pub skipped: u64,
@@ -174,7 +183,7 @@ operation! {
 }
 
 impl RequestBody for Edit {
-    const BYTES_MAX: usize = ONE_CONTENT_BODY_BYTES_MAX;
+    const BYTES_MAX: usize = ONE_CONTENT_BODY_BYTES_MAX + ONE_STATEMENT_BODY_BYTES_MAX;
     fn check(&self, bytes: usize) -> Result<(), InvalidRequest> {
         check_idempotency_key("idempotency_key", &self.idempotency_key)?;
         check_content("content", &self.content, bytes)

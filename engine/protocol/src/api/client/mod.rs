@@ -10,5 +10,6 @@ mod messages;
 pub mod objects;
 mod statements;
 mod status;
+pub mod timers;
 
 pub use {chats::*, content::*, deletions::*, members::*, messages::*, statements::*, status::*};

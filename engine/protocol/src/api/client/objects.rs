@@ -1,5 +1,6 @@
 //! The JSON of large objects: photos, videos, documents.
 
+use super::timers::{SEEN_TTL_S_MAX, check_ttl};
 use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
 use quorate_core::types::{BlobId, ChatId};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ pub struct BeginUpload {
     /// Media type, such as `image/jpeg`. Stored encrypted.
     #[serde(default)]
     pub media_type: Option<String>,
+    /// In a dialogue: delete the object 1 to 3,600 seconds after its recipient has seen it.
+    #[serde(default)]
+    pub seen_ttl_s: Option<u32>,
 }
 
 /// An upload in progress, or one that became an object.
@@ -82,6 +86,8 @@ pub struct Object {
     pub name: Option<String>,
     /// Media type, if the uploader gave one.
     pub media_type: Option<String>,
+    /// If set, the recipient's client must call `POST …/seen` when it shows the object.
+    pub seen_ttl_s: Option<u32>,
 }
 
 /// `GET /v1/chats/{chat}/objects?after=ID&limit=N`
@@ -97,6 +103,7 @@ impl RequestBody for BeginUpload {
     const BYTES_MAX: usize = BEGIN_BODY_BYTES_MAX;
     fn check(&self, _bytes: usize) -> Result<(), InvalidRequest> {
         check_idempotency_key("idempotency_key", &self.idempotency_key)?;
+        check_ttl("seen_ttl_s", self.seen_ttl_s, SEEN_TTL_S_MAX)?;
         let named = |n: &String| (1..=NAME_CHARS_MAX).contains(&n.chars().count());
         if !self.name.as_ref().is_none_or(named) {
             return Err(InvalidRequest::body(

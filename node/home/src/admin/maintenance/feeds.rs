@@ -1,4 +1,4 @@
-//! Polls custodians for their freezes and the health of their nodes.
+//! Polls custodians for their freezes, changed chains, and the health of their nodes.
 
 use crate::context::Context;
 use quorate_core::types::CustodianId;
@@ -40,6 +40,7 @@ async fn poll_feed(cx: Arc<Context>, custodian: CustodianId) {
     loop {
         let since = if turn.is_multiple_of(PROMPT_EVERY) { 0 } else { seen };
         let request = CustodianRequest::Feed { since };
+        let asked = cx.clock.mono();
         let next = tokio::time::Instant::now() + Duration::from_millis(FEED_MS);
         let reply = tokio::select! {
             () = cx.stop.cancelled() => return,
@@ -49,7 +50,10 @@ async fn poll_feed(cx: Arc<Context>, custodian: CustodianId) {
         match reply {
             Ok(CustodianReply::Feed(feed)) => {
                 cx.leases.on_feed(&custodian, &feed);
-                seen = feed.position;
+                cx.custodians.state(&custodian).rolled_back_ms = feed.rolled_back_ms;
+                let mut changes = cx.changes.write();
+                changes.on_feed(asked, cx.clock.mono(), &custodian, &feed);
+                seen = changes.position(&custodian).unwrap_or(feed.position);
             }
             Ok(_) => tracing::warn!(%custodian, "unexpected reply to a feed request"),
             Err(e) => tracing::debug!("feed request failed: {e}"),

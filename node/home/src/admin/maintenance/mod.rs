@@ -1,6 +1,7 @@
 //! Background tasks: expire leases and rows, deliver the outbox, resume other leaders' intents.
 
 pub mod clocks;
+mod closures;
 pub mod feeds;
 pub mod journal;
 pub mod proofs;
@@ -96,7 +97,15 @@ async fn lead_term(cx: &Arc<Parts>, shard: &Shard) {
     let custodians = cx.transport.custodians().into_keys();
     let outboxes = join_all(custodians.map(|c| outbox(cx, shard, c)));
     let proofs = proofs::prove(cx, shard);
-    tokio::join!(tidy, outboxes, intents(cx, shard), proofs, clocks::repair_entry_time(cx, shard));
+    tokio::join!(
+        crate::deletion::run(cx, shard),
+        closures::apply(cx, shard),
+        tidy,
+        outboxes,
+        intents(cx, shard),
+        proofs,
+        clocks::repair_entry_time(cx, shard)
+    );
 }
 
 async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {

@@ -5,15 +5,16 @@ use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_le
 use crate::error::{OperationError, Result, quorum_error, quorum_problem, unavailable};
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, EpochNo, KeyId, OrderId};
+use quorate_home::deletion::Opener;
 use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_protocol::api::disclosure::{OpenedEpoch, Withheld, WithheldEpoch};
 use quorate_protocol::peer::{KeyRef, Refusal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub type OrderKeys = BTreeMap<KeyId, UnleasedKey>;
 
-/// Obtains the keys in `under`, which has one item for each record, and lists the withheld epochs.
+/// Obtains the keys of the epochs in `under`, which has one item for each record, and lists the withheld epochs.
 ///
 /// The epoch `open` still accepts writes and is withheld. If a retry or a further approval could
 /// produce a missing key, the whole part fails.
@@ -21,18 +22,21 @@ pub async fn obtain_keys(
     cx: &Arc<Context>,
     id: OrderId,
     chat: ChatId,
-    open: Option<KeyId>,
-    under: Vec<(KeyId, EpochNo)>,
+    open: Option<EpochNo>,
+    under: Vec<EpochNo>,
 ) -> Result<(OrderKeys, Vec<WithheldEpoch>)> {
     let (mut opened, mut withheld, mut found) = (OrderKeys::new(), BTreeMap::new(), Vec::new());
-    for (key_id, epoch) in BTreeMap::from_iter(under.iter().copied()) {
-        if open == Some(key_id) {
+    for epoch in BTreeSet::from_iter(under.iter().copied()) {
+        let key_id = cx.current_key(chat, epoch)?.key_id;
+        if open == Some(epoch) {
             withheld.insert(key_id, (epoch, Withheld::StillWritten));
         } else {
             found.push(KeySplit::load(cx, KeyRef { chat, key_id }).map_err(unavailable)?);
         }
     }
     for (split, quorum) in gather(cx, new_lease_key(), Authority::Order(id), found).await {
+        // A key that a deletion replaced meanwhile must not be reported as destroyed.
+        cx.shard(&chat).epoch_of(&split.key).map_err(unavailable)?;
         match quorum {
             Ok(quorum) => {
                 let key =
@@ -49,9 +53,16 @@ pub async fn obtain_keys(
         epoch,
         key,
         why,
-        records: under.iter().filter(|(of, _)| *of == key).count(),
+        records: under.iter().filter(|of| **of == epoch).count(),
     });
     Ok((opened, withheld.collect()))
+}
+
+pub fn openers(cx: &Context, chat: ChatId, opened: &OrderKeys) -> BTreeMap<EpochNo, Opener> {
+    let opener = |(&key_id, o): (&KeyId, &UnleasedKey)| {
+        (o.epoch, Opener::new(cx.config.deployment, KeyRef { chat, key_id }, &o.data_key))
+    };
+    opened.iter().map(opener).collect()
 }
 
 /// Lists the opened keys for a manifest.

@@ -19,12 +19,11 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::Shard;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keys::{OrderKeys, list_opened, obtain_keys};
+use keys::{OrderKeys, list_opened, obtain_keys, openers};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
-use quorate_core::crypto::message;
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, KeyId, MessageId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
+use quorate_home::deletion::list::Ciphertext;
 use quorate_home::read;
 use quorate_home::rows::RecordRow;
 use quorate_http::home_api::HomeError;
@@ -36,7 +35,6 @@ use quorate_protocol::api::disclosure::{
 use quorate_protocol::api::{Content, sender_label};
 use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Records read from the store at a time.
@@ -49,7 +47,7 @@ struct ScannedRecords {
     next: Option<MessageId>,
     records: Vec<(MessageId, RecordRow)>,
     /// The epoch that is being written.
-    open: Option<KeyId>,
+    open: Option<EpochNo>,
 }
 
 /// Returns when the record's current content was written.
@@ -88,7 +86,7 @@ async fn part(
     let scope = resolve_scope(cx, request, &chat).await?;
     let from = request.from;
     let scanned = scan(shard, &chat, from, &scope)?;
-    let under = scanned.records.iter().map(|(_, r)| (r.key_id, r.epoch));
+    let under = scanned.records.iter().map(|(_, r)| r.epoch);
     let (opened, withheld) = obtain_keys(cx, scope.id, chat, scanned.open, under.collect()).await?;
     let place = scope.binding(cx, chat, from);
     let manifest = Manifest {
@@ -107,7 +105,8 @@ async fn part(
         records: Vec::new(),
     };
     let (id, count) = (scope.id, scanned.records.len());
-    let work = move || seal_part(place, manifest, scanned.records, opened, &scope.recipient);
+    let cx = cx.clone();
+    let work = move || seal_part(&cx, place, manifest, scanned.records, opened, &scope.recipient);
     let part = blocking(work).await.map_err(unavailable)??;
     tracing::warn!(order = %id, looked_at = count, records = part.records.len(), "records were disclosed under an order");
     Ok(part)
@@ -140,7 +139,7 @@ fn scan(
             held: row.is_some(),
             next: None,
             records: Vec::new(),
-            open: row.and_then(|r| r.last).map(|(_, key)| key),
+            open: row.and_then(|r| r.last).map(|(epoch, _)| epoch),
         };
         let (mut at, mut looked_at, mut bytes) = (from, 0, 0);
         while at < end {
@@ -168,6 +167,7 @@ fn scan(
 
 /// Decrypts the records whose keys were obtained, and seals them to the recipient.
 fn seal_part(
+    cx: &Context,
     place: PartBinding,
     mut manifest: Manifest,
     records: Vec<(MessageId, RecordRow)>,
@@ -177,16 +177,16 @@ fn seal_part(
     let mut rng = rand::rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
-    let subkeys: BTreeMap<&KeyId, Subkeys> =
-        opened.iter().map(|(id, o)| (id, Subkeys::derive(&o.data_key))).collect();
+    let mut openers = openers(cx, place.chat, &opened);
     let mut sealed_records = Vec::new();
     for (id, row) in records {
-        let Some(keys) = subkeys.get(&row.key_id) else {
+        let Some(opener) = openers.get_mut(&row.epoch) else {
             continue;
         };
         let at = row.binding(place.deployment, place.chat, id);
         let corrupt = |detail| HomeError::Corrupt { chat: place.chat, message: id, detail };
-        let plain = message::open(keys, &at, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
+        let key = cx.record_key(opener, Ciphertext::record(id, &row)).map_err(unavailable)?;
+        let plain = key.open(&at, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
         let content: Content =
             serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
         let written_ms = written_ms(&row);
@@ -198,7 +198,7 @@ fn seal_part(
             edited_ms: row.edited_ms,
             account: row.account,
             sender: sender_label(&row.account.to_string(), &content),
-            device: row.device,
+            device: row.device.to_string(),
             content,
         };
         let record = serde_json::to_vec(&record).map_err(|e| corrupt(e.to_string()))?;

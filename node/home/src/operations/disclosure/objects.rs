@@ -2,11 +2,11 @@
 //!
 //! The recipient gets each object's own key, which opens nothing else, and its encrypted chunks.
 
-use crate::context::blocking;
+use crate::context::{Context, blocking};
 use crate::error::{Result, unavailable};
 use crate::objects::description::{self, Description};
 use crate::objects::{Objects, damaged, no_object, replicas};
-use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys};
+use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys, openers};
 use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope};
 use crate::shard::Shard;
 use base64::Engine as _;
@@ -14,8 +14,8 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_core::crypto::blob::{self, Manifest};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{BlobId, ChatId, KeyId};
+use quorate_core::types::{BlobId, ChatId, EpochNo};
+use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read;
 use quorate_log::HexBytes;
@@ -57,7 +57,7 @@ async fn part(
     after: Option<BlobId>,
 ) -> Result<Part> {
     let (found, open, next) = scan(shard, &scope, &chat, after)?;
-    let under = found.iter().map(|(_, r, _)| (r.head.key_id, r.head.epoch));
+    let under = found.iter().map(|(_, r, _)| r.head.epoch);
     let (opened, withheld) = obtain_keys(cx, scope.id, chat, open, under.collect()).await?;
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
@@ -74,23 +74,23 @@ async fn part(
         withheld,
         objects: Vec::new(),
     };
-    let id = scope.id;
-    let sealed = blocking(move || seal(place, manifest, found, &opened, &scope.recipient));
+    let (id, cx) = (scope.id, cx.clone());
+    let sealed = blocking(move || seal(&cx, place, manifest, found, &opened, &scope.recipient));
     let part = sealed.await??;
     tracing::warn!(order = %id, objects = part.records.len(), "large objects were disclosed under an order");
     Ok(part)
 }
 
-/// Returns one part's objects, the key id of the chat's newest epoch, and the next part's cursor.
+/// Returns one part's objects, the chat's newest epoch, and the next part's cursor.
 fn scan(
     shard: &Shard,
     scope: &OrderScope,
     chat: &ChatId,
     after: Option<BlobId>,
-) -> Result<(Vec<ObjectInScope>, Option<KeyId>, Option<BlobId>)> {
+) -> Result<(Vec<ObjectInScope>, Option<EpochNo>, Option<BlobId>)> {
     shard.view(|kv| {
         let last = read::chat(kv, chat)?.and_then(|row| row.last);
-        let open = last.map(|(_, key)| key);
+        let open = last.map(|(epoch, _)| epoch);
         let rows = read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
         let full = rows.len() == PART_OBJECTS_MAX;
         let mut next = rows.last().map(|(blob, _)| *blob).filter(|_| full);
@@ -114,6 +114,7 @@ fn scan(
 
 /// Seals each object key that can be unwrapped to the recipient.
 fn seal(
+    cx: &Context,
     place: PartBinding,
     mut manifest: ObjectsManifest,
     found: Vec<ObjectInScope>,
@@ -123,17 +124,17 @@ fn seal(
     let mut rng = rand::rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
-    let mut records = Vec::new();
+    let (mut records, mut openers) = (Vec::new(), openers(cx, place.chat, opened));
     for (blob, row, chunks) in found {
         let head = &row.head;
-        let Some(epoch) = opened.get(&head.key_id) else {
+        let Some(opener) = openers.get_mut(&head.epoch) else {
             continue;
         };
         let of = ObjectRef { chat: place.chat, blob };
         let binding = description::binding(place.deployment, &of, head.key_id);
         let broken = |e| damaged(&of, &e);
-        let subkeys = Subkeys::derive(&epoch.data_key);
-        let key = blob::unwrap_key(&subkeys, &binding, &head.wrapped_key).map_err(broken)?;
+        let key = cx.record_key(opener, Ciphertext::object(blob, head)).map_err(unavailable)?;
+        let key = key.unwrap_blob_key(&binding, &head.wrapped_key).map_err(broken)?;
         // Detect damage here, not at the recipient.
         Manifest::open(&key, &blob, &chunks).map_err(broken)?;
         let about = Description::open(&key, &of, &head.about).map_err(broken)?;
@@ -141,7 +142,7 @@ fn seal(
             chat: place.chat,
             object: blob,
             at_ms: row.at_ms,
-            device: head.device.clone(),
+            device: head.device.to_string(),
             name: about.name,
             media_type: about.media_type,
             key: SecretText(hex::encode(key.0.expose())),

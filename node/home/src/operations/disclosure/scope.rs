@@ -11,7 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::orders::Order;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::types::{ChatId, CustodianId, MessageId, OrderId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::peer::{
@@ -26,8 +26,8 @@ const ORDER_MS_MAX: u64 = 4_000;
 pub struct Accounts {
     /// Chats that at least one custodian releases under the order.
     pub chats: BTreeSet<ChatId>,
-    /// Devices that a quorum confirms, in the form used by records.
-    pub devices: BTreeSet<String>,
+    /// Devices that a quorum confirms.
+    pub devices: BTreeSet<DeviceId>,
     /// The custodians that answered.
     pub told: BTreeSet<CustodianId>,
 }
@@ -63,7 +63,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
         let say = told.iter().filter(|(_, t)| t.devices.contains(device));
         policy.satisfied_by(&say.map(|(c, _)| c.clone()).collect())
     });
-    let devices = believed.map(|d| d.to_string()).collect();
+    let devices = believed.collect();
     let found: BTreeSet<ChatId> = told.values().flat_map(|t| &t.chats).copied().collect();
     let chats: BTreeSet<_> = found.difference(&order.scope.chats).copied().collect();
     // Each custodian has a limit, so more chats than this mean a dishonest answer.
@@ -84,7 +84,7 @@ pub struct OrderScope {
     pub recipient: RecipientPublic,
     pub made_ms: WallMs,
     /// Limits the scope to these writers. `None` if the order names the whole chat.
-    pub devices: Option<BTreeSet<String>>,
+    pub devices: Option<BTreeSet<DeviceId>>,
 }
 
 impl OrderScope {
@@ -97,7 +97,7 @@ impl OrderScope {
         PartBinding { deployment, home, order: self.id, chat, from }
     }
 
-    pub fn contains(&self, device: &str, written_ms: WallMs) -> bool {
+    pub fn contains(&self, device: &DeviceId, written_ms: WallMs) -> bool {
         let theirs = self.devices.as_ref().is_none_or(|d| d.contains(device));
         theirs && (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
     }

@@ -11,11 +11,16 @@ use quorate_authz::membership::{ChatChange, ChatKind, Invite};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::{NewChat, idempotency_key, now_ms};
-use quorate_core::types::{AccountId, BlobId, ChatId, PublicKey};
+use quorate_core::types::{AccountId, BlobId, ChatId, PublicKey, StatementHash};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, ListObjects};
+use quorate_protocol::api::registry::Statement;
+use quorate_protocol::api::timers::{
+    ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, SetChatTimer,
+};
 use quorate_protocol::api::{
-    GetChatHead, ListInvites, PostDeletion, ResealProfile, SubmitDeletion,
+    DeletionTarget, Edit, EditMessage, GetChatHead, GetDeletion, GetDeletionProof, ListInvites,
+    PlanDeletion, PostDeletion, PostStatement, ResealProfile, SubmitDeletion,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -27,6 +32,7 @@ const NOT_ABOUT_A_CHAT: &[&str] = &[
     "account_statement",
     "create_chat",
     "deployment",
+    "key_releases",
     "open_session",
     "renew",
     "serve",
@@ -48,6 +54,7 @@ enum Rank {
 /// The rules, written independently of the code that enforces them.
 fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
     let is_admin = matches!(actor.rank, Rank::Admin | Rank::Creator);
+    let is_creator = actor.rank == Rank::Creator;
     let is_member = is_admin || actor.rank == Rank::Member;
     let only_if = |allowed, refusal| if allowed { OK } else { refusal };
     let is_change = ChatChange::VARIANTS.contains(&case);
@@ -62,15 +69,22 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
             only_if(is_admin, "statement_role")
         }
         "head" | "list_chats" => only_if(is_member, "not_found"),
+        // These ask for a deletion that the creator signed.
+        "deletions" | "deletion" | "deletion_proof" => only_if(is_creator, "not_found"),
         _ if !is_member => "not_member",
+        "plan_deletion" | "delete for me" => OK,
+        "delete chat" => only_if(is_creator || kind == "dialogue", "statement_role_missing"),
         "show_chat" | "members" | "page" | "message" | "events" | "drill" => OK,
         "objects" | "object" | "content" | "upload" | "abandon" | "delete own" => OK,
         "append" | "edit own" | "begin" | "put_chunk" | "complete" => {
             only_if(is_admin || kind != "channel", "read_only")
         }
         "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
+        "ttl" => OK,
+        "set_ttl" | "removed" => only_if(is_admin, "not_admin"),
+        "seen" => "statement_no_timer",
         "edit another's" => "not_author",
-        "delete another's" => only_if(is_admin, "statement_role_missing"),
+        "delete another's" | "clear" => only_if(is_admin, "statement_role_missing"),
         "delete another's as own" => "statement_role_missing",
         _ => panic!("decide who may do {case}"),
     }
@@ -84,7 +98,8 @@ fn cases(document: &Value) -> Vec<&str> {
             match operation["operationId"].as_str().unwrap() {
                 "edit" => cases.extend(["edit own", "edit another's", "edit profile"]),
                 "delete" => {
-                    cases.extend(["delete own", "delete another's", "delete another's as own"])
+                    cases.extend(["delete own", "delete another's", "delete another's as own"]);
+                    cases.extend(["delete for me", "clear", "delete chat"]);
                 }
                 "chat_statement" => cases.extend(ChatChange::VARIANTS),
                 id if NOT_ABOUT_A_CHAT.contains(&id) => assert!(!path.contains("{chat}"), "{id}"),
@@ -93,7 +108,8 @@ fn cases(document: &Value) -> Vec<&str> {
         }
     }
     // These use up what other cases need.
-    cases.sort_by_key(|case| ["complete", "leave"].iter().position(|last| last == case));
+    let order = ["complete", "delete own", "clear", "delete chat", "leave"];
+    cases.sort_by_key(|case| order.iter().position(|last| last == case));
     cases
 }
 
@@ -111,17 +127,28 @@ struct Actor {
 
 fn one_byte_upload() -> BeginUpload {
     let idempotency_key = idempotency_key();
-    BeginUpload { idempotency_key, length: 1, chunk_bytes: None, name: None, media_type: None }
+    BeginUpload {
+        idempotency_key,
+        length: 1,
+        chunk_bytes: None,
+        name: None,
+        media_type: None,
+        seen_ttl_s: None,
+    }
 }
 
 fn add(account: AccountId, role: Role) -> ChatChange {
     ChatChange::Add { account, role, from_epoch: 0 }
 }
 
+async fn send(person: &Person, chat: &str) -> u64 {
+    person.client.append(chat, vec![message("mine")]).await.unwrap().messages[0].id
+}
+
 impl Actor {
     async fn new(rank: Rank, person: &Person, chat: &str) -> Self {
         let client = &person.client;
-        let message = client.append(chat, vec![message("mine")]).await.unwrap().messages[0].id;
+        let message = send(person, chat).await;
         let begin = async || client.begin_upload(chat, &one_byte_upload()).await.unwrap().id;
         let (upload, spare_upload) =
             (begin().await.parse().unwrap(), begin().await.parse().unwrap());
@@ -137,6 +164,7 @@ struct Scene {
     /// The creator is last, so that it can read the tip until everybody has left.
     actors: Vec<Actor>,
     object: String,
+    deletion: StatementHash,
     /// A member and an invite for statements to act on. They are replaced when one succeeds.
     guest: Option<AccountId>,
     invite: Option<PublicKey>,
@@ -180,12 +208,23 @@ impl Scene {
         let object = client.begin_upload(&id, &one_byte_upload()).await.unwrap().id;
         client.put_chunk(&id, &object, 0, Bytes::from("x")).await.unwrap();
         client.complete_upload(&id, &object).await.unwrap();
-        Self { chat, kind, creator: creator.clone(), actors, object, guest: None, invite: None }
+        let target = DeletionTarget::new(DeletionScope::Anyone, &[send(creator, &id).await]);
+        let deletion = client.delete(chat, &target, false).await.unwrap().id;
+        Self {
+            chat,
+            kind,
+            creator: creator.clone(),
+            actors,
+            object,
+            deletion,
+            guest: None,
+            invite: None,
+        }
     }
 
     async fn attempt(&mut self, case: &str, actor: &Actor) -> String {
         let (chat, id, client) = (self.chat, &self.chat.to_string(), &actor.person.client);
-        let upload = &actor.upload.to_string();
+        let (upload, deletion) = (&actor.upload.to_string(), self.deletion);
         let another = if actor.message == 1 { 2 } else { 1 };
         match case {
             "list_chats" => match client.list_chats(None, 9, false).await {
@@ -201,6 +240,20 @@ impl Scene {
             "members" => outcome(client.members(id, None, 9).await),
             "invites" => outcome(client.call(&ListInvites { chat }).await),
             "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),
+            "ttl" => outcome(client.call(&GetChatTimer { chat }).await),
+            "set_ttl" => {
+                outcome(client.call(&SetChatTimer { chat, body: ChatTimer { ttl_s: None } }).await)
+            }
+            "removed" => {
+                outcome(client.call(&ListRemovedTexts { chat, query: Default::default() }).await)
+            }
+            "seen" => {
+                let target = DeletionTarget::new(DeletionScope::Anyone, &[])
+                    .with_objects(&[self.object.parse().unwrap()]);
+                let statement =
+                    (&actor.person.signer.deletion(chat, &target, vec![0]).unwrap()).into();
+                outcome(client.call(&MarkSeen { chat, body: PostStatement { statement } }).await)
+            }
             "page" => outcome(client.page(id, 1, 9).await),
             "message" => outcome(client.message(id, 1).await),
             "drill" => outcome(client.drill(id, &Default::default()).await),
@@ -208,9 +261,27 @@ impl Scene {
             "edit own" => self.edit(actor, actor.message).await,
             "edit another's" => self.edit(actor, another).await,
             "edit profile" => self.edit(actor, 0).await,
-            "delete own" => self.delete(actor, actor.message, DeletionScope::Own).await,
-            "delete another's" => self.delete(actor, another, DeletionScope::Anyone).await,
-            "delete another's as own" => self.delete(actor, another, DeletionScope::Own).await,
+            "delete own" => self.delete(actor, DeletionScope::Own, &[actor.message]).await,
+            "delete another's" => self.delete_foreign(actor, DeletionScope::Anyone).await,
+            "delete another's as own" => self.delete_foreign(actor, DeletionScope::Own).await,
+            "delete for me" => {
+                self.delete(actor, DeletionScope::Me, &[send(&self.creator, id).await]).await
+            }
+            "clear" => {
+                send(&self.creator, id).await;
+                self.delete(actor, DeletionScope::Clear, &[]).await
+            }
+            "delete chat" => self.delete(actor, DeletionScope::Chat, &[]).await,
+            "plan_deletion" => {
+                let body = DeletionTarget::new(DeletionScope::Own, &[actor.message]);
+                outcome(client.call(&PlanDeletion { chat, body }).await)
+            }
+            "deletions" => match client.deletions(chat).await {
+                Ok(list) if list.iter().all(|d| d.id != deletion) => "not_found".into(),
+                other => outcome(other),
+            },
+            "deletion" => outcome(client.call(&GetDeletion { chat, deletion }).await),
+            "deletion_proof" => outcome(client.call(&GetDeletionProof { chat, deletion }).await),
             "begin" => outcome(client.begin_upload(id, &one_byte_upload()).await),
             "upload" => outcome(client.call(&GetUpload { chat, object: actor.upload }).await),
             "put_chunk" => outcome(client.put_chunk(id, upload, 0, Bytes::from("x")).await),
@@ -231,8 +302,16 @@ impl Scene {
         let (chat, client) = (&self.chat.to_string(), &actor.person.client);
         let read = async || self.creator.client.message(chat, id).await.unwrap();
         let before = read().await;
-        let result =
-            client.edit(chat, id, before.revision, idempotency_key(), content("new")).await;
+        let former = self.sign(actor, DeletionScope::Former, &[id]).await;
+        let body = Edit {
+            idempotency_key: idempotency_key(),
+            content: content("new"),
+            former,
+            now: false,
+        };
+        let result = client
+            .call(&EditMessage { chat: self.chat, id, revision: before.revision, body })
+            .await;
         let wanted = match result {
             Ok(_) => (before.revision + 1, actor.person.account),
             Err(_) => (before.revision, before.account),
@@ -242,11 +321,27 @@ impl Scene {
         outcome(result)
     }
 
-    async fn delete(&self, actor: &Actor, id: u64, whose: DeletionScope) -> String {
+    /// Signs a correct statement, also for an actor whom the home would not tell the epochs.
+    async fn sign(&self, actor: &Actor, what: DeletionScope, ids: &[u64]) -> Statement {
+        let request = PlanDeletion { chat: self.chat, body: DeletionTarget::new(what, ids) };
+        let epochs = self.creator.client.call(&request).await.unwrap().epochs;
+        (&actor.person.signer.deletion(self.chat, &request.body, epochs).unwrap()).into()
+    }
+
+    async fn delete_foreign(&self, actor: &Actor, what: DeletionScope) -> String {
+        let rank = if actor.rank == Rank::Creator { Rank::Admin } else { Rank::Creator };
+        let author = &self.actors.iter().find(|a| a.rank == rank && !a.is_service).unwrap().person;
+        let chat = &self.chat.to_string();
+        let id = send(author, chat).await;
+        let result = self.delete(actor, what, &[id]).await;
+        let wanted = if result == OK { "not_found" } else { OK };
+        assert_eq!(outcome(author.client.message(chat, id).await), wanted);
+        result
+    }
+
+    async fn delete(&self, actor: &Actor, what: DeletionScope, ids: &[u64]) -> String {
         let (chat, person) = (self.chat, &actor.person);
-        let epoch = self.creator.client.message(&chat.to_string(), id).await.unwrap().epoch;
-        let statement = person.signer.deletion(chat, whose, &[id].into(), &[epoch].into()).unwrap();
-        let body = PostDeletion { statement: (&statement).into(), check: false };
+        let body = PostDeletion { statement: self.sign(actor, what, ids).await, now: false };
         outcome(person.client.call(&SubmitDeletion { chat, body }).await)
     }
 
@@ -320,6 +415,9 @@ fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
                 let got = world.wait(scene.attempt(case, &actor));
                 let (wanted, rank) = (expected(case, &actor, kind), actor.rank);
                 cells += 1;
+                if case == "delete chat" && got == OK {
+                    scene = world.wait(Scene::new(kind, &people, &credential));
+                }
                 if got != wanted {
                     let service = if actor.is_service { "'s service" } else { "" };
                     wrong.push(format!("{kind}, {case}, {rank:?}{service}: {got}, not {wanted}"));

@@ -2,4 +2,4 @@
 
 mod attacks;
 mod matrix;
-mod person;
+pub(crate) mod person;

@@ -1,10 +1,14 @@
-//! Abandoning, shredding and expiring shares. Each leaves a tombstone.
+//! Abandoning, erasing, shredding and expiring shares. Each leaves a tombstone.
+
+mod erase;
+mod metadata;
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};
 use crate::command::{Abandon, ExpireShares};
 use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
-use crate::state::rows::{self, EXPIRY, ShareRow, TombstoneCause};
+use crate::state::erasure::{blocked, hold, pending};
+use crate::state::rows::{self, EXPIRY, PendingRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
@@ -14,6 +18,8 @@ use std::collections::BTreeSet;
 
 /// How long after storing a share a home may abandon it.
 pub const ABANDON_MS_MAX: u64 = 60 * 60 * 1000;
+/// How often the sweep returns to a share that a hold or freeze keeps.
+const SWEEP_AGAIN_MS: u64 = 60 * 60 * 1000;
 const EXPIRED_PER_SWEEP_MAX: usize = 256;
 
 impl Run<'_> {
@@ -41,7 +47,10 @@ impl Run<'_> {
         for key in &c.keys {
             let (outcome, line) = match view::share(self.kv, &key.key_id)? {
                 Held::Tombstone(_) => (AbandonOutcome::Tombstoned, KeyOutcome::Tombstoned),
-                Held::Share(row) if !may_abandon(&row, c, key, draft.time_ms()) => {
+                Held::Share(row)
+                    if !may_abandon(&row, c, key, draft.time_ms())
+                        || hold(self.kv, &row.chat, draft.time_ms())?.is_some() =>
+                {
                     (AbandonOutcome::Refused, KeyOutcome::Refused)
                 }
                 Held::Share(row) => {
@@ -107,10 +116,19 @@ impl Run<'_> {
             let Held::Share(row) = view::share(self.kv, &id)? else {
                 return Err(KvError(format!("an expiry row names key {id}, which is not held")));
             };
-            self.destroy(draft, &id, Some(&row), TombstoneCause::Expired)?;
+            let now_ms = draft.time_ms();
+            let cause = pending(self.kv, &id)?.map_or(TombstoneCause::Expired, |p| p.cause);
+            if blocked(self.kv, &row.chat, now_ms)?.is_some() {
+                // Rounded, so that one sweep handles all of them.
+                let sweep_ms = (now_ms + 1).next_multiple_of(SWEEP_AGAIN_MS);
+                self.schedule(&id, &row, PendingRow { cause, due_ms: now_ms, sweep_ms })?;
+                continue;
+            }
+            self.destroy(draft, &id, Some(&row), cause)?;
             draft.key(&row.chat, id, KeyOutcome::Destroyed, None);
         }
-        let destroyed = u32::try_from(due.len()).expect("at most EXPIRED_PER_SWEEP_MAX");
+        let destroyed =
+            u32::try_from(draft.entry.keys.len()).expect("at most EXPIRED_PER_SWEEP_MAX");
         Ok(Effect::Expired { destroyed, more })
     }
 }

@@ -1,5 +1,7 @@
 //! Every reason to refuse a deletion's mandate, and the limits of a valid one.
 
+mod erasure;
+
 use super::*;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
@@ -13,7 +15,9 @@ fn good() -> Deletion {
         chat: chat(1),
         account: person(),
         device: phone(),
-        whose: DeletionScope::Own,
+        what: DeletionScope::Own,
+        range: None,
+        objects: Vec::new(),
         messages: vec![7],
         epochs: vec![EPOCH],
         at_ms: T0,
@@ -89,7 +93,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
         ("an unknown chat", none, told(b"unknown"), M::ChatUnknown),
         ("a forked chat", none, told(b"forked"), M::ChatForked),
         ("removed", none, told(b"removed"), M::NotMember),
-        ("others' messages", |d| d.whose = DeletionScope::Anyone, None, M::RoleMissing),
+        ("others' messages", |d| d.what = DeletionScope::Anyone, None, M::RoleMissing),
         ("a newcomer", none, told(b"later"), M::EpochBeforeMembership),
     ];
     for (what, change, said, why) in rows {
@@ -126,8 +130,8 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
     assert_eq!(ask(&mut b, under(&sign(&good()), 1, 1, vec![key_ref(1, 1)])), [Ok(1)]);
     let mut b = stored();
     b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
-    let whose = DeletionScope::Anyone;
-    let d = Deletion { whose, ..good() };
+    let what = DeletionScope::Anyone;
+    let d = Deletion { what, ..good() };
     assert_eq!(ask(&mut b, under(&sign(&d), 1, 1, vec![key_ref(1, 1)])), [Ok(1)]);
 }
 
@@ -238,7 +242,7 @@ fn its_row_is_as_documented() {
     }
     let id = StatementHash(statement.hash());
     let row = b.kv.get(&rows::mandate_key(&id)).unwrap().unwrap();
-    let page = include_str!("../../../../docs/format.md");
+    let page = include_str!("../../../../../docs/format.md");
     let row = hex::encode(row);
     assert!(page.contains(&row), "docs/format.md lacks {row}");
 }

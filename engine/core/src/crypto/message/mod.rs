@@ -5,6 +5,8 @@
 //! and format version, each length-prefixed: a record that was moved to another
 //! chat, renumbered, rolled back to another revision or relabelled does not open.
 
+pub mod record_keys;
+
 use super::{aead, fields::Fields, labels};
 use crate::crypto::subkeys::Subkeys;
 use crate::types::{ChatId, DeploymentId, KeyId, MessageId, Revision};

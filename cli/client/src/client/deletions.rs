@@ -1,0 +1,125 @@
+//! Deletions and edits: the calls that need a signed deletion statement.
+
+use super::{Client, ClientError};
+use quorate_authz::deletion::DeletionScope;
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::{BlobId, ChatId, StatementHash};
+use quorate_protocol::api::timers::{MarkSeen, SeenTimer};
+use quorate_protocol::api::{
+    Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage, ListDeletions,
+    PlanDeletion, PostDeletion, PostStatement, SubmitDeletion, Written,
+};
+use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
+
+/// How often a statement is signed again because its epochs changed before it arrived.
+const RACES_MAX: usize = 4;
+
+/// New content for a message.
+#[derive(Clone, Debug)]
+pub struct Replacement {
+    /// The message; 0 is the chat's profile.
+    pub id: u64,
+    /// The revision that is replaced.
+    pub revision: u32,
+    /// 1 to 64 printable characters.
+    pub idempotency_key: String,
+    /// The whole new content.
+    pub content: Content,
+    /// Replace the key of the former content at once.
+    pub now: bool,
+}
+
+fn epochs_changed<T>(result: &Result<T, ClientError>) -> bool {
+    matches!(result, Err(ClientError::Problem(p)) if p.code == "statement_epochs")
+}
+
+impl Client {
+    /// Asks the home for the epochs of `target`, and signs a statement that names them.
+    ///
+    /// For a member who is not an admin, `anyone` becomes `own`.
+    pub async fn sign_deletion(
+        &self,
+        chat: ChatId,
+        target: &DeletionTarget,
+    ) -> Result<Envelope, ClientError> {
+        let mut request = PlanDeletion { chat, body: target.clone() };
+        let plan = self.call(&request).await?;
+        if target.what == DeletionScope::Anyone && !plan.is_admin {
+            request.body.what = DeletionScope::Own;
+        }
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let signed = signer.deletion(chat, &request.body, plan.epochs);
+        signed.map_err(|why| ClientError::Statement(why.to_string()))
+    }
+
+    /// Deletes `target`, which is hidden when this returns.
+    ///
+    /// With `now`, the home does not wait for further deletions before it replaces the keys.
+    pub async fn delete(
+        &self,
+        chat: ChatId,
+        target: &DeletionTarget,
+        now: bool,
+    ) -> Result<Deletion, ClientError> {
+        let mut races = 0..RACES_MAX;
+        loop {
+            let statement = self.sign_deletion(chat, target).await?;
+            let body = PostDeletion { statement: (&statement).into(), now };
+            let result = self.call(&SubmitDeletion { chat, body }).await;
+            if !epochs_changed(&result) || races.next().is_none() {
+                // Proofs are checked against this id, so it must not come from the home.
+                return Ok(Deletion { id: StatementHash(statement.hash()), ..result? });
+            }
+        }
+    }
+
+    /// Edits a message. Also returns the id of the deletion of its former content.
+    ///
+    /// If an earlier call with this idempotency key made the edit, the home does not know that id.
+    pub async fn replace(
+        &self,
+        chat: ChatId,
+        new: &Replacement,
+    ) -> Result<(Written, StatementHash), ClientError> {
+        let target = DeletionTarget::new(DeletionScope::Former, &[new.id]);
+        let mut races = 0..RACES_MAX;
+        loop {
+            let former = self.sign_deletion(chat, &target).await?;
+            let Replacement { id, revision, idempotency_key, content, now } = new.clone();
+            let body = Edit { idempotency_key, content, former: (&former).into(), now };
+            let result = self.call(&EditMessage { chat, id, revision, body }).await;
+            if !epochs_changed(&result) || races.next().is_none() {
+                return Ok((result?, StatementHash(former.hash())));
+            }
+        }
+    }
+
+    /// Starts the timer of an object with `seen_ttl_s`. Returns `None` if this account sent it.
+    pub async fn mark_seen(
+        &self,
+        chat: ChatId,
+        object: BlobId,
+    ) -> Result<Option<SeenTimer>, ClientError> {
+        let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&[object]);
+        let body = PostStatement { statement: (&self.sign_deletion(chat, &target).await?).into() };
+        match self.call(&MarkSeen { chat, body }).await {
+            Err(ClientError::Problem(p)) if p.code == "statement_sender" => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// Lists all deletions that this account signed in a chat, oldest first.
+    pub async fn deletions(&self, chat: ChatId) -> Result<Vec<Deletion>, ClientError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let query = DeletionsQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
+            let page = self.call(&ListDeletions { chat, query }).await?;
+            all.extend(page.deletions);
+            if page.next <= after {
+                all.sort_by_key(|deletion| deletion.recorded_ms);
+                return Ok(all);
+            }
+            after = page.next;
+        }
+    }
+}

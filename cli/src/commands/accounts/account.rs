@@ -1,0 +1,76 @@
+//! `quorate account`: close, export or restrict the account, and choose when it closes by itself.
+
+use super::export;
+use super::recover::present_secret;
+use super::session::Session;
+use crate::commands::Context;
+use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal};
+use quorate_client::exit::{CommandResult, Failure};
+use std::path::PathBuf;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum AccountCommand {
+    /// Close the account for ever, and destroy the chats that nobody else can read
+    Close {
+        /// Confirm that it cannot be undone
+        #[arg(long)]
+        yes: bool,
+        /// Read the account secret from this file descriptor instead of the terminal
+        #[arg(long, value_name = "FD")]
+        secret_fd: Option<u32>,
+    },
+    /// Choose after how many months of absence the account closes
+    Inactivity {
+        /// 6, 12 or 18; a new account has 18
+        months: u8,
+        /// Read the account secret from this file descriptor instead of the terminal
+        #[arg(long, value_name = "FD")]
+        secret_fd: Option<u32>,
+    },
+    /// Have custodians refuse the account's grants for searches; reading and writing go on
+    Restrict {
+        /// End the restriction
+        #[arg(long)]
+        lift: bool,
+    },
+    /// Write all chats, files and facts about the account; run it again to continue
+    Export {
+        /// An empty or new directory
+        dir: PathBuf,
+    },
+    /// Check an export against its signed hashes, offline
+    VerifyExport {
+        /// The export's directory
+        dir: PathBuf,
+    },
+}
+
+pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
+    let (change, secret_fd, text) = match command {
+        AccountCommand::Export { dir } => return export::write(&dir, context).await,
+        AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),
+        AccountCommand::Restrict { lift } => {
+            let text = if lift { "Lifted the restriction" } else { "Restricted the account" };
+            let change = AccountChange::SetRestricted { restricted: !lift };
+            return Session::open(context)?.change(change, &[], text).await;
+        }
+        AccountCommand::Close { yes: false, .. } => {
+            let next = "save your data with `quorate account export DIR`, then confirm with --yes";
+            return Err(Failure::usage("closing an account cannot be undone", next));
+        }
+        AccountCommand::Close { secret_fd, .. } => {
+            let text = "Closed the account. Your own chats are being destroyed; other people keep their copies.";
+            (AccountChange::Close, secret_fd, text.to_owned())
+        }
+        AccountCommand::Inactivity { months, .. } if !INACTIVITY_MONTHS.contains(&months) => {
+            return Err(Failure::usage(IdentityRefusal::Inactivity(months), "choose one of them"));
+        }
+        AccountCommand::Inactivity { months, secret_fd } => {
+            let text = format!("Set the account to close after {months} months of absence");
+            (AccountChange::SetInactivity { months }, secret_fd, text)
+        }
+    };
+    let mut session = Session::open(context)?;
+    let secret = present_secret(&session, secret_fd).await?;
+    session.change(change, secret.as_slice(), &text).await
+}

@@ -1,0 +1,303 @@
+//! Exports everything about an account into a directory, and verifies such a directory.
+//!
+//! A file gets its name only when it is complete. A chat's `chat.json` is written last, so another
+//! run continues with the first chat that lacks it.
+
+use super::session::Session;
+use crate::commands::Context;
+use crate::output::list;
+use crate::progress::Progress;
+use crate::telegram::export::export_alone;
+use crate::telegram::files::download::MediaWriter;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::device_id;
+use quorate_client::accounts::now_ms;
+use quorate_client::directory::{Directory, safe_name};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::{Client, objects};
+use quorate_core::crypto::labels::SIGN_EXPORT;
+use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, PublicKey};
+use quorate_net::pki::files::make_dir;
+use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
+use quorate_protocol::api::{ChainQuery, Chat, GetAccountChain, Member};
+use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Names the account, so that no other one continues the export.
+const OWNER: &str = "account.json";
+/// The hashes of all other files, as `b3sum --check` reads them.
+const HASHES: &str = "BLAKE3SUMS";
+const SIGNATURE: &str = "signature.json";
+const PAGE: usize = 200;
+
+/// The payload of [`SIGNATURE`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SignedExport {
+    deployment: DeploymentId,
+    account: AccountId,
+    made_ms: u64,
+    /// BLAKE3 of [`HASHES`], hex.
+    hashes: String,
+}
+
+/// The content of `chat.json`.
+#[derive(Default, Serialize, Deserialize)]
+struct ExportedChat {
+    membership: Option<Member>,
+    /// The other account of a dialogue.
+    contact: Option<String>,
+    deletions: Value,
+    skipped: Vec<String>,
+}
+
+fn save(dir: &Directory, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    let partial = dir.partial(name.as_bytes())?;
+    let written = partial.file.set_len(0).and_then(|()| (&partial.file).write_all(bytes));
+    written.and_then(|()| partial.finish(name.as_ref(), true)).map_err(|e| partial.unwritable(&e))
+}
+
+fn save_json(dir: &Directory, name: &str, value: &Value) -> Result<(), Failure> {
+    save(dir, name, format!("{value:#}\n").as_bytes())
+}
+
+fn load<T: DeserializeOwned>(dir: &Directory, name: &str) -> Option<T> {
+    serde_json::from_reader(io::BufReader::new(dir.open(name.as_ref()).ok()?)).ok()
+}
+
+/// Returns the lines of [`HASHES`] for the files that are in `dir` now.
+fn hash_files(dir: &Directory) -> io::Result<String> {
+    let (mut lines, mut folders) = (BTreeMap::new(), vec![PathBuf::new()]);
+    while let Some(folder) = folders.pop() {
+        for (path, is_dir) in dir.list(&folder)? {
+            if is_dir {
+                folders.push(path);
+            } else if ![HASHES, SIGNATURE].iter().any(|name| path.as_os_str() == *name) {
+                let hash = blake3::Hasher::new().update_reader(dir.open(&path)?)?.finalize();
+                // A line break would let one file pass for two.
+                let name = path.to_string_lossy().replace('\n', "\\n");
+                lines.insert(path, format!("{hash}  {name}\n"));
+            }
+        }
+    }
+    Ok(lines.into_values().collect())
+}
+
+/// Opens a directory that is empty, or has an unfinished export of `account`.
+fn begin(path: &Path, account: AccountId) -> Result<Directory, Failure> {
+    if !path.exists() {
+        make_dir(path)?;
+    }
+    let (dir, owner) = (Directory::containing(&path.join(OWNER))?.0, json!({"account": account}));
+    for name in [OWNER, HASHES, SIGNATURE] {
+        dir.partial(name.as_bytes())?.discard();
+    }
+    if dir.list("".as_ref()).map_err(|e| Failure::file("list", path, &e))?.is_empty() {
+        save_json(&dir, OWNER, &owner)?;
+    } else if load(&dir, OWNER) != Some(owner) || path.join(SIGNATURE).exists() {
+        let what = format!("{} has a finished export or other files", path.display());
+        return Err(Failure::new(Exit::Conflict, "file_exists", what, "name an empty directory"));
+    }
+    Ok(dir)
+}
+
+pub async fn write(path: &Path, context: &Context) -> CommandResult {
+    let session = Session::open(context)?;
+    let (client, account) = (session.client()?, session.keystore.account);
+    let dir = begin(path, account)?;
+    let progress = Progress::new("export", context.output, false);
+    let (mut memberships, mut contacts, mut deletions) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let (mut skipped, mut resumed, mut after) = (Vec::new(), 0, None::<String>);
+    loop {
+        let page = client.list_chats(after.as_deref(), PAGE, false).await?;
+        for chat in page.chats {
+            let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
+            let name = format!("chats/{id}/chat.json");
+            let done = match load::<ExportedChat>(&dir, &name).inspect(|_| resumed += 1) {
+                Some(done) => done,
+                None => {
+                    let mut done = ExportedChat::default();
+                    let folder = path.join(format!("chats/{id}"));
+                    let result = write_chat(&client, (id, &chat), &folder, &progress, &mut done);
+                    note_failure(result.await, &format!("chat {id}"), &mut done.skipped)?;
+                    save_json(&dir, &name, &json!(done))?;
+                    done
+                }
+            };
+            memberships.push(json!({"chat": chat, "membership": done.membership}));
+            contacts.extend(done.contact.map(|with| json!({"account": with, "dialogue": id})));
+            deletions.insert(id, done.deletions);
+            skipped.extend(done.skipped);
+        }
+        if page.next <= after {
+            break;
+        }
+        after = page.next;
+    }
+    progress.end();
+    write_custodians(&client, account, &dir, &mut skipped).await?;
+    save_json(&dir, "memberships.json", &json!(memberships))?;
+    save_json(&dir, "contacts.json", &json!(contacts))?;
+    save_json(&dir, "deletions.json", &json!(deletions))?;
+    save_json(&dir, "skipped.json", &json!(skipped))?;
+
+    let lines = hash_files(&dir).map_err(|e| Failure::file("read", path, &e))?;
+    save(&dir, HASHES, lines.as_bytes())?;
+    let (deployment, key) = (session.keystore.deployment, session.keystore.key()?);
+    let hashes = blake3::hash(lines.as_bytes()).to_string();
+    let signed = SignedExport { deployment, account, made_ms: now_ms(), hashes };
+    save_json(&dir, SIGNATURE, &json!(Envelope::sign(SIGN_EXPORT, &deployment, &signed, &[&key])))?;
+    let (chats, files) = (memberships.len(), lines.lines().count());
+    let value = json!({"chats": chats, "resumed": resumed, "files": files, "skipped": skipped});
+    context.show(&value, || {
+        format!("Exported {chats} chats to {} ({files} files)", path.display())
+            + &list("Skipped", skipped.iter())
+    })?;
+    Ok(if skipped.is_empty() { Exit::Ok } else { Exit::Partial })
+}
+
+/// Lists a failure as skipped, unless a later run could succeed.
+fn note_failure(
+    result: Result<(), Failure>,
+    item: &str,
+    skipped: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let Err(e) = result else { return Ok(()) };
+    // A custodian's refusal can be permanent, and must not keep the other chats from their owner.
+    let is_outage = e.exit == Exit::NoQuorum && !e.what.contains(" refused");
+    if is_outage || e.exit == Exit::Unavailable || e.code == "file" {
+        return Err(e);
+    }
+    skipped.push(format!("{item}: {}", e.what));
+    Ok(())
+}
+
+async fn write_chat(
+    client: &Client,
+    (id, chat): (ChatId, &Chat),
+    folder: &Path,
+    progress: &Progress,
+    done: &mut ExportedChat,
+) -> Result<(), Failure> {
+    let own = client.signer().map(|signer| signer.account().to_string());
+    // Members are listed in order of id, so the list starts just before the account.
+    let before = own.as_ref().map(|id| format!("{id:.32}{:032}", 0));
+    let is_dialogue = chat.kind == "dialogue";
+    for member in
+        client.members(&chat.id, before.as_deref().filter(|_| !is_dialogue), PAGE).await?.members
+    {
+        if Some(&member.account) == own.as_ref() {
+            done.membership = Some(member);
+        } else if is_dialogue {
+            done.contact = Some(member.account);
+        }
+    }
+    done.deletions = json!(client.deletions(id).await?);
+
+    // Members choose the paths of media files, so those get a directory of their own.
+    let (messages, result) = (folder.join("telegram"), folder.join("telegram/result.json"));
+    make_dir(&messages)?;
+    let (dir, name) = Directory::containing(&result)?;
+    let partial = dir.partial(b"result.json")?;
+    partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
+    let (files, report) = (MediaWriter::new(&dir, name), |count| progress.advance(count, 0));
+    let summary = export_alone(client, &chat.id, &mut &partial.file, files, &report).await;
+    let summary = summary.inspect_err(|_| partial.discard())?;
+    partial.finish(name, true).map_err(|e| partial.unwritable(&e))?;
+    done.skipped.extend(summary.skipped.iter().map(ToString::to_string));
+    let dir = Directory::containing(&messages)?.0;
+    write_objects(client, id, &summary.objects, &dir, &mut done.skipped).await
+}
+
+/// Downloads the objects that no message refers to.
+async fn write_objects(
+    client: &Client,
+    chat: ChatId,
+    written: &BTreeSet<BlobId>,
+    dir: &Directory,
+    skipped: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let mut after = None;
+    loop {
+        let query = ObjectsQuery { after, ..ObjectsQuery::default() };
+        let page = client.call(&ListObjects { chat, query }).await?;
+        for object in &page.objects {
+            let id = object.id.parse().map_err(Failure::bad_answer)?;
+            let path =
+                Path::new("objects").join(safe_name(&id, object.name.as_deref().unwrap_or("")));
+            if !written.contains(&id) && dir.open(&path).is_err() {
+                let file = objects::download(client, &chat.to_string(), object, dir, &|_| {}).await;
+                let result = file.and_then(|f| f.finish(&path, true).map_err(|e| f.unwritable(&e)));
+                note_failure(result, &format!("object {id} of chat {chat}"), skipped)?;
+            }
+        }
+        let next = page.next.and_then(|id| id.parse().ok());
+        if next <= after {
+            return Ok(());
+        }
+        after = next;
+    }
+}
+
+/// Writes what each custodian stores about the account.
+async fn write_custodians(
+    client: &Client,
+    account: AccountId,
+    dir: &Directory,
+    skipped: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let chain = client.call(&GetAccountChain { account, query: ChainQuery::default() }).await?;
+    skipped.extend(chain.unreachable.iter().map(|id| format!("custodian {id}: no answer")));
+    let (mut devices, mut settings, mut releases) = (json!({}), json!({}), json!({}));
+    for (name, view) in &chain.custodians {
+        settings[name] = json!(view);
+        devices[name] =
+            json!(settings[name].as_object_mut().and_then(|o| o.shift_remove("devices")));
+        let (mut found, mut from) = (Vec::new(), Some(0));
+        while from.is_some() {
+            let custodian = Some(name.parse().map_err(Failure::bad_answer)?);
+            let query = ReleasesQuery { custodian, from };
+            let page = client.call(&ListKeyReleases { account, query }).await?;
+            found.extend(page.releases);
+            from = page.next.filter(|next| Some(*next) > from);
+        }
+        releases[name] = json!(found);
+    }
+    save_json(dir, "devices.json", &devices)?;
+    save_json(dir, "settings.json", &settings)?;
+    save_json(dir, "key-releases.json", &releases)
+}
+
+pub fn verify(path: &Path, context: &Context) -> CommandResult {
+    let invalid = |why: String| {
+        let what = format!("{} is not an unchanged export: {why}", path.display());
+        Failure::new(Exit::Failed, "export_changed", what, "use another copy, or export again")
+    };
+    let dir = Directory::containing(&path.join(SIGNATURE))?.0;
+    let check = |envelope: Envelope| {
+        let signed: SignedExport = envelope.read("export").ok()?;
+        let key = envelope.signers(SIGN_EXPORT, &signed.deployment).ok()?.pop_first()?;
+        let lines = io::read_to_string(dir.open(HASHES.as_ref()).ok()?).ok()?;
+        (blake3::hash(lines.as_bytes()).to_string() == signed.hashes)
+            .then_some((signed, key, lines))
+    };
+    let checked = load(&dir, SIGNATURE).and_then(check);
+    let (SignedExport { account, made_ms, .. }, key, expected) =
+        checked.ok_or_else(|| invalid(format!("{SIGNATURE} does not sign {HASHES}")))?;
+    let found = hash_files(&dir).map_err(|e| invalid(e.to_string()))?;
+    let [expected, found] =
+        [&expected, &found].map(|text| BTreeSet::from_iter(text.split_terminator('\n')));
+    if let Some(line) = expected.symmetric_difference(&found).next() {
+        let name = line.split_once("  ").map_or(*line, |(_, name)| name);
+        return Err(invalid(format!("{name} was changed, added or removed")));
+    }
+    let (device, files) = (device_id(&PublicKey(key)), found.len());
+    context.done(&json!({"account": account, "device": device, "made_ms": made_ms, "files": files}), || {
+        format!("Verified {files} files of account {account}\nSigned by device {device}; check that it is the account's")
+    })
+}

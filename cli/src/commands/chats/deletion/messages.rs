@@ -1,0 +1,120 @@
+//! `quorate message delete`: turns ids and ranges into deletion statements.
+
+use super::{DeleteArgs, check, delete};
+use crate::commands::Context;
+use crate::output::{list, remark};
+use crate::telegram::files;
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::{Client, ClientError};
+use quorate_core::types::{BlobId, ChatId};
+use quorate_protocol::api::{DeletionTarget, Message};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Longest search for files that stay. Hiding a message must work while its key is unavailable.
+const FILE_SEARCH_MAX: Duration = Duration::from_secs(2);
+
+/// The first and the last id.
+type IdRange = (u64, u64);
+
+#[derive(Debug, clap::Args)]
+pub struct DeleteMessagesArgs {
+    /// The chat
+    chat: ChatId,
+    /// Messages, such as 7, or ranges, such as 10-25
+    #[arg(required = true, value_name = "ID", value_parser = parse_range)]
+    ids: Vec<IdRange>,
+    /// Remove them only from your own view
+    #[arg(long)]
+    for_me: bool,
+    /// Delete their files, too, even if other messages show the same files
+    #[arg(long, conflicts_with = "for_me")]
+    with_files: bool,
+    #[command(flatten)]
+    how: DeleteArgs,
+}
+
+fn parse_range(text: &str) -> Result<IdRange, &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    first
+        .parse()
+        .ok()
+        .zip(last.parse().ok())
+        .ok_or("write an id such as 7, or a range such as 10-25")
+}
+
+fn for_me(range: &IdRange) -> DeletionTarget {
+    DeletionTarget { range: Some(*range), ..DeletionTarget::new(DeletionScope::Me, &[]) }
+}
+
+pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandResult {
+    args.ids.iter().try_for_each(|range| check(&for_me(range)))?;
+    let (client, chat) = (context.client()?, args.chat);
+    let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
+        args.ids.iter().partition(|(a, b)| a == b);
+    let mut found =
+        Selection { messages: singles.iter().map(|(id, _)| *id).collect(), files: BTreeSet::new() };
+    if args.for_me {
+        let mut targets = found.targets(DeletionScope::Me);
+        targets.extend(ranges.iter().map(for_me));
+        return delete(&client, chat, &targets, args.how, context).await;
+    }
+    let search = found.add(&client, chat, &args.ids);
+    if args.with_files || !ranges.is_empty() {
+        search.await?;
+    } else {
+        // Only the remark about files depends on the result.
+        let _ = tokio::time::timeout(FILE_SEARCH_MAX, search).await;
+    }
+    if found.messages.is_empty() {
+        let what = format!("chat {chat} has no messages in these ranges");
+        let next = "check the ids with `quorate message history`";
+        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+    }
+    let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
+    if args.with_files {
+        let target = |ids| DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(ids);
+        targets.extend(files.chunks(DELETION_OBJECTS_MAX).map(target));
+    } else if !files.is_empty() && !context.global.json {
+        remark(list("These files stay until you run `quorate object delete`", files.iter()).trim());
+    }
+    delete(&client, chat, &targets, args.how, context).await
+}
+
+struct Selection {
+    messages: BTreeSet<u64>,
+    files: BTreeSet<BlobId>,
+}
+
+impl Selection {
+    /// Adds the messages that exist in `ranges`, and their files.
+    async fn add(
+        &mut self,
+        client: &Client,
+        chat: ChatId,
+        ranges: &[IdRange],
+    ) -> Result<(), ClientError> {
+        let (chat, mut named) = (chat.to_string(), BTreeSet::new());
+        for &(first, last) in ranges {
+            let visit = |message: Message| {
+                self.messages.insert(message.id);
+                named.extend(files::attached(&message.content));
+            };
+            client.each_message(&chat, first..=last, visit).await?;
+        }
+        for id in named {
+            match client.object(&chat, &id.to_string()).await {
+                Ok(_) => self.files.extend([id]),
+                Err(ClientError::Problem(p)) if p.status == 404 => {}
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(())
+    }
+
+    fn targets(&self, what: DeletionScope) -> Vec<DeletionTarget> {
+        let ids = Vec::from_iter(self.messages.iter().copied());
+        ids.chunks(DELETION_MESSAGES_MAX).map(|ids| DeletionTarget::new(what, ids)).collect()
+    }
+}

@@ -1,0 +1,318 @@
+//! `quorate deletion`, and what all commands that delete have in common.
+
+pub(crate) mod messages;
+mod text;
+
+use crate::commands::Context;
+use crate::output::remark;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use quorate_authz::deletion::{DeletionScope, Mandate};
+use quorate_client::accounts::TrustedCustodians;
+use quorate_client::accounts::trust::TRUST_NEXT;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::{Client, now_ms, small_file};
+use quorate_core::types::{ChatId, CustodianId, StatementHash};
+use quorate_protocol::api::{
+    Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof,
+};
+use quorate_protocol::operation::RequestBody;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::{BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The first pause between two requests for a deletion's level. It doubles up to the maximum.
+const POLL_MIN: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// The proof of a whole chat has an attestation for each epoch and custodian.
+const PROOF_BYTES_MAX: u64 = 256 << 20;
+
+fn level_parser() -> impl TypedValueParser<Value = DeletionLevel> {
+    let names = PossibleValuesParser::new(["hidden", "unreadable", "purged"]);
+    names.try_map(|name| serde_json::from_value::<DeletionLevel>(name.into()))
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct WaitArgs {
+    /// Wait until the custodians' signatures prove this level; exit with 3 if they do not in time
+    #[arg(long, value_name = "LEVEL", default_value = "hidden", value_parser = level_parser())]
+    pub(crate) wait: DeletionLevel,
+    /// Longest wait; the deletion continues afterwards
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    timeout: u32,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct DeleteArgs {
+    /// Replace the keys at once, instead of collecting further deletions for 30 seconds or more
+    #[arg(long)]
+    pub(crate) now: bool,
+    #[command(flatten)]
+    pub(crate) until: WaitArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct WholeChatArgs {
+    /// The chat
+    chat: ChatId,
+    /// Confirm it: this affects all members, and cannot be undone
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    how: DeleteArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum DeletionCommand {
+    /// List your deletions in a chat, oldest first
+    List {
+        /// The chat
+        chat: ChatId,
+    },
+    /// Show how far a deletion has come, and what it waits for
+    Show {
+        /// The chat
+        chat: ChatId,
+        /// The deletion
+        id: StatementHash,
+        /// Tell whether old disks of these custodians would open the deleted content
+        #[arg(long, value_name = "CUSTODIANS", value_delimiter = ',')]
+        returned: Vec<CustodianId>,
+        /// Write the proof to this file, for `deletion verify`
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+        #[command(flatten)]
+        until: WaitArgs,
+    },
+    /// Verify a saved proof offline, with the descriptors of the deployment or of --trust
+    Verify {
+        /// The file that `deletion show --proof` wrote
+        file: PathBuf,
+        /// Exit with 3 unless the file proves this level
+        #[arg(long, default_value = "unreadable", value_parser = level_parser())]
+        level: DeletionLevel,
+    },
+}
+
+pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
+    match command {
+        DeletionCommand::List { chat } => {
+            let all = context.client()?.deletions(chat).await?;
+            context.done(&json!({"deletions": all}), || text::list(&all))
+        }
+        DeletionCommand::Show { chat, id, returned, proof: file, until } => {
+            let client = context.client()?;
+            let tracker = Tracker::new(&client, chat, until, context)?;
+            let proof = tracker.wait(id).await?;
+            if let Some(file) = file {
+                small_file::save(&file, &proof)?;
+            }
+            show(&proof.deletion, &returned.into_iter().collect(), context)?;
+            tracker.require_level(&proof.deletion)
+        }
+        DeletionCommand::Verify { file, level } => verify(&file, level, context),
+    }
+}
+
+fn show(
+    deletion: &Deletion,
+    returned: &BTreeSet<CustodianId>,
+    context: &Context,
+) -> Result<(), Failure> {
+    if returned.is_empty() {
+        return context.show(deletion, || text::describe(deletion));
+    }
+    let known: BTreeSet<_> = deletion.keys.iter().flat_map(|key| key.policy.custodians()).collect();
+    if let Some(unknown) = returned.difference(&known).next().filter(|_| !known.is_empty()) {
+        let what = format!("{unknown} is not a custodian of this deletion's keys");
+        return Err(Failure::usage(what, format!("choose among {}", text::join(&known))));
+    }
+    let opens = deletion.level == DeletionLevel::Hidden
+        || deletion.keys.iter().any(|key| key.opens_with(returned));
+    let mut value = json!(deletion);
+    value["returned"] = json!({"custodians": returned, "opens": opens});
+    context.show(&value, || {
+        let result = match opens {
+            true => "they and the remaining shares CAN open the deleted content",
+            false => "the deleted content stays unreadable",
+        };
+        let (status, names) = (text::describe(deletion), text::join(returned));
+        format!("{status}\nIf old disks of {names} come back with their root keys, {result}.")
+    })
+}
+
+fn unverified() -> Failure {
+    let what = "cannot verify the custodians' attestations without their descriptors";
+    Failure::new(Exit::Unavailable, "unverified", what, TRUST_NEXT)
+}
+
+fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult {
+    let opened = std::fs::File::open(file).map_err(|e| Failure::file("read", file, &e))?;
+    let proof = serde_json::from_reader(BufReader::new(opened.take(PROOF_BYTES_MAX)));
+    let proof: DeletionProof = proof.map_err(|e| {
+        let what = format!("{} is not the proof of a deletion: {e}", file.display());
+        Failure::usage(what, "write one with `quorate deletion show CHAT ID --proof FILE`")
+    })?;
+    let trusted = context.trusted(context.deployment().ok().as_ref())?.ok_or_else(unverified)?;
+    let deletion = trusted.verify_deletion(&proof)?;
+    let chat =
+        Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?.deletion().chat;
+    let mut value = json!(deletion);
+    value["chat"] = json!(chat);
+    context.show(&value, || {
+        format!(
+            "Verified the signatures of a deletion in chat {chat}\n{}",
+            text::describe(&deletion)
+        )
+    })?;
+    require_level(chat, &deletion, level)
+}
+
+fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> CommandResult {
+    if deletion.level >= level {
+        return Ok(Exit::Ok);
+    }
+    let what = format!(
+        "the content is {}, but not {level} yet: {}",
+        deletion.level,
+        text::waits(deletion)
+    );
+    let next = format!(
+        "the deletion continues; follow it with `quorate deletion show {chat} {} --wait {level}`",
+        deletion.id
+    );
+    Err(Failure::new(Exit::Unavailable, "level_not_reached", what, next))
+}
+
+/// Follows deletions in one chat until they reach a level, or until one common deadline.
+pub(crate) struct Tracker<'a> {
+    client: &'a Client,
+    chat: ChatId,
+    level: DeletionLevel,
+    deadline: Instant,
+    trusted: Option<TrustedCustodians>,
+    context: &'a Context,
+}
+
+impl<'a> Tracker<'a> {
+    pub(crate) fn new(
+        client: &'a Client,
+        chat: ChatId,
+        args: WaitArgs,
+        context: &'a Context,
+    ) -> Result<Self, Failure> {
+        let trusted = context.trusted(Some(&context.deployment()?))?;
+        if trusted.is_none() && args.wait > DeletionLevel::Hidden {
+            return Err(unverified());
+        }
+        let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
+        Ok(Self { client, chat, level: args.wait, deadline, trusted, context })
+    }
+
+    /// Gets a proof, and replaces the home's report in it with the verified one.
+    async fn fetch(&self, id: StatementHash) -> Result<DeletionProof, Failure> {
+        let mut proof =
+            self.client.call(&GetDeletionProof { chat: self.chat, deletion: id }).await?;
+        match &self.trusted {
+            Some(trusted) => proof.deletion = trusted.verify_deletion(&proof)?,
+            None => remark("This is the home's report. Use --trust DIR to verify it."),
+        }
+        if proof.deletion.id != id {
+            return Err(Failure::bad_answer("the home sent the proof of another deletion"));
+        }
+        Ok(proof)
+    }
+
+    /// Returns the first proof of the wanted level, or the last one when waiting cannot help.
+    async fn wait(&self, id: StatementHash) -> Result<DeletionProof, Failure> {
+        let (mut pause, mut reported) = (POLL_MIN, String::new());
+        loop {
+            let result = self.fetch(id).await;
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            let waits = match &result {
+                _ if left.is_zero() || self.level == DeletionLevel::Hidden => return result,
+                Ok(DeletionProof { deletion: d, .. }) => {
+                    let too_late = d.admins_until_ms > Some(now_ms() + left.as_millis() as u64);
+                    if d.level >= self.level || d.kept_by_others || too_late {
+                        return result;
+                    }
+                    format!("{}; {}", d.level, text::waits(d))
+                }
+                Err(e) if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum) => e.what.clone(),
+                Err(_) => return result,
+            };
+            if pause == POLL_MAX && waits != reported && !self.context.global.json {
+                remark(format!("deletion {:.8}: {waits}", id.to_string()));
+                reported = waits;
+            }
+            tokio::time::sleep(pause.min(left)).await;
+            pause = (pause * 2).min(POLL_MAX);
+        }
+    }
+
+    fn require_level(&self, deletion: &Deletion) -> CommandResult {
+        require_level(self.chat, deletion, self.level)
+    }
+
+    /// Waits for a deletion, and prints how far it has come.
+    pub(crate) async fn follow(&self, id: StatementHash) -> CommandResult {
+        let recorded =
+            |e: Failure| Failure { what: format!("cannot follow deletion {id}: {}", e.what), ..e };
+        let deletion = self.wait(id).await.map_err(recorded)?.deletion;
+        self.context.show(&deletion, || text::describe(&deletion))?;
+        self.require_level(&deletion)
+    }
+}
+
+fn check(target: &DeletionTarget) -> Result<(), Failure> {
+    target.check(0).map_err(|e| Failure::usage(e.detail, e.next_step))
+}
+
+/// Submits one statement for each target, then waits for all of them.
+pub(crate) async fn delete(
+    client: &Client,
+    chat: ChatId,
+    targets: &[DeletionTarget],
+    how: DeleteArgs,
+    context: &Context,
+) -> CommandResult {
+    targets.iter().try_for_each(check)?;
+    let tracker = Tracker::new(client, chat, how.until, context)?;
+    let mut pending = Vec::new();
+    for (done, target) in targets.iter().enumerate() {
+        let deletion = client.delete(chat, target, how.now).await.map_err(|e| {
+            let mut e = Failure::from(e);
+            if done > 0 || e.exit == Exit::Unavailable {
+                e.next += &format!("; `quorate deletion list {chat}` shows what was deleted");
+            }
+            e
+        })?;
+        match tracker.level {
+            DeletionLevel::Hidden => context.show(&deletion, || text::describe(&deletion))?,
+            _ => pending.push(deletion.id),
+        }
+    }
+    let mut result = Ok(Exit::Ok);
+    for id in pending {
+        result = result.and(tracker.follow(id).await);
+    }
+    result
+}
+
+/// Runs `chat clear` or `chat delete`.
+pub(crate) async fn whole_chat(
+    what: DeletionScope,
+    args: WholeChatArgs,
+    context: &Context,
+) -> CommandResult {
+    let WholeChatArgs { chat, yes, how } = args;
+    if !yes {
+        let what = format!(
+            "this deletes all messages and files of chat {chat}, for everyone and for ever"
+        );
+        return Err(Failure::usage(what, "run it again with --yes"));
+    }
+    delete(&context.client()?, chat, &[DeletionTarget::new(what, &[])], how, context).await
+}

@@ -1,0 +1,91 @@
+//! Describes deletions and their levels in words.
+
+use crate::output::{table, time};
+use quorate_authz::deletion::DeletionScope;
+use quorate_protocol::api::{Deletion, DeletionLevel, DeletionTarget, OldKey};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+/// More ids than this are only counted.
+const IDS_SHOWN_MAX: usize = 5;
+
+pub(super) fn join(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn ids(noun: &str, ids: &[impl Display]) -> Option<String> {
+    match ids.len() {
+        0 => None,
+        1 => Some(format!("{noun} {}", ids[0])),
+        2..=IDS_SHOWN_MAX => Some(format!("{noun}s {}", join(ids))),
+        count => Some(format!("{count} {noun}s")),
+    }
+}
+
+fn subject(target: &DeletionTarget) -> String {
+    let range = target.range.map(|(first, last)| format!("messages {first}-{last}"));
+    let named = [ids("message", &target.messages), range, ids("object", &target.objects)];
+    let named = join(named.into_iter().flatten());
+    match target.what {
+        DeletionScope::Own | DeletionScope::Anyone => format!("{named} for everyone"),
+        DeletionScope::Me => format!("{named} for you"),
+        DeletionScope::Former => format!("the former text of {named}"),
+        DeletionScope::Clear => "all messages and files".into(),
+        DeletionScope::Chat => "the chat".into(),
+    }
+}
+
+pub(super) fn waits(deletion: &Deletion) -> String {
+    match deletion.waits_for.join(", and for ").as_str() {
+        "" => "this deletion destroys no key".into(),
+        reasons => format!("waits for {reasons}"),
+    }
+}
+
+/// Describes the key that has the most shares left.
+fn destroyed(deletion: &Deletion) -> Option<String> {
+    let key = deletion.keys.iter().max_by_key(|key| key.remaining().len())?;
+    let at_ms = deletion.keys.iter().filter_map(OldKey::unreadable_ms).max()?;
+    let seconds = at_ms.saturating_sub(deletion.recorded_ms) as f64 / 1000.0;
+    let needed = key.policy.missing_branches(&BTreeSet::new());
+    let left = match needed - key.policy.missing_branches(&key.remaining()) {
+        1 => format!("1 of the {needed} needed is left"),
+        left => format!("{left} of the {needed} needed are left"),
+    };
+    let names = join(&key.policy.custodians() - &key.remaining());
+    Some(format!("after {seconds:.1} s: {names} destroyed their share, {left}"))
+}
+
+pub(super) fn describe(deletion: &Deletion) -> String {
+    let (waits, destroyed) =
+        (format!("not yet: {}", waits(deletion)), destroyed(deletion).unwrap_or_default());
+    let (unreadable, purged) = match deletion.level {
+        DeletionLevel::Hidden => (&*waits, "not yet"),
+        DeletionLevel::Unreadable => (&*destroyed, &*waits),
+        DeletionLevel::Purged => (
+            &*destroyed,
+            "yes: all custodians destroyed the wrapping and sealing keys of that time",
+        ),
+    };
+    let (id, subject, at) = (deletion.id, subject(&deletion.target), time(deletion.recorded_ms));
+    let mut text = format!(
+        "Deleted {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
+    );
+    if let Some(until_ms) = deletion.admins_until_ms {
+        text += &format!("\nadmins:     can read it until {}", time(until_ms));
+    }
+    if let Some(lowest) = deletion.keys.iter().filter_map(|key| key.reduced_fault_tolerance).min() {
+        text += &format!(
+            "\nwarning:    the remaining messages have fault tolerance {lowest}, less than the policy asks for"
+        );
+    }
+    text
+}
+
+pub(super) fn list(deletions: &[Deletion]) -> String {
+    let rows = deletions.iter().map(|d| {
+        let (at, waits) = (time(d.recorded_ms), d.waits_for.join("; "));
+        [d.id.to_string(), at, subject(&d.target), d.level.to_string(), waits]
+    });
+    table(["deletion", "hidden", "what", "level", "waits for"], rows)
+}

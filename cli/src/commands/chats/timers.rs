@@ -1,0 +1,77 @@
+//! `quorate chat ttl|removed`.
+
+use super::line;
+use crate::commands::Context;
+use crate::output::{more, time};
+use quorate_client::exit::CommandResult;
+use quorate_core::types::ChatId;
+use quorate_protocol::api::timers::{
+    CHAT_TTL_S_MAX, ChatTimer, GetChatTimer, ListRemovedTexts, RemovedQuery, SetChatTimer,
+};
+use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
+
+const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
+
+#[derive(Debug, clap::Subcommand)]
+pub enum TimersCommand {
+    /// Show or set how long a chat keeps new messages and objects
+    Ttl {
+        /// The chat
+        chat: ChatId,
+        /// A time from 1s to 365d, such as 90m or 24h; or off
+        #[arg(value_parser = chat_timer)]
+        time: Option<ChatTimer>,
+    },
+    /// List the texts that members of a group or channel deleted or edited in the last 48 hours
+    Removed {
+        /// The chat, in which you must be an admin
+        chat: ChatId,
+        /// Continue a list at this position
+        #[arg(long, value_name = "POSITION")]
+        after: Option<String>,
+    },
+}
+
+/// Parses a time such as `90m` into seconds.
+pub(crate) fn parse_seconds<const MAX: u32>(text: &str) -> Result<u32, String> {
+    let in_unit = |(unit, s)| text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(s);
+    let seconds = UNITS.into_iter().find_map(in_unit).filter(|s| (1..=MAX).contains(s));
+    let max = format_seconds(MAX);
+    seconds.ok_or_else(|| format!("give a time from 1s to {max}, with the unit s, m, h or d"))
+}
+
+fn format_seconds(seconds: u32) -> String {
+    let (unit, s) = UNITS.into_iter().find(|(_, s)| seconds.is_multiple_of(*s)).unwrap_or(('s', 1));
+    format!("{}{unit}", seconds / s)
+}
+
+fn chat_timer(text: &str) -> Result<ChatTimer, String> {
+    let ttl_s = (text != "off").then(|| parse_seconds::<CHAT_TTL_S_MAX>(text)).transpose()?;
+    Ok(ChatTimer { ttl_s })
+}
+
+pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
+    let client = context.client()?;
+    match command {
+        TimersCommand::Ttl { chat, time } => {
+            let timer = match time {
+                Some(body) => client.call(&SetChatTimer { chat, body }).await?,
+                None => client.call(&GetChatTimer { chat }).await?,
+            };
+            context.done(&timer, || match timer.ttl_s.map(format_seconds) {
+                Some(ttl) => format!("New messages and objects are deleted after {ttl}."),
+                None => "New messages and objects have no timer.".to_owned(),
+            })
+        }
+        TimersCommand::Removed { chat, after } => {
+            let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
+            let page = client.call(&ListRemovedTexts { chat, query }).await?;
+            context.done(&page, || {
+                let texts = page.texts.iter();
+                let lines =
+                    texts.map(|t| format!("until {}{}", time(t.until_ms), line(&t.message)));
+                lines.collect::<Vec<_>>().join("\n") + &more(page.next.as_deref())
+            })
+        }
+    }
+}

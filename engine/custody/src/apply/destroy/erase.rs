@@ -1,0 +1,166 @@
+//! Destroys shares after a deletion: at once, after a delay, or when a hold or freeze ends.
+
+use crate::apply::{Draft, Run};
+use crate::command::Erase;
+use crate::command::reply::Effect;
+use crate::state::budget::ERASE_REFUSAL_BUDGET;
+use crate::state::erasure::{ErasePlan, EraseStep, blocked, pending};
+use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
+use quorate_authz::deletion::Mandate;
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{KeyId, WallMs};
+use quorate_log::{DisclosedKind, HexBytes, KeyOutcome};
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
+
+fn record_cause(draft: &mut Draft<'_>, cause: &EraseCause) {
+    let reason = match cause {
+        EraseCause::AccountsClosed => "accounts_closed",
+        EraseCause::Expiry => "expiry",
+        EraseCause::Statement(statement) => {
+            draft.entry.authority = Some(HexBytes(statement.hash()));
+            let Ok(mandate) = Mandate::read(statement) else { return };
+            draft.open(DisclosedKind::Account, mandate.deletion().account.0);
+            draft.open(DisclosedKind::Device, mandate.deletion().device.0);
+            mandate.deletion().what.name()
+        }
+    };
+    draft.entry.reason = Some(reason.to_owned());
+}
+
+fn changes_state(draft: &Draft<'_>) -> bool {
+    use KeyOutcome::{Destroyed, NotHeld, Scheduled};
+    draft.entry.keys.iter().any(|line| matches!(line.outcome, Destroyed | NotHeld | Scheduled))
+}
+
+impl Run<'_> {
+    pub(in crate::apply) fn erase(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Erase,
+    ) -> Result<Effect, KvError> {
+        draft.entry.home = Some(c.home.clone());
+        record_cause(draft, &c.cause);
+        let custody = self.custody;
+        let place = (&custody.custodian, custody.deployment.as_ref());
+        let mut plan = ErasePlan::new(place, &*custody.standings, c, draft.time_ms());
+        let outcomes = c.keys.iter().map(|key| self.erase_key(draft, c, &mut plan, key));
+        Ok(Effect::SharesErased(outcomes.collect::<Result<_, _>>()?))
+    }
+
+    fn erase_key(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Erase,
+        plan: &mut ErasePlan<'_>,
+        key: &EraseKey,
+    ) -> Result<EraseOutcome, KvError> {
+        let id = key.key_id;
+        match plan.step(self.kv, key)? {
+            EraseStep::Answer(outcome) => return Ok(outcome),
+            EraseStep::Refuse(why) => {
+                let outcome = match why {
+                    KeptReason::Statement(why) => KeyOutcome::Mandate(why),
+                    KeptReason::HomeNotApproved => KeyOutcome::HomeNotApproved,
+                    KeptReason::OtherKey => KeyOutcome::WrongChat,
+                    _ => KeyOutcome::Refused,
+                };
+                draft.key(&c.chat, id, outcome, None);
+                return Ok(EraseOutcome::Kept(why));
+            }
+            EraseStep::Forbid => {
+                self.destroy(draft, &id, None, TombstoneCause::Erased)?;
+                draft.key(&c.chat, id, KeyOutcome::NotHeld, None);
+            }
+            EraseStep::Delay { row, until_ms } => {
+                self.schedule_erasure(draft, id, &row, until_ms)?
+            }
+            EraseStep::Erase { row, successor } => {
+                self.erase_share(draft, id, row)?;
+                if let Some((next, row)) = successor {
+                    // Otherwise the home could abandon the successor, and leave the epoch no key.
+                    rows::put(
+                        self.kv,
+                        &rows::share_key(&next),
+                        &ShareRow { released: true, ..row },
+                    )?;
+                    draft.last_key().successor = Some(next);
+                }
+            }
+        }
+        // The first answer is the one that a repetition gets.
+        match plan.step(self.kv, key)? {
+            EraseStep::Answer(outcome) => Ok(outcome),
+            _ => Err(KvError(format!("the erasure of key {id} was not stored"))),
+        }
+    }
+
+    /// Destroys a share and records it. The caller has checked the cause.
+    ///
+    /// During a hold or freeze, the share expires instead: it is kept, but never released again.
+    fn erase_share(
+        &mut self,
+        draft: &mut Draft<'_>,
+        id: KeyId,
+        row: ShareRow,
+    ) -> Result<(), KvError> {
+        let now_ms = draft.time_ms();
+        if blocked(self.kv, &row.chat, now_ms)?.is_some() {
+            self.schedule_erasure(draft, id, &row, now_ms)?;
+            let expired = ShareRow { expires_ms: Some(now_ms), ..row };
+            return rows::put(self.kv, &rows::share_key(&id), &expired);
+        }
+        draft.key(&row.chat, id, KeyOutcome::Destroyed, None);
+        self.destroy(draft, &id, Some(&row), TombstoneCause::Erased)
+    }
+
+    fn schedule_erasure(
+        &mut self,
+        draft: &mut Draft<'_>,
+        id: KeyId,
+        row: &ShareRow,
+        due_ms: WallMs,
+    ) -> Result<(), KvError> {
+        draft.key(&row.chat, id, KeyOutcome::Scheduled, None);
+        draft.last_key().due_ms = Some(due_ms);
+        self.schedule(
+            &id,
+            row,
+            PendingRow { cause: TombstoneCause::Erased, due_ms, sweep_ms: due_ms },
+        )
+    }
+
+    /// Moves the share's one row in the expiry index.
+    pub(super) fn schedule(
+        &mut self,
+        id: &KeyId,
+        row: &ShareRow,
+        to: PendingRow,
+    ) -> Result<(), KvError> {
+        self.unschedule(id, row)?;
+        self.kv.put(&rows::expiry_key(to.sweep_ms, id), &[])?;
+        rows::put(self.kv, &rows::pending_key(id), &to)
+    }
+
+    pub(in crate::apply) fn unschedule(
+        &mut self,
+        id: &KeyId,
+        row: &ShareRow,
+    ) -> Result<(), KvError> {
+        let Some(at_ms) = pending(self.kv, id)?.map(|p| p.sweep_ms).or(row.expires_ms) else {
+            return Ok(());
+        };
+        self.kv.delete(&rows::pending_key(id))?;
+        self.kv.delete(&rows::expiry_key(at_ms, id))
+    }
+
+    /// Logs every request that changed something, and others within a budget for each home.
+    pub(in crate::apply) fn admit_erasure(
+        &mut self,
+        draft: &Draft<'_>,
+        c: &Erase,
+    ) -> Result<bool, KvError> {
+        let home = c.home.as_str().as_bytes();
+        Ok(changes_state(draft)
+            || ERASE_REFUSAL_BUDGET.spend_for(self.kv, home, draft.time_ms(), 1)?.is_ok())
+    }
+}

@@ -1,0 +1,257 @@
+//! Decides what a request to erase shares does, and when a destroyed share counts as purged.
+//!
+//! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
+
+use crate::command::{Erase, KeyKind};
+use crate::state::rows::{self, HOLD, PendingRow, ShareRow, Tombstone, VersionState, get};
+use crate::state::standings::Standings;
+use crate::state::view::{self, Held};
+use crate::state::{accounts, chains, memberships};
+use quorate_authz::deletion::{Mandate, MandateContext, MandateRefusal};
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
+use quorate_log::HexBytes;
+use quorate_protocol::erasure::{
+    Attestation, ERASE_DELAY_MS, EraseCause, EraseKey, EraseOutcome, KeptReason,
+};
+use quorate_protocol::peer::FreezeScope;
+use std::collections::BTreeSet;
+
+/// Limit for the holds and delayed erasures that `status` reads.
+const LISTED_MAX: usize = 4096;
+
+/// What to do with one key.
+pub(crate) enum EraseStep {
+    /// Nothing changes.
+    Answer(EraseOutcome),
+    Refuse(KeptReason),
+    /// No share has arrived. A tombstone refuses a late one.
+    Forbid,
+    Delay {
+        row: ShareRow,
+        until_ms: WallMs,
+    },
+    Erase {
+        row: ShareRow,
+        successor: Option<(KeyId, ShareRow)>,
+    },
+}
+
+enum ValidCause {
+    Statement { mandate: Box<Mandate>, from_epoch: u32 },
+    AccountsClosed,
+    Expiry,
+}
+
+/// One request, with its cause verified on first use.
+pub(crate) struct ErasePlan<'a> {
+    custodian: &'a CustodianId,
+    deployment: Option<&'a DeploymentId>,
+    standings: &'a dyn Standings,
+    command: &'a Erase,
+    now_ms: WallMs,
+    cause: Option<Result<ValidCause, KeptReason>>,
+}
+
+impl<'a> ErasePlan<'a> {
+    pub(crate) fn new(
+        (custodian, deployment): (&'a CustodianId, Option<&'a DeploymentId>),
+        standings: &'a dyn Standings,
+        command: &'a Erase,
+        now_ms: WallMs,
+    ) -> Self {
+        Self { custodian, deployment, standings, command, now_ms, cause: None }
+    }
+
+    pub(crate) fn step(&mut self, kv: &dyn KvRead, key: &EraseKey) -> Result<EraseStep, KvError> {
+        let keep = |why| Ok(EraseStep::Answer(EraseOutcome::Kept(why)));
+        let c = self.command;
+        if chains::home_row(kv, &c.home)?.is_none_or(|home| home.ca != c.ca) {
+            return Ok(EraseStep::Refuse(KeptReason::HomeNotApproved));
+        }
+        let is_of_epoch =
+            |row: &ShareRow| (&row.home, row.chat, row.epoch) == (&c.home, c.chat, key.epoch);
+        let row = match view::share(kv, &key.key_id)? {
+            Held::Tombstone(stone) => return Ok(self.attest(key, &stone)),
+            Held::Share(row) if is_of_epoch(&row) => *row,
+            Held::Share(_) => return Ok(EraseStep::Refuse(KeptReason::OtherKey)),
+            Held::Nothing => {
+                return Ok(self
+                    .permit(kv, key)?
+                    .map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid));
+            }
+        };
+        let delayed_until = pending(kv, &key.key_id)?.map(|pending| pending.due_ms);
+        if delayed_until.or(row.expires_ms).is_some_and(|at| at <= self.now_ms) {
+            let erase = Ok(EraseStep::Erase { row, successor: None });
+            return blocked(kv, &c.chat, self.now_ms)?.map_or(erase, keep);
+        }
+        match self.permit(kv, key)? {
+            // Neither is an attack: this custodian's clock may be a little behind the home's.
+            Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
+            Err(why) => return Ok(EraseStep::Refuse(why)),
+            Ok(ValidCause::Statement { mandate, .. }) if !mandate.deletion().what.ends_epochs() => {
+            }
+            Ok(_) => return Ok(EraseStep::Erase { row, successor: None }),
+        }
+        let end = |row: &ShareRow| row.expires_ms.unwrap_or(WallMs::MAX);
+        if let Some(id) = key.successor.filter(|id| *id != key.key_id)
+            && let Held::Share(next) = view::share(kv, &id)?
+            && is_of_epoch(&next)
+            // A key that is about to be destroyed replaces nothing.
+            && end(&next) >= end(&row)
+            && pending(kv, &id)?.is_none()
+        {
+            return Ok(match end(&next) > end(&row) {
+                true => EraseStep::Refuse(KeptReason::SuccessorExpiresLater),
+                false => EraseStep::Erase { row, successor: Some((id, *next)) },
+            });
+        }
+        match delayed_until {
+            Some(until_ms) => {
+                keep(blocked(kv, &c.chat, self.now_ms)?.unwrap_or(KeptReason::Delayed { until_ms }))
+            }
+            None => {
+                let until_ms = end(&row).min(self.now_ms + ERASE_DELAY_MS);
+                Ok(EraseStep::Delay { row, until_ms })
+            }
+        }
+    }
+
+    /// Builds an attestation. The leader sets `purged` and signs it.
+    fn attest(&self, key: &EraseKey, stone: &Tombstone) -> EraseStep {
+        let (chat, epoch) = (self.command.chat, key.epoch);
+        if stone.held.is_some_and(|share| (share.chat, share.epoch) != (chat, epoch)) {
+            return EraseStep::Refuse(KeptReason::OtherKey);
+        }
+        EraseStep::Answer(EraseOutcome::Destroyed(Attestation {
+            custodian: self.custodian.clone(),
+            chat,
+            epoch,
+            key_id: key.key_id,
+            policy: stone.held.map(|share| share.policy),
+            entry: stone.entry,
+            time_ms: stone.time_ms,
+            purged: false,
+            signature: HexBytes([0; 64]),
+        }))
+    }
+
+    /// Returns the request's cause if it is valid and covers the key's epoch.
+    fn permit(
+        &mut self,
+        kv: &dyn KvRead,
+        key: &EraseKey,
+    ) -> Result<Result<&ValidCause, KeptReason>, KvError> {
+        let cause = match (self.cause.take(), &self.command.cause) {
+            (Some(known), _) => known,
+            (None, EraseCause::Statement(s)) => self.verify(kv, s)?.map_err(KeptReason::Statement),
+            (None, EraseCause::AccountsClosed) => {
+                let closed = accounts::chat_is_orphaned(kv, &self.command.chat)?;
+                closed.then_some(ValidCause::AccountsClosed).ok_or(KeptReason::NoCause)
+            }
+            (None, EraseCause::Expiry) => Ok(ValidCause::Expiry),
+        };
+        let cause = self.cause.insert(cause).as_ref().map_err(|why| *why);
+        if let Ok(ValidCause::Statement { mandate, from_epoch }) = cause
+            && let Err(why) = mandate.decide_destruction(*from_epoch, &self.command.chat, key.epoch)
+        {
+            return Ok(Err(KeptReason::Statement(why)));
+        }
+        Ok(cause)
+    }
+
+    /// Checks a statement by the rights that its signer has now, or had at its date.
+    fn verify(
+        &self,
+        kv: &dyn KvRead,
+        statement: &Envelope,
+    ) -> Result<Result<ValidCause, MandateRefusal>, KvError> {
+        let (mandate, deployment) = match (Mandate::read(statement), self.deployment) {
+            (Ok(mandate), Some(deployment)) => (Box::new(mandate), deployment),
+            (read, _) => return Ok(Err(read.err().unwrap_or(MandateRefusal::OtherDeployment))),
+        };
+        let d = mandate.deletion();
+        let mut device = self.standings.device(kv, &d.account, &d.device, d.at_ms)?;
+        if device.live().is_none()
+            && let Some(account) = chains::account(kv, &d.account)?
+        {
+            device = account.device_then(&d.device, d.at_ms);
+        }
+        let kind = chains::chat(kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
+        let mut from_epoch =
+            mandate.decide_member(kind, self.standings.member(kv, &d.chat, &d.account)?);
+        if matches!(from_epoch, Err(MandateRefusal::NotMember | MandateRefusal::RoleMissing))
+            && let Some(then) = memberships::former_role(kv, (&d.account, &d.chat), d.at_ms)?
+        {
+            from_epoch = mandate.decide_member(kind, then);
+        }
+        let (home, now_ms) = (&self.command.home, self.now_ms);
+        let valid = mandate.decide_erasure(&MandateContext { deployment, home, device, now_ms });
+        Ok(valid.and(from_epoch).map(|from_epoch| ValidCause::Statement { mandate, from_epoch }))
+    }
+}
+
+pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>, KvError> {
+    get(kv, &rows::pending_key(id))
+}
+
+/// Returns when the legal hold on `chat` ends, if one is in force.
+pub(crate) fn hold(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    now_ms: WallMs,
+) -> Result<Option<WallMs>, KvError> {
+    Ok(get(kv, &rows::hold_key(chat))?.filter(|until_ms| now_ms < *until_ms))
+}
+
+/// Returns why no share of `chat` may be destroyed now.
+pub(crate) fn blocked(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    now_ms: WallMs,
+) -> Result<Option<KeptReason>, KvError> {
+    if let Some(until_ms) = hold(kv, chat, now_ms)? {
+        return Ok(Some(KeptReason::Held { until_ms }));
+    }
+    let frozen =
+        view::is_all_frozen(kv)? || kv.get(&rows::freeze_key(&FreezeScope::Chat(*chat)))?.is_some();
+    Ok(frozen.then_some(KeptReason::Frozen))
+}
+
+/// Returns the legal holds in force, with their ends.
+pub fn holds(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<(ChatId, WallMs)>, KvError> {
+    let mut out = Vec::new();
+    for (key, value) in rows::scan(kv, HOLD, LISTED_MAX)? {
+        out.push((ChatId(rows::suffix(&key, 1)?), rows::decode(&value)?));
+    }
+    out.retain(|(_, until_ms)| now_ms < *until_ms);
+    Ok(out)
+}
+
+/// Counts the shares that wait for a successor, up to 4,096.
+pub fn delayed_erasures(kv: &dyn KvRead, now_ms: WallMs) -> Result<usize, KvError> {
+    let waits = |value: &[u8]| Ok(usize::from(now_ms < rows::decode::<PendingRow>(value)?.due_ms));
+    rows::scan(kv, rows::PENDING, LISTED_MAX)?.iter().map(|(_, value)| waits(value)).sum()
+}
+
+/// Returns the log index before which destroyed shares are purged.
+///
+/// Raft logs, snapshots and the home's outbox keep encrypted copies of a share. They are useless
+/// once every key version that was in use before its destruction is gone. `in_vaults` lists the
+/// versions that any node still stores.
+pub fn purged_before(
+    kv: &dyn KvRead,
+    in_vaults: &BTreeSet<(KeyKind, u32)>,
+) -> Result<u64, KvError> {
+    let mut first = u64::MAX;
+    for kind in [KeyKind::Wrapping, KeyKind::Sealing] {
+        for (version, row) in view::versions(kv, kind)? {
+            if row.state != VersionState::Dropped || in_vaults.contains(&(kind, version)) {
+                first = first.min(row.used_from.unwrap_or(first));
+            }
+        }
+    }
+    Ok(first)
+}

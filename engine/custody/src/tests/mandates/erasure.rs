@@ -1,0 +1,208 @@
+//! Destroying shares under a deletion statement, legal holds, and the retention of metadata.
+
+use super::*;
+use crate::state::view::scoped_epoch;
+use crate::tests::chains::{World, of_chat};
+use crate::tests::officers::DAY;
+use crate::tests::waiting::{cosign, watched};
+use quorate_authz::chain::Source;
+use quorate_authz::deletion::ERASURE_LIFE_MS;
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::ChatChange;
+use quorate_authz::officers::HOLD_MS;
+use quorate_authz::orders::OrderScope;
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
+
+const DELAYED: Option<KeptReason> = Some(KeptReason::Delayed { until_ms: T0 + DAY });
+
+fn erase(d: &Deletion, old: u8, successor: Option<u8>) -> Erase {
+    let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor: successor.map(key) }];
+    Erase { home: home("ae"), ca: CA, chat: d.chat, cause: EraseCause::Statement(sign(d)), keys }
+}
+
+fn is_held(b: &Bench, id: KeyId) -> bool {
+    matches!(share(&b.kv, &id).unwrap(), Held::Share(_))
+}
+
+/// Returns why the last key was kept, and checks that answer against the state.
+fn kept(b: &mut Bench, c: Erase) -> Option<KeptReason> {
+    let id = c.keys.last().unwrap().key_id;
+    let Effect::SharesErased(mut outcomes) = b.effect(Command::Erase(c)) else { panic!() };
+    let kept = match outcomes.pop().unwrap() {
+        EraseOutcome::Destroyed(_) => None,
+        EraseOutcome::Kept(why) => Some(why),
+    };
+    assert_eq!(is_held(b, id), kept.is_some());
+    kept
+}
+
+/// Sweeps as the leader would at `now_ms`, and returns whether key 1 is still held.
+fn survives(b: &mut Bench, now_ms: u64) -> bool {
+    b.clock = now_ms;
+    if due(&b.kv, now_ms).unwrap() {
+        b.effect(expire(now_ms));
+    }
+    assert!(!due(&b.kv, now_ms).unwrap(), "the sweep would never end");
+    is_held(b, key(1))
+}
+
+#[test]
+fn a_share_goes_at_once_only_if_its_epoch_keeps_a_key() {
+    // None, itself, another chat's, another epoch's, one that expires, an unknown one.
+    for successor in [None, Some(1), Some(3), Some(4), Some(5), Some(9)] {
+        let mut b = stored();
+        b.effect(store(1, vec![StoreItem { expires_ms: Some(T0 + 1), ..item(1, 5, 5) }]));
+        assert_eq!(kept(&mut b, erase(&good(), 1, successor)), DELAYED, "{successor:?}");
+        assert_eq!(kept(&mut b, erase(&good(), 2, Some(1))), DELAYED, "its successor is doomed");
+        assert!(survives(&mut b, T0 + DAY - 1));
+        assert_eq!(kept(&mut b, erase(&good(), 1, successor)), DELAYED, "no new delay");
+        assert!(!survives(&mut b, T0 + DAY));
+    }
+    let mut b = stored();
+    let mut each_other = erase(&good(), 1, Some(2));
+    each_other.keys.extend(erase(&good(), 2, Some(1)).keys);
+    assert_eq!(kept(&mut b, each_other), DELAYED);
+    b.effect(store(1, vec![item(1, 6, 6)]));
+    assert_eq!(kept(&mut b, erase(&good(), 2, Some(6))), None);
+    assert!(!due(&b.kv, T0 + DAY).unwrap() && delayed_erasures(&b.kv, T0).unwrap() == 0);
+
+    let mut b = stored();
+    b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
+    let clear = Deletion { what: DeletionScope::Clear, messages: Vec::new(), ..good() };
+    assert_eq!(kept(&mut b, erase(&clear, 1, None)), None);
+}
+
+#[test]
+fn a_new_key_cannot_extend_an_expiry() {
+    let mut b = Bench::ready();
+    let timed = |k, at_ms| StoreItem { expires_ms: Some(at_ms), ..item(1, k, k) };
+    b.effect(store(1, vec![timed(1, T0 + 9), timed(2, T0 + 10), item(1, 3, 3), timed(4, T0 + 9)]));
+    for later in [2, 3] {
+        assert_eq!(
+            kept(&mut b, erase(&good(), 1, Some(later))),
+            Some(KeptReason::SuccessorExpiresLater)
+        );
+    }
+    assert_eq!(kept(&mut b, erase(&good(), 1, Some(4))), None);
+    let by_expiry = Erase { cause: EraseCause::Expiry, ..erase(&good(), 4, None) };
+    assert_eq!(kept(&mut b, by_expiry.clone()), Some(KeptReason::NoCause));
+    b.clock += 9;
+    assert_eq!(kept(&mut b, by_expiry), None);
+}
+
+#[test]
+fn a_freeze_keeps_an_erased_share_and_a_thaw_does_not_release_it() {
+    for scope in [FreezeScope::All, FreezeScope::Chat(chat(1))] {
+        let mut b = stored();
+        b.effect(freeze(scope));
+        assert_eq!(kept(&mut b, erase(&good(), 1, Some(2))), Some(KeptReason::Frozen));
+        assert!(survives(&mut b, T0 + 70 * DAY));
+        b.effect(thaw(scope));
+        let released = b.effect(release(1, vec![key_ref(1, 1), key_ref(1, 2)]));
+        assert_eq!(results(&released), [Err(Refusal::Tombstoned), Ok(2)]);
+        assert!(!survives(&mut b, T0 + 70 * DAY + HOUR));
+    }
+}
+
+#[test]
+fn a_legal_hold_needs_cosignatures_and_ends_after_90_days() {
+    let mut b = watched(stored());
+    b.effect(store(
+        1,
+        vec![item(1, 5, 5), StoreItem { expires_ms: Some(T0 + 1), ..item(1, 6, 6) }],
+    ));
+    assert!(matches!(b.effect(by_quorum(Action::Hold { chat: chat(1) })), Effect::Waits { .. }));
+    assert_eq!(b.last_entry().signed, None, "the entry would name the chat for ever");
+    assert_eq!(kept(&mut b, erase(&good(), 5, Some(2))), None);
+    cosign(&mut b, &["br", "is"]);
+    let until_ms = T0 + HOLD_MS;
+    assert_eq!(kept(&mut b, erase(&good(), 1, Some(2))), Some(KeptReason::Held { until_ms }));
+    assert_eq!(
+        b.effect(abandon(vec![key_ref(1, 1)])),
+        Effect::Abandoned(vec![AbandonOutcome::Refused])
+    );
+    assert!(survives(&mut b, until_ms - 1) && is_held(&b, key(6)));
+    assert!(!survives(&mut b, until_ms + HOUR) && !is_held(&b, key(6)));
+}
+
+#[test]
+fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgotten_in_a_year() {
+    let mut w = World::new();
+    w.b.machine = Custody::new(custodian("ch"), [2; 32]).serving(DEPLOYMENT);
+    let (chat, account) = (w.chat(), w.accounts[0]);
+    w.b.effect(store(1, (1..=3).map(|k| StoreItem { chat, ..item(1, k, k) }).collect()));
+    let d =
+        Deletion { chat, account, device: device_id(&PublicKey(device_key().public())), ..good() };
+    assert_eq!(
+        ask(&mut w.b, under(&sign(&d), 1, 1, vec![KeyRef { chat, key_id: key(1) }])),
+        [Ok(1)]
+    );
+    let leave = w.next(chat, ChatChange::Leave);
+    let b = &mut w.b;
+    b.effect(of_chat(leave, Source::Client));
+    let first_day = Log::load(&b.kv).unwrap().size();
+
+    // By now, the device has expired as well.
+    b.clock = T0 + ERASURE_LIFE_MS - 1;
+    for (days, why) in [(1, MandateRefusal::NotMember), (31, MandateRefusal::DeviceExpired)] {
+        let later = Deletion { at_ms: T0 + days * DAY, ..d.clone() };
+        assert_eq!(kept(b, erase(&later, 1, Some(3))), Some(KeptReason::Statement(why)));
+    }
+    assert_eq!(kept(b, erase(&d, 1, Some(3))), None);
+    b.clock += 1;
+    assert_eq!(
+        kept(b, erase(&d, 2, Some(3))),
+        Some(KeptReason::Statement(MandateRefusal::HorizonOver))
+    );
+    assert_eq!(kept(b, erase(&d, 1, Some(3))), None, "it is attested for ever");
+
+    let has_fields = |b: &Bench, index| !quorate_log::openings(&b.kv, index).unwrap().is_empty();
+    let names_account = |key: &&Vec<u8>| key.windows(32).any(|part| part == account.0);
+    for (age_ms, expired) in [(364 * DAY - 1, false), (365 * DAY - HOUR, true)] {
+        b.clock = T0 + age_ms;
+        assert_eq!(fields_are_due(&b.kv, b.clock).unwrap(), expired);
+        b.effect(Command::Audits(Audits::ExpireFields));
+        assert!(!fields_are_due(&b.kv, b.clock).unwrap() && has_fields(b, first_day));
+        assert_eq!((0..first_day).any(|index| has_fields(b, index)), !expired);
+        for table in [rows::MEMBERSHIP, rows::FORMER_ROLE, rows::BUDGET] {
+            assert_eq!(b.kv.0.keys().filter(names_account).any(|key| key[0] == table), !expired);
+        }
+        assert_eq!(rows::scan(&b.kv, rows::MANDATE, 1).unwrap().is_empty(), expired);
+    }
+}
+
+#[test]
+fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
+    let mut b = Bench::ready();
+    let of_epoch = |epoch, k| store(1, vec![StoreItem { epoch, ..item(1, k, k) }]);
+    b.effect(of_epoch(EPOCH, 200));
+    b.clock += DAY;
+    b.effect(of_epoch(EPOCH + 1, 201));
+    b.clock += 30 * DAY;
+    b.effects((0..40).map(|k| of_epoch(EPOCH + u32::from(k % 2), k)).collect());
+    b.effect(of_epoch(EPOCH | ADMIN_EPOCH, 50));
+    assert_eq!(kept(&mut b, erase(&good(), 200, Some(0))), None);
+    let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
+    let dates = |epoch, k| {
+        let scoped = scoped_epoch(&b.kv, &chat(1), (epoch, key(k)), &scope).unwrap();
+        scoped.map(|e| (e.from_ms, e.to_ms, e.closed))
+    };
+    assert_eq!(dates(EPOCH, 0), Some((T0, T0 + DAY, true)));
+    assert_eq!(dates(EPOCH + 1, 1), Some((T0 + DAY, T0 + 8 * DAY, false)));
+    assert_eq!(dates(EPOCH | ADMIN_EPOCH, 50), None);
+}
+
+#[test]
+fn a_share_is_purged_when_no_node_has_a_key_version_of_its_time() {
+    let (mut b, kind) = (Bench::ready(), KeyKind::Wrapping);
+    assert_eq!(kept(&mut b, erase(&good(), 1, None)), None);
+    let entry = b.last_entry().index;
+    b.effects((1..=3).map(|node| attest(kind, 2, [8; 32], node)).collect());
+    b.effect(use_version(kind, 2, [8; 32], None));
+    let before = |b: &Bench, in_vault| purged_before(&b.kv, &[(kind, in_vault)].into()).unwrap();
+    assert!(before(&b, 2) <= entry);
+    assert_eq!(b.effect(drop_version(kind, 1)), Effect::Done);
+    assert!(before(&b, 1) <= entry);
+    assert!((entry + 1..b.last_entry().index).contains(&before(&b, 2)));
+}

@@ -1,0 +1,88 @@
+//! Adds texts to the admin list, and stores and retires admin keys.
+
+use super::erasure::mark_retired;
+use crate::apply::context::Context;
+use crate::command::{EpochIntent, Reply, RetiredKeyId, SealedRecordKey};
+use crate::deletion::admin_list::{
+    RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys, admin_row_key, text_key,
+    unsealed_key,
+};
+use crate::deletion::rows::DeletionId;
+use crate::deletion::timers::{Timer, Writing};
+use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
+use crate::read;
+use crate::rows::{self, KvResult, RecordRow, table};
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_core::types::{ChatId, EpochNo, MessageId};
+
+/// Lists a text that its author has just removed, if the chat is a group or channel.
+pub fn keep(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    id: MessageId,
+    record: &RecordRow,
+) -> KvResult<()> {
+    let Some(row) = cx.chat(chat)?.filter(|row| id > 0 && !row.head.kind.has_fixed_members())
+    else {
+        return Ok(());
+    };
+    let deadline_ms =
+        Writing::Again(id).deadline(cx.kv, &row, cx.now)?.map_or(u64::MAX, |d| d.at_ms);
+    let until_ms = deadline_ms.min(cx.now.saturating_add(ADMIN_LIST_MS));
+    let (text, epoch) = ((id, record.revision), record.epoch);
+    let removals = cx.rekey(chat, epoch)?.removals;
+    let removed = RemovedRow { epoch, removals, until_ms, admin_key: None, sealed: Vec::new() };
+    let [about, content] = [table::REMOVED, table::REMOVED_TEXT].map(|t| text_key(t, chat, text));
+    rows::put(cx.kv, &about, &removed)?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &about)?;
+    rows::put(cx.kv, &content, record)?;
+    cx.forget_at(until_ms, &content)?;
+    let unsealed = unsealed_key(chat, epoch, text);
+    cx.kv.put(&unsealed, &[])?;
+    cx.forget_at(until_ms, &unsealed)
+}
+
+pub fn store_key(
+    cx: &mut Context<'_>,
+    split: &EpochIntent,
+    keys: Vec<SealedRecordKey>,
+) -> KvResult<Reply> {
+    let Some(expires_ms) = split.expires_ms.filter(|_| keys.len() <= TEXTS_MAX) else {
+        return Ok(Reply::invalid("an admin key must expire, and seal the texts of one epoch"));
+    };
+    let (chat, epoch) = (split.chat, split.epoch & !ADMIN_EPOCH);
+    for SealedRecordKey { id, revision, sealed } in keys {
+        let about = text_key(table::REMOVED, &chat, (id, revision));
+        if let Some(row) = rows::get::<RemovedRow>(cx.kv, &about)? {
+            rows::put(cx.kv, &about, &RemovedRow { admin_key: Some(split.key_id), sealed, ..row })?;
+            cx.kv.delete(&unsealed_key(&chat, epoch, (id, revision)))?;
+        }
+    }
+    let id = admin_key_id(chat, epoch, split.key_id);
+    rows::put(cx.kv, &admin_row_key(&id), split)?;
+    Timer::AdminKey(id).start(cx.kv, expires_ms)?;
+    // The chat was cleared while the key was split. This command's log entry still has the texts' keys.
+    if read::is_cleared(cx.kv, &chat, epoch)? {
+        let state = cx.rekey(&chat, epoch)?;
+        let pending = state.pending.into_iter().flat_map(|pending| pending.causes);
+        retire_key(cx, id, &Vec::from_iter(pending.chain(state.ended_by)))?;
+    }
+    Ok(Reply::Done)
+}
+
+pub fn retire_key(cx: &mut Context<'_>, id: RetiredKeyId, causes: &[DeletionId]) -> KvResult<()> {
+    let Some(split) = admin_key(cx.kv, &id)? else { return Ok(()) };
+    cx.kv.delete(&admin_row_key(&id))?;
+    mark_retired(cx, id, (split.policy, split.expires_ms), causes)
+}
+
+/// Retires the admin keys of an epoch that is cleared.
+pub fn clear(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    let keys = admin_keys(cx.kv, table::ADMIN_KEY, chat, epoch)?;
+    keys.into_iter().try_for_each(|id| retire_key(cx, id, causes))
+}

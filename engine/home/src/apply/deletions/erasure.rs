@@ -1,0 +1,139 @@
+//! Tracks retired keys until every custodian has purged them.
+
+use crate::apply::context::Context;
+use crate::apply::epochs;
+use crate::command::{Reply, RetiredKeyId};
+use crate::deletion::read::{answer, has_waited, retired, unreplicated};
+use crate::deletion::rows::{
+    DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
+    retired_suffix,
+};
+use crate::deletion::timers::Timer;
+use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
+use crate::read;
+use crate::rows::{self, EpochRow, KvResult, LeafState, table};
+use quorate_core::types::{CustodianId, PolicyId, WallMs};
+use quorate_protocol::erasure::EraseOutcome;
+use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeSet;
+
+/// Pause between two looks at a key that is not purged after a year.
+const RECHECK_MS: u64 = 24 * 3600 * 1000;
+
+fn unreplicated_key(index: u64, id: &RetiredKeyId) -> Vec<u8> {
+    rows::key(table::UNREPLICATED, &[&index.to_be_bytes(), &retired_suffix(id)])
+}
+
+/// Drops a key's list and undelivered shares, and marks it for destruction.
+pub fn retire(
+    cx: &mut Context<'_>,
+    id: RetiredKeyId,
+    split: &mut EpochRow,
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
+        leaf.state = LeafState::Expired;
+        if let Some(session) = leaf.session {
+            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &id.key_id))?;
+            cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
+        }
+    }
+    if std::mem::take(&mut split.under_replicated) {
+        epochs::mark_replicated(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch)?;
+    }
+    let list = rows::key(table::KEY_LIST, &[&id.key_id.0]);
+    for (part, _) in cx.kv.scan(&list, &rows::prefix_end(&list), LIST_PARTS_MAX, false)? {
+        cx.kv.delete(&part)?;
+    }
+    mark_retired(cx, id, (split.policy, split.expires_ms), causes)
+}
+
+pub fn mark_retired(
+    cx: &mut Context<'_>,
+    id: RetiredKeyId,
+    (policy, expires_ms): (PolicyId, Option<WallMs>),
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    let expired = expires_ms.is_some_and(|at| at <= cx.meta.sweep_ms);
+    let row = RetiredRow {
+        policy,
+        causes: causes.to_vec(),
+        erasable: false,
+        expired,
+        retired_ms: cx.now,
+    };
+    Timer::Retired(id).start(cx.kv, cx.now.saturating_add(METADATA_MS_MAX))?;
+    rows::put(cx.kv, &retired_key(&id), &row)?;
+    rows::put(cx.kv, &unreplicated_key(cx.at.index, &id), &cx.now)
+}
+
+fn custodians(cx: &Context<'_>, row: &RetiredRow) -> KvResult<BTreeSet<CustodianId>> {
+    Ok(read::policy(cx.kv, &row.policy)?.map(|(policy, _)| policy.custodians()).unwrap_or_default())
+}
+
+pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
+    for (retired_at, since_ms, id) in unreplicated(cx.kv, BATCH_ITEMS_MAX)? {
+        if retired_at > index && !has_waited(cx.kv, since_ms)? {
+            break;
+        }
+        cx.kv.delete(&unreplicated_key(retired_at, &id))?;
+        let Some(row) = retired(cx.kv, &id)? else { continue };
+        // Ask those without a share too: it may be in flight, and their tombstone refuses it.
+        for custodian in custodians(cx, &row)? {
+            cx.kv.put(&EraseQueue::Unanswered.key(&custodian, &id), &[])?;
+        }
+        rows::put(cx.kv, &retired_key(&id), &RetiredRow { erasable: true, ..row })?;
+    }
+    Ok(Reply::Done)
+}
+
+/// Stores answers. The latest one counts, because a restored custodian may hold a share again.
+pub fn erased(
+    cx: &mut Context<'_>,
+    custodian: &CustodianId,
+    answers: &[(RetiredKeyId, EraseOutcome)],
+) -> KvResult<Reply> {
+    if answers.len() > BATCH_ITEMS_MAX {
+        return Ok(Reply::invalid("too many answers in one command"));
+    }
+    for (id, outcome) in answers {
+        let Some(row) = retired(cx.kv, id)? else { continue };
+        if !row.erasable || !custodians(cx, &row)?.contains(custodian) {
+            continue;
+        }
+        if let Some(queue) = EraseQueue::of(answer(cx.kv, &id.key_id, custodian)?.as_ref()) {
+            cx.kv.delete(&queue.key(custodian, id))?;
+        }
+        rows::put(cx.kv, &answer_key(&id.key_id, custodian), outcome)?;
+        if let Some(queue) = EraseQueue::of(Some(outcome)) {
+            cx.kv.put(&queue.key(custodian, id), &[])?;
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Removes the rows of a key that was retired a year ago, and with the last one an ended epoch's.
+///
+/// A key that is not purged stays, without its causes, because later deletions must still report it.
+pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
+    let Some(row) = retired(cx.kv, &id)? else { return Ok(()) };
+    let RetiredKeyId { chat, epoch, key_id, .. } = id;
+    let is_last_key = read::epoch(cx.kv, &chat, epoch)?.is_some_and(|row| row.key_id == key_id);
+    if is_last_key {
+        cx.put_rekey(&chat, epoch, &RekeyRow { ended_by: None, ..cx.rekey(&chat, epoch)? })?;
+    }
+    let mut keys = vec![retired_key(&id), rows::key(table::KEY_SPLIT, &[&key_id.0])];
+    for custodian in custodians(cx, &row)? {
+        if EraseQueue::of(answer(cx.kv, &key_id, &custodian)?.as_ref()).is_some() {
+            rows::put(cx.kv, &retired_key(&id), &RetiredRow { causes: Vec::new(), ..row })?;
+            return Timer::Retired(id).start(cx.kv, cx.now.saturating_add(RECHECK_MS));
+        }
+        keys.push(answer_key(&key_id, &custodian));
+    }
+    let retired_keys =
+        rows::scan(cx.kv, &epoch_prefix(table::RETIRED, &chat, epoch), None, 2, |_, _| Ok(()))?;
+    if retired_keys.len() == 1 && read::current_key(cx.kv, &chat, epoch)?.is_none() {
+        keys.extend([table::EPOCH, table::REKEY].map(|table| epoch_prefix(table, &chat, epoch)));
+    }
+    keys.iter().try_for_each(|key| cx.kv.delete(key))
+}

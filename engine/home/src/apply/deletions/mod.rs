@@ -1,0 +1,196 @@
+//! Checks deletion statements and carries them out. [`crate::deletion`] describes the steps.
+
+pub(super) mod admin_list;
+pub(super) mod erasure;
+pub(super) mod rekey;
+pub(super) mod remove;
+
+pub(super) use remove::end_chat;
+
+use crate::apply::context::Context;
+use crate::apply::messages;
+use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
+use crate::deletion::plan::{self, Plan, PlanError};
+use crate::deletion::read::deletion;
+use crate::deletion::rows::{DeletionId, DeletionRow, deletion_key};
+use crate::events::{self, Removal};
+use crate::limits::METADATA_MS_MAX;
+use crate::objects::ObjectRef;
+use crate::read;
+use crate::rows::{self, KvResult};
+use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
+use quorate_authz::identity::device_id;
+use quorate_authz::standing::{DeviceStanding, MemberStanding};
+use quorate_core::planted::planted;
+use quorate_core::types::EpochNo;
+
+/// A statement that its signer may carry out in the present state.
+pub(super) struct Checked {
+    pub mandate: Mandate,
+    pub plan: Plan,
+}
+
+pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> {
+    match step {
+        DeletionStep::Record(c) => record(cx, &c),
+        DeletionStep::Edit(edit, former) => edit_and_delete(cx, *edit, &former),
+        DeletionStep::Pause(key) => rekey::pause(cx, key),
+        DeletionStep::Intent(c) => rekey::intent(cx, c),
+        DeletionStep::Switch { chat, epoch } => rekey::switch(cx, &chat, epoch),
+        DeletionStep::Replicated { index } => erasure::replicated(cx, index),
+        DeletionStep::Erased { custodian, answers } => erasure::erased(cx, &custodian, &answers),
+        DeletionStep::DropGarbage => remove::drop_garbage(cx).map(|()| Reply::Done),
+    }
+}
+
+fn id_of(mandate: &Mandate) -> DeletionId {
+    DeletionId { account: mandate.deletion().account, hash: mandate.id() }
+}
+
+fn refused(why: MandateRefusal) -> Reply {
+    Reply::refused(why.code(), why.text(), None)
+}
+
+fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
+    let mandate = match Mandate::read(&c.statement) {
+        Ok(mandate) => mandate,
+        Err(why) => return Ok(refused(why)),
+    };
+    let (d, id) = (mandate.deletion(), id_of(&mandate));
+    if let Some(row) = deletion(cx.kv, &d.chat, &id)? {
+        for (epoch, removals) in row.epochs.iter().filter(|(epoch, _)| c.now && d.covers(*epoch)) {
+            rekey::schedule(cx, &d.chat, (*epoch, *removals), id, true)?;
+        }
+        return Ok(Reply::DeletionRecorded { at_ms: row.at_ms, repeated: true });
+    }
+    if d.what == DeletionScope::Former {
+        return Ok(Reply::refused("form", "send a statement `former` with its edit", None));
+    }
+    match check(cx, c)? {
+        Ok(checked) => carry_out(cx, checked, c.now),
+        Err(reply) => Ok(reply),
+    }
+}
+
+/// Applies an edit and the deletion of the content that it replaces, or neither.
+fn edit_and_delete(
+    cx: &mut Context<'_>,
+    edit: EditMessage,
+    former: &RecordDeletion,
+) -> KvResult<Reply> {
+    let target = (edit.key.chat, edit.record.account, DeletionScope::Former, &[edit.message][..]);
+    messages::edit_after(cx, edit, |cx| {
+        let checked = match check(cx, former)? {
+            Ok(checked) => checked,
+            Err(reply) => return Ok(Some(reply)),
+        };
+        let d = checked.mandate.deletion();
+        let is_used = deletion(cx.kv, &d.chat, &id_of(&checked.mandate))?.is_some();
+        if is_used || (d.chat, d.account, d.what, &d.messages[..]) != target {
+            let why = "an edit needs a new statement `former` that names only the edited message";
+            return Ok(Some(Reply::refused("form", why, None)));
+        }
+        if planted("edit-keeps-former") {
+            return Ok(None);
+        }
+        carry_out(cx, checked, former.now).map(|_| None)
+    })
+}
+
+/// Checks a statement's signature, its signer's rights, and its list of epochs.
+pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Checked, Reply>> {
+    let mandate = match Mandate::read(&c.statement) {
+        Ok(mandate) => mandate,
+        Err(why) => return Ok(Err(refused(why))),
+    };
+    let d = mandate.deletion();
+    let Some(chat) = cx.chat(&d.chat)? else { return Ok(Err(Reply::NotFound)) };
+    let device = match d.account == c.account && d.device == device_id(&c.device) {
+        true => DeviceStanding::Live { public: c.device.0 },
+        false => DeviceStanding::Unknown,
+    };
+    let shown = MandateContext { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now };
+    let member = read::member(cx.kv, &d.chat, &d.account)?.map_or(MemberStanding::NotMember, |m| {
+        MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
+    });
+    match mandate.decide(&shown).and_then(|()| mandate.decide_member(chat.head.kind, member)) {
+        Err(why) => return Ok(Err(refused(why))),
+        Ok(joined) if !d.what.ends_epochs() && d.epochs.iter().any(|epoch| *epoch < joined) => {
+            return Ok(Err(refused(MandateRefusal::EpochBeforeMembership)));
+        }
+        Ok(_) => {}
+    }
+    let (code, why) = match plan::plan(cx.kv, &d.into())? {
+        Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),
+        Err(why @ PlanError::TooLarge) => ("too_large", why.to_string()),
+        Ok(plan) if d.what == DeletionScope::Own && plan.has_foreign => {
+            return Ok(Err(refused(MandateRefusal::RoleMissing)));
+        }
+        Ok(plan) if plan.epochs.iter().eq(&d.epochs) => return Ok(Ok(Checked { mandate, plan })),
+        Ok(plan) => {
+            let epochs = Vec::from_iter(plan.epochs.iter().map(EpochNo::to_string)).join(", ");
+            ("epochs", format!("the statement must name the key epochs [{epochs}]; sign it again"))
+        }
+    };
+    Ok(Err(Reply::refused(code, why, None)))
+}
+
+/// Hides the content, and schedules the destruction of the keys that open it.
+///
+/// A chat needs no limit on deletions, because each one removes or hides something.
+pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
+    let (d, id) = (checked.mandate.deletion(), id_of(&checked.mandate));
+    let epochs = match d.what {
+        DeletionScope::Chat => end_chat(cx, &d.chat, Some(id))?,
+        DeletionScope::Clear => remove::clear(cx, &d.chat, id)?,
+        _ => {
+            hide(cx, &checked)?;
+            let mut epochs = Vec::new();
+            for epoch in checked.plan.epochs.union(&checked.plan.out_of_reach) {
+                let count = (*epoch, cx.rekey(&d.chat, *epoch)?.removals);
+                if d.covers(*epoch) {
+                    rekey::schedule(cx, &d.chat, count, id, now)?;
+                }
+                epochs.push(count);
+            }
+            epochs
+        }
+    };
+    let (key, statement) = (deletion_key(&d.chat, &id), checked.mandate.envelope().clone());
+    let kept_by_others = checked.plan.kept_by_others;
+    rows::put(cx.kv, &key, &DeletionRow { statement, at_ms: cx.now, epochs, kept_by_others })?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
+    Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
+    let d = mandate.deletion();
+    if d.what == DeletionScope::Former {
+        // The edit overwrites the row, counts the removal, and has an event of its own.
+        for id in &plan.messages {
+            if let Some(row) = read::record(cx.kv, &d.chat, *id)? {
+                admin_list::keep(cx, &d.chat, *id, &row)?;
+            }
+        }
+        return Ok(());
+    }
+    for id in &plan.messages {
+        let removed = remove::remove_message(cx, &d.chat, *id)?;
+        if let Some(row) = removed.filter(|_| d.what == DeletionScope::Own) {
+            admin_list::keep(cx, &d.chat, *id, &row)?;
+        }
+    }
+    for blob in &d.objects {
+        remove::remove_object(cx, &ObjectRef { chat: d.chat, blob: *blob })?;
+    }
+    for range in &plan.hidden {
+        remove::hide_from(cx, &d.chat, &d.account, *range)?;
+    }
+    let only_for = (d.what == DeletionScope::Me).then_some(d.account);
+    let messages = if only_for.is_some() { plan.hidden.clone() } else { d.ranges().collect() };
+    events::record_removal(
+        cx.kv,
+        &d.chat,
+        Removal { messages, objects: d.objects.clone(), only_for },
+    )
+}

@@ -1,0 +1,222 @@
+//! Replaces an epoch's data key, or retires it without a successor.
+
+use super::admin_list;
+use super::erasure::retire;
+use crate::apply::context::Context;
+use crate::apply::epochs;
+use crate::command::{RekeyIntent, Reply, RetiredKeyId};
+use crate::deletion::read::can_switch;
+use crate::deletion::rows::{
+    DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor, due_key, list_key,
+};
+use crate::limits::{COLLECTION_MS_MAX, COLLECTION_MS_MIN, LIST_PARTS_MAX};
+use crate::read;
+use crate::rows::{self, EpochRow, KvResult, OpenEpoch, missing};
+use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
+use quorate_core::types::{ChatId, EpochNo};
+use quorate_protocol::peer::KeyRef;
+
+/// Statements that are remembered as the causes of one replacement.
+const CAUSES_MAX: usize = 8;
+
+/// Ensures that an epoch gets a key that covers `removals`. `now` ends the collection window.
+pub fn schedule(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    (epoch, removals): (EpochNo, u64),
+    cause: DeletionId,
+    now: bool,
+) -> KvResult<()> {
+    let mut row = cx.rekey(chat, epoch)?;
+    if row.covers >= removals {
+        return Ok(());
+    }
+    let mut pending = match take_pending(cx, chat, epoch, &mut row)? {
+        Some(pending) => pending,
+        None => open_window(cx, &mut row, PendingRekey::default()),
+    };
+    pending.removals = pending.removals.max(removals);
+    if now {
+        pending.urgent = pending.urgent.max(removals);
+    }
+    pending.causes.retain(|other| other.account != cause.account);
+    pending.causes.truncate(CAUSES_MAX - 1);
+    pending.causes.push(cause);
+    put_pending(cx, chat, epoch, row, pending)
+}
+
+/// Begins a collection window. It doubles if the previous one has only just ended.
+fn open_window(cx: &Context<'_>, row: &mut RekeyRow, pending: PendingRekey) -> PendingRekey {
+    let is_busy = cx.now.saturating_sub(row.switched_ms) < row.window_ms;
+    row.window_ms =
+        if is_busy { COLLECTION_MS_MAX.min(2 * row.window_ms) } else { COLLECTION_MS_MIN };
+    PendingRekey { since_ms: cx.now, due_ms: cx.now.saturating_add(row.window_ms), ..pending }
+}
+
+fn take_pending(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    row: &mut RekeyRow,
+) -> KvResult<Option<PendingRekey>> {
+    if let Some(pending) = &row.pending {
+        cx.kv.delete(&due_key(pending.due_ms, chat, epoch))?;
+    }
+    Ok(row.pending.take())
+}
+
+fn put_pending(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    mut row: RekeyRow,
+    mut pending: PendingRekey,
+) -> KvResult<()> {
+    if pending.urgent > row.covers {
+        pending.due_ms = pending.due_ms.min(cx.now);
+        // A window that was skipped does not lengthen the next one.
+        row.window_ms = 0;
+    }
+    cx.kv.put(&due_key(pending.due_ms, chat, epoch), &[])?;
+    cx.put_rekey(chat, epoch, &RekeyRow { pending: Some(pending), ..row })
+}
+
+pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
+    let open = cx.chat(&key.chat)?.and_then(|chat| chat.open);
+    if let Some(open) = open.filter(|open| open.key_id == key.key_id) {
+        epochs::close(cx, key)?;
+        let (epoch, row) = (open.epoch, cx.rekey(&key.chat, open.epoch)?);
+        cx.put_rekey(&key.chat, epoch, &RekeyRow { paused: Some(open), ..row })?;
+    }
+    Ok(Reply::Done)
+}
+
+pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
+    let RekeyIntent { split, removals, list } = c;
+    let (chat, epoch, key_id) = (split.chat, split.epoch, split.key_id);
+    let mut row = cx.rekey(&chat, epoch)?;
+    let (Some(old), Some(pending)) = (read::epoch(cx.kv, &chat, epoch)?, row.pending.clone())
+    else {
+        return Ok(Reply::NotFound);
+    };
+    // A closed epoch gains no records before its key changes, so the list is still complete.
+    let is_current = split.previous == Some(old.key_id)
+        && old.closed_ms.is_some()
+        && (row.covers + 1..=row.removals).contains(&removals)
+        && read::key_split(cx.kv, &key_id)?.is_none();
+    if !is_current {
+        return Ok(Reply::invalid("the epoch has changed since the list was made"));
+    }
+    if split.expires_ms != old.expires_ms {
+        return Ok(Reply::invalid("the new key must expire with the old one"));
+    }
+    if list.len() > LIST_PARTS_MAX || list.iter().any(|part| part.sealed.len() > PART_BYTES_MAX) {
+        return Ok(Reply::invalid("the list of record keys is too long"));
+    }
+    if let Some(reason) = epochs::validate(cx, &split)? {
+        return Ok(Reply::invalid(reason));
+    }
+    retire_successor(cx, &chat, epoch, &mut row, &pending.causes)?;
+    let parts = list.len() as u32;
+    for (part, one) in (0..).zip(list) {
+        let value = ListPartRow { epoch, part, parts, removals, sealed: one.sealed };
+        rows::put(cx.kv, &list_key(&key_id, one.last), &value)?;
+    }
+    row.successor =
+        Some(Successor { split: epochs::store_split(cx, split, [0; 32])?, covers: removals });
+    cx.put_rekey(&chat, epoch, &row)?;
+    Ok(Reply::Intent(KeyRef { chat, key_id }))
+}
+
+/// Retires a new key that will not be used. Its list may open records that are deleted later.
+fn retire_successor(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    row: &mut RekeyRow,
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    let Some(Successor { mut split, covers }) = row.successor.take() else { return Ok(()) };
+    retire(
+        cx,
+        RetiredKeyId { chat: *chat, epoch, covers, key_id: split.key_id },
+        &mut split,
+        causes,
+    )
+}
+
+pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<Reply> {
+    let mut row = cx.rekey(chat, epoch)?;
+    let (Some(mut old), Some(pending)) = (read::epoch(cx.kv, chat, epoch)?, row.pending.clone())
+    else {
+        return Ok(Reply::NotFound);
+    };
+    let is_ready = can_switch(cx.kv, &row)?;
+    let Some(Successor { split, covers }) = row.successor.take().filter(|_| is_ready) else {
+        return Ok(Reply::invalid("too few custodians have stored the new key"));
+    };
+    let id = RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id: old.key_id };
+    retire(cx, id, &mut old, &pending.causes)?;
+    let EpochRow { key_id, policy, check, leaves, .. } = split;
+    let new = EpochRow { key_id, policy, check, leaves, term: cx.at.term, ..old };
+    install(cx, chat, epoch, new, row.paused.take())?;
+    (row.covers, row.switched_ms) = (covers, cx.now);
+    match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
+        // These deletions came after the list was made.
+        Some(pending) => {
+            let pending = open_window(cx, &mut row, pending);
+            put_pending(cx, chat, epoch, row, pending)?;
+        }
+        None => cx.put_rekey(chat, epoch, &row)?,
+    }
+    Ok(Reply::Done)
+}
+
+/// Stores an epoch with its new key. A paused epoch reopens, unless a later one has begun.
+fn install(
+    cx: &mut Context<'_>,
+    id: &ChatId,
+    epoch: EpochNo,
+    mut row: EpochRow,
+    paused: Option<OpenEpoch>,
+) -> KvResult<()> {
+    let (policy, margins) =
+        read::policy(cx.kv, &row.policy)?.ok_or_else(|| missing("policy", id))?;
+    row.under_replicated = policy.margin_of(&row.acked()) < Some(margins.write_margin.into());
+    let EpochRow { key_id, under_replicated, .. } = row;
+    if under_replicated {
+        epochs::mark_under_replicated(cx, &KeyRef { chat: *id, key_id }, epoch)?;
+    }
+    if let Some(mut chat) = cx.chat(id)?.filter(|chat| chat.last.is_some_and(|l| l.0 == epoch)) {
+        chat.last = Some((epoch, key_id));
+        let may_open = chat.intent.is_none() && !(under_replicated && margins.require_margin);
+        if let Some(open) = paused.filter(|_| may_open) {
+            chat.open = Some(OpenEpoch { key_id, under_replicated, ..open });
+            row.closed_ms = None;
+        }
+        cx.put_chat(id, &chat)?;
+    }
+    rows::put(cx.kv, &rows::epoch_key(id, epoch), &row)
+}
+
+/// Retires the keys of an epoch of which nothing stays. Returns it with its number of removals.
+pub fn end_epoch(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    cause: Option<DeletionId>,
+) -> KvResult<(EpochNo, u64)> {
+    if let Some(key_id) = read::current_key(cx.kv, chat, epoch)? {
+        epochs::close(cx, KeyRef { chat: *chat, key_id })?;
+        let mut old = read::epoch(cx.kv, chat, epoch)?.ok_or_else(|| missing("epoch", chat))?;
+        let mut row = cx.rekey(chat, epoch)?;
+        take_pending(cx, chat, epoch, &mut row)?;
+        retire_successor(cx, chat, epoch, &mut row, &[])?;
+        admin_list::clear(cx, chat, epoch, cause.as_slice())?;
+        retire(cx, RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id }, &mut old, &[])?;
+        rows::put(cx.kv, &rows::epoch_key(chat, epoch), &EpochRow { ended: true, ..old })?;
+        let (removals, covers) = (row.removals + 1, u64::MAX);
+        cx.put_rekey(chat, epoch, &RekeyRow { removals, covers, ended_by: cause, ..row })?;
+    }
+    Ok((epoch, cx.rekey(chat, epoch)?.removals))
+}

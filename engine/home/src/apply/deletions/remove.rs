@@ -1,0 +1,179 @@
+//! Removes messages, objects and whole chats from the visible state.
+//!
+//! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
+
+use super::{admin_list, rekey};
+use crate::apply::context::Context;
+use crate::apply::{epochs, objects};
+use crate::deletion::admin_list::text_key;
+use crate::deletion::read::hidden_range;
+use crate::deletion::rows::{DeletionId, epoch_prefix, former_key, hidden_key, item_key};
+use crate::events::{self, Removal};
+use crate::objects::{ObjectRef, ObjectRow};
+use crate::read;
+use crate::rows::{self, ClearedRow, KvResult, RecordRow, table};
+use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
+use quorate_protocol::peer::KeyRef;
+
+/// Rows that one command drops.
+const GARBAGE_ROWS_MAX: usize = 1024;
+/// Rows held in memory at a time.
+const STEP: usize = 64;
+/// Tables whose keys begin with a chat, and whose rows go with it.
+const CHAT_TABLES: [u8; 10] = [
+    table::EDIT,
+    table::HIDDEN,
+    table::IDEMPOTENCY,
+    table::INVITE,
+    table::MEMBER,
+    table::PRECEDENCE,
+    table::STATEMENT,
+    table::SUCCESSION,
+    table::UNDO,
+    table::UPLOAD_KEY,
+];
+
+/// Removes a record without an event, and returns it.
+pub fn remove_message(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<Option<RecordRow>> {
+    let key = rows::record_key(chat, id);
+    let Some(row) = rows::get::<RecordRow>(cx.kv, &key)? else { return Ok(None) };
+    cx.kv.delete(&key)?;
+    cx.kv.delete(&former_key(chat, id))?;
+    cx.kv.delete(&item_key(chat, row.epoch, ListItem::Record(id, 0)))?;
+    cx.meta.records = cx.meta.records.saturating_sub(1);
+    cx.count_removal(chat, row.epoch)?;
+    Ok(Some(row))
+}
+
+/// Removes an object without an event. Each node deletes its chunk files later.
+pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
+    let key = rows::object_key(table::OBJECT, of);
+    let Some(row) = rows::get::<ObjectRow>(cx.kv, &key)? else { return Ok(()) };
+    cx.kv.delete(&key)?;
+    cx.kv.delete(&rows::object_key(table::MANIFEST, of))?;
+    let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
+    if rows::get(cx.kv, &name)? == Some(of.blob) {
+        cx.kv.delete(&name)?;
+    }
+    objects::discard(cx, of, row.head.epoch)?;
+    cx.count_removal(&of.chat, row.head.epoch)
+}
+
+/// Hides messages from one account. Ranges that touch are merged.
+pub fn hide_from(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    account: &AccountId,
+    (mut first, mut last): (MessageId, MessageId),
+) -> KvResult<()> {
+    while let Some((from, to)) = hidden_range(cx.kv, chat, account, first.saturating_sub(1))?
+        && from <= last + 1
+    {
+        cx.kv.delete(&hidden_key(chat, account, to))?;
+        (first, last) = (first.min(from), last.max(to));
+    }
+    rows::put(cx.kv, &hidden_key(chat, account, last), &first)
+}
+
+/// Removes everything but the profile. Returns each epoch with its number of removals.
+pub fn clear(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    cause: DeletionId,
+) -> KvResult<Vec<(EpochNo, u64)>> {
+    let profile = rows::get::<RecordRow>(cx.kv, &rows::record_key(chat, 0))?.map(|row| row.epoch);
+    let Some(cleared) = hide_all(cx, chat)? else { return Ok(Vec::new()) };
+    let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
+    events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
+    let clear_epoch = |epoch| {
+        if Some(epoch) != profile {
+            return rekey::end_epoch(cx, chat, epoch, Some(cause));
+        }
+        admin_list::clear(cx, chat, epoch, &[cause])?;
+        cx.count_removal(chat, epoch)?;
+        let count = (epoch, cx.rekey(chat, epoch)?.removals);
+        rekey::schedule(cx, chat, count, cause, true).map(|()| count)
+    };
+    (0..=cleared.last_epoch).map(clear_epoch).collect()
+}
+
+/// Removes a chat, and refuses its id for ever. Returns each epoch with its number of removals.
+///
+/// `cause` is `None` if the chat ends because its accounts were closed.
+pub fn end_chat(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    cause: Option<DeletionId>,
+) -> KvResult<Vec<(EpochNo, u64)>> {
+    let Some(row) = cx.chat(chat)? else { return Ok(Vec::new()) };
+    if let Some((_, key_id)) = row.intent {
+        epochs::abandon(cx, KeyRef { chat: *chat, key_id })?;
+    }
+    remove_message(cx, chat, 0)?;
+    hide_all(cx, chat)?;
+    for (account, _) in read::members(cx.kv, chat, None, GARBAGE_ROWS_MAX)? {
+        cx.kv.delete(&rows::member_key(chat, &account))?;
+        cx.kv.delete(&rows::account_key(&account, chat))?;
+    }
+    for table in CHAT_TABLES {
+        let prefix = rows::key(table, &[&chat.0]);
+        add_garbage(cx, &prefix, &rows::prefix_end(&prefix))?;
+    }
+    cx.kv.delete(&rows::chat_key(chat))?;
+    cx.meta.chats = cx.meta.chats.saturating_sub(1);
+    let epochs = row.last.into_iter().flat_map(|(last, _)| 0..=last);
+    epochs.map(|epoch| rekey::end_epoch(cx, chat, epoch, cause)).collect()
+}
+
+/// Hides all messages and objects, ends the uploads, and closes the last epoch for good.
+fn hide_all(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
+    let Some(row) = cx.chat(chat)? else { return Ok(None) };
+    if let Some((_, key_id)) = row.last {
+        epochs::close(cx, KeyRef { chat: *chat, key_id })?;
+    }
+    objects::end_uploads(cx, chat)?;
+    let last_epoch = row.last.map_or(0, |(epoch, _)| epoch);
+    let cleared = ClearedRow { next: row.next.max(1), last_epoch };
+    rows::put(cx.kv, &rows::key(table::CLEARED, &[&chat.0]), &cleared)?;
+    add_garbage(cx, &rows::record_key(chat, 1), &rows::record_key(chat, cleared.next))?;
+    add_garbage(cx, &former_key(chat, 1), &former_key(chat, cleared.next))?;
+    let [from, to] = [1, cleared.next].map(|id| text_key(table::REMOVED_TEXT, chat, (id, 0)));
+    add_garbage(cx, &from, &to)?;
+    let [first, last] = [0, last_epoch].map(|epoch| epoch_prefix(table::EPOCH_ITEM, chat, epoch));
+    add_garbage(cx, &first, &rows::prefix_end(&last))?;
+    Ok(Some(cleared))
+}
+
+fn add_garbage(cx: &mut Context<'_>, from: &[u8], to: &[u8]) -> KvResult<()> {
+    cx.kv.put(&rows::key(table::GARBAGE, &[from]), to)
+}
+
+pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
+    for _ in 0..GARBAGE_ROWS_MAX / STEP {
+        let first = cx.kv.scan(&[table::GARBAGE], &[table::GARBAGE + 1], 1, false)?.pop();
+        let Some((range, to)) = first else { break };
+        let found = cx.kv.scan(&range[1..], &to, STEP, false)?;
+        if found.len() < STEP {
+            cx.kv.delete(&range)?;
+        }
+        for (key, _) in found {
+            cx.kv.delete(&key)?;
+            match (key[0], key.get(37..).and_then(ListItem::parse)) {
+                (table::RECORD, _) => cx.meta.records = cx.meta.records.saturating_sub(1),
+                (table::EPOCH_ITEM, Some((ListItem::Object(blob), _))) => {
+                    remove_object(cx, &ObjectRef { chat: ChatId(rows::field(&key, 1)?), blob })?;
+                }
+                (table::MEMBER, _) => {
+                    cx.kv.delete(&rows::key(table::ACCOUNT, &[&key[33..], &key[1..33]]))?
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! Sets timers, and ends those that are due.
+//!
+//! Only the time of a `Sweep` ends a timer, so no single clock can.
+
+use crate::apply::context::Context;
+use crate::apply::deletions::{self, Checked, admin_list, erasure, rekey, remove};
+use crate::apply::{objects, rights};
+use crate::command::{RecordDeletion, Reply, TimerStep};
+use crate::deletion::plan::Plan;
+use crate::deletion::timers::{Timer, deadline_key};
+use crate::events::{self, Removal};
+use crate::objects::{ObjectRef, UploadStep};
+use crate::read;
+use crate::rows::{self, ChatRow, KvResult, table};
+use quorate_authz::deletion::{DeletionScope, Mandate};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::ChatAction;
+use quorate_core::types::{ChatId, WallMs};
+use std::collections::BTreeMap;
+
+/// When a seen object is deleted, and its recipient's statement.
+type SeenRow = (WallMs, Envelope);
+
+pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
+    match step {
+        TimerStep::SetTtl { chat, by, ttl_s } => {
+            // The profile must not get a timer, so it has to exist first.
+            let Some(row) = cx.chat(&chat)?.filter(|row| row.next > 0) else {
+                return Ok(Reply::NotFound);
+            };
+            if let Some(why) = rights::refusal(cx.kv, &chat, &by, ChatAction::Administer)? {
+                return Ok(Reply::Forbidden(why));
+            }
+            cx.put_chat(&chat, &ChatRow { ttl_s, ..row }).map(|()| Reply::Done)
+        }
+        TimerStep::Seen { deletion, ttl_s } => seen(cx, &deletion, ttl_s),
+        TimerStep::AdminKey { split, keys } => admin_list::store_key(cx, &split, keys),
+    }
+}
+
+/// Checks the statement now, so that its signer cannot stop the timer by leaving the chat.
+fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply> {
+    let Checked { mandate, plan } = match deletions::check(cx, c)? {
+        Ok(checked) => checked,
+        Err(reply) => return Ok(reply),
+    };
+    let d = mandate.deletion();
+    let of = match (d.what, &d.messages[..], &d.objects[..]) {
+        (DeletionScope::Anyone, [], &[blob]) => ObjectRef { chat: d.chat, blob },
+        _ => return Ok(Reply::refused("form", "sign `anyone` for the seen object alone", None)),
+    };
+    if !plan.has_foreign {
+        return Ok(Reply::refused("sender", "only the recipient starts an object's timer", None));
+    }
+    let key = rows::object_key(table::SEEN, &of);
+    if let Some((at_ms, _)) = rows::get::<SeenRow>(cx.kv, &key)? {
+        return Ok(Reply::DeletionRecorded { at_ms, repeated: true });
+    }
+    let at_ms = cx.now.saturating_add(u64::from(ttl_s) * 1000);
+    rows::put(cx.kv, &key, &(at_ms, &c.statement))?;
+    Timer::Seen(of).start(cx.kv, at_ms)?;
+    Ok(Reply::DeletionRecorded { at_ms, repeated: false })
+}
+
+fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
+    let key = rows::object_key(table::SEEN, of);
+    if let Some((_, statement)) = rows::get::<SeenRow>(cx.kv, &key)?
+        && let Ok(mandate) = Mandate::read(&statement)
+        && read::object(cx.kv, of)?.is_some()
+    {
+        let epochs = mandate.deletion().epochs.iter().copied().collect();
+        deletions::carry_out(
+            cx,
+            Checked { mandate, plan: Plan { epochs, ..Plan::default() } },
+            true,
+        )?;
+    }
+    cx.kv.delete(&key)
+}
+
+pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
+    let mut removals = BTreeMap::<ChatId, Removal>::new();
+    for (key, _) in cx.older_than(table::TIMER, cx.meta.sweep_ms.saturating_add(1), limit)? {
+        cx.kv.delete(&key)?;
+        match rows::decode(&key, key.get(9..).unwrap_or_default())? {
+            Timer::Message(chat, id) => {
+                cx.kv.delete(&deadline_key(&chat, id))?;
+                if read::record(cx.kv, &chat, id)?.is_some() {
+                    remove::remove_message(cx, &chat, id)?;
+                    removals.entry(chat).or_default().messages.push((id, id));
+                }
+            }
+            Timer::Object(of) if read::object(cx.kv, &of)?.is_some() => {
+                remove::remove_object(cx, &of)?;
+                removals.entry(of.chat).or_default().objects.push(of.blob);
+            }
+            Timer::Object(upload) => drop(objects::step(cx, UploadStep::Abandon(upload))?),
+            Timer::Seen(of) => delete_seen(cx, &of)?,
+            Timer::Epoch(chat, epoch) => drop(rekey::end_epoch(cx, &chat, epoch, None)?),
+            Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
+            Timer::Retired(id) => erasure::forget(cx, id)?,
+            Timer::Row(key) => cx.kv.delete(&key)?,
+        }
+    }
+    removals.into_iter().try_for_each(|(chat, mut removal)| {
+        removal.messages.sort_unstable();
+        events::record_removal(cx.kv, &chat, removal)
+    })
+}

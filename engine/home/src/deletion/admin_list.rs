@@ -1,0 +1,196 @@
+//! The admin list: texts that members of a group or channel removed in the last 48 hours.
+//!
+//! Before a deletion replaces an epoch's key, the record keys of these texts are sealed under an
+//! *admin key*. Custodians release it only to admins, and destroy it when the last text expires.
+
+use super::list::{Ciphertext, Opener};
+use super::read::retired_id;
+use super::rows::{DeletionRow, epoch_prefix, retired_suffix};
+use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
+use crate::limits::EPOCH_RECORDS_MAX;
+use crate::read;
+use crate::rows::{self, KvResult, RecordRow, field, table};
+use quorate_authz::deletion::Deletion;
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{
+    ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId, Revision, WallMs,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Texts, and therefore admin keys, of one epoch.
+pub(crate) const TEXTS_MAX: usize = EPOCH_RECORDS_MAX as usize;
+
+/// Identifies a removed text within its chat.
+pub type TextId = (MessageId, Revision);
+
+/// A text that is or was on the list. It outlives the text, to name the key in deletion proofs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedRow {
+    pub epoch: EpochNo,
+    /// The epoch's number of removals, including this one.
+    pub removals: u64,
+    pub until_ms: WallMs,
+    /// `None` while the epoch's own key opens the text.
+    pub admin_key: Option<KeyId>,
+    /// The record key, sealed under the admin key.
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
+pub(crate) fn text_key(table: u8, chat: &ChatId, (id, revision): TextId) -> Vec<u8> {
+    rows::key(table, &[&chat.0, &id.to_be_bytes(), &revision.to_be_bytes()])
+}
+
+pub(crate) fn unsealed_key(chat: &ChatId, epoch: EpochNo, text: TextId) -> Vec<u8> {
+    [&epoch_prefix(table::UNSEALED, chat, epoch), &text_key(0, chat, text)[33..]].concat()
+}
+
+fn text_id(key: &[u8], at: usize) -> KvResult<TextId> {
+    Ok((u64::from_be_bytes(field(key, at)?), u32::from_be_bytes(field(key, at + 8)?)))
+}
+
+pub fn admin_key_id(chat: ChatId, epoch: EpochNo, key_id: KeyId) -> RetiredKeyId {
+    RetiredKeyId { chat, epoch: epoch | ADMIN_EPOCH, covers: 0, key_id }
+}
+
+pub(crate) fn admin_row_key(id: &RetiredKeyId) -> Vec<u8> {
+    rows::key(table::ADMIN_KEY, &[&retired_suffix(id)])
+}
+
+/// Returns the key split of an admin key that is not retired.
+pub fn admin_key(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<EpochIntent>> {
+    rows::get(kv, &admin_row_key(id))
+}
+
+/// Lists an epoch's admin keys in the table of live or of retired keys.
+pub(crate) fn admin_keys(
+    kv: &dyn KvRead,
+    table: u8,
+    chat: &ChatId,
+    epoch: EpochNo,
+) -> KvResult<Vec<RetiredKeyId>> {
+    let prefix = epoch_prefix(table, chat, epoch | ADMIN_EPOCH);
+    rows::scan(kv, &prefix, None, TEXTS_MAX, |key, _| retired_id(key, 1))
+}
+
+/// A text on the list.
+#[derive(Clone, Debug)]
+pub struct ListedText {
+    pub id: MessageId,
+    pub record: RecordRow,
+    pub removed: RemovedRow,
+}
+
+/// Returns the next text after `after`.
+pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Option<ListedText>> {
+    let cleared = read::cleared(kv, chat)?.map_or(0, |row| row.next - 1);
+    let after = text_key(table::REMOVED_TEXT, chat, after.max((cleared, Revision::MAX)));
+    let next = rows::scan(kv, &after[..33], Some(&after[33..]), 1, |key, _| text_id(key, 33))?;
+    next.first().map_or(Ok(None), |id| text(kv, chat, *id))
+}
+
+fn text(kv: &dyn KvRead, chat: &ChatId, id: TextId) -> KvResult<Option<ListedText>> {
+    let record = rows::get(kv, &text_key(table::REMOVED_TEXT, chat, id))?;
+    let removed = rows::get(kv, &text_key(table::REMOVED, chat, id))?;
+    Ok(record.zip(removed).map(|(record, removed)| ListedText { id: id.0, record, removed }))
+}
+
+/// Each record key is a list of its own, so that a text can be opened without the others.
+fn binding(deployment: DeploymentId, chat: ChatId, epoch: EpochNo, key_id: KeyId) -> ListBinding {
+    ListBinding { deployment, chat, epoch, key_id, part: 0, parts: 1, removals: 0 }
+}
+
+impl RemovedRow {
+    /// Returns an opener for the text, given its admin key.
+    pub fn opener(&self, deployment: DeploymentId, chat: ChatId, key: &DataKey) -> Option<Opener> {
+        Opener::of_part(
+            &binding(deployment, chat, self.epoch | ADMIN_EPOCH, self.admin_key?),
+            key,
+            &self.sealed,
+        )
+    }
+}
+
+/// The record keys of the listed texts that only an epoch's current key opens.
+#[derive(Debug, Default)]
+pub struct UnsealedKeys {
+    keys: Vec<(TextId, RecordKey)>,
+    /// When the last of the texts leaves the list, or 0 if there is none.
+    pub until_ms: WallMs,
+}
+
+impl UnsealedKeys {
+    pub fn collect(kv: &dyn KvRead, opener: &mut Opener, epoch: EpochNo) -> KvResult<Self> {
+        let (chat, mut all) = (opener.key().chat, Self::default());
+        if read::is_cleared(kv, &chat, epoch)? {
+            return Ok(all);
+        }
+        let prefix = epoch_prefix(table::UNSEALED, &chat, epoch);
+        for id in rows::scan(kv, &prefix, None, TEXTS_MAX, |key, _| text_id(key, prefix.len()))? {
+            if let Some(text) = text(kv, &chat, id)?
+                && let Some(key) =
+                    opener.record_key(kv, Ciphertext::record(text.id, &text.record))?
+            {
+                all.keys.push((id, key));
+                all.until_ms = all.until_ms.max(text.removed.until_ms);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Seals them under the admin key `key` of `split`. Each nonce must be fresh and random.
+    pub(crate) fn seal(
+        self,
+        deployment: DeploymentId,
+        split: &EpochIntent,
+        key: &DataKey,
+        nonce: impl Fn() -> [u8; 24],
+    ) -> Vec<SealedRecordKey> {
+        let (list_key, at) =
+            (ListKey::derive(key), binding(deployment, split.chat, split.epoch, split.key_id));
+        let seal = |((id, revision), key)| {
+            let sealed = list_key.seal(&at, nonce(), &[(ListItem::Record(id, revision), key)]);
+            SealedRecordKey { id, revision, sealed }
+        };
+        self.keys.into_iter().map(seal).collect()
+    }
+}
+
+/// What the admin list adds to the state of a deletion.
+#[derive(Debug, Default)]
+pub struct AdminAccess {
+    /// Until when admins can open one of the texts, or a former revision of it.
+    pub until_ms: Option<WallMs>,
+    /// The admin keys that could, and that custodians must now attest as destroyed.
+    pub retired: BTreeSet<RetiredKeyId>,
+}
+
+pub fn admin_access(kv: &dyn KvRead, d: &Deletion, row: &DeletionRow) -> KvResult<AdminAccess> {
+    let (mut access, sweep_ms) = (AdminAccess::default(), read::meta(kv)?.sweep_ms);
+    for (epoch, _) in row.epochs.iter().filter(|_| d.what.ends_epochs()) {
+        access.retired.extend(admin_keys(kv, table::RETIRED, &d.chat, *epoch)?);
+    }
+    for id in &d.messages {
+        let prefix = rows::key(table::REMOVED, &[&d.chat.0, &id.to_be_bytes()]);
+        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), TEXTS_MAX, true)? {
+            let text: RemovedRow = rows::decode(&key, &value)?;
+            if !row.epochs.iter().any(|&(epoch, n)| epoch == text.epoch && n >= text.removals) {
+                continue;
+            }
+            let until_ms = match text.admin_key.map(|key| admin_key_id(d.chat, text.epoch, key)) {
+                None if read::is_cleared(kv, &d.chat, text.epoch)? => None,
+                None => Some(text.until_ms).filter(|at| *at > sweep_ms),
+                Some(key) => {
+                    let live = admin_key(kv, &key)?;
+                    access.retired.extend(live.is_none().then_some(key));
+                    live.and_then(|split| split.expires_ms)
+                }
+            };
+            access.until_ms = access.until_ms.max(until_ms);
+        }
+    }
+    Ok(access)
+}

@@ -1,0 +1,205 @@
+//! Determines what a deletion removes, and which epochs its statement must name.
+
+use super::read::{hidden_range, hides};
+use super::rows::{RekeyRow, epoch_prefix, former_key};
+use crate::limits::{DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
+use crate::objects::ObjectRef;
+use crate::read;
+use crate::rows::{self, CLOSURES, ChatRow, KvResult, RecordRow, table};
+use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId};
+use std::collections::BTreeSet;
+
+/// Records held in memory at a time.
+const STEP: usize = 64;
+/// Earlier epochs with removals that are searched for stains.
+const STAIN_SEARCH_MAX: usize = 256;
+
+/// What an account wants to delete.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    pub chat: ChatId,
+    pub account: AccountId,
+    pub what: DeletionScope,
+    /// First and last message of each range.
+    pub ranges: Vec<(MessageId, MessageId)>,
+    pub objects: Vec<BlobId>,
+}
+
+impl From<&Deletion> for Selection {
+    fn from(d: &Deletion) -> Self {
+        let (ranges, objects) = (d.ranges().collect(), d.objects.clone());
+        Self { chat: d.chat, account: d.account, what: d.what, ranges, objects }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The messages that go for everyone.
+    pub messages: Vec<MessageId>,
+    /// For `me`: the ranges that leave the account's view.
+    pub hidden: Vec<(MessageId, MessageId)>,
+    /// For `me`: other members still see some of the messages.
+    pub kept_by_others: bool,
+    /// Whether another account wrote one of the messages or objects.
+    pub has_foreign: bool,
+    /// The epochs that the statement must name.
+    pub epochs: BTreeSet<EpochNo>,
+    /// Epochs from before the membership that hold former revisions. The account cannot re-key them.
+    pub out_of_reach: BTreeSet<EpochNo>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    #[error("nothing to delete")]
+    NotFound,
+    #[error(
+        "one statement can delete {DELETED_AT_ONCE_MAX} messages in {DELETION_EPOCHS_MAX} key epochs at most; delete fewer at a time"
+    )]
+    TooLarge,
+}
+
+/// Plans a deletion. It does not check the account's rights.
+pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>> {
+    let Some(chat) = read::chat(kv, &s.chat)? else { return Ok(Err(PlanError::NotFound)) };
+    let (mut plan, last) = (Plan::default(), chat.last.map(|(epoch, _)| epoch));
+    let found = match s.what {
+        DeletionScope::Chat => return Ok(Ok(plan)),
+        DeletionScope::Clear => {
+            plan.epochs.extend(last);
+            let cleared = read::cleared(kv, &s.chat)?.map(|row| row.last_epoch);
+            return Ok(if cleared < last { Ok(plan) } else { Err(PlanError::NotFound) });
+        }
+        DeletionScope::Me => plan.add_hidden(kv, s, &chat)?,
+        DeletionScope::Own | DeletionScope::Anyone | DeletionScope::Former => {
+            plan.add_named(kv, s)?
+        }
+    };
+    if !found {
+        return Ok(Err(PlanError::NotFound));
+    }
+    plan.add_copies(kv, s)?;
+    if s.what == DeletionScope::Former && plan.epochs.is_empty() {
+        // An admin may replace a profile from before its time, and a statement names an epoch.
+        plan.epochs.extend(last);
+    }
+    let fits =
+        plan.messages.len() <= DELETED_AT_ONCE_MAX && plan.epochs.len() <= DELETION_EPOCHS_MAX;
+    Ok(if fits { Ok(plan) } else { Err(PlanError::TooLarge) })
+}
+
+impl Plan {
+    fn add(&mut self, s: &Selection, id: MessageId, row: &RecordRow) {
+        self.messages.push(id);
+        self.epochs.insert(row.epoch);
+        self.has_foreign |= row.account != s.account;
+    }
+
+    /// Returns whether all named messages and objects exist.
+    fn add_named(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
+        for (id, _) in &s.ranges {
+            let Some(row) = read::record(kv, &s.chat, *id)? else { return Ok(false) };
+            self.add(s, *id, &row);
+        }
+        for blob in &s.objects {
+            let of = ObjectRef { chat: s.chat, blob: *blob };
+            let Some(row) = read::object(kv, &of)? else { return Ok(false) };
+            self.epochs.insert(row.head.epoch);
+            self.has_foreign |= row.head.account != s.account;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether each range has a message, and the deletion changes anything.
+    fn add_hidden(&mut self, kv: &dyn KvRead, s: &Selection, chat: &ChatRow) -> KvResult<bool> {
+        let members = read::members(kv, &s.chat, None, 2)?.into_iter();
+        let partner = match members.map(|(account, _)| account).find(|other| *other != s.account) {
+            Some(other) if !rows::CLOSURES.is_closed(kv, &other)? => Some(other),
+            _ => None,
+        };
+        for &(first, last) in &s.ranges {
+            // Messages that arrive later stay visible.
+            let end = last.saturating_add(1).min(chat.next);
+            if read::records(kv, &s.chat, first..end, 1)?.is_empty() {
+                return Ok(false);
+            }
+            if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
+                self.hidden.push((first, end - 1));
+            }
+            let mut at = first;
+            while at < end && self.messages.len() <= DELETED_AT_ONCE_MAX {
+                let unseen = match partner {
+                    _ if !chat.head.kind.has_fixed_members() => None,
+                    Some(partner) if !CLOSURES.is_closed(kv, &partner)? => {
+                        hidden_range(kv, &s.chat, &partner, at)?
+                    }
+                    _ => Some((at, end)),
+                };
+                let (from, to) =
+                    unseen.map_or((end, end), |(a, b)| (a.clamp(at, end), end.min(b + 1)));
+                self.kept_by_others |= !read::records(kv, &s.chat, at..from, 1)?.is_empty();
+                let step = read::records(kv, &s.chat, from..to, STEP)?;
+                at = step.get(STEP - 1).map_or(to, |(id, _)| id + 1);
+                step.iter().for_each(|(id, row)| self.add(s, *id, row));
+            }
+        }
+        Ok(!self.hidden.is_empty() || !self.messages.is_empty())
+    }
+
+    /// Adds the epochs of former revisions, and those that may hold refused copies.
+    fn add_copies(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<()> {
+        let mut former = BTreeSet::new();
+        if s.what == DeletionScope::Former {
+            former = std::mem::take(&mut self.epochs);
+        }
+        // An edit finds older revisions deleted already, but a resealed profile leaves copies.
+        for id in self.messages.iter().filter(|id| s.what != DeletionScope::Former || **id == 0) {
+            former.extend(former_epochs(kv, &s.chat, *id)?);
+        }
+        let joined = read::member(kv, &s.chat, &s.account)?.map_or(0, |member| member.from_epoch);
+        self.epochs.extend(former.split_off(&joined));
+        self.out_of_reach = former;
+        let mut stained = BTreeSet::new();
+        for epoch in self.epochs.iter().take(DELETION_EPOCHS_MAX) {
+            stained.extend(stained_before(kv, &s.chat, joined, *epoch)?);
+        }
+        // However many epochs are stained, a single message must remain deletable.
+        let most = EXTRA_EPOCHS_MAX * (self.messages.len() + s.objects.len());
+        self.epochs.extend(stained.into_iter().rev().take(most));
+        Ok(())
+    }
+}
+
+/// Returns the epochs that hold former or refused revisions of a message.
+pub(crate) fn former_epochs(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<BTreeSet<EpochNo>> {
+    Ok(rows::get(kv, &former_key(chat, id))?.unwrap_or_default())
+}
+
+/// Returns the stained epochs from `from` on whose refused writes may have been retried in `epoch`.
+fn stained_before(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    from: EpochNo,
+    epoch: EpochNo,
+) -> KvResult<Vec<EpochNo>> {
+    let began_ms = read::epoch(kv, chat, epoch)?.and_then(|row| row.opened_ms).unwrap_or(0);
+    let [from, to] = [from.min(epoch), epoch].map(|at| epoch_prefix(table::REKEY, chat, at));
+    let mut stained = Vec::new();
+    for (key, value) in kv.scan(&from, &to, STAIN_SEARCH_MAX, true)? {
+        if !rows::decode::<RekeyRow>(&key, &value)?.stained {
+            continue;
+        }
+        let earlier = EpochNo::from_be_bytes(rows::tail(&key, 33)?);
+        let closed_ms = read::epoch(kv, chat, earlier)?.and_then(|row| row.closed_ms);
+        if closed_ms.is_some_and(|at| began_ms.saturating_sub(at) > IDEMPOTENCY_MS_MAX) {
+            break;
+        }
+        stained.push(earlier);
+    }
+    Ok(stained)
+}

@@ -1,0 +1,194 @@
+//! Queries about deletions, members' views, and the work that a leader has left.
+
+use super::rows::{
+    DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow, answer_key,
+    deletion_key, due_key, epoch_prefix, hidden_key, retired_key, retired_suffix,
+};
+use crate::command::RetiredKeyId;
+use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
+use crate::read;
+use crate::rows::{self, KvResult, field, table, tail};
+use quorate_core::policy::{Margins, Policy};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
+};
+use quorate_protocol::erasure::{EraseKey, EraseOutcome};
+use std::collections::BTreeSet;
+
+pub fn deletion(kv: &dyn KvRead, chat: &ChatId, id: &DeletionId) -> KvResult<Option<DeletionRow>> {
+    rows::get(kv, &deletion_key(chat, id))
+}
+
+/// An account's deletions in a chat, in order of hash, after `after`.
+pub fn deletions(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    after: Option<&StatementHash>,
+    limit: usize,
+) -> KvResult<Vec<DeletionRow>> {
+    let prefix = rows::key(table::DELETION, &[&chat.0, &account.0]);
+    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, rows::decode)
+}
+
+pub fn rekey(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
+    Ok(rows::get(kv, &epoch_prefix(table::REKEY, chat, epoch))?.unwrap_or_default())
+}
+
+/// Returns the first range of messages that `account` hid and that ends at or after `from`.
+pub fn hidden_range(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    from: MessageId,
+) -> KvResult<Option<(MessageId, MessageId)>> {
+    let (from, to) = (hidden_key(chat, account, from), hidden_key(chat, account, MessageId::MAX));
+    let Some((key, value)) = kv.scan(&from, &to, 1, false)?.pop() else { return Ok(None) };
+    Ok(Some((rows::decode(&key, &value)?, u64::from_be_bytes(tail(&key, 65)?))))
+}
+
+/// Whether `account` has hidden all messages from `first` to `last`.
+pub fn hides(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    (first, last): (MessageId, MessageId),
+) -> KvResult<bool> {
+    Ok(hidden_range(kv, chat, account, last)?.is_some_and(|(start, _)| start <= first))
+}
+
+/// Returns a record, unless `account` has hidden it.
+pub fn record_for(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    id: MessageId,
+) -> KvResult<Option<rows::RecordRow>> {
+    if hides(kv, chat, account, (id, id))? { Ok(None) } else { read::record(kv, chat, id) }
+}
+
+/// Like [`read::page`], without the records that `account` has hidden.
+pub fn page_for(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    mut from: MessageId,
+    limit: usize,
+) -> KvResult<Vec<(MessageId, rows::RecordRow)>> {
+    let mut page = Vec::new();
+    while page.len() < limit {
+        let hidden = hidden_range(kv, chat, account, from)?;
+        let end = hidden.map_or(MessageId::MAX, |(first, _)| first);
+        page.extend(read::records(kv, chat, from..end, limit - page.len())?);
+        let Some((_, last)) = hidden else { break };
+        from = last + 1;
+    }
+    Ok(page)
+}
+
+/// The end of a collection window, with its chat and epoch.
+pub type DueEpoch = (WallMs, ChatId, EpochNo);
+
+/// Epochs whose collection window has ended, the oldest first, after `after`.
+pub fn due(
+    kv: &dyn KvRead,
+    now_ms: WallMs,
+    after: Option<DueEpoch>,
+    limit: usize,
+) -> KvResult<Vec<DueEpoch>> {
+    let next_ms = now_ms.max(read::meta(kv)?.time_ms).saturating_add(1);
+    let start = after.map(|(ms, chat, epoch)| [due_key(ms, &chat, epoch), vec![0]].concat());
+    let mut found = Vec::new();
+    // The second range has the windows that began while the entry time was ahead.
+    for range in [[0, next_ms], [next_ms.saturating_add(COLLECTION_MS_MAX), WallMs::MAX]] {
+        let [from, to] = range.map(|ms| rows::key(table::REKEY_DUE, &[&ms.to_be_bytes()]));
+        let from = from.max(start.clone().unwrap_or_default());
+        if from < to && found.len() < limit {
+            found.extend(kv.scan(&from, &to, limit - found.len(), false)?);
+        }
+    }
+    let parse = |key: &[u8]| {
+        let (due_ms, epoch) = (field(key, 1)?, tail(key, 41)?);
+        Ok((u64::from_be_bytes(due_ms), ChatId(field(key, 9)?), u32::from_be_bytes(epoch)))
+    };
+    found.iter().map(|(key, _)| parse(key)).collect()
+}
+
+/// Whether a step that began at `since_ms` has waited for a day, by an undisputed clock.
+pub fn has_waited(kv: &dyn KvRead, since_ms: WallMs) -> KvResult<bool> {
+    Ok(read::meta(kv)?.sweep_ms.saturating_sub(since_ms) >= REKEY_WAIT_MS_MAX)
+}
+
+/// Whether an epoch may switch to a key that only `holders` have shares of.
+pub fn suffice(
+    kv: &dyn KvRead,
+    (policy, margins): &(Policy, Margins),
+    holders: &BTreeSet<CustodianId>,
+    pending: &PendingRekey,
+) -> KvResult<bool> {
+    let Some(tolerance) = policy.margin_of(holders) else { return Ok(false) };
+    let best = policy.margin_of(&policy.custodians()).unwrap_or(0);
+    Ok(tolerance >= best.min(margins.write_margin.into()) || has_waited(kv, pending.since_ms)?)
+}
+
+/// Whether enough custodians have stored the epoch's new key.
+pub fn can_switch(kv: &dyn KvRead, row: &RekeyRow) -> KvResult<bool> {
+    let (Some(next), Some(pending)) = (&row.successor, &row.pending) else { return Ok(false) };
+    let Some(policy) = read::policy(kv, &next.split.policy)? else { return Ok(false) };
+    suffice(kv, &policy, &next.split.acked(), pending)
+}
+
+/// Retired keys that are not yet erasable, with the log index and time of their retirement.
+pub fn unreplicated(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
+    rows::scan(kv, &[table::UNREPLICATED], None, limit, |key, value| {
+        Ok((u64::from_be_bytes(field(key, 1)?), rows::decode(key, value)?, retired_id(key, 9)?))
+    })
+}
+
+pub fn retired(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<RetiredRow>> {
+    rows::get(kv, &retired_key(id))
+}
+
+/// Returns a custodian's latest answer about a retired key.
+pub fn answer(kv: &dyn KvRead, key_id: &KeyId, by: &CustodianId) -> KvResult<Option<EraseOutcome>> {
+    rows::get(kv, &answer_key(key_id, by))
+}
+
+/// The keys in one of a custodian's queues, or all retired keys, after `after`.
+pub fn retired_ids(
+    kv: &dyn KvRead,
+    queue: Option<(EraseQueue, &CustodianId)>,
+    after: Option<&RetiredKeyId>,
+    limit: usize,
+) -> KvResult<Vec<RetiredKeyId>> {
+    let prefix = queue.map_or(vec![table::RETIRED], |(queue, of)| queue.prefix(of));
+    let after = after.map(retired_suffix);
+    rows::scan(kv, &prefix, after.as_deref(), limit, |key, _| retired_id(key, prefix.len()))
+}
+
+pub(crate) fn retired_id(key: &[u8], at: usize) -> KvResult<RetiredKeyId> {
+    Ok(RetiredKeyId {
+        chat: ChatId(field(key, at)?),
+        epoch: u32::from_be_bytes(field(key, at + 32)?),
+        covers: u64::from_be_bytes(field(key, at + 36)?),
+        key_id: KeyId(tail(key, at + 44)?),
+    })
+}
+
+/// Returns the request for an erasable key, and the deletions that permit it, the best first.
+pub fn erasure(
+    kv: &dyn KvRead,
+    id: &RetiredKeyId,
+) -> KvResult<Option<(EraseKey, Vec<DeletionId>)>> {
+    let Some(row) = retired(kv, id)?.filter(|row| row.erasable) else { return Ok(None) };
+    let RetiredKeyId { chat, epoch, key_id, .. } = *id;
+    let successor = read::current_key(kv, &chat, epoch)?;
+    let causes = rekey(kv, &chat, epoch)?.ended_by.into_iter().chain(row.causes.into_iter().rev());
+    Ok(Some((EraseKey { epoch, key_id, successor }, causes.collect())))
+}
+
+/// Whether rows of cleared or deleted chats wait to be dropped.
+pub fn has_garbage(kv: &dyn KvRead) -> KvResult<bool> {
+    Ok(!rows::scan(kv, &[table::GARBAGE], None, 1, |_, _| Ok(()))?.is_empty())
+}

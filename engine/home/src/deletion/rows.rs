@@ -1,0 +1,151 @@
+//! The rows of deletions and of the keys that they replace.
+
+use crate::command::RetiredKeyId;
+use crate::rows::{EpochRow, OpenEpoch, key, table};
+use quorate_authz::envelope::Envelope;
+use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, StatementHash, WallMs,
+};
+use quorate_protocol::erasure::EraseOutcome;
+use serde::{Deserialize, Serialize};
+
+/// Identifies a deletion within its chat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeletionId {
+    pub account: AccountId,
+    pub hash: StatementHash,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletionRow {
+    pub statement: Envelope,
+    pub at_ms: WallMs,
+    /// Each affected epoch, with its number of removals after this deletion.
+    pub epochs: Vec<(EpochNo, u64)>,
+    /// For `me`: other members still see some of the messages.
+    pub kept_by_others: bool,
+}
+
+/// The removals from one epoch, and the replacement of its key. An absent row is the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RekeyRow {
+    /// Counts the events that left unwanted ciphertext under the epoch's key.
+    pub removals: u64,
+    /// The removals that the current key covers.
+    pub covers: u64,
+    /// Old raft entries may hold copies, under a key of this epoch, of records of later epochs.
+    pub stained: bool,
+    pub pending: Option<PendingRekey>,
+    /// The state in which the epoch reopens after the switch.
+    pub paused: Option<OpenEpoch>,
+    pub successor: Option<Successor>,
+    /// The length of the latest collection window.
+    pub window_ms: u64,
+    pub switched_ms: WallMs,
+    /// The deletion that removed all of the epoch.
+    pub ended_by: Option<DeletionId>,
+}
+
+/// Deletions that wait for a new key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRekey {
+    pub since_ms: WallMs,
+    /// The end of the collection window.
+    pub due_ms: WallMs,
+    /// The removals that the new key must cover.
+    pub removals: u64,
+    /// The removals that must be covered without a collection window.
+    pub urgent: u64,
+    /// Statements of different accounts, so that no signer can block the others by leaving.
+    pub causes: Vec<DeletionId>,
+}
+
+/// A new key whose shares are being delivered. Its list is stored already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    pub split: EpochRow,
+    pub covers: u64,
+}
+
+/// A key that custodians must destroy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetiredRow {
+    pub policy: PolicyId,
+    /// Empty if the key expired, or the chat ended because its accounts were closed.
+    pub causes: Vec<DeletionId>,
+    /// Set once every voter has stored the retirement, or a day has passed.
+    pub erasable: bool,
+    /// Custodians destroy it without a cause, because its expiry has passed.
+    pub expired: bool,
+    pub retired_ms: WallMs,
+}
+
+/// One part of a list of record keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListPartRow {
+    pub epoch: EpochNo,
+    pub part: u32,
+    pub parts: u32,
+    pub removals: u64,
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
+/// Why a custodian must be asked about a retired key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EraseQueue {
+    Unanswered = 0,
+    Kept = 1,
+    Unpurged = 2,
+}
+
+impl EraseQueue {
+    /// Returns the queue of a key with this latest answer. A purged key is in none.
+    pub fn of(answer: Option<&EraseOutcome>) -> Option<Self> {
+        match answer {
+            None => Some(Self::Unanswered),
+            Some(EraseOutcome::Kept(_)) => Some(Self::Kept),
+            Some(EraseOutcome::Destroyed(attested)) => (!attested.purged).then_some(Self::Unpurged),
+        }
+    }
+
+    pub(crate) fn prefix(self, custodian: &CustodianId) -> Vec<u8> {
+        key(table::ERASE_QUEUE, &[custodian.as_str().as_bytes(), &[0, self as u8]])
+    }
+
+    pub(crate) fn key(self, custodian: &CustodianId, id: &RetiredKeyId) -> Vec<u8> {
+        [self.prefix(custodian), retired_suffix(id)].concat()
+    }
+}
+
+pub(crate) fn deletion_key(chat: &ChatId, id: &DeletionId) -> Vec<u8> {
+    key(table::DELETION, &[&chat.0, &id.account.0, &id.hash.0])
+}
+pub(crate) fn epoch_prefix(table: u8, chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
+    key(table, &[&chat.0, &epoch.to_be_bytes()])
+}
+pub(crate) fn due_key(due_ms: WallMs, chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
+    key(table::REKEY_DUE, &[&due_ms.to_be_bytes(), &chat.0, &epoch.to_be_bytes()])
+}
+pub(crate) fn item_key(chat: &ChatId, epoch: EpochNo, item: ListItem) -> Vec<u8> {
+    [epoch_prefix(table::EPOCH_ITEM, chat, epoch), item.to_bytes()].concat()
+}
+pub(crate) fn list_key(key_id: &KeyId, last: ListItem) -> Vec<u8> {
+    key(table::KEY_LIST, &[&key_id.0, &last.to_bytes()])
+}
+pub(crate) fn former_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
+    key(table::FORMER_EPOCHS, &[&chat.0, &id.to_be_bytes()])
+}
+pub(crate) fn hidden_key(chat: &ChatId, account: &AccountId, last: MessageId) -> Vec<u8> {
+    key(table::HIDDEN, &[&chat.0, &account.0, &last.to_be_bytes()])
+}
+pub(crate) fn retired_suffix(id: &RetiredKeyId) -> Vec<u8> {
+    [&id.chat.0[..], &id.epoch.to_be_bytes(), &id.covers.to_be_bytes(), &id.key_id.0].concat()
+}
+pub(crate) fn retired_key(id: &RetiredKeyId) -> Vec<u8> {
+    key(table::RETIRED, &[&retired_suffix(id)])
+}
+pub(crate) fn answer_key(key_id: &KeyId, custodian: &CustodianId) -> Vec<u8> {
+    key(table::ERASE_ANSWER, &[&key_id.0, custodian.as_str().as_bytes()])
+}

@@ -1,0 +1,119 @@
+//! Reports the keys that can still open a deletion's content.
+
+use super::read::{answer, rekey, retired_id};
+use super::rows::{DeletionRow, RetiredRow, epoch_prefix};
+use crate::command::RetiredKeyId;
+use crate::limits::EPOCH_RECORDS_MAX;
+use crate::read;
+use crate::rows::{self, KvResult, missing, table};
+use quorate_core::policy::Policy;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, WallMs};
+use quorate_protocol::api::{KeyStage, OldKey, ShareStatus};
+use quorate_protocol::erasure::{Attestation, EraseOutcome, KeptReason};
+use std::collections::BTreeMap;
+
+/// Keys in one report. Of more keys, those at the lowest levels are reported.
+const KEYS_MAX: usize = 1024;
+/// Retired keys of one epoch that are read: more than one for each of its records.
+const RETIRED_MAX: usize = 2 * EPOCH_RECORDS_MAX as usize;
+
+/// Returns each key that opens something that `deletion` removed, with its attestations.
+pub fn old_keys(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    deletion: &DeletionRow,
+    now_ms: WallMs,
+) -> KvResult<Vec<(OldKey, Vec<Attestation>)>> {
+    let mut policies = BTreeMap::<_, Policy>::new();
+    let mut policy_of = |id| -> KvResult<Policy> {
+        if let Some(policy) = policies.get(&id) {
+            return Ok(policy.clone());
+        }
+        let (policy, _) = read::policy(kv, &id)?.ok_or_else(|| missing("policy", chat))?;
+        Ok(policies.entry(id).or_insert(policy).clone())
+    };
+    let mut keys = Vec::new();
+    for &(epoch, removals) in &deletion.epochs {
+        let Some(current) = read::epoch(kv, chat, epoch)? else { continue };
+        let (state, policy) = (rekey(kv, chat, epoch)?, policy_of(current.policy)?);
+        let is_replaced = state.covers >= removals;
+        let reduced_fault_tolerance = (is_replaced && current.under_replicated)
+            .then(|| policy.margin_of(&current.acked()).unwrap_or(0) as u32);
+        let old_key = |key_id, policy, stage| OldKey {
+            epoch,
+            key_id,
+            policy,
+            stage,
+            shares: BTreeMap::new(),
+            reduced_fault_tolerance,
+        };
+        if !is_replaced {
+            let stage = match &state.pending {
+                _ if state.successor.is_some() => KeyStage::Splitting,
+                Some(pending) if now_ms < pending.due_ms => KeyStage::Collecting,
+                _ => KeyStage::Opening,
+            };
+            keys.push((old_key(current.key_id, policy, stage), Vec::new()));
+        }
+        let from = epoch_prefix(table::RETIRED, chat, epoch);
+        let to = [&from[..], &removals.to_be_bytes()].concat();
+        for (place, value) in kv.scan(&from, &to, RETIRED_MAX, true)? {
+            let row: RetiredRow = rows::decode(&place, &value)?;
+            let stage = if row.erasable { KeyStage::Erasing } else { KeyStage::Replicating };
+            let key = old_key(retired_id(&place, 1)?.key_id, policy_of(row.policy)?, stage);
+            keys.push(with_answers(kv, key)?);
+        }
+        if keys.len() > KEYS_MAX {
+            keys.sort_by_cached_key(|(key, _)| key.level());
+            keys.truncate(KEYS_MAX - KEYS_MAX / 4);
+        }
+    }
+    Ok(keys)
+}
+
+/// Reports retired admin keys like [`old_keys`].
+pub fn old_admin_keys<'a>(
+    kv: &dyn KvRead,
+    ids: impl IntoIterator<Item = &'a RetiredKeyId>,
+) -> KvResult<Vec<(OldKey, Vec<Attestation>)>> {
+    let mut keys = Vec::new();
+    for id in ids {
+        let Some(row) = super::read::retired(kv, id)? else { continue };
+        let (policy, _) =
+            read::policy(kv, &row.policy)?.ok_or_else(|| missing("policy", &id.chat))?;
+        let stage = if row.erasable { KeyStage::Erasing } else { KeyStage::Replicating };
+        let (RetiredKeyId { epoch, key_id, .. }, shares) = (*id, BTreeMap::new());
+        keys.push(with_answers(
+            kv,
+            OldKey { epoch, key_id, policy, stage, shares, reduced_fault_tolerance: None },
+        )?);
+    }
+    keys.sort_by_cached_key(|(key, _)| key.level());
+    keys.truncate(KEYS_MAX);
+    Ok(keys)
+}
+
+fn with_answers(kv: &dyn KvRead, mut key: OldKey) -> KvResult<(OldKey, Vec<Attestation>)> {
+    let mut attestations = Vec::new();
+    for custodian in key.policy.custodians() {
+        let status = match answer(kv, &key.key_id, &custodian)? {
+            None => ShareStatus::Pending,
+            Some(EraseOutcome::Kept(KeptReason::Delayed { .. })) => ShareStatus::Deferred,
+            Some(EraseOutcome::Kept(KeptReason::Held { .. })) => ShareStatus::Held,
+            Some(EraseOutcome::Kept(KeptReason::Frozen)) => ShareStatus::Frozen,
+            Some(EraseOutcome::Kept(_)) => ShareStatus::Refused,
+            Some(EraseOutcome::Destroyed(attested)) => {
+                let (at_ms, purged) = (attested.time_ms, attested.purged);
+                attestations.push(attested);
+                if purged {
+                    ShareStatus::Purged { at_ms }
+                } else {
+                    ShareStatus::Destroyed { at_ms }
+                }
+            }
+        };
+        key.shares.insert(custodian, status);
+    }
+    Ok((key, attestations))
+}

@@ -1,0 +1,99 @@
+//! Timers: when content is hidden, and which epochs may hold it.
+//!
+//! Content with a timer is written only under a key that expires shortly after it, and other content
+//! only under a key that never expires. So custodians end a timer even if the home does nothing.
+
+use crate::command::RetiredKeyId;
+use crate::limits::EPOCH_AGE_MS_MAX;
+use crate::objects::ObjectRef;
+use crate::rows::{self, ChatRow, KvResult, ROW_VERSION, table};
+use quorate_core::types::kv::{Kv, KvRead};
+use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs, codec};
+use serde::{Deserialize, Serialize};
+
+/// Limits the key splits of a chat with a short timer to one an hour.
+const SLACK_MS_MIN: u64 = 3600 * 1000;
+
+/// When a message or object is hidden, and how much longer its key may exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    pub at_ms: WallMs,
+    slack_ms: u64,
+}
+
+impl Deadline {
+    /// Returns the latest allowed expiry of the key.
+    pub fn key_expires_ms(self) -> WallMs {
+        self.at_ms.saturating_add(self.slack_ms)
+    }
+}
+
+/// What is about to be encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writing {
+    /// This many new records or objects.
+    New(u32),
+    /// A record that exists already. It keeps its deadline.
+    Again(MessageId),
+}
+
+impl Writing {
+    pub fn count(self) -> u32 {
+        if let Self::New(count) = self { count } else { 1 }
+    }
+
+    pub fn deadline(
+        self,
+        kv: &dyn KvRead,
+        chat: &ChatRow,
+        now_ms: WallMs,
+    ) -> KvResult<Option<Deadline>> {
+        if let Self::Again(id) = self {
+            return rows::get(kv, &deadline_key(&chat.head.chat, id));
+        }
+        Ok(chat.ttl_s.map(|ttl_s| {
+            let ttl_ms = u64::from(ttl_s) * 1000;
+            let slack_ms = (ttl_ms / 8).clamp(SLACK_MS_MIN, EPOCH_AGE_MS_MAX);
+            Deadline { at_ms: now_ms.saturating_add(ttl_ms), slack_ms }
+        }))
+    }
+}
+
+/// Whether a key with this expiry may encrypt content with this deadline.
+pub fn expiry_fits(expires_ms: Option<WallMs>, deadline: Option<Deadline>) -> bool {
+    match deadline {
+        None => expires_ms.is_none(),
+        Some(d) => expires_ms.is_some_and(|at| (d.at_ms..=d.key_expires_ms()).contains(&at)),
+    }
+}
+
+/// Something that the first `Sweep` after its time ends. Of equal times, content goes before keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Timer {
+    Message(ChatId, MessageId),
+    Object(ObjectRef),
+    Seen(ObjectRef),
+    Epoch(ChatId, EpochNo),
+    AdminKey(RetiredKeyId),
+    /// The rows about the destruction of a key.
+    Retired(RetiredKeyId),
+    /// Any row, by its key.
+    Row(#[serde(with = "serde_bytes")] Vec<u8>),
+}
+
+impl Timer {
+    pub fn start(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {
+        let timer = codec::encode(ROW_VERSION, self);
+        kv.put(&rows::key(table::TIMER, &[&at_ms.to_be_bytes(), &timer]), &[])
+    }
+}
+
+pub(crate) fn deadline_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
+    rows::key(table::DEADLINE, &[&chat.0, &id.to_be_bytes()])
+}
+
+/// Whether a timer ends at or before `time_ms`.
+pub fn any_due(kv: &dyn KvRead, time_ms: WallMs) -> KvResult<bool> {
+    let end = rows::key(table::TIMER, &[&time_ms.saturating_add(1).to_be_bytes()]);
+    Ok(!kv.scan(&[table::TIMER], &end, 1, false)?.is_empty())
+}

@@ -1,0 +1,192 @@
+//! The replacement of keys: nothing that stays is lost, and nothing deleted can be opened.
+
+use super::scene::Scene;
+use crate::command::{Command, DeletionStep, KeySplitState, Reply};
+use crate::deletion::read as deleted;
+use crate::tests::fixtures::*;
+use crate::{COLLECTION_MS_MIN, REKEY_WAIT_MS_MAX, read};
+use proptest::prelude::*;
+use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Former};
+use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
+use quorate_protocol::api::KeyStage;
+use std::collections::BTreeMap;
+
+fn two_messages() -> Scene {
+    let mut s = Scene::dialogue();
+    s.write(1, "goes");
+    s.write(2, "stays");
+    s
+}
+
+fn pass(s: &mut Scene, ms: u64) {
+    s.now += ms;
+    s.apply(Command::Sweep);
+}
+
+#[test]
+fn a_crash_after_any_step_loses_nothing_and_the_next_leader_finishes() {
+    let mut first = two_messages();
+    let id = first.delete(2, Anyone, &[1]);
+    assert!(first.exposed().contains("goes"), "the control");
+    for steps in 0.. {
+        let mut s = first.clone();
+        s.crash();
+        loop {
+            assert_eq!(s.texts(1), ["profile", "stays"], "crash after {steps} steps");
+            assert_eq!(s.exposed().contains("goes"), s.level(&id) == Hidden);
+            if !s.work() {
+                break;
+            }
+        }
+        assert_eq!(s.level(&id), Purged);
+        assert_eq!(s.row().open.unwrap().epoch, 0, "the epoch takes writes again");
+        if !first.work() {
+            // Pause, list, intent, shares, switch, replication and six custodians.
+            return assert_eq!(steps, 12);
+        }
+    }
+}
+
+#[test]
+fn an_old_key_is_erasable_only_when_all_voters_have_the_switch_or_after_a_day() {
+    let mut s = two_messages();
+    let id = s.delete(1, Anyone, &[1]);
+    while s.work_on_keys() {}
+    let before_switch = DeletionStep::Replicated { index: s.shard.index - 1 };
+    pass(&mut s, REKEY_WAIT_MS_MAX - 1);
+    // Only a sweep confirms the time.
+    s.now += REKEY_WAIT_MS_MAX;
+    s.step(before_switch.clone());
+    assert!(!s.erase_one());
+    assert_eq!(s.old_keys(&id)[0].stage, KeyStage::Replicating);
+    pass(&mut s, 0);
+    s.step(before_switch);
+    assert!(s.erase_one());
+}
+
+#[test]
+fn the_switch_waits_a_day_for_the_write_margin_and_absent_custodians_get_no_old_share() {
+    let mut s = Scene::dialogue();
+    s.up = set(&["br", "ch", "is"]);
+    let old = s.next_epoch();
+    s.write(1, "goes");
+    s.write(1, "stays");
+    let outbox = |s: &Scene| read::outbox(&s.shard.kv, &id("sg"), None, 9).unwrap();
+    assert_eq!(outbox(&s)[0].item.key_id, old.key_id);
+    let deletion = s.delete(1, Anyone, &[1]);
+    s.finish();
+    assert_eq!(s.old_keys(&deletion)[0].stage, KeyStage::Splitting);
+    pass(&mut s, REKEY_WAIT_MS_MAX);
+    s.finish();
+    assert_eq!(s.level(&deletion), Unreadable);
+    assert_eq!(s.old_keys(&deletion)[0].reduced_fault_tolerance, Some(0));
+    let new = s.open_key().key_id;
+    assert!(outbox(&s).iter().map(|share| share.item.key_id).eq([new]));
+    let late = s.apply(Command::EpochAcks(vec![ack(old, &[id("sg")], true)]));
+    assert_eq!(late, Reply::Acks(vec![KeySplitState::Abandoned]));
+
+    s.up = policy().custodians();
+    s.deliver(new);
+    s.finish();
+    assert_eq!(
+        (s.level(&deletion), s.old_keys(&deletion)[0].reduced_fault_tolerance),
+        (Purged, None)
+    );
+    let meta = read::meta(&s.shard.kv).unwrap();
+    assert_eq!((meta.under_replicated, meta.outbox), (0, 0));
+    assert_eq!(s.texts(1), ["profile", "stays"]);
+}
+
+#[test]
+fn deletions_share_a_window_that_doubles_while_they_go_on() {
+    let mut s = Scene::dialogue();
+    let ids: Vec<_> = (0..300).map(|n| s.write(1, &n.to_string())).collect();
+    let rows = read::page(&s.shard.kv, &s.chat, 17, 999).unwrap();
+    for (pair, factor) in ids.chunks(2).zip([1, 2, 4, 8, 16, 20, 20, 1]) {
+        if factor == 1 {
+            s.now += 20 * COLLECTION_MS_MIN;
+        }
+        let keys = s.holders.len();
+        s.submit(&s.statement(1, Anyone, &pair[..1]), false).unwrap();
+        s.now += factor * COLLECTION_MS_MIN - 1;
+        let second = s.submit(&s.statement(2, Anyone, &pair[1..]), false).unwrap();
+        assert!(!s.work());
+        s.now += 1;
+        s.finish();
+        assert_eq!((s.level(&second), s.holders.len()), (Purged, keys + 1));
+    }
+    assert_eq!(s.texts(1).len(), 285, "from three parts of the list");
+    // So court orders cover the same dates, and grants the same epochs.
+    assert_eq!(read::page(&s.shard.kv, &s.chat, 1, 999).unwrap(), rows);
+    assert_eq!(s.row().open.unwrap().opened_ms, 1_000);
+}
+
+#[test]
+fn a_window_that_began_while_the_time_was_ahead_does_not_wait_for_that_time() {
+    let mut s = two_messages();
+    s.now += REKEY_WAIT_MS_MAX;
+    s.submit(&s.statement(1, Anyone, &[1]), false).unwrap();
+    s.now -= REKEY_WAIT_MS_MAX;
+    assert!(!s.work());
+    s.apply(Command::SetTimeBack);
+    let due = deleted::due(&s.shard.kv, s.now, None, 9).unwrap();
+    assert!(deleted::due(&s.shard.kv, s.now, Some(due[0]), 9).unwrap().is_empty());
+}
+
+/// The texts that each visible message ever had or nearly got, with the current one last.
+type Versions = BTreeMap<u64, Vec<String>>;
+
+/// Writes a message. An earlier attempt under the previous epoch may be refused or truncated.
+fn write_after_attempt(s: &mut Scene, text: &str, kind: usize) -> u64 {
+    if kind < 2 {
+        let attempt = s.write_command(1, text);
+        if kind == 0 {
+            s.crash();
+        }
+        s.next_epoch();
+        assert!(kind == 0 || matches!(s.apply(attempt), Reply::Conflict(_)));
+    }
+    s.write(1, text)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+    #[test]
+    fn no_edited_refused_or_truncated_version_opens_once_a_deletion_is_unreadable(
+        ops in prop::collection::vec((0..16u8, 0..60usize), 10..50),
+    ) {
+        let (mut s, mut live, mut gone) = (Scene::dialogue(), Versions::new(), Vec::new());
+        for (n, (op, pick)) in ops.into_iter().chain([(99, 0)]).enumerate() {
+            let text = n.to_string();
+            match (op, live.keys().copied().nth(pick % live.len().max(1))) {
+                (0..4, _) => drop(live.insert(write_after_attempt(&mut s, &text, pick % 6), vec![text])),
+                (4..6, Some(id)) => gone.push((s.delete(2, Anyone, &[id]), live.remove(&id).unwrap())),
+                (6..9, Some(id)) => {
+                    let revision = read::record(&s.shard.kv, &s.chat, id).unwrap().unwrap().revision;
+                    let (former, versions) = (s.statement(1, Former, &[id]), live.get_mut(&id).unwrap());
+                    let done = s.edit(&former, (id, revision + u32::from(op == 8)), &text);
+                    prop_assert_eq!(done.is_err(), op == 8, "{:?}", done);
+                    gone.extend(done.ok().map(|id| (id, vec![versions.last().unwrap().clone()])));
+                    versions.insert(if op == 8 { 0 } else { versions.len() }, text);
+                }
+                (9, Some(_)) if pick < 20 => {
+                    gone.push((s.delete(1, Clear, &[]), std::mem::take(&mut live).into_values().flatten().collect()));
+                }
+                (9, _) => _ = s.next_epoch(),
+                (10, _) => s.crash(),
+                (11, _) => while s.erase_one() {},
+                (99, _) => s.finish(),
+                _ => (0..=pick % 6).for_each(|_| _ = s.work()),
+            }
+            let current: Vec<_> = live.values().map(|v| v.last().unwrap().clone()).collect();
+            prop_assert_eq!(&s.texts(1)[1..], &current[..]);
+            let exposed = s.exposed();
+            prop_assert!(current.iter().all(|text| exposed.contains(text)), "the control");
+            for (id, texts) in &gone {
+                prop_assert!(s.level(id) == Hidden || !texts.iter().any(|text| exposed.contains(text)));
+            }
+        }
+        prop_assert!(gone.iter().all(|(id, _)| s.level(id) == Purged));
+        prop_assert_eq!(read::meta(&s.shard.kv).unwrap().records, live.len() as u64 + 1);
+    }
+}

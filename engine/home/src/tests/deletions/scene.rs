@@ -1,0 +1,368 @@
+//! A chat with real ciphertexts, a leader that works step by step, and an attacker with all disks.
+
+use crate::command::*;
+use crate::deletion::list::{Ciphertext, Opener, Survivors};
+use crate::deletion::read as deleted;
+use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow};
+use crate::deletion::{plan, status};
+use crate::tests::fixtures::*;
+use crate::{apply, read, rows};
+use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
+use quorate_core::crypto::message::record_keys::{ListBinding, ListKey};
+use quorate_core::crypto::message::{self, RecordBinding};
+use quorate_core::crypto::subkeys::Subkeys;
+use quorate_core::types::kv::Position;
+use quorate_core::types::*;
+use quorate_log::HexBytes;
+use quorate_protocol::api::{DeletionLevel, OldKey, level_of};
+use quorate_protocol::erasure::{Attestation, EraseOutcome};
+use quorate_protocol::peer::KeyRef;
+use rand_chacha::ChaCha20Rng;
+use rand_core::SeedableRng;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone)]
+pub struct Scene {
+    pub shard: Shard,
+    pub chat: ChatId,
+    pub now: WallMs,
+    pub term: u64,
+    /// The expiry of new keys.
+    pub expires_ms: Option<WallMs>,
+    /// The custodians that answer.
+    pub up: BTreeSet<CustodianId>,
+    /// The custodians that have a share of each key.
+    pub holders: BTreeMap<KeyId, BTreeSet<CustodianId>>,
+    /// The leader's memory: an intent that it has not proposed yet.
+    prepared: Option<RekeyIntent>,
+    /// All records and lists that were ever encrypted.
+    sealed: Vec<(RecordBinding, Vec<u8>)>,
+    lists: Vec<RekeyIntent>,
+}
+
+fn data_key(id: KeyId) -> DataKey {
+    DataKey(Secret::take(&mut [id.0[0]; 32]))
+}
+
+impl Scene {
+    /// A dialogue of accounts 1 and 2.
+    pub fn dialogue() -> Self {
+        Self::new(ChatKind::Dialogue { with: account(2) })
+    }
+
+    pub fn genesis(kind: ChatKind) -> ChatStatement {
+        let Ok(ChatPayload::Genesis(group)) = genesis("a").statement.read("genesis") else {
+            panic!("not a genesis")
+        };
+        says(1, &ChatPayload::Genesis(ChatGenesis { kind, ..group }))
+    }
+
+    /// A chat of account 1 with the profile "profile".
+    pub fn new(kind: ChatKind) -> Self {
+        let (mut shard, genesis) = (Shard::new(MARGINS), Self::genesis(kind));
+        let (chat, up) = (genesis.chat(), policy().custodians());
+        shard.sessions();
+        shard.apply(10, Command::CreateChat(genesis));
+        let (holders, prepared, sealed, lists) = Default::default();
+        let mut scene = Self {
+            shard,
+            chat,
+            now: 1_000,
+            term: 1,
+            expires_ms: None,
+            up,
+            holders,
+            prepared,
+            sealed,
+            lists,
+        };
+        scene.write(1, "profile");
+        scene
+    }
+
+    pub fn apply(&mut self, command: Command) -> Reply {
+        self.shard.index += 1;
+        let at = Position { term: self.term, index: self.shard.index };
+        apply::apply(&mut self.shard.kv, at, Proposal { now_ms: self.now, command }).unwrap()
+    }
+
+    pub fn step(&mut self, step: DeletionStep) -> Reply {
+        self.apply(Command::Deletion(step))
+    }
+
+    pub fn crash(&mut self) {
+        (self.term, self.prepared) = (self.term + 1, None);
+    }
+
+    pub fn row(&self) -> rows::ChatRow {
+        read::chat(&self.shard.kv, &self.chat).unwrap().unwrap()
+    }
+
+    pub fn rekey(&self, epoch: EpochNo) -> RekeyRow {
+        deleted::rekey(&self.shard.kv, &self.chat, epoch).unwrap()
+    }
+
+    fn split(&mut self, epoch: EpochNo, previous: Option<KeyId>) -> EpochIntent {
+        let split = fake_intent(self.chat, epoch, previous, self.holders.len().try_into().unwrap());
+        self.holders.insert(split.key_id, BTreeSet::new());
+        EpochIntent { expires_ms: self.expires_ms, ..split }
+    }
+
+    /// Delivers a key's shares to the custodians that are up. Returns whether any was new.
+    pub fn deliver(&mut self, key_id: KeyId) -> bool {
+        let new = Vec::from_iter(&self.up - &self.holders[&key_id]);
+        self.holders.entry(key_id).or_default().extend(new.clone());
+        self.apply(Command::EpochAcks(vec![ack(KeyRef { chat: self.chat, key_id }, &new, true)]));
+        !new.is_empty()
+    }
+
+    pub fn next_epoch(&mut self) -> KeyRef {
+        let last = self.row().last;
+        let split = self.split(last.map_or(0, |(epoch, _)| epoch + 1), last.map(|(_, key)| key));
+        let key = KeyRef { chat: self.chat, key_id: split.key_id };
+        assert_eq!(self.apply(Command::EpochIntent(split)), Reply::Intent(key));
+        self.deliver(key.key_id);
+        key
+    }
+
+    pub fn open_key(&mut self) -> KeyRef {
+        match self.row().open {
+            Some(open) => KeyRef { chat: self.chat, key_id: open.key_id },
+            None => self.next_epoch(),
+        }
+    }
+
+    /// Encrypts `text`, which is also its idempotency key.
+    pub fn seal(
+        &mut self,
+        by: u8,
+        (message, revision): (MessageId, Revision),
+        text: &str,
+    ) -> NewRecord {
+        let (KeyRef { chat, key_id }, kind) = (self.open_key(), rows::record_kind(message));
+        let at = RecordBinding { deployment: DEPLOYMENT, chat, message, revision, key_id, kind };
+        let nonce =
+            *blake3::hash(&self.sealed.len().to_be_bytes()).as_bytes().first_chunk().unwrap();
+        let sealed =
+            message::seal(&Subkeys::derive(&data_key(key_id)), &at, nonce, text.as_bytes());
+        self.sealed.push((at, sealed.clone()));
+        NewRecord { account: account(by), sealed, ..record(message, text, 1) }
+    }
+
+    pub fn write_command(&mut self, by: u8, text: &str) -> Command {
+        let id = self.row().next;
+        write(self.open_key(), id, vec![self.seal(by, (id, 0), text)])
+    }
+
+    pub fn write(&mut self, by: u8, text: &str) -> MessageId {
+        let command = self.write_command(by, text);
+        match self.apply(command) {
+            Reply::Written(results) => results[0].id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Builds a statement with the epochs that the home plans.
+    pub fn statement(&self, by: u8, what: DeletionScope, messages: &[MessageId]) -> Deletion {
+        self.planned(Deletion {
+            deployment: DEPLOYMENT,
+            home: HomeId::new("ae").unwrap(),
+            chat: self.chat,
+            account: account(by),
+            device: device_id(&public(by)),
+            what,
+            messages: messages.to_vec(),
+            range: None,
+            objects: Vec::new(),
+            epochs: vec![0],
+            at_ms: self.now,
+            nonce: Nonce(u128::from(self.shard.index).to_be_bytes()),
+        })
+    }
+
+    pub fn planned(&self, d: Deletion) -> Deletion {
+        match plan::plan(&self.shard.kv, &(&d).into()).unwrap() {
+            Ok(plan) => Deletion { epochs: Vec::from_iter(plan.epochs), ..d },
+            Err(_) => d,
+        }
+    }
+
+    pub fn submit(&mut self, d: &Deletion, now: bool) -> Result<DeletionId, String> {
+        let command = signed(d, d.account.0[0], now);
+        outcome(&command.clone(), self.step(DeletionStep::Record(command)))
+    }
+
+    /// Deletes without a collection window.
+    pub fn delete(&mut self, by: u8, what: DeletionScope, messages: &[MessageId]) -> DeletionId {
+        self.submit(&self.statement(by, what, messages), true).unwrap()
+    }
+
+    /// Edits one of account 1's messages.
+    pub fn edit(
+        &mut self,
+        former: &Deletion,
+        (message, revision): (MessageId, Revision),
+        text: &str,
+    ) -> Result<DeletionId, String> {
+        let (key, record) = (self.open_key(), self.seal(1, (message, revision + 1), text));
+        let (edit, former) =
+            (EditMessage { key, message, revision, record }, signed(former, 1, true));
+        outcome(&former.clone(), self.step(DeletionStep::Edit(Box::new(edit), former)))
+    }
+
+    /// Does the leader's next step up to the switch. Returns whether there was one.
+    pub fn work_on_keys(&mut self) -> bool {
+        if let Some(intent) = self.prepared.take() {
+            self.step(DeletionStep::Intent(intent));
+            return true;
+        }
+        let Some((_, chat, epoch)) = deleted::due(&self.shard.kv, self.now, None, 1).unwrap().pop()
+        else {
+            return false;
+        };
+        if let Some(next) = self.rekey(epoch).successor {
+            return self.step(DeletionStep::Switch { chat, epoch }) == Reply::Done
+                || self.deliver(next.split.key_id);
+        }
+        let mut opener = self.opener(epoch);
+        let Some(survivors) = Survivors::collect(&self.shard.kv, &mut opener).unwrap() else {
+            return self.step(DeletionStep::Pause(opener.key())) == Reply::Done;
+        };
+        let (split, mut rng) =
+            (self.split(epoch, None), ChaCha20Rng::seed_from_u64(self.shard.index));
+        let key = data_key(split.key_id);
+        self.lists.push(survivors.seal(split, key, &mut rng));
+        self.prepared = self.lists.last().cloned();
+        true
+    }
+
+    /// Has one custodian destroy one share. Returns whether there was one.
+    pub fn erase_one(&mut self) -> bool {
+        let first = |c: &CustodianId| {
+            let ids =
+                deleted::retired_ids(&self.shard.kv, Some((EraseQueue::Unanswered, c)), None, 1);
+            Some((c.clone(), ids.unwrap().pop()?))
+        };
+        let Some((custodian, id)) = self.up.iter().find_map(first) else { return false };
+        let RetiredKeyId { chat, epoch, key_id, .. } = id;
+        self.holders.entry(key_id).or_default().remove(&custodian);
+        let attested = Attestation {
+            custodian: custodian.clone(),
+            chat,
+            epoch,
+            key_id,
+            policy: None,
+            entry: 0,
+            time_ms: self.now,
+            purged: true,
+            signature: HexBytes([0; 64]),
+        };
+        let answers = vec![(id, EraseOutcome::Destroyed(attested))];
+        self.step(DeletionStep::Erased { custodian, answers }) == Reply::Done
+    }
+
+    /// Does the leader's next step. Returns whether there was one.
+    pub fn work(&mut self) -> bool {
+        if self.work_on_keys() || self.erase_one() {
+            return true;
+        }
+        if !deleted::unreplicated(&self.shard.kv, 1).unwrap().is_empty() {
+            return self.step(DeletionStep::Replicated { index: self.shard.index }) == Reply::Done;
+        }
+        deleted::has_garbage(&self.shard.kv).unwrap()
+            && self.step(DeletionStep::DropGarbage) == Reply::Done
+    }
+
+    pub fn finish(&mut self) {
+        assert!((0..10_000).any(|_| !self.work()), "the leader never comes to rest");
+    }
+
+    fn opener(&self, epoch: EpochNo) -> Opener {
+        let key_id = read::current_key(&self.shard.kv, &self.chat, epoch).unwrap().unwrap();
+        assert!(policy().satisfied_by(&self.holders[&key_id]), "epoch {epoch} is lost");
+        Opener::new(DEPLOYMENT, KeyRef { chat: self.chat, key_id }, &data_key(key_id))
+    }
+
+    /// Decrypts the profile and the messages that an account sees.
+    pub fn texts(&self, reader: u8) -> Vec<String> {
+        let (kv, mut openers) = (&self.shard.kv, BTreeMap::new());
+        let open = |(id, row): (MessageId, rows::RecordRow)| {
+            let opener = openers.entry(row.epoch).or_insert_with(|| self.opener(row.epoch));
+            let key = opener.record_key(kv, Ciphertext::record(id, &row)).unwrap().unwrap();
+            let text = key.open(&row.binding(DEPLOYMENT, self.chat, id), &row.sealed).unwrap();
+            String::from_utf8(text.to_vec()).unwrap()
+        };
+        deleted::page_for(kv, &self.chat, &account(reader), 0, 9_999)
+            .unwrap()
+            .into_iter()
+            .map(open)
+            .collect()
+    }
+
+    /// Decrypts all that was ever encrypted, with every key whose shares still suffice.
+    pub fn exposed(&self) -> BTreeSet<String> {
+        let (policy, mut listed) = (policy(), Vec::new());
+        let has = |key_id: &KeyId| policy.satisfied_by(&self.holders[key_id]);
+        for intent in self.lists.iter().filter(|intent| has(&intent.split.key_id)) {
+            let EpochIntent { chat, epoch, key_id, .. } = intent.split;
+            let (parts, removals) = (intent.list.len() as u32, intent.removals);
+            for (part, one) in (0..).zip(&intent.list) {
+                let at = ListBinding {
+                    deployment: DEPLOYMENT,
+                    chat,
+                    epoch,
+                    key_id,
+                    part,
+                    parts,
+                    removals,
+                };
+                listed.extend(ListKey::derive(&data_key(key_id)).open(&at, &one.sealed).unwrap());
+            }
+        }
+        let open = |(at, sealed): &(RecordBinding, Vec<u8>)| match has(&at.key_id) {
+            true => message::open(&Subkeys::derive(&data_key(at.key_id)), at, sealed).ok(),
+            false => listed.iter().find_map(|(_, key)| key.open(at, sealed).ok()),
+        };
+        self.sealed
+            .iter()
+            .filter_map(open)
+            .map(|text| String::from_utf8(text.to_vec()).unwrap())
+            .collect()
+    }
+
+    pub fn old_keys(&self, id: &DeletionId) -> Vec<OldKey> {
+        let row = deleted::deletion(&self.shard.kv, &self.chat, id).unwrap().unwrap();
+        let keys = status::old_keys(&self.shard.kv, &self.chat, &row, self.now).unwrap();
+        keys.into_iter().map(|(key, _)| key).collect()
+    }
+
+    pub fn level(&self, id: &DeletionId) -> DeletionLevel {
+        level_of(&self.old_keys(id))
+    }
+}
+
+pub fn signed(d: &Deletion, by: u8, now: bool) -> RecordDeletion {
+    let (home, statement) = (HomeId::new("ae").unwrap(), d.sign(&signer(by)).unwrap());
+    RecordDeletion {
+        deployment: DEPLOYMENT,
+        home,
+        statement,
+        account: account(by),
+        device: public(by),
+        now,
+    }
+}
+
+/// Returns the deletion's id, or the code of its refusal.
+pub fn outcome(command: &RecordDeletion, reply: Reply) -> Result<DeletionId, String> {
+    match reply {
+        Reply::DeletionRecorded { .. } | Reply::Written(_) => Ok(DeletionId {
+            account: command.account,
+            hash: StatementHash(command.statement.hash()),
+        }),
+        Reply::Refused(why) => Err(why.code),
+        other => Err(format!("{other:?}")),
+    }
+}

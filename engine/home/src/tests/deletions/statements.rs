@@ -1,0 +1,181 @@
+//! What each kind of deletion statement hides, and which statements are refused.
+
+use super::scene::{Scene, outcome, signed};
+use crate::command::{Command, DeletionStep, Reply};
+use crate::deletion::read as deleted;
+use crate::events::{ChatEvent, Cursor, Watcher};
+use crate::rows::table;
+use crate::tests::fixtures::*;
+use crate::{METADATA_MS_MAX, read};
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS};
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement};
+use quorate_authz::standing::Role;
+use quorate_core::types::{BlobId, ChatId, HomeId};
+use quorate_protocol::api::DeletionLevel::Purged;
+
+/// A group with account 1's message "a" in epoch 0, then "b" of member 2 and "c" in epoch 1.
+fn group() -> Scene {
+    let mut s = Scene::new(ChatKind::Group);
+    s.write(1, "a");
+    let payload = ChatPayload::Statement(ChatStatement {
+        chat: s.chat,
+        number: 1,
+        previous: s.row().head.head.hash,
+        at_ms: s.now,
+        account: account(1),
+        device: device_id(&public(1)),
+        change: ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 1 },
+    });
+    s.apply(Command::ChatStatement(says(1, &payload)));
+    s.next_epoch();
+    s.write(2, "b");
+    s.write(1, "c");
+    s
+}
+
+fn rows_of(s: &Scene, table: u8) -> usize {
+    s.shard.kv.0.keys().filter(|key| key[0] == table).count()
+}
+
+#[test]
+fn a_refused_statement_changes_nothing() {
+    type Change = fn(&mut Deletion);
+    let rows: [(u8, Change, &str); 15] = [
+        (1, |d| d.messages = vec![1, 2, 3], "role_missing"),
+        (1, |d| d.messages = vec![1, 3, 9], "NotFound"),
+        (1, |d| d.objects = vec![BlobId([9; 16])], "NotFound"),
+        (1, |d| d.epochs = vec![0], "epochs"),
+        (1, |d| d.epochs = vec![0, 1, 2], "epochs"),
+        (1, |d| (d.what, d.messages, d.epochs) = (Clear, vec![], vec![0]), "epochs"),
+        (1, |d| d.what = Former, "form"),
+        (1, |d| d.chat = ChatId([9; 32]), "NotFound"),
+        (1, |d| d.home = HomeId::new("zz").unwrap(), "other_home"),
+        (1, |d| d.at_ms += MANDATE_LIFE_MS, "not_yet_valid"),
+        (1, |d| d.account = account(2), "device_unknown"),
+        (1, |d| d.device = device_id(&public(2)), "device_unknown"),
+        (2, |d| d.what = Anyone, "role_missing"),
+        (2, |_| (), "epoch_before_membership"),
+        (3, |_| (), "not_member"),
+    ];
+    let mut s = group();
+    let before = s.shard.kv.clone();
+    for (by, change, why) in rows {
+        let mut d = s.statement(by, Own, &[1, 3]);
+        change(&mut d);
+        let command = signed(&d, by, false);
+        let reply = s.step(DeletionStep::Record(command.clone()));
+        assert_eq!(outcome(&command, reply).unwrap_err(), why, "{d:?}");
+        assert_eq!(s.shard.kv, before);
+    }
+    for other in [s.statement(1, Former, &[1]), s.statement(1, Own, &[3])] {
+        assert_eq!(s.edit(&other, (3, 0), "x").unwrap_err(), "form");
+    }
+    assert_eq!(s.texts(1), ["profile", "a", "b", "c"]);
+    s.delete(1, Own, &[1, 3]);
+    assert_eq!(s.texts(1), ["profile", "b"]);
+}
+
+#[test]
+fn repeated_statements_and_writes_get_their_first_answer_and_bring_nothing_back() {
+    let mut s = group();
+    let d = s.statement(1, Anyone, &[2]);
+    let id = s.submit(&d, false).unwrap();
+    assert_eq!((s.write(2, "b"), s.work()), (2, false));
+    s.submit(&d, true).unwrap();
+    s.finish();
+    assert_eq!((s.level(&id), s.write(2, "b")), (Purged, 2));
+    assert_eq!(s.texts(1), ["profile", "a", "c"]);
+    assert_eq!(s.submit(&s.statement(1, Anyone, &[2]), true).unwrap_err(), "NotFound");
+    s.now += 2 * MANDATE_LIFE_MS;
+    let late = s.step(DeletionStep::Record(signed(&d, 1, false)));
+    assert_eq!(late, Reply::DeletionRecorded { at_ms: d.at_ms, repeated: true });
+}
+
+#[test]
+fn a_message_that_both_people_hid_is_destroyed() {
+    let mut s = Scene::dialogue();
+    for n in 1..=100 {
+        s.write(1, &n.to_string());
+    }
+    let hide = |s: &mut Scene, by, range| {
+        let d = s.planned(Deletion { range: Some(range), ..s.statement(by, Me, &[]) });
+        let id = s.submit(&d, true)?;
+        s.finish();
+        Ok::<_, String>(
+            deleted::deletion(&s.shard.kv, &s.chat, &id).unwrap().unwrap().kept_by_others,
+        )
+    };
+    for range in [(2, 9), (20, u64::MAX), (10, 19)] {
+        assert_eq!(hide(&mut s, 1, range), Ok(true));
+    }
+    assert_eq!(hide(&mut s, 1, (5, 30)).unwrap_err(), "NotFound");
+    s.write(2, "later");
+    assert_eq!(s.texts(1), ["profile", "1", "later"]);
+    assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN)), (102, 1, 1));
+    let events = Watcher::at(Cursor::default()).next_events(&s.shard.kv, &s.chat, 999).unwrap();
+    let count = |by, deletions| {
+        let own =
+            events.iter().filter(|(e, _)| e.is_for(&s.shard.kv, &s.chat, &account(by)).unwrap());
+        own.filter(|(e, _)| {
+            if deletions {
+                matches!(e, ChatEvent::Deleted(_))
+            } else {
+                matches!(e, ChatEvent::Written(_))
+            }
+        })
+        .count()
+    };
+    assert_eq!([count(1, false), count(1, true), count(2, false), count(2, true)], [2, 3, 101, 0]);
+
+    assert_eq!(hide(&mut s, 2, (3, 99)), Ok(false));
+    assert_eq!(hide(&mut s, 2, (1, 2)), Ok(true));
+    assert_eq!(s.texts(2), ["profile", "100", "later"]);
+    assert!(s.exposed().iter().eq(["1", "100", "later", "profile"]));
+}
+
+#[test]
+fn clearing_keeps_only_the_profile_and_a_deleted_chat_never_returns() {
+    let mut s = group();
+    let cleared = s.delete(1, Clear, &[]);
+    assert_eq!(read::record(&s.shard.kv, &s.chat, 1), Ok(None));
+    assert_eq!(s.submit(&s.statement(1, Clear, &[]), true).unwrap_err(), "NotFound");
+    assert_eq!(s.write(1, "new"), 4);
+    assert_eq!(s.texts(1), ["profile", "new"]);
+    s.finish();
+    assert_eq!((s.level(&cleared), rows_of(&s, table::RECORD)), (Purged, 2));
+    assert!(s.exposed().iter().eq(["new", "profile"]));
+
+    let ended = s.delete(1, Chat, &[]);
+    assert!(s.texts(1).is_empty());
+    assert_eq!(read::chats_of(&s.shard.kv, &account(2), None, 9), Ok(vec![]));
+    s.finish();
+    assert_eq!((s.level(&ended), s.exposed().len()), (Purged, 0));
+    s.now += METADATA_MS_MAX + 1;
+    s.apply(Command::Sweep);
+    for table in [
+        table::RECORD,
+        table::MEMBER,
+        table::STATEMENT,
+        table::DELETION,
+        table::RETIRED,
+        table::KEY_LIST,
+    ] {
+        assert_eq!(rows_of(&s, table), 0, "table {table:#x}");
+    }
+    let again = s.apply(Command::CreateChat(Scene::genesis(ChatKind::Group)));
+    assert!(matches!(again, Reply::Refused(why) if why.code == "chat_deleted"));
+}
+
+#[test]
+fn one_member_cannot_use_up_a_chats_deletions_or_displace_anothers_statement() {
+    let mut s = group();
+    let first = s.delete(1, Anyone, &[3]);
+    for n in 0..1_025 {
+        let id = s.write(2, &n.to_string());
+        s.delete(2, Own, &[id]);
+    }
+    assert!(s.rekey(1).pending.unwrap().causes.contains(&first));
+    s.delete(1, Anyone, &[2]);
+}

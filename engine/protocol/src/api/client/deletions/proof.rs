@@ -1,0 +1,126 @@
+//! Verifies a deletion offline, from its statement and the custodians' attestations.
+//!
+//! Custodians know nothing about messages, so only the home can say which key encrypted which
+//! message. `docs/deletion.md` states what a proof shows in spite of that.
+
+use super::{Deletion, DeletionLevel, OldKey, ShareStatus};
+use crate::api::registry;
+use crate::erasure::Attestation;
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::device_id;
+use quorate_core::crypto::labels::SIGN_DELETION;
+use quorate_core::policy::Policy;
+use quorate_core::types::{CustodianId, DeploymentId, KeyId, PublicKey};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// `GET /v1/chats/{chat}/deletions/{deletion}/proof`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeletionProof {
+    pub statement: registry::Statement,
+    /// The home's report. Verification computes the level again.
+    pub deletion: Deletion,
+    /// Each custodian's newest attestation for each key (`docs/format.md`).
+    #[schema(value_type = Vec<Object>)]
+    pub attestations: Vec<Attestation>,
+}
+
+/// Why a proof is false. A proof that is only incomplete has a lower level instead.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DeletionProofError {
+    #[error("the statement is malformed, or its device did not sign it for this deployment")]
+    Statement,
+    #[error("an attestation of {0} is not signed with the key in that custodian's descriptor")]
+    Signature(CustodianId),
+    #[error("{0} attests another chat, epoch or policy for key {1} than the home reports")]
+    OtherKey(CustodianId, KeyId),
+}
+
+impl DeletionProof {
+    /// Returns the deletion with the level that the attestations support.
+    ///
+    /// `log_keys` and `policies` must come from descriptors and a policy file, not from the home.
+    pub fn verify(
+        &self,
+        deployment: &DeploymentId,
+        log_keys: &BTreeMap<CustodianId, [u8; 32]>,
+        policies: &[Policy],
+    ) -> Result<Deletion, DeletionProofError> {
+        let mandate = self.mandate(deployment).ok_or(DeletionProofError::Statement)?;
+        let signed = mandate.deletion();
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        for a in &self.attestations {
+            // A custodian whose descriptor is missing counts as one that has not attested.
+            let Some(log_key) = log_keys.get(&a.custodian) else { continue };
+            let invalid = |_| DeletionProofError::Signature(a.custodian.clone());
+            a.verify(deployment, log_key).map_err(invalid)?;
+            by_key.entry(a.key_id).or_default().push(a);
+        }
+        let (mut keys, mut missing, mut held) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for key in &self.deletion.keys {
+            let attestations = by_key.remove(&key.key_id).unwrap_or_default();
+            let differs = |a: &&&Attestation| {
+                (a.chat, a.epoch) != (signed.chat, key.epoch)
+                    || a.policy.is_some_and(|id| id != key.policy.id())
+            };
+            if let Some(a) = attestations.iter().find(differs) {
+                return Err(DeletionProofError::OtherKey(a.custodian.clone(), key.key_id));
+            }
+            // Custodians also attest a key id that they never had, which a home could invent.
+            let holders = attestations.iter().copied().filter(|a| a.policy.is_some());
+            if !is_credible(&key.policy, holders.clone(), policies) {
+                missing.insert(format!("the policy of epoch {} in your policy.toml", key.epoch));
+            }
+            held.extend(holders.filter(|a| signed.covers(a.epoch)));
+            keys.push(as_attested(key, &attestations));
+        }
+        let named = signed.epochs.iter().filter(|_| !signed.what.ends_epochs());
+        let unattested = named.filter(|epoch| held.iter().all(|a| a.epoch != **epoch));
+        missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
+        if held.iter().all(|a| a.time_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) < signed.at_ms) {
+            missing.insert("an attestation from after the statement".to_owned());
+        }
+        let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = self.deletion;
+        let facts =
+            Deletion { kept_by_others, admins_until_ms, ..Deletion::new(&mandate, recorded_ms) };
+        let mut verified = facts.with_keys(keys);
+        if verified.level > DeletionLevel::Hidden && !missing.is_empty() {
+            (verified.level, verified.waits_for) = (DeletionLevel::Hidden, Vec::from_iter(missing));
+        }
+        Ok(verified)
+    }
+
+    fn mandate(&self, deployment: &DeploymentId) -> Option<Mandate> {
+        let mandate = Mandate::read(&Envelope::from(&self.statement)).ok()?;
+        let signers = mandate.envelope().signers(SIGN_DELETION, deployment).ok()?;
+        let device = mandate.deletion().device;
+        signers.iter().any(|key| device_id(&PublicKey(*key)) == device).then_some(mandate)
+    }
+}
+
+/// Accepts a known policy, or a former one that a blocking set of a known policy confirms.
+fn is_credible<'a>(
+    policy: &Policy,
+    holders: impl Iterator<Item = &'a Attestation>,
+    known: &[Policy],
+) -> bool {
+    let holders: BTreeSet<_> = holders.map(|a| a.custodian.clone()).collect();
+    known.iter().any(|p| p == policy || !p.satisfied_by(&(&p.custodians() - &holders)))
+}
+
+/// Replaces the home's claims about destroyed shares with the attestations.
+fn as_attested(key: &OldKey, attestations: &[&Attestation]) -> OldKey {
+    let mut key = key.clone();
+    key.shares.retain(|_, status| status.destroyed_ms().is_none());
+    for a in attestations {
+        let status = match a.purged {
+            true => ShareStatus::Purged { at_ms: a.time_ms },
+            false => ShareStatus::Destroyed { at_ms: a.time_ms },
+        };
+        key.shares.insert(a.custodian.clone(), status);
+    }
+    key
+}

@@ -1,0 +1,181 @@
+use super::*;
+use crate::erasure::Attestation;
+use quorate_authz::deletion::{self, Mandate};
+use quorate_authz::identity::device_id;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::policy::Policy;
+use quorate_core::sharing::{combine, split};
+use quorate_core::types::{
+    CustodianId, DataKey, DeploymentId, HomeId, KeyId, Nonce, PublicKey, Secret, Structure,
+};
+use quorate_log::HexBytes;
+use rand::SeedableRng;
+use std::collections::BTreeSet;
+
+const DEPLOYMENT: DeploymentId = DeploymentId([1; 16]);
+const CHAT: ChatId = ChatId([2; 32]);
+const SIGNED_MS: u64 = 1_800_000_000_000;
+
+fn custodian(n: u8) -> CustodianId {
+    CustodianId::new(&format!("c{n}")).unwrap()
+}
+
+fn set(mask: usize) -> BTreeSet<CustodianId> {
+    (0..7).filter(|n| mask >> n & 1 == 1).map(custodian).collect()
+}
+
+fn gate(threshold: u8, leaves: std::ops::Range<u8>, inner: &[Structure]) -> Structure {
+    let leaves = leaves.map(|n| Structure::Leaf(custodian(n)));
+    Structure::Gate { threshold, children: leaves.chain(inner.iter().cloned()).collect() }
+}
+
+fn old_key(structure: Structure) -> OldKey {
+    let identity = |c: &CustodianId| (c.clone(), [c.as_str().as_bytes()[1]; 32]);
+    let identities = structure.leaves().into_iter().map(identity).collect();
+    OldKey {
+        epoch: 4,
+        key_id: KeyId([3; 16]),
+        policy: Policy::new(structure, identities).unwrap(),
+        stage: KeyStage::Erasing,
+        shares: Default::default(),
+        reduced_fault_tolerance: None,
+    }
+}
+
+#[test]
+fn levels_and_returned_disks_agree_with_real_shares_for_every_subset() {
+    let flat = (2..=7).flat_map(|n| (2..=n).map(move |threshold| gate(threshold, 0..n, &[])));
+    let nested = [
+        gate(3, 0..4, &[gate(1, 4..6, &[])]),
+        gate(2, 0..1, &[gate(2, 1..4, &[]), gate(3, 4..7, &[])]),
+        gate(2, 0..2, &[gate(2, 2..5, &[gate(1, 5..7, &[])])]),
+    ];
+    let secret = DataKey(Secret::take(&mut [9; 32]));
+    let mut rng = rand_chacha::ChaCha20Rng::seed_from_u64(1);
+    for mut key in flat.chain(nested).map(old_key) {
+        let structure = key.policy.structure().clone();
+        let shares = split(&structure, &secret, &mut rng).unwrap();
+        let all = (1 << shares.len()) - 1;
+        let sets: Vec<_> = (0..=all).map(set).collect();
+        let combines = |set: &BTreeSet<CustodianId>| {
+            let own = shares.iter().filter(|(c, _)| set.contains(c)).map(|(c, s)| (c.clone(), s));
+            combine(&structure, &Vec::from_iter(own)).is_ok_and(|k| k.expose() == secret.expose())
+        };
+        let opens: Vec<bool> = sets.iter().map(combines).collect();
+        for attested in 0..=all {
+            let purged = |c: &CustodianId| (c.clone(), ShareStatus::Purged { at_ms: 1 });
+            key.shares = sets[attested].iter().map(purged).collect();
+            let left = all & !attested;
+            assert_eq!(key.level() == DeletionLevel::Hidden, opens[left]);
+            assert_eq!(key.level() == DeletionLevel::Purged, left == 0);
+            for (mask, returned) in sets.iter().enumerate() {
+                assert_eq!(key.opens_with(returned), opens[left | mask], "{key:?} {returned:?}");
+            }
+        }
+    }
+}
+
+fn signing_key(n: u8) -> SigningKey {
+    SigningKey::from_seed(&Secret::take(&mut [n; 32]))
+}
+
+/// Makes a proof under the policy 2 of 3, in which the home claims that all shares are purged.
+fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
+    let device = signing_key(99);
+    let statement = deletion::Deletion {
+        deployment: DEPLOYMENT,
+        home: HomeId::new("ae").unwrap(),
+        chat: CHAT,
+        account: AccountId([5; 32]),
+        device: device_id(&PublicKey(device.public())),
+        what: DeletionScope::Anyone,
+        messages: vec![7],
+        range: None,
+        objects: Vec::new(),
+        epochs: vec![4],
+        at_ms: SIGNED_MS,
+        nonce: Nonce([6; 16]),
+    };
+    let statement = statement.sign(&device).unwrap();
+    let mut key = old_key(gate(2, 0..3, &[]));
+    key.shares.extend((0..3).map(|n| (custodian(n), ShareStatus::Purged { at_ms: 0 })));
+    let attest = |n| {
+        let mut attestation = Attestation {
+            custodian: custodian(n),
+            chat: CHAT,
+            epoch: key.epoch,
+            key_id: key.key_id,
+            policy: Some(key.policy.id()),
+            entry: 8,
+            time_ms: SIGNED_MS + u64::from(n),
+            purged: false,
+            signature: HexBytes([0; 64]),
+        };
+        change(&mut attestation);
+        attestation.sign(&DEPLOYMENT, &signing_key(n))
+    };
+    DeletionProof {
+        statement: (&statement).into(),
+        attestations: (0..attesting).map(attest).collect(),
+        deletion: Deletion::new(&Mandate::read(&statement).unwrap(), SIGNED_MS)
+            .with_keys(vec![key]),
+    }
+}
+
+fn verify(proof: &DeletionProof) -> Result<Deletion, DeletionProofError> {
+    let proof: DeletionProof = serde_json::from_value(serde_json::json!(proof)).unwrap();
+    let log_keys = (0..3).map(|n| (custodian(n), signing_key(n).public())).collect();
+    proof.verify(&DEPLOYMENT, &log_keys, &[old_key(gate(2, 0..3, &[])).policy])
+}
+
+#[test]
+fn the_level_follows_from_attestations_and_names_what_it_waits_for() {
+    let one = verify(&proof(1, |_| {})).unwrap();
+    assert_eq!(one.level, DeletionLevel::Hidden);
+    assert_eq!(one.waits_for, ["c1, c2 (no answer yet)"]);
+    let mut two = proof(2, |_| {});
+    two.deletion.keys[0].shares.insert(custodian(2), ShareStatus::Frozen);
+    let two = verify(&two).unwrap();
+    assert_eq!(two.level, DeletionLevel::Unreadable);
+    assert_eq!(
+        two.waits_for,
+        ["c2 (frozen)", "the wrapping and sealing keys of c0, c1 to be replaced"]
+    );
+    let all = verify(&proof(3, |a| a.purged = true)).unwrap();
+    assert_eq!((all.level, all.waits_for.len()), (DeletionLevel::Purged, 0));
+    assert_eq!(all.keys[0].unreadable_ms(), Some(SIGNED_MS + 1));
+    let kept = Deletion { admins_until_ms: Some(1), ..all.clone() }.with_keys(all.keys);
+    assert_eq!((kept.level, kept.waits_for.len()), (DeletionLevel::Hidden, 1));
+}
+
+#[test]
+fn a_home_cannot_raise_the_level_with_other_attestations() {
+    let level = |proof: &DeletionProof| verify(proof).map(|deletion| deletion.level);
+    let hidden = Ok(DeletionLevel::Hidden);
+    assert_eq!(level(&proof(3, |_| {})), Ok(DeletionLevel::Unreadable));
+    assert_eq!(level(&proof(3, |a| a.policy = None)), hidden, "an invented key");
+    assert_eq!(level(&proof(3, |a| a.time_ms -= 86_400_000)), hidden, "an earlier deletion");
+    assert_eq!(level(&proof(3, |a| a.key_id = KeyId([0; 16]))), hidden);
+    let other_chat = level(&proof(3, |a| a.chat = ChatId([0; 32])));
+    assert!(matches!(other_chat, Err(DeletionProofError::OtherKey(..))));
+
+    let mut other_epoch = proof(3, |a| a.epoch = 5);
+    other_epoch.deletion.keys[0].epoch = 5;
+    assert_eq!(level(&other_epoch), hidden);
+    let mut repeated = proof(1, |_| {});
+    repeated.attestations.extend_from_within(..);
+    assert_eq!(level(&repeated), hidden);
+    let mut forged = proof(3, |_| {});
+    forged.attestations[1].purged = true;
+    assert_eq!(level(&forged), Err(DeletionProofError::Signature(custodian(1))));
+    forged.statement.payload = forged.statement.payload.replace("[7]", "[8]");
+    assert_eq!(level(&forged), Err(DeletionProofError::Statement));
+
+    // One custodian helps the home to claim a policy that it could block alone.
+    let strict = old_key(gate(3, 0..3, &[])).policy;
+    for (attesting, expected) in [(1, hidden), (2, Ok(DeletionLevel::Unreadable))] {
+        let mut other_policy = proof(attesting, |a| a.policy = Some(strict.id()));
+        other_policy.deletion.keys[0].policy = strict.clone();
+        assert_eq!(level(&other_policy), expected);
+    }
+}

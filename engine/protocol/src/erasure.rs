@@ -1,0 +1,123 @@
+//! Requests to destroy shares after a deletion, and custodians' signed attestations.
+//!
+//! A home repeats a request until every key is attested as purged. A repetition that changes
+//! nothing is answered from the custodian's state, without a log entry.
+
+use crate::peer::signed;
+use crate::statement::{StatementError, check_signature};
+use quorate_authz::deletion::MandateRefusal;
+use quorate_authz::envelope::Envelope;
+use quorate_core::crypto::labels;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{
+    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, PolicyId, WallMs,
+};
+use quorate_log::HexBytes;
+use serde::{Deserialize, Serialize};
+
+/// How long a custodian keeps a share when it holds no share of the successor key.
+pub const ERASE_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// Asks a custodian to destroy its shares of some keys of one chat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EraseRequest {
+    pub home: HomeId,
+    pub deployment: DeploymentId,
+    pub chat: ChatId,
+    pub cause: EraseCause,
+    /// 1 to [`KEYS_PER_REQUEST_MAX`](crate::peer::KEYS_PER_REQUEST_MAX), each key id once.
+    pub keys: Vec<EraseKey>,
+}
+
+/// The permission to destroy shares. A key that is already destroyed is attested without one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EraseCause {
+    /// A deletion statement that covers the keys' epochs.
+    Statement(Envelope),
+    /// Nobody can read the chat again, because its members have closed their accounts.
+    AccountsClosed,
+    /// The shares were stored with an expiry. Destroys nothing before that time.
+    Expiry,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EraseKey {
+    pub epoch: EpochNo,
+    pub key_id: KeyId,
+    /// The epoch's present key, stored with the same chat, epoch and expiry.
+    pub successor: Option<KeyId>,
+}
+
+/// A custodian's answer about one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EraseOutcome {
+    Destroyed(Attestation),
+    Kept(KeptReason),
+}
+
+/// Why a custodian still has a share. In the first three cases it destroys it later by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum KeptReason {
+    /// A repeated request ends the delay once the successor's share has arrived.
+    #[error("waits for a share of the new key, at most for a day")]
+    Delayed { until_ms: WallMs },
+    #[error("keeps its share under a legal hold")]
+    Held { until_ms: WallMs },
+    #[error("is frozen by its officers")]
+    Frozen,
+    #[error("refused the deletion statement: {0}")]
+    Statement(MandateRefusal),
+    #[error("sees neither closed accounts nor a passed expiry")]
+    NoCause,
+    #[error("holds the key for another home, chat or epoch")]
+    OtherKey,
+    #[error("refused a new key that expires later than the old one")]
+    SuccessorExpiresLater,
+    #[error("has not approved this home with its present CA")]
+    HomeNotApproved,
+}
+
+/// A custodian's signed statement that it has no share of a key, and will never accept one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Attestation {
+    pub custodian: CustodianId,
+    pub chat: ChatId,
+    pub epoch: EpochNo,
+    pub key_id: KeyId,
+    /// The share's policy. `None` if no share arrived; chat and epoch are then the home's claim.
+    pub policy: Option<PolicyId>,
+    /// The index of the log entry that records the destruction.
+    pub entry: u64,
+    pub time_ms: WallMs,
+    /// Whether all its nodes have destroyed every key version that could open a copy of the share.
+    pub purged: bool,
+    /// Ed25519 by the custodian's log key.
+    pub signature: HexBytes<64>,
+}
+
+impl Attestation {
+    fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
+        let Self { custodian, chat, epoch, key_id, policy, entry, time_ms, purged, signature: _ } =
+            self;
+        let fields = (deployment, custodian, chat, epoch, key_id, policy, entry, time_ms, purged);
+        signed(labels::SIGN_ERASURE, &fields)
+    }
+
+    /// Replaces the signature.
+    #[must_use]
+    pub fn sign(mut self, deployment: &DeploymentId, log_key: &SigningKey) -> Self {
+        self.signature = HexBytes(log_key.sign(&self.signed_bytes(deployment)));
+        self
+    }
+
+    /// Checks the signature. `log_key` must come from the descriptor of `self.custodian`.
+    pub fn verify(
+        &self,
+        deployment: &DeploymentId,
+        log_key: &[u8; 32],
+    ) -> Result<(), StatementError> {
+        check_signature(log_key, &self.signed_bytes(deployment), &self.signature.0, &self.custodian)
+    }
+}

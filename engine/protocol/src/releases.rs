@@ -1,0 +1,55 @@
+//! The keys that a custodian released for one account, as its owner sees them.
+
+use quorate_core::types::{AccountId, CustodianId};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+/// The releases in one part of a custodian's log. A part can be empty and still have a successor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyReleases {
+    pub releases: Vec<KeyRelease>,
+    /// Pass as `from` for the next part; absent at the end.
+    pub next: Option<u64>,
+}
+
+/// One request for keys under a grant or a deletion statement of the account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyRelease {
+    /// The entry of the custodian's log.
+    pub entry: u64,
+    /// Unix milliseconds.
+    pub time_ms: u64,
+    /// The purpose that the home stated, such as `read`.
+    pub reason: Option<String>,
+    /// The signing device, hex.
+    pub device: Option<String>,
+    /// The keys' chats, hex.
+    pub chats: Vec<String>,
+    /// The number of released shares.
+    pub released: usize,
+    /// The number of refused shares.
+    pub refused: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ReleasesQuery {
+    /// The custodian's name; the first of the policy when omitted.
+    #[param(value_type = Option<String>)]
+    pub custodian: Option<CustodianId>,
+    /// The first log entry to search; 0 when omitted.
+    pub from: Option<u64>,
+}
+
+operation! {
+    /// List the keys that one custodian released for the caller's own account.
+    ListKeyReleases "key_releases" GET "/v1/accounts/{account}/releases" {
+        /// Account id, 64 hex characters
+        account: AccountId,
+    }
+    tag: "members",
+    query: ReleasesQuery,
+    grant: Read, |_| Vec::new(),
+    reply: 200 KeyReleases, "The releases in one part of the custodian's log",
+}

@@ -1,0 +1,159 @@
+//! Checks that each destroyed share had a cause, and finds shares that should be gone.
+
+use super::disclosed_fields::DisclosedFields;
+use super::{Replay, ReplayedLogs, Share, tally::DAY_MS};
+use crate::finding::{Code, Findings};
+use crate::words::{counted, time};
+use quorate_core::types::{KeyId, WallMs};
+use quorate_custody::{ABANDON_MS_MAX, FIELDS_KEEP_MS};
+use quorate_log::{Entry, EntryKind, KeyLine, KeyOutcome};
+use quorate_protocol::erasure::ERASE_DELAY_MS;
+use std::collections::BTreeMap;
+
+/// A deletion may wait a day each for the write margin, the home's voters and the successor.
+const OVERDUE_MS: u64 = 4 * DAY_MS;
+
+impl Replay {
+    pub(super) fn erase(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        let reason = entry.reason.as_deref().unwrap_or_default();
+        let signer = fields.account(0).zip(fields.device(0)).zip(fields.chat(0));
+        let has_cause = match (reason, signer) {
+            ("accounts_closed", _) => {
+                fields.chat(0).is_none_or(|chat| self.accounts.is_orphaned(&chat))
+            }
+            _ if entry.authority.is_none()
+                || entry.accounts.is_empty()
+                || entry.devices.is_empty() =>
+            {
+                false
+            }
+            (_, Some(((account, device), chat))) => {
+                self.accounts.could_sign(&account, &device, &chat)
+            }
+            // The fields have been erased.
+            (_, None) => true,
+        };
+        let own_chat = |line: &KeyLine| {
+            let stored = self.shares.get(&line.key).and_then(|share| share.chat);
+            stored.zip(fields.chat(0)).is_none_or(|(stored, named)| stored == named)
+        };
+        if !has_cause || !erased_lines(entry).all(own_chat) {
+            return self.destroy_due(entry);
+        }
+        if erased_lines(entry).next().is_some()
+            && entry.authority.is_some_and(|id| self.tally.deletions_seen.insert(id))
+            && self.period.has(entry.time_ms)
+        {
+            self.tally.deletions.extend(entry.authority);
+        }
+        self.erase_lines(entry, matches!(reason, "clear" | "chat" | "accounts_closed"));
+    }
+
+    /// Applies an entry with a valid cause. If it `ends_epochs`, keys need no successor.
+    fn erase_lines(&mut self, entry: &Entry, ends_epochs: bool) {
+        for line in erased_lines(entry) {
+            let at_once = ends_epochs || self.has_successor(line);
+            self.deleted.entry(line.key).or_insert(entry.time_ms);
+            if let Some(share) = self.shares.get_mut(&line.key) {
+                let due_ms = entry.time_ms.saturating_add(if at_once { 0 } else { ERASE_DELAY_MS });
+                share.erased = true;
+                if share.due_ms.is_none_or(|known| due_ms < known) {
+                    (share.due_ms, share.lacks_successor) = (Some(due_ms), !at_once);
+                }
+            }
+            // In order, so that two keys of one entry cannot be each other's successor.
+            self.check_destruction(entry, line);
+        }
+        self.destroy(entry);
+    }
+
+    fn has_successor(&self, line: &KeyLine) -> bool {
+        let Some(next) = line.successor.filter(|next| *next != line.key) else { return false };
+        let (Some(old), Some(new)) = (self.shares.get(&line.key), self.shares.get(&next)) else {
+            return self.from > 0;
+        };
+        (new.home, new.epoch, new.destroyed, new.erased) == (old.home, old.epoch, None, false)
+            && new.chat.zip(old.chat).is_none_or(|(new, old)| new == old)
+    }
+
+    /// Applies an entry that brings no cause of its own.
+    pub(super) fn destroy_due(&mut self, entry: &Entry) {
+        entry.keys.iter().for_each(|line| self.check_destruction(entry, line));
+        self.destroy(entry);
+    }
+
+    fn check_destruction(&mut self, entry: &Entry, line: &KeyLine) {
+        let share = self.shares.get(&line.key).filter(|_| line.outcome == KeyOutcome::Destroyed);
+        let Some(share) = share else { return };
+        self.tally.erased += u64::from(share.erased && self.period.has(entry.time_ms));
+        let early = share.due_ms.is_none_or(|due_ms| entry.time_ms < due_ms);
+        let (code, how) = match entry.kind {
+            EntryKind::Abandon
+                if entry.time_ms <= share.stored_ms.saturating_add(ABANDON_MS_MAX) =>
+            {
+                return;
+            }
+            EntryKind::Abandon => {
+                (Code::DestroyedWithoutCause, "as unused, over an hour after it was stored")
+            }
+            _ if early && share.lacks_successor => (
+                Code::DestroyedWithoutCause,
+                "without a successor, before the delay of a day had passed",
+            ),
+            _ if early => {
+                (Code::DestroyedWithoutCause, "without a member's deletion or a passed expiry")
+            }
+            _ if self.is_frozen(share) => (Code::DestroyedWithoutCause, "during a freeze"),
+            _ if share.lacks_successor => (
+                Code::DestroyedWithoutSuccessor,
+                "after a day in which no share of a new key arrived",
+            ),
+            _ => return,
+        };
+        self.find(code, entry, format!("the share of key {} was destroyed {how}", line.key));
+    }
+
+    fn is_frozen(&self, share: &Share) -> bool {
+        self.frozen_all || share.chat.is_some_and(|chat| self.frozen.contains(&chat))
+    }
+
+    /// Accepts the erasure of disclosed fields that have reached the retention limit.
+    pub(super) fn expire_fields(&mut self, entry: &Entry) {
+        let old =
+            self.times.partition_point(|at| at.saturating_add(FIELDS_KEEP_MS) <= entry.time_ms);
+        let end = entry.number.unwrap_or(0).min(self.from + old as u64);
+        self.withheld = self.withheld.split_off(&end);
+    }
+}
+
+fn erased_lines(entry: &Entry) -> impl Iterator<Item = &KeyLine> {
+    let erased =
+        |line: &&KeyLine| matches!(line.outcome, KeyOutcome::Destroyed | KeyOutcome::Scheduled);
+    entry.keys.iter().filter(erased)
+}
+
+/// Reports shares that are still held long after their expiry, or after any log shows their deletion.
+///
+/// A legal hold excuses a custodian. A freeze does not, because it needs no officers.
+pub(crate) fn find_overdue(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findings) {
+    let mut deleted: BTreeMap<KeyId, WallMs> = BTreeMap::new();
+    for (key, at_ms) in logs.values().flat_map(|(log, _)| &log.deleted) {
+        deleted.entry(*key).and_modify(|first| *first = *at_ms.min(first)).or_insert(*at_ms);
+    }
+    for (custodian, (log, _)) in logs {
+        let overdue = |(key, share): (&KeyId, &Share)| {
+            let since_ms = deleted.get(key).copied().into_iter().chain(share.due_ms).min()?;
+            let held_until = share.chat.and_then(|chat| log.holds.get(&chat).copied());
+            let limit_ms = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS);
+            (share.destroyed.is_none() && limit_ms < now_ms).then_some((since_ms, *key))
+        };
+        let keys: Vec<_> = log.shares.iter().filter_map(overdue).collect();
+        if let Some((since_ms, key)) = keys.iter().min() {
+            let (shares, since) = (counted(keys.len(), "share"), time(*since_ms));
+            let what = format!(
+                "it still holds {shares} of deleted or expired keys (oldest: {key}, since {since})"
+            );
+            found.add_about(Code::DeletionOverdue, custodian.as_str(), &keys, what);
+        }
+    }
+}

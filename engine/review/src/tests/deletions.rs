@@ -1,0 +1,144 @@
+//! Findings about destroyed shares, and the figures of deletions.
+
+use super::super::*;
+use super::world::*;
+use quorate_core::types::*;
+use quorate_log::KeyOutcome::{Destroyed, Scheduled};
+use quorate_log::*;
+
+const LATE: u64 = T0 + 12 * DAY;
+
+/// Logs what a deletion by Anna did to key 3.
+fn erase<'a>(
+    log: &'a mut Made,
+    what: &str,
+    outcome: KeyOutcome,
+    successor: Option<u8>,
+) -> &'a mut Entry {
+    log.put(EntryKind::Erase, LATE, |l| {
+        (l.entry.authority, l.entry.reason) = (Some(HexBytes([8; 32])), Some(what.into()));
+        l.person(ANNA, PHONE);
+        l.keys(CHAT, &[3], outcome);
+        l.entry.keys[0].successor = successor.map(key);
+    });
+    &mut log.lines.last_mut().unwrap().entry
+}
+
+fn destroy(log: &mut Made, kind: EntryKind, at_ms: u64) {
+    log.put(kind, at_ms, |l| l.keys(CHAT, &[3], Destroyed));
+}
+
+fn hold(log: &mut Made, action: &str) {
+    log.put(EntryKind::OfficerProposal, LATE, |l| {
+        (l.entry.acts[0], l.entry.change) = (action.into(), Some(action.into()));
+        l.chat(CHAT);
+    });
+}
+
+/// Two custodians replace key 3 by key 103. The third does `act`.
+fn world(act: fn(&mut Made)) -> World {
+    let mut w = World::honest();
+    w.logs.iter_mut().for_each(|log| log.store(LATE, CHAT, &[103]));
+    w.logs[1..].iter_mut().for_each(|log| _ = erase(log, "own", Destroyed, Some(103)));
+    act(&mut w.logs[0]);
+    w
+}
+
+fn assert_found(codes: &[&str], cases: &[fn(&mut Made)]) {
+    for (n, act) in cases.iter().enumerate() {
+        assert_eq!(world(*act).codes(), codes, "case {n}");
+    }
+}
+
+#[test]
+fn a_destruction_needs_a_cause_and_a_successor() {
+    assert_found(
+        &[],
+        &[
+            |l| _ = erase(l, "own", Destroyed, Some(103)),
+            |l| _ = erase(l, "clear", Destroyed, None),
+            |l| {
+                erase(l, "own", Scheduled, None);
+                erase(l, "own", Destroyed, Some(103));
+            },
+        ],
+    );
+    assert_found(
+        &["destroyed_without_cause"],
+        &[
+            |l| erase(l, "own", Destroyed, Some(103)).authority = None,
+            |l| _ = erase(l, "own", Destroyed, None),
+            |l| _ = erase(l, "own", Destroyed, Some(3)),
+            |l| _ = erase(l, "own", Destroyed, Some(4)),
+            |l| _ = erase(l, "accounts_closed", Destroyed, None),
+            |l| destroy(l, EntryKind::Expire, LATE),
+            |l| destroy(l, EntryKind::Abandon, LATE),
+            |l| {
+                l.freeze(LATE, EntryKind::Freeze);
+                erase(l, "clear", Destroyed, None);
+            },
+            |l| {
+                erase(l, "own", Scheduled, None);
+                destroy(l, EntryKind::Expire, LATE + DAY - 1);
+            },
+            |l| {
+                l.put(EntryKind::Erase, LATE, |l| {
+                    (l.entry.authority, l.entry.reason) =
+                        (Some(HexBytes([8; 32])), Some("chat".into()));
+                    l.person(AccountId([1; 32]), PHONE);
+                    l.keys(CHAT, &[3], Destroyed);
+                });
+            },
+        ],
+    );
+    assert_found(
+        &["destroyed_without_successor"],
+        &[|l| {
+            erase(l, "own", Scheduled, None);
+            destroy(l, EntryKind::Expire, LATE + DAY);
+        }],
+    );
+}
+
+#[test]
+fn only_a_legal_hold_excuses_an_overdue_deletion() {
+    assert_found(&[], &[|l| hold(l, "hold")]);
+    assert_found(
+        &["deletion_overdue"],
+        &[
+            |_| {},
+            |l| _ = erase(l, "own", Scheduled, None),
+            |l| {
+                hold(l, "hold");
+                hold(l, "end_hold");
+            },
+        ],
+    );
+    // The home fetched the key for a deletion, and never had it destroyed.
+    let mut w = World::honest();
+    w.logs[0].release(LATE, (EntryKind::MandateRelease, "deletion"), 8, (CHAT, &[3]));
+    w.journal();
+    assert_eq!(w.codes(), ["deletion_overdue"]);
+}
+
+#[test]
+fn the_report_counts_a_deletion_once() {
+    let w = world(|l| hold(l, "hold"));
+    let figures = report(&w.audit(), &w.parties).figures;
+    let total = |name| figures.iter().find(|f| f.name == name).unwrap().all.unwrap();
+    assert_eq!(["deletions", "destroyed_deletion", "holds"].map(total), [1, 2, 1]);
+}
+
+#[test]
+fn disclosed_fields_may_expire_after_364_days_and_no_earlier() {
+    for (days, codes) in [(364, &[][..]), (363, &["opening_withheld"])] {
+        let mut w = World::honest();
+        let log = &mut w.logs[0];
+        let size = log.lines.len() as u64;
+        log.lines.iter_mut().for_each(|line| line.openings.clear());
+        log.put(EntryKind::FieldsExpired, T0 + (10 + days) * DAY, |l| l.entry.number = Some(size));
+        // The world's possession answer is older than this entry.
+        let found = w.codes().into_iter().filter(|code| *code != "possession_unrecorded");
+        assert_eq!(found.collect::<Vec<_>>(), codes);
+    }
+}

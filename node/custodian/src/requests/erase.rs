@@ -1,0 +1,109 @@
+//! Destroys shares after a deletion, and signs the attestations.
+
+use crate::consensus::internal::{NodeReply, NodeRequest};
+use crate::consensus::{RequestResult, unexpected};
+use crate::custodian::Custodian;
+use quorate_authz::AuthorisedPeer;
+use quorate_authz::deletion::Mandate;
+use quorate_core::types::kv::KvError;
+use quorate_custody::{Command, Effect, answer_erase, prepare_erase, purged_before};
+use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
+use quorate_protocol::peer::CustodianReply;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A node that does not list its key versions in this time is assumed to have all of them.
+const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(1);
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+impl Custodian {
+    pub(super) async fn erase(
+        &self,
+        who: &AuthorisedPeer,
+        request: EraseRequest,
+    ) -> RequestResult<CustodianReply> {
+        let term = self.require_leader()?.term;
+        let outcomes = self.decide_erasure(who, request).await?;
+        let entries = outcomes.iter().filter_map(|outcome| match outcome {
+            EraseOutcome::Destroyed(attestation) => Some(attestation.entry),
+            EraseOutcome::Kept(_) => None,
+        });
+        let Some(oldest) = entries.min() else { return Ok(CustodianReply::Erased(outcomes)) };
+        // No share that was released earlier may leave after the attestation.
+        self.0.gate.confirmed(term).await;
+        let purged_before = self.purged_on_all_nodes(oldest).await?;
+        let sign = |outcome| match outcome {
+            EraseOutcome::Destroyed(a) => EraseOutcome::Destroyed(
+                Attestation { purged: a.entry < purged_before, ..a }
+                    .sign(&self.0.place.deployment, &self.0.signing.log),
+            ),
+            kept => kept,
+        };
+        Ok(CustodianReply::Erased(outcomes.into_iter().map(sign).collect()))
+    }
+
+    async fn decide_erasure(
+        &self,
+        who: &AuthorisedPeer,
+        request: EraseRequest,
+    ) -> RequestResult<Vec<EraseOutcome>> {
+        let command = prepare_erase(who, request)?;
+        // Tombstones are permanent, so even a stale leader attests nothing false.
+        if let Some(known) =
+            self.view(|kv| answer_erase(kv, &self.0.place, &command, self.now()))?
+        {
+            return Ok(known);
+        }
+        let account = match &command.cause {
+            EraseCause::Statement(s) => Mandate::read(s).ok().map(|m| m.deletion().account),
+            _ => None,
+        };
+        self.require_current([command.chat], account)?;
+        // A rolled-back custodian may have lost a legal hold.
+        self.require_log_compared()?;
+        quorate_net::failpoint!("custodian-erase-before-propose");
+        let applied = self.submit(Command::Erase(command)).await?.into_value();
+        quorate_net::failpoint!("custodian-erase-after-commit");
+        let Effect::SharesErased(outcomes) = applied.effect else {
+            return Err(unexpected(applied.effect));
+        };
+        if outcomes.iter().any(|o| matches!(o, EraseOutcome::Kept(KeptReason::Delayed { .. }))) {
+            let (home, entry) = (who.home(), applied.entry.index);
+            quorate_net::warn_throttled!(%home, entry, "shares without a successor will be destroyed in a day");
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns the log index before which shares are purged, or 0 if that excludes `oldest`.
+    async fn purged_on_all_nodes(&self, oldest: u64) -> Result<u64, KvError> {
+        let dropped = self.view(|kv| purged_before(kv, &BTreeSet::new()))?;
+        if dropped <= oldest {
+            return Ok(0);
+        }
+        let mut in_vaults = self.0.vault.lock().stored_versions();
+        let request = NodeRequest::Versions;
+        let asked =
+            self.other_nodes().into_iter().map(|n| self.ask_node(n, &request, VERSIONS_WAIT_MAX));
+        for reply in futures::future::join_all(asked).await {
+            let Ok(NodeReply::Versions(stored)) = reply else { return Ok(0) };
+            in_vaults.extend(stored);
+        }
+        Ok(dropped.min(self.view(|kv| purged_before(kv, &in_vaults))?))
+    }
+
+    pub(crate) fn erasure_warnings(&self) -> Result<Vec<String>, KvError> {
+        let now_ms = self.now();
+        let mut out = Vec::new();
+        for (chat, until_ms) in self.view(|kv| quorate_custody::holds(kv, now_ms))? {
+            let days = (until_ms - now_ms).div_ceil(DAY_MS);
+            out.push(format!("chat {chat} is under a legal hold for {days} more days"));
+        }
+        let delayed = self.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
+        if delayed > 0 {
+            out.push(format!(
+                "{delayed} shares will be destroyed within a day, although no share of a new key has arrived; ask the home's operator why, and freeze to keep them"
+            ));
+        }
+        Ok(out)
+    }
+}

@@ -1,0 +1,81 @@
+//! Applies to a shard the closings of accounts that enough custodians report.
+
+use crate::context::Context;
+use crate::error::{Result, not_done};
+use crate::shard::{Shard, sleep_ms};
+use quorate_authz::identity::agree_to_close;
+use quorate_core::types::{AccountId, CustodianId};
+use quorate_home::{Command, read};
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, CustodianReply, CustodianRequest};
+use std::collections::{BTreeMap, BTreeSet};
+
+const POLL_MS: u64 = 500;
+const ANSWER_MS_MAX: u64 = 2_000;
+const PAGES_PER_ROUND: usize = 16;
+/// With this many reports that no others confirm, a custodian's list is not read further.
+const PENDING_MAX: usize = 65_536;
+
+/// What one custodian reported to this leader.
+#[derive(Default)]
+struct Reported {
+    /// The number of accounts read from its list.
+    count: u64,
+    /// Those of them that the shard has not closed.
+    pending: BTreeSet<AccountId>,
+}
+
+type Reports = BTreeMap<CustodianId, Reported>;
+
+/// Runs until it is cancelled. Each leader reads all lists, which also repairs a restored shard.
+pub async fn apply(cx: &Context, shard: &Shard) {
+    let mut reports = Reports::new();
+    loop {
+        sleep_ms(POLL_MS).await;
+        for custodian in cx.config.policy.custodians() {
+            if let Err(e) = catch_up(cx, shard, &custodian, &mut reports).await {
+                tracing::debug!(%custodian, "could not apply closed accounts: {e}");
+            }
+        }
+    }
+}
+
+async fn catch_up(
+    cx: &Context,
+    shard: &Shard,
+    custodian: &CustodianId,
+    reports: &mut Reports,
+) -> Result<()> {
+    let total = cx.changes.read().closed_accounts(custodian);
+    let is_done = |account: &AccountId| shard.view(|kv| read::closing_is_complete(kv, account));
+    for _ in 0..PAGES_PER_ROUND {
+        let own = reports.entry(custodian.clone()).or_default();
+        // The list is shorter after a rollback.
+        own.count = own.count.min(total);
+        if own.count == total || own.pending.len() >= PENDING_MAX {
+            break;
+        }
+        let request = CustodianRequest::ClosedAccounts { skip: own.count };
+        let reply = cx.custodians.ask(custodian, &request, ANSWER_MS_MAX).await;
+        let CustodianReply::ClosedAccounts(page) = reply.map_err(not_done)? else {
+            return Err(not_done("unexpected reply"));
+        };
+        for account in page.into_iter().take(ACCOUNTS_PER_PAGE) {
+            let others = reports.iter().filter(|(_, other)| other.pending.contains(&account));
+            let agreed = others.map(|(id, _)| id).chain([custodian]).cloned().collect();
+            let mut done = is_done(&account)?;
+            while !done && agree_to_close(&cx.config.policy, &agreed) {
+                // Time 0 leaves the entry time unchanged.
+                let now = cx.clock.undisputed().unwrap_or(0);
+                shard.propose_at(now, Command::CloseAccount(account)).await?;
+                done = is_done(&account)?;
+            }
+            let own = reports.entry(custodian.clone()).or_default();
+            own.count += 1;
+            match done {
+                true => reports.values_mut().for_each(|each| _ = each.pending.remove(&account)),
+                false => _ = own.pending.insert(account),
+            }
+        }
+    }
+    Ok(())
+}

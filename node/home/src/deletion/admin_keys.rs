@@ -1,0 +1,62 @@
+//! Moves removed texts under an admin key before their epoch's key is replaced.
+//!
+//! The key needs no intent and no outbox: after a crash, its shares simply expire.
+
+use crate::data_keys::DataKeys;
+use crate::data_keys::create_epoch::ShareSends;
+use crate::error::{Result, not_done, rejected};
+use crate::shard::Shard;
+use futures::StreamExt;
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_core::policy::Policy;
+use quorate_home::Command;
+use quorate_home::command::{EpochIntent, Reply, SplitLeaf, TimerStep};
+use quorate_home::deletion::admin_list::UnsealedKeys;
+use quorate_home::opening::{self, EpochTarget};
+use quorate_home::rows::LeafState;
+use quorate_protocol::peer::SealedItem;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Does nothing if the admin list has no new text of the epoch that `rekey` describes.
+pub async fn seal(
+    cx: &Arc<DataKeys>,
+    shard: &Shard,
+    rekey: EpochTarget,
+    policy: &Policy,
+    unsealed: UnsealedKeys,
+) -> Result<()> {
+    if unsealed.until_ms <= cx.clock.wall() {
+        return Ok(());
+    }
+    let (epoch, expires_ms) = (rekey.epoch | ADMIN_EPOCH, Some(unsealed.until_ms));
+    let target = EpochTarget { epoch, expires_ms, ..rekey };
+    let sessions = cx.sessions.ensure(cx, shard, policy).await?;
+    let (mut split, keys) = {
+        let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
+        let prepared = opening::prepare(&target, policy, &sessions, &mut rand::rng());
+        prepared.map_err(not_done)?.into_admin_key(target.deployment, unsealed, rand::random)
+    };
+    let (EpochIntent { chat, key_id, .. }, mut sends) = (split.clone(), ShareSends::new());
+    for SplitLeaf { custodian, commitment, sealed } in &mut split.leaves {
+        let Some((share, session)) = sealed.take().zip(sessions.get(custodian)) else { continue };
+        let (policy, commitment, sealed) = (policy.id(), *commitment, share.bytes);
+        let item = SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms };
+        let (cx, number, session) = (cx.clone(), shard.number, Arc::new(session.session().clone()));
+        sends.push(Box::pin(async move {
+            (session.custodian.clone(), cx.stores.send(&cx, number, session, item).await)
+        }));
+    }
+    let mut holders = BTreeSet::new();
+    while !policy.satisfied_by(&holders) {
+        let too_few = || not_done("too few custodians stored the admin key");
+        let (custodian, outcome) = sends.next().await.ok_or_else(too_few)?;
+        holders
+            .extend((outcome.map(LeafState::from) == Some(LeafState::Acked)).then_some(custodian));
+    }
+    tokio::spawn(sends.count());
+    match shard.propose(Command::Timer(TimerStep::AdminKey { split, keys })).await?.1 {
+        Reply::Done => Ok(()),
+        other => Err(rejected("admin key", other)),
+    }
+}

@@ -1,0 +1,256 @@
+//! Replaces the keys of epochs whose collection window has ended.
+
+use super::{admin_keys, erase};
+use crate::context::blocking;
+use crate::data_keys::DataKeys;
+use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
+use crate::data_keys::create_epoch::{ShareSends, record_late_acks};
+use crate::data_keys::openings::DeliveryGuard;
+use crate::error::{Result, not_done, rejected};
+use crate::shard::{Shard, sleep_ms};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use quorate_authz::deletion::Mandate;
+use quorate_core::planted::planted;
+use quorate_core::policy::{Margins, Policy};
+use quorate_core::types::{ChatId, EpochNo, KeyId, Mono};
+use quorate_home::command::{DeletionStep, EpochAck, Reply};
+use quorate_home::deletion::Opener;
+use quorate_home::deletion::admin_list::UnsealedKeys;
+use quorate_home::deletion::list::Survivors;
+use quorate_home::deletion::read::{can_switch, deletion, due, rekey, suffice};
+use quorate_home::deletion::rows::PendingRekey;
+use quorate_home::opening::{self, EpochTarget};
+use quorate_home::rows::{EpochRow, LeafState};
+use quorate_home::{Command, read};
+use quorate_protocol::peer::{KeyRef, Reason};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Pause between two rounds, unless a deletion ends it.
+const ROUND_MS: u64 = 1_000;
+/// Epochs read from the store at a time.
+const STEP: usize = 256;
+/// Epochs that are re-keyed at once.
+const JOBS_MAX: usize = 16;
+/// Longest pause between two requests for an old key. Each is an entry in the custodians' logs.
+const ASK_MS_MAX: u64 = 3_600_000;
+/// Pause before another key is split, after custodians refused the shares of a new one.
+const RESPLIT_MS: u64 = 60_000;
+
+/// For each old key, how often it was requested and when it may be requested again.
+type Attempts = Mutex<HashMap<KeyId, (u32, Mono)>>;
+
+/// Returns to zero when this node stops leading, so that no alert stays on.
+struct LeaderGauge(metrics::Gauge);
+
+impl Drop for LeaderGauge {
+    fn drop(&mut self) {
+        self.0.set(0.0);
+    }
+}
+
+/// Runs until it is cancelled.
+pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
+    let (mut news, attempts) = (cx.deleters.subscribe(), &Attempts::default());
+    let labels = [("shard", shard.number.to_string())];
+    let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
+    loop {
+        let (now_ms, mut after, mut overdue_ms) = (cx.clock.wall(), None, 0);
+        cx.deleters.remove_expired(now_ms);
+        attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
+        while let Ok(step) = shard.view(|kv| due(kv, now_ms, after, STEP))
+            && let Some((oldest_ms, ..)) = step.first()
+        {
+            overdue_ms = overdue_ms.max(now_ms.saturating_sub(*oldest_ms));
+            after = step.last().copied();
+            let each = |(_, chat, epoch)| async move {
+                if let Err(e) = advance(cx, shard, chat, epoch, attempts).await {
+                    tracing::debug!(%chat, epoch, "could not replace the key yet: {e}");
+                }
+            };
+            futures::stream::iter(step).for_each_concurrent(JOBS_MAX, each).await;
+        }
+        overdue.0.set(overdue_ms as f64 / 1e3);
+        tokio::select! {
+            _ = news.changed() => {}
+            () = sleep_ms(ROUND_MS) => {}
+        }
+    }
+}
+
+/// The replacement of one key.
+struct RekeyJob<'a> {
+    cx: &'a Arc<DataKeys>,
+    shard: &'a Shard,
+    old: KeyRef,
+    epoch: EpochNo,
+    row: EpochRow,
+    pending: PendingRekey,
+}
+
+async fn advance(
+    cx: &Arc<DataKeys>,
+    shard: &Shard,
+    chat: ChatId,
+    epoch: EpochNo,
+    attempts: &Attempts,
+) -> Result<()> {
+    let (state, row) =
+        shard.view(|kv| Ok((rekey(kv, &chat, epoch)?, read::epoch(kv, &chat, epoch)?)))?;
+    let (Some(pending), Some(row)) = (state.pending.clone(), row) else { return Ok(()) };
+    let job = RekeyJob { cx, shard, old: KeyRef { chat, key_id: row.key_id }, epoch, row, pending };
+    if shard.view(|kv| can_switch(kv, &state))? {
+        return job.switch().await;
+    }
+    if let Some(next) = &state.successor {
+        let live = next
+            .split
+            .leaves
+            .iter()
+            .filter(|l| matches!(l.state, LeafState::Pending | LeafState::Acked));
+        let live = live.map(|leaf| leaf.custodian.clone()).collect();
+        let policy = shard.view(|kv| cx.policy(kv, &next.split.policy))?;
+        // The outbox delivers the remaining shares. Only a key that can never open is given up.
+        let is_recent = cx.clock.wall().abs_diff(next.split.intent_ms) < RESPLIT_MS;
+        if is_recent || policy.is_some_and(|policy| policy.satisfied_by(&live)) {
+            return Ok(());
+        }
+    }
+    job.replace(attempts).await
+}
+
+impl RekeyJob<'_> {
+    async fn replace(&self, attempts: &Attempts) -> Result<()> {
+        let Self { cx, shard, old, epoch, .. } = *self;
+        let policy =
+            shard.view(read::current_policy)?.ok_or_else(|| not_done("no policy is set"))?;
+        let sessions = cx.sessions.ensure(cx, shard, &policy.0).await?;
+        // A custodian without a session would never get a share.
+        let sealable = sessions.keys().cloned().collect();
+        if !shard.view(|kv| suffice(kv, &policy, &sealable, &self.pending))? {
+            return Err(not_done("too few custodians can store a new key"));
+        }
+        let opener = self.old_key(attempts).await?;
+        quorate_net::failpoint!("home::rekey_opened");
+        // Writers that find the epoch paused wait for this lock, instead of opening the next one.
+        let mut _writers = None;
+        if self.row.closed_ms.is_none() {
+            _writers = Some(cx.openings.chats.get(old.chat).lock_owned().await);
+            shard.propose(Command::Deletion(DeletionStep::Pause(old))).await?;
+            quorate_net::failpoint!("home::rekey_paused");
+        }
+        let (survivors, unsealed) = self.survivors(opener).await?;
+        let (deployment, expires_ms) = (cx.config.deployment, self.row.expires_ms);
+        let target = EpochTarget { deployment, chat: old.chat, epoch, previous: None, expires_ms };
+        admin_keys::seal(cx, shard, target, &policy.0, unsealed).await?;
+        let intent = {
+            let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
+            let prepared = opening::prepare(&target, &policy.0, &sessions, &mut rand::rng());
+            prepared.map_err(not_done)?.into_rekey(survivors, &mut rand::rng())
+        };
+        let running = DeliveryGuard::new(&cx.openings, intent.split.key_id);
+        let new = match shard.propose(Command::Deletion(DeletionStep::Intent(intent))).await?.1 {
+            Reply::Intent(new) => new,
+            other => return Err(rejected("new key", other)),
+        };
+        quorate_net::failpoint!("home::rekey_intent");
+        attempts.lock().remove(&old.key_id);
+        self.deliver(new, &policy, running).await?;
+        self.switch().await
+    }
+
+    async fn survivors(&self, mut opener: Opener) -> Result<(Survivors, UnsealedKeys)> {
+        let (shard, epoch) = (self.shard.clone(), self.epoch);
+        let collect = move || {
+            shard.view(|kv| {
+                let Some(survivors) = Survivors::collect(kv, &mut opener)? else { return Ok(None) };
+                Ok(Some((survivors, UnsealedKeys::collect(kv, &mut opener, epoch)?)))
+            })
+        };
+        blocking(collect).await??.ok_or_else(|| not_done("the epoch has changed"))
+    }
+
+    /// Gets the old key from a lease, else with a deleter's grant, else under a mandate.
+    async fn old_key(&self, attempts: &Attempts) -> Result<Opener> {
+        let Self { cx, shard, old, epoch, .. } = *self;
+        if let Some(lease) = cx.leases.get(&old) {
+            return Ok(cx.opener(&lease));
+        }
+        let split = KeySplit::load(cx, old)?;
+        let mut reachable = cx.leases.usable(&old.chat);
+        reachable.retain(|custodian| cx.custodians.answers(custodian));
+        let (attempt, next) = attempts.lock().get(&old.key_id).copied().unwrap_or_default();
+        // A mandate allows few releases, so do not spend them without a quorum.
+        if !split.policy.satisfied_by(&reachable) || cx.clock.mono() < next {
+            return Err(not_done("the old key cannot be requested now"));
+        }
+        let next = cx.clock.mono() + ASK_MS_MAX.min(ROUND_MS << attempt.min(16));
+        attempts.lock().insert(old.key_id, (attempt + 1, next));
+        if let Some(who) = cx.deleters.get(&old.chat)
+            && let Ok(lease) = cx.exact_key(old, epoch, Reason::Write, &who).await
+        {
+            return Ok(cx.opener(&lease));
+        }
+        let mandates = self.pending.causes.iter().rev().filter_map(|id| {
+            let row = shard.view(|kv| deletion(kv, &old.chat, id)).ok()??;
+            let d = Mandate::read(&row.statement).ok()?.deletion().clone();
+            (!d.what.ends_epochs() && cx.clock.wall() < d.ends_ms()).then_some(row.statement)
+        });
+        let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
+        let mandate = mandate.ok_or_else(|| not_done("it waits until a member reads the epoch"))?;
+        let authority = Authority::Mandate(Arc::new(mandate));
+        let found = gather(cx, new_lease_key(), authority, vec![split]).await.pop();
+        let (split, quorum) = found.ok_or_else(|| not_done("no custodian was asked"))?;
+        let key = split.combine(cx, &quorum?).await?;
+        Ok(Opener::new(cx.config.deployment, old, &key.data_key))
+    }
+
+    /// Sends the new key's shares, and records the answers once they suffice or all are in.
+    async fn deliver(
+        &self,
+        new: KeyRef,
+        policy: &(Policy, Margins),
+        running: DeliveryGuard,
+    ) -> Result<()> {
+        let (shard, number) = (self.shard, self.shard.number);
+        let next = shard.view(|kv| rekey(kv, &new.chat, self.epoch))?.successor;
+        let next = next.filter(|next| next.split.key_id == new.key_id);
+        let split = next.ok_or_else(|| not_done("the epoch has changed"))?.split;
+        let mut sends = ShareSends::new();
+        for (custodian, (session, item)) in shard.view(|kv| read::undelivered(kv, &split))? {
+            let Some(session) = shard.view(|kv| read::session(kv, &session))? else { continue };
+            let cx = self.cx.clone();
+            sends.push(Box::pin(async move {
+                (custodian, cx.stores.send(&cx, number, Arc::new(session), item).await)
+            }));
+        }
+        let mut ack = EpochAck::new(new);
+        while let Some((custodian, sent)) = sends.next().await {
+            let Some(outcome) = sent else { continue };
+            ack.add(custodian, outcome);
+            let holders = ack.acked.iter().cloned().collect();
+            if shard.view(|kv| suffice(kv, policy, &holders, &self.pending))? {
+                break;
+            }
+        }
+        tokio::spawn(record_late_acks(shard.clone(), new, sends, running));
+        shard.propose(Command::EpochAcks(vec![ack])).await.map(drop)
+    }
+
+    async fn switch(&self) -> Result<()> {
+        if planted("erase-before-switch") {
+            erase::too_early(self.cx, self.shard, self.old, self.epoch).await?;
+        }
+        quorate_net::failpoint!("home::before_switch");
+        let step = DeletionStep::Switch { chat: self.old.chat, epoch: self.epoch };
+        match self.shard.propose(Command::Deletion(step)).await?.1 {
+            Reply::Done => metrics::counter!("quorate_home_rekeys_total").increment(1),
+            other => return Err(rejected("switch to a new key", other)),
+        }
+        quorate_net::failpoint!("home::after_switch");
+        self.cx.leases.remove_retired(&self.old.key_id);
+        self.cx.deleters.wake();
+        Ok(())
+    }
+}

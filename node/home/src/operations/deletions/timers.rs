@@ -1,0 +1,171 @@
+//! Chat timers, objects that expire after being seen, and the admin list.
+
+use crate::access::{AuthorizedCaller, require_right};
+use crate::context::blocking;
+use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
+use crate::error::{Result, invalid, no_chat, not_done, rejected};
+use crate::objects::{download, no_object};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::open_records;
+use quorate_authz::membership::ChatAction;
+use quorate_core::types::{ChatId, DataKey, KeyId};
+use quorate_home::command::{Reply, TimerStep};
+use quorate_home::deletion::admin_list::{ListedText, TextId, admin_key, admin_key_id, next_text};
+use quorate_home::objects::ObjectRef;
+use quorate_home::{Command, read};
+use quorate_protocol::api::timers::{
+    ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
+    SetChatTimer,
+};
+use quorate_protocol::peer::{KeyRef, Reason};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A page of the admin list ends early after this much ciphertext, or this many keys.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+const PAGE_KEYS_MAX: usize = 16;
+
+impl LeaderOperation for SetChatTimer {
+    type Reply = ChatTimer;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, by) = (self.chat, leader.writer(self.chat).await?.account());
+        let step = TimerStep::SetTtl { chat, by, ttl_s: self.body.ttl_s };
+        match leader.shard.propose(Command::Timer(step)).await? {
+            (index, Reply::Done) => Ok((index, self.body)),
+            (_, Reply::NotFound) => Err(no_chat(&chat)),
+            (_, other) => Err(rejected("timer", other)),
+        }
+    }
+}
+
+impl LeaderOperation for GetChatTimer {
+    type Reply = ChatTimer;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        leader.reader(self.chat).await?;
+        Ok((leader.index, ChatTimer { ttl_s: leader.shard.chat(&self.chat)?.ttl_s }))
+    }
+}
+
+impl LeaderOperation for MarkSeen {
+    type Reply = SeenTimer;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, who) = (self.chat, leader.writer(self.chat).await?);
+        let (mandate, deletion) = super::command(leader, &who, chat, &self.body.statement, true)?;
+        let blob = mandate.deletion().objects.first();
+        let of = ObjectRef {
+            chat,
+            blob: *blob.ok_or_else(|| invalid("the statement names no object"))?,
+        };
+        let row = leader.shard.view(|kv| read::object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        let ttl_s = download::describe(&leader.objects, &who, &of, row).await?.seen_ttl_s;
+        let ttl_s =
+            ttl_s.ok_or_else(|| super::refused("no_timer", "the object has no seen_ttl_s"))?;
+        match leader.shard.propose(Command::Timer(TimerStep::Seen { deletion, ttl_s })).await? {
+            (index, Reply::DeletionRecorded { at_ms, .. }) => {
+                Ok((index, SeenTimer { expires_ms: at_ms }))
+            }
+            (_, Reply::NotFound) => Err(no_object(&of)),
+            (_, other) => Err(rejected("timer", other)),
+        }
+    }
+}
+
+impl LeaderOperation for ListRemovedTexts {
+    type Reply = RemovedTexts;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, who) = (self.chat, leader.reader(self.chat).await?);
+        require_right(&leader.shard, &chat, who.account(), ChatAction::Administer).await?;
+        let after = self.query.after.as_deref().map_or(Some((0, 0)), parse_position);
+        let after =
+            after.ok_or_else(|| invalid("`after` must be the `next` of an earlier page"))?;
+        let (found, next) = load(leader, &who, chat, after, self.query.limit.0)?;
+        let admin_keys = fetch_admin_keys(leader, &who, chat, &found).await?;
+        let mut opened = Vec::with_capacity(found.len());
+        for text in found {
+            let own = KeyRef { chat, key_id: text.record.key_id };
+            let opener = match text.removed.admin_key.and_then(|id| admin_keys.get(&id)) {
+                Some(key) => text
+                    .removed
+                    .opener(leader.config.deployment, chat, key)
+                    .ok_or_else(|| not_done("a record key of the admin list is damaged"))?,
+                None => {
+                    leader.opener(&leader.key(own, text.record.epoch, Reason::Read, &who).await?)
+                }
+            };
+            opened.push((text, opener));
+        }
+        let cx = leader.keys.clone();
+        let open = move |(ListedText { id, record, removed }, mut opener)| {
+            let message = open_records::open(&cx, &mut opener, &chat, id, record)?;
+            Ok(RemovedText { message, until_ms: removed.until_ms })
+        };
+        let texts = blocking(move || opened.into_iter().map(open).collect::<Result<_>>()).await??;
+        let next = next.map(|(id, revision)| format!("{id}.{revision}"));
+        Ok((leader.index, RemovedTexts { texts, next }))
+    }
+}
+
+fn parse_position(text: &str) -> Option<TextId> {
+    let (id, revision) = text.split_once('.')?;
+    id.parse().ok().zip(revision.parse().ok())
+}
+
+/// Reads a page, and leaves out the texts that `who` may not see.
+fn load(
+    leader: &Leader,
+    who: &AuthorizedCaller,
+    chat: ChatId,
+    mut after: TextId,
+    limit: usize,
+) -> Result<(Vec<ListedText>, Option<TextId>)> {
+    let (mut texts, mut keys, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    while texts.len() < limit && keys.len() < PAGE_KEYS_MAX && bytes < PAGE_BYTES_MAX {
+        let Some(text) = leader.shard.view(|kv| next_text(kv, &chat, after))? else {
+            return Ok((texts, None));
+        };
+        (after, bytes) = ((text.id, text.record.revision), bytes + text.record.sealed.len());
+        if !who.joined_after(text.record.epoch) && leader.clock.wall() < text.removed.until_ms {
+            who.may(&chat, text.record.epoch)?;
+            keys.insert((text.record.epoch, text.removed.admin_key));
+            texts.push(text);
+        }
+    }
+    Ok((texts, Some(after)))
+}
+
+/// Admin keys are never leased, so custodians check and log every look at the list.
+async fn fetch_admin_keys(
+    leader: &Leader,
+    who: &AuthorizedCaller,
+    chat: ChatId,
+    texts: &[ListedText],
+) -> Result<BTreeMap<KeyId, DataKey>> {
+    let id_of = |t: &ListedText| Some(admin_key_id(chat, t.record.epoch, t.removed.admin_key?));
+    let mut splits = Vec::new();
+    for id in BTreeSet::from_iter(texts.iter().filter_map(id_of)) {
+        let split = leader.shard.view(|kv| admin_key(kv, &id))?;
+        splits.push(KeySplit::of(
+            leader,
+            split.ok_or_else(|| not_done("an admin key has just expired"))?,
+        )?);
+    }
+    let (authority, mut keys) =
+        (Authority::Grant(who.grant.clone(), Reason::Read), BTreeMap::new());
+    for (split, quorum) in gather(leader, new_lease_key(), authority, splits).await {
+        keys.insert(split.key.key_id, split.combine(leader, &quorum?).await?.data_key);
+    }
+    Ok(keys)
+}

@@ -1,0 +1,278 @@
+//! Exporting, restricting and closing accounts, and accounts that close after an absence.
+
+use super::rights::person::{Person, outcome};
+use crate::audits::audit::{auditor, text, value};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
+use anyhow::ensure;
+use quorate_authz::identity::{AccountChange, absence_ms};
+use quorate_client::accounts::enrolment::{LocalAuthorities, SigningRequest, sign_statement};
+use quorate_client::small_file;
+use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
+use quorate_protocol::releases::ListKeyReleases;
+use quorate_tests::deployment::http_get;
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const WAIT: Duration = Duration::from_secs(60);
+const DAY_MS: u64 = 86_400_000;
+
+fn act(world: &World, name: &str, args: &[&str]) -> Value {
+    let mut ran = world.quorate_as(name, &[&["--json"], args].concat());
+    // Earlier lines report progress.
+    ran.out = ran.out.lines().last().unwrap_or_default().to_owned();
+    value(ran, 0)
+}
+
+/// Creates a chat with one key and one message.
+fn create(world: &World, name: &str, options: &[&str]) -> String {
+    let chat = act(world, name, &[&["chat", "create", "title"], options].concat());
+    let chat = chat["id"].as_str().unwrap();
+    act(world, name, &["message", "send", chat, "hello"]);
+    chat.to_owned()
+}
+
+fn wait_for_shares(world: &World, custodians: &[&str], count: u64) {
+    for custodian in custodians {
+        let counted = eventually(WAIT, || {
+            let ran = world.quorate(&["--json", "custodian", "status", custodian]);
+            let status: Value = serde_json::from_str(&ran.out)?;
+            ensure!(status[0]["versions"]["shares"] == count, "expected {count} shares: {status}");
+            Ok(())
+        });
+        counted.unwrap();
+    }
+}
+
+/// Returns how many requests of a kind the custodians have received.
+fn requests(world: &World, kind: &str) -> u64 {
+    let metrics =
+        |c| http_get(&world.d.node(&node(c, 1)).health.to_string(), "/metrics").unwrap().1;
+    let (all, label) = (CUSTODIANS.map(metrics).join("\n"), format!("kind=\"{kind}\""));
+    let lines = all.lines().filter(|l| l.contains("requests_total") && l.contains(&label));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
+}
+
+/// Anna has four chats, among them `own` and a dialogue with `bo`.
+fn check_export(world: &mut World, chats: [&String; 4], own: &str, bo: &Person) {
+    let (dir, file) = (world.scratch().join("export"), world.scratch().join("note.txt"));
+    fs::write(&file, "attached").unwrap();
+    act(world, "anna", &["message", "send", own, "see", "--file", text(&file)]);
+    fs::write(&file, "not attached").unwrap();
+    let loose = act(world, "anna", &["object", "put", own, text(&file)]);
+    let deletion = act(world, "anna", &["message", "delete", chats[3], "1", "--for-me"]);
+    act(world, "anna", &["account", "restrict"]);
+    // Without leases, the export causes releases.
+    world.d.stop(&node(HOME, 1)).unwrap();
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    world.wait_ready();
+
+    // A file in the place of the last chat's directory interrupts the first run.
+    let account = act(world, "anna", &["message", "get", own, "1"])["account"].take();
+    let obstacle = dir.join("chats").join(chats.iter().max().unwrap());
+    fs::create_dir_all(dir.join("chats")).unwrap();
+    fs::write(&obstacle, "").unwrap();
+    fs::write(dir.join("account.json"), format!("{{\"account\":{account}}}")).unwrap();
+    let [export, verify] = ["export", "verify-export"].map(|verb| ["account", verb, text(&dir)]);
+    assert_ne!(world.quorate_as("anna", &export).code, Some(0));
+    assert!(world.quorate(&verify).err.contains("does not sign"));
+    assert!(world.quorate_as("bo", &export).err.contains("other files"));
+    fs::remove_file(obstacle).unwrap();
+    let done = act(world, "anna", &export);
+    assert!(done["chats"] == 4 && done["resumed"] == 3, "{done}");
+
+    let folder = dir.join("chats").join(own);
+    let messages = read_json(&folder.join("telegram/result.json"))["messages"].take();
+    assert_eq!(messages[0]["text"], "hello");
+    let attached = folder.join("telegram").join(messages[1]["file"].as_str().unwrap());
+    assert_eq!(fs::read(&attached).unwrap(), b"attached");
+    let loose = folder.join(format!("objects/{}-note.txt", loose["id"].as_str().unwrap()));
+    assert_eq!(fs::read(loose).unwrap(), b"not attached");
+    let signed = act(world, "anna", &verify);
+    for (name, expected) in [
+        ("contacts", &*bo.account.to_string()),
+        ("settings", "\"restricted\":true"),
+        ("devices", signed["device"].as_str().unwrap()),
+        ("memberships", "\"role\":\"creator\""),
+        ("deletions", deletion["id"].as_str().unwrap()),
+        ("key-releases", own),
+    ] {
+        let found = read_json(&dir.join(format!("{name}.json"))).to_string();
+        assert!(found.contains(expected), "{name} lacks {expected}: {found}");
+    }
+    fs::write(attached, "Attached").unwrap();
+    assert!(world.quorate(&verify).err.contains("note.txt was changed"));
+}
+
+/// An imported archive keeps its contacts, and its messages are not written twice.
+fn check_export_of_archive(world: &World, name: &str) {
+    let [input, dir] = ["import/result.json", "archive"].map(|name| world.scratch().join(name));
+    let archive = r#"{"contacts": {"list": [{"first_name": "Dora"}]},
+        "chats": {"list": [{"id": 1, "messages": [{"id": 1, "text": "imported"}]}]}}"#;
+    fs::create_dir(input.parent().unwrap()).unwrap();
+    fs::write(&input, archive).unwrap();
+    act(world, name, &["import", "telegram", text(&input)]);
+    act(world, name, &["account", "export", text(&dir)]);
+    let chats = fs::read_dir(dir.join("chats")).unwrap().map(|chat| chat.unwrap().path());
+    let all: String =
+        chats.map(|chat| read_json(&chat.join("telegram/result.json")).to_string()).collect();
+    assert_eq!(["Dora", "imported"].map(|word| all.matches(word).count()), [1, 1], "{all}");
+}
+
+/// The control is the closing that follows, by the same device.
+fn attack_with_stolen_phone(world: &World, victim: &Person) {
+    let (layout, account) = (&world.d.layout, victim.account);
+    let card = world.wait(LocalAuthorities::of(layout).unwrap().registry.card(account)).unwrap();
+    let (key, device) = (victim.keystore.key().unwrap(), victim.keystore.device().unwrap());
+    let signed =
+        sign_statement((layout.deployment, account), card.tip(), AccountChange::Close, &[&key]);
+    let body = PostStatement { statement: (&signed).into() };
+    let answer = world.wait(victim.client.call(&SubmitAccountStatement { account, body })).unwrap();
+    assert!(
+        answer.acks.is_empty() && answer.refused.iter().any(|r| r.1 == "unsigned"),
+        "{answer:?}"
+    );
+
+    // The thief tells an authority that the request is a renewal.
+    let (file, device) = (world.scratch().join("renewal.json"), device.to_string());
+    small_file::save(
+        &file,
+        &SigningRequest::new("anna", layout.deployment, Some(account), &signed),
+    )
+    .unwrap();
+    let authority = text(&layout.authorities[0].dir);
+    let enrol = ["identity", "enrol", text(&file), "--authority", authority, "--device", &device];
+    let refused = world.quorate(&enrol);
+    assert!(refused.err.contains("--confirm close"), "{refused:?}");
+    act(world, "anna", &["chat", "list"]);
+    world.quorate_ok(&[&enrol[..], &["--confirm", "close"]].concat());
+}
+
+#[test]
+fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let [anna, bo, cem] = ["anna", "bo", "cem"].map(|name| Person::log_in(&world, name));
+    let [own, with_bo, with_cem, group] =
+        [["--kind", "own"], ["--with", "bo"], ["--with", "cem"], ["--kind", "group"]]
+            .map(|options| create(&world, "anna", &options));
+    for name in ["cem", "bo"] {
+        act(&world, "anna", &["chat", "add", &group, name, "--from-epoch", "0"]);
+    }
+    check_export(&mut world, [&own, &with_bo, &with_cem, &group], &own, &bo);
+    let world = &world;
+    let releases = ListKeyReleases { account: anna.account, query: Default::default() };
+    assert_eq!(outcome(world.wait(bo.client.call(&releases))), "device_unknown");
+    wait_for_shares(world, &CUSTODIANS, 4);
+
+    attack_with_stolen_phone(world, &anna);
+    assert_eq!(outcome(world.wait(anna.client.message(&group, 1))), "device_revoked");
+    assert!(world.quorate_as("anna", &["device", "renew"]).err.contains("closed"));
+    wait_for_shares(world, &CUSTODIANS, 3);
+    let succeeded = eventually(WAIT, || {
+        let members = world.wait(bo.client.members(&group, None, 10))?.members;
+        let role = |p: &Person| {
+            &*members.iter().find(|m| m.account == p.account.to_string()).unwrap().role
+        };
+        ensure!([&anna, &cem, &bo].map(role) == ["closed", "admin", "member"], "{members:?}");
+        Ok(())
+    });
+    succeeded.unwrap();
+    let remove = ["chat", "remove", &group, "anna"];
+    assert!(world.quorate_as("bo", &remove).err.contains("only an admin"));
+    act(world, "cem", &remove);
+
+    fs::remove_dir_all(&anna.keystore.dir).unwrap();
+    let again = Person::log_in(world, "anna");
+    for chat in [&with_bo, &group] {
+        assert_eq!(outcome(world.wait(again.client.message(chat, 1))), "not_member");
+        assert_eq!(world.wait(bo.client.message(chat, 1)).unwrap().content["text"], "hello");
+    }
+
+    act(
+        world,
+        "bo",
+        &["message", "delete", &with_bo, "1", "--for-me", "--now", "--wait", "unreadable"],
+    );
+
+    // A dialogue goes when its other side closes, or leaves.
+    assert_eq!(world.quorate_as("bo", &["account", "close"]).code, Some(2));
+    act(world, "bo", &["account", "close", "--yes"]);
+    wait_for_shares(world, &CUSTODIANS, 2);
+    act(world, "cem", &["chat", "leave", &with_cem]);
+    wait_for_shares(world, &CUSTODIANS, 1);
+    act(world, "cem", &["message", "get", &group, "1"]);
+    check_export_of_archive(world, "cem");
+    let (key, kept) = (auditor(world), world.scratch().join("kept"));
+    let ran =
+        world.quorate(&["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)]);
+    assert_eq!(value(ran, 0)["clean"], true);
+}
+
+fn restart_ahead(world: &mut World, cluster: &str, ms: u64) {
+    let failpoint = format!("custodian-clock=return({ms})");
+    world.d.stop(&node(cluster, 1)).unwrap();
+    world.d.start_node_with(&node(cluster, 1), &[("FAILPOINTS", &failpoint)]).unwrap();
+}
+
+#[test]
+fn an_absent_account_closes_by_the_clocks_of_a_majority() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let [anna, bo, cem] = ["anna", "bo", "cem"].map(|name| Person::log_in(&world, name));
+    let [chat, ..] = ["anna", "bo"].map(|name| create(&world, name, &["--kind", "own"]));
+    act(&world, "anna", &["account", "inactivity", "6"]);
+    act(&world, "bo", &["account", "inactivity", "12"]);
+    wait_for_shares(&world, &CUSTODIANS, 2);
+    let registry = LocalAuthorities::of(&world.d.layout).unwrap().registry;
+    let closed_at = |world: &World, person: &Person| {
+        let count = eventually(WAIT, || {
+            let views = world.wait(registry.views(&person.account))?;
+            ensure!(views.len() == CUSTODIANS.len());
+            Ok(views.values().filter(|view| view.closed_ms.is_some()).count())
+        });
+        count.unwrap()
+    };
+
+    // One clock is ten years ahead. Meanwhile, the feeds keep active devices free of lookups.
+    restart_ahead(&mut world, "sg", 3_650 * DAY_MS);
+    world.wait_ready();
+    let mut quiet = (0, Instant::now());
+    let unasked = eventually(WAIT, || {
+        world.wait(anna.client.message(&chat, 1))?;
+        world.wait(cem.client.list_chats(None, 1, false))?;
+        let lookups = requests(&world, "lookup");
+        if lookups != quiet.0 {
+            quiet = (lookups, Instant::now());
+        }
+        ensure!(lookups > 0 && quiet.1.elapsed() > Duration::from_secs(6), "{lookups} lookups");
+        Ok(())
+    });
+    unasked.unwrap();
+    assert_eq!(closed_at(&world, &anna), 0);
+
+    // Only the feeds tell the home of a revocation that bypasses it.
+    let keystore = &cem.keystore;
+    let revoke = AccountChange::Revoke { device: keystore.device().unwrap() };
+    let revoke = sign_statement(
+        (keystore.deployment, cem.account),
+        keystore.tip,
+        revoke,
+        &[&keystore.key().unwrap()],
+    );
+    world.wait(registry.submit_restriction(&cem.account, &revoke, |acks| !acks.acks.is_empty()));
+    let refused = eventually(WAIT, || {
+        ensure!(outcome(world.wait(cem.client.list_chats(None, 1, false))).starts_with("device_"));
+        Ok(())
+    });
+    refused.unwrap();
+
+    for cluster in ["ch", "is", HOME] {
+        restart_ahead(&mut world, cluster, absence_ms(6) + DAY_MS);
+    }
+    wait_for_shares(&world, &CUSTODIANS, 1);
+    assert_eq!([&anna, &bo, &cem].map(|person| closed_at(&world, person)), [3, 0, 0]);
+}

@@ -1,0 +1,196 @@
+//! The commands that delete: their effect, their output and their exit codes.
+
+use crate::world::{Ran, World, eventually, node, run, topology};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const UNREADABLE: &str = "--now --wait unreadable";
+
+/// One person's view of a chat.
+#[derive(Clone, Copy)]
+struct User<'a> {
+    world: &'a World,
+    name: &'a str,
+    chat: &'a str,
+}
+
+impl User<'_> {
+    /// Runs a command line in which `CHAT` stands for the chat, and checks its exit code.
+    #[track_caller]
+    fn exits(&self, code: i32, line: &str) -> Ran {
+        let line = line.replace("CHAT", self.chat);
+        let ran = self.world.quorate_as(self.name, &Vec::from_iter(line.split(' ')));
+        assert_eq!(ran.code, Some(code), "{line}: {ran:?}");
+        ran
+    }
+
+    /// Returns the last JSON value that the command prints.
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        let out = self.exits(0, &format!("--json {line}")).out;
+        serde_json::from_str(out.lines().last().unwrap()).unwrap()
+    }
+
+    #[track_caller]
+    fn id(&self, line: &str) -> String {
+        self.json(line)["id"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    fn destroy(&self, line: &str) {
+        assert_eq!(self.json(&format!("{line} {UNREADABLE}"))["level"], "unreadable", "{line}");
+    }
+
+    fn send(&self, texts: &str) {
+        for text in texts.split(' ') {
+            self.exits(0, &format!("message send CHAT {text} --key {text}"));
+        }
+    }
+
+    /// Returns the texts of the newest messages.
+    fn history(&self, limit: usize) -> String {
+        let out = self.exits(0, &format!("--json message history CHAT --limit {limit}")).out;
+        let messages = out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        Vec::from_iter(messages.map(|m| m["content"]["text"].as_str().unwrap().to_owned()))
+            .join(" ")
+    }
+}
+
+fn bad_input_deletes_nothing(anna: User<'_>) {
+    let unknown = "0".repeat(64);
+    for (code, line, reason) in [
+        (2, "message delete CHAT 0", "profile"),
+        (2, "message delete CHAT 1 3-2", "backwards"),
+        (2, "message delete CHAT 3-2 --for-me", "backwards"),
+        (2, "message delete CHAT one", "such as 7"),
+        (2, "chat clear CHAT", "--yes"),
+        (2, "deletion verify /dev/null", "not the proof"),
+        (5, "message delete CHAT 1 99", "not found"),
+        (5, "message delete CHAT 90-18446744073709551615", "no messages"),
+        (5, &format!("object delete CHAT {unknown:.32}"), "not found"),
+        (5, &format!("deletion show CHAT {unknown}"), "not found"),
+    ] {
+        let ran = anna.exits(code, line);
+        assert!(ran.err.contains(reason), "{line}: {ran:?}");
+    }
+    assert_eq!(anna.json("deletion list CHAT")["deletions"], json!([]));
+}
+
+fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
+    anna.send("a b c d e f");
+    bad_input_deletes_nothing(anna);
+    boris.destroy("message delete CHAT 5");
+    anna.exits(5, "message get CHAT 5");
+    let again = anna.json("message send CHAT e --key e");
+    assert_eq!((&again["id"], &again["deleted"]), (&json!(5), &json!(true)));
+    anna.destroy("message delete CHAT 4-9");
+    assert_eq!(boris.history(2), "b c");
+
+    let kept = anna.exits(3, &format!("message delete CHAT 1-2 --for-me {UNREADABLE}"));
+    assert!(kept.err.contains("their copy"), "{kept:?}");
+    assert_eq!([anna.history(9), boris.history(9)], ["c", "a b c"]);
+    boris.destroy("message delete CHAT 1 --for-me");
+    anna.destroy("message edit CHAT 3 new --key edit --revision 0");
+    anna.destroy("message edit CHAT 3 new --key edit --revision 0");
+    assert_eq!([anna.history(9), boris.history(9)], ["new", "b new"]);
+    assert_eq!(boris.json("deletion list CHAT")["deletions"].as_array().unwrap().len(), 2);
+
+    let [first, second, third] = ["x", "y", "z"].map(|name| {
+        let file = anna.world.scratch().join(name);
+        std::fs::write(&file, name).unwrap();
+        anna.exits(0, &format!("message send CHAT {name} --file {}", file.display()));
+        anna.id(&format!("object put CHAT {} --quiet", file.display()))
+    });
+    boris.destroy(&format!("object delete CHAT {first}"));
+    anna.destroy("message delete CHAT 7 8 --with-files");
+    assert!(anna.exits(0, "message delete CHAT 9-10").err.contains(&third));
+    for gone in [first, second] {
+        anna.exits(5, &format!("object get CHAT {gone} --out -"));
+    }
+    assert_eq!(boris.exits(0, &format!("object get CHAT {third} --out -")).out, "z");
+
+    boris.destroy("chat clear CHAT --yes");
+    anna.send("later");
+    assert_eq!(boris.history(9), "later");
+    assert_eq!(anna.json("object list CHAT")["objects"], json!([]));
+    assert_eq!(anna.json("chat show CHAT")["profile"]["name"], "two");
+    boris.destroy("chat delete CHAT --yes");
+    assert_eq!(anna.json("chat list")["chats"], json!([]));
+}
+
+fn in_a_group(admin: User<'_>, member: User<'_>) {
+    admin.exits(0, "chat add CHAT boris");
+    admin.send("a");
+    member.send("b c");
+    member.exits(7, "message delete CHAT 1");
+    let own = member.exits(3, &format!("message delete CHAT 2 {UNREADABLE}"));
+    assert!(own.err.contains("48 hours") && own.out.contains("admins:"), "{own:?}");
+    admin.destroy("message delete CHAT 3");
+    assert_eq!([admin.history(9), member.history(9)], ["a", "a"]);
+}
+
+#[test]
+fn messages_objects_and_chats_are_deleted_for_those_that_the_command_names() {
+    let world = World::start(&topology(3, [1; 3], ""));
+    let [anna, boris] = ["anna", "boris"].map(|name| {
+        world.quorate_ok(&["login", "--name", name]);
+        User { world: &world, name, chat: "" }
+    });
+    let chat = &anna.id("chat create two --with boris");
+    in_a_dialogue(User { chat, ..anna }, User { chat, ..boris });
+    let chat = &anna.id("chat create many");
+    in_a_group(User { chat, ..anna }, User { chat, ..boris });
+}
+
+#[test]
+fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let chat = &world.chat("tea");
+    world.send(chat, &["deleted".into(), "kept".into()]);
+    let [early, proof] = ["early", "proof"].map(|n| world.scratch().join(n).display().to_string());
+
+    // Without sg, a new key would have less fault tolerance than the policy asks for.
+    world.d.stop(&node("sg", 1)).unwrap();
+    let user = User { world: &world, name: "tester", chat };
+    let late = user.exits(3, &format!("--json message delete CHAT 1 {UNREADABLE} --timeout 1"));
+    let status: Value = serde_json::from_str(&late.out).unwrap();
+    assert!(status["level"] == "hidden" && late.err.contains("level_not_reached"), "{late:?}");
+    let show = format!("deletion show CHAT {}", status["id"].as_str().unwrap());
+    let shows = |user: User<'_>, file: &str, text: &str| {
+        let look = || {
+            let out = user.exits(0, &format!("{show} --proof {file}")).out;
+            anyhow::ensure!(out.contains(text), "{out}");
+            Ok(())
+        };
+        eventually(Duration::from_secs(90), look).unwrap();
+    };
+    shows(user, &early, "not yet: waits for enough custodians");
+    assert_eq!(user.history(9), "kept");
+
+    world.d.start_node(&node("sg", 1)).unwrap();
+    let user = User { world: &world, name: "tester", chat };
+    shows(user, &proof, "ch, is, sg destroyed their share, 0 of the 2 needed are left");
+    for (returned, opens) in [("ch", false), ("ch,is", true)] {
+        assert_eq!(user.json(&format!("{show} --returned {returned}"))["returned"]["opens"], opens);
+    }
+    user.exits(2, &format!("{show} --returned xx"));
+
+    for name in world.d.names() {
+        world.d.kill(&name);
+    }
+    let verify = |file: &str, level| {
+        let dir = world.dir().to_str().unwrap();
+        run("quorate", &["--deployment", dir, "deletion", "verify", file, "--level", level]).code
+    };
+    assert_eq!(verify(&proof, "unreadable"), Some(0));
+    assert_eq!([verify(&early, "unreadable"), verify(&proof, "purged")], [Some(3); 2]);
+    let genuine: Value = serde_json::from_slice(&std::fs::read(&proof).unwrap()).unwrap();
+    for (field, value, code) in
+        [("/attestations/0/purged", json!(true), 1), ("/attestations", json!([]), 3)]
+    {
+        let mut forged = genuine.clone();
+        *forged.pointer_mut(field).unwrap() = value;
+        std::fs::write(&proof, forged.to_string()).unwrap();
+        assert_eq!(verify(&proof, "unreadable"), Some(code), "{field}");
+    }
+}

@@ -1,0 +1,6 @@
+//! Deleting messages, objects and chats.
+
+mod commands;
+mod crashes;
+mod old_images;
+mod timers;
