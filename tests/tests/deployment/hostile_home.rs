@@ -4,6 +4,7 @@
 //! for the right reason, logged and counted. A matching legitimate request must succeed.
 
 mod chat_forks;
+mod erasure;
 mod forks;
 mod impostors;
 mod mandates;

@@ -60,6 +60,8 @@ fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
                 p.act,
                 Action::Shred { .. }
                     | Action::SettleChat(_)
+                    | Action::Hold { .. }
+                    | Action::EndHold { .. }
                     | Action::SettleFork { .. }
                     | Action::Thaw { scope: ThawScope::Chat(_) }
             )

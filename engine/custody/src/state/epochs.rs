@@ -8,7 +8,7 @@ use crate::state::rows::{self, CHAT_EPOCH, INDEXED};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, KeyId};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 /// About 2 MiB, so that the newest period stays in the store's cache.
 const ROWS_PER_PERIOD: u64 = 32_768;
@@ -64,19 +64,18 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Returns up to `limit` keys of `chat` from the epoch `from` on, ordered by epoch and key id.
+/// Returns up to `limit` keys of `chat` in `epochs`, ordered by epoch and key id.
 pub(crate) fn scan(
     kv: &dyn KvRead,
     chat: &ChatId,
-    from: EpochNo,
+    epochs: Range<EpochNo>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
     let mut found = Vec::new();
-    for period in periods(kv)? {
-        let start = row_key(period, chat, from, &[]);
-        // One byte longer than a key id, so it sorts after all rows of the chat.
-        let end = row_key(period, chat, EpochNo::MAX, &[0xff; KeyId::LEN + 1]);
+    for period in periods(kv)?.filter(|_| !epochs.is_empty()) {
+        let [start, end] =
+            [epochs.start, epochs.end].map(|epoch| row_key(period, chat, epoch, &[]));
         for (key, value) in kv.scan(&start, &end, limit, reverse)? {
             found.push(decode(&key, &value)?);
         }
@@ -99,18 +98,18 @@ mod tests {
         let (mut kv, chat) = (MemKv::default(), ChatId([1; 32]));
         let key = KeyId([0xff; 16]);
         // A share may arrive after those of later epochs.
-        for (period, epoch) in [(0, 2), (0, 5), (1, EpochNo::MAX), (3, 0), (3, 3)] {
+        for (period, epoch) in [(0, 2), (0, 5), (1, 9), (3, 0), (3, 3)] {
             rows::put(&mut kv, &[INDEXED], &(period * ROWS_PER_PERIOD)).unwrap();
             let stored = || StoredEpoch { epoch, stored_ms: period, key };
             insert(&mut kv, &[(chat, stored()), (ChatId([2; 32]), stored())]).unwrap();
             assert!(kv.0.contains_key(&row_key(period as u32, &chat, epoch, &key.0)));
         }
         let epochs = |kv: &MemKv, from, limit, reverse| -> Vec<_> {
-            scan(kv, &chat, from, limit, reverse).unwrap().iter().map(|e| e.epoch).collect()
+            scan(kv, &chat, from..10, limit, reverse).unwrap().iter().map(|e| e.epoch).collect()
         };
-        assert_eq!(epochs(&kv, 0, 9, false), [0, 2, 3, 5, EpochNo::MAX]);
+        assert_eq!(epochs(&kv, 0, 9, false), [0, 2, 3, 5, 9]);
         assert_eq!(epochs(&kv, 1, 2, false), [2, 3]);
-        assert_eq!(epochs(&kv, 0, 3, true), [EpochNo::MAX, 5, 3]);
+        assert_eq!(epochs(&kv, 0, 3, true), [9, 5, 3]);
         remove(&mut kv, &chat, 2, &key).unwrap();
         assert_eq!(epochs(&kv, 0, 2, false), [0, 3]);
     }

@@ -3,5 +3,6 @@
 mod accounts;
 mod branches;
 pub(crate) mod chains;
+pub(crate) mod closing;
 pub(crate) mod exchange;
 pub(crate) mod reservations;

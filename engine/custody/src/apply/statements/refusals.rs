@@ -23,6 +23,9 @@ impl Run<'_> {
         command: &Command,
         effect: &Effect,
     ) -> Result<bool, KvError> {
+        if let Command::Erase(c) = command {
+            return self.admit_erasure(draft, c);
+        }
         if let Effect::Released(release) = effect
             && release.results.iter().all(Result::is_err)
             && let Some(home) = &draft.entry.home

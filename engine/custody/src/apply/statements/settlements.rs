@@ -98,6 +98,7 @@ impl Run<'_> {
             self.kv.delete(&key)?;
         }
         rows::put(self.kv, &rows::changed_key(previous.entry), &chain)?;
+        self.announce(&chain)?;
         // The chat may now have members that both branches removed, so nobody is served.
         let (ours, entry) = (StatementHash(link.envelope.hash()), draft.entry.index);
         let mark = ForkRow { number, ours, entry, time_ms: draft.time_ms(), theirs: link.envelope };
