@@ -102,8 +102,7 @@ fn a_kill_at_any_stage_loses_nothing_committed_and_hashes_agree() {
             n.restart().await;
             assert_eq!(n.reader.applied().map(|l| l.index), Some(50), "{kind}");
             n.write(51, 80).await;
-            let s = n.snapshot().await;
-            assert_eq!(s.meta.last_log_id, Some(id(80)));
+            assert_eq!(n.snapshot().await.meta.last_log_id, Some(id(80)));
             n.write(81, 99).await;
             n.log.purge(id(80)).await.unwrap();
             n.write(100, 120).await;
