@@ -119,7 +119,7 @@ pub(crate) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
 }
 
 /// Rotates the key, retrying because a rotation cannot directly follow another.
-pub(crate) fn rotate(world: &World, custodian: &str) -> String {
+fn rotate(world: &World, custodian: &str) -> String {
     let ask = ["custodian", "keys", "rotate", custodian, "--kind=wrapping", "--reason", "a drill"];
     let rotated = eventually(WAIT, || {
         let ran = world.quorate(&ask);

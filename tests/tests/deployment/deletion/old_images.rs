@@ -3,7 +3,7 @@
 //! A copy of a node's directory has its store, raft log and snapshots, and stands for a backup.
 
 use super::timers::{poll, restart_shifted};
-use crate::custody::rotation::{Disk, copy, dir_of, rotate};
+use crate::custody::rotation::{Disk, copy, dir_of};
 use crate::world::{CUSTODIANS, HOME, TESTER, World, eventually, node, offline, topology};
 use quorate_cli::local::attacks::disk::StolenDisk;
 use quorate_cli::local::attacks::home_node::HomeNode;
@@ -116,6 +116,14 @@ fn stop_all(world: &mut World) {
     }
 }
 
+/// Retries, because a custodian does not replace a key that is only seconds old.
+fn rotate_all_keys(world: &World) {
+    for (name, kind) in CUSTODIANS.into_iter().flat_map(|c| [(c, "sealing"), (c, "wrapping")]) {
+        let rotate = ["custodian", "keys", "rotate", name, "--kind", kind, "--reason", "purge"];
+        poll(world, (TESTER, 0), &rotate, |reply| reply.to_string().contains("is in use"));
+    }
+}
+
 #[test]
 fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged() {
     let Some(file) = quorate_tests::shared::data("old images", "ubuntu-irc/small.json") else {
@@ -185,12 +193,14 @@ fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged
     // The home has restarted, so it has no lease.
     world.d.start_node(&home).unwrap();
     world.wait_ready();
-    for name in CUSTODIANS {
-        rotate(&world, name);
-    }
+    rotate_all_keys(&world);
     let export = world.quorate_ok(&["export", "telegram", archive, "--out", "-", "--quiet"]);
     let export = serde_json::from_str::<Value>(&export).unwrap().to_string();
     assert!(export.as_bytes() == expected.to_string().as_bytes(), "other messages changed");
+    let destroyed = |nodes: &Value| nodes[0]["versions"]["wrapping_here"][0].as_u64() > Some(1);
+    for name in CUSTODIANS {
+        poll(&world, (TESTER, 0), &["custodian", "status", name], destroyed);
+    }
     // Old sealing keys stay for half an hour, for shares that are on their way.
     assert_eq!(json(&world, &show)["level"], "unreadable");
     restart_shifted(&mut world, &["ch", "is", "sg", HOME], 1);
