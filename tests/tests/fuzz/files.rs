@@ -219,7 +219,8 @@ pub(crate) fn client_bodies() -> Target {
         r#"{"idempotency_key":"k1","profile":{"title":"plan","x":[1,2.5,null]},"genesis":{"payload":"{}","signatures":[{"key":"8a","signature":"00"}]}}"#,
         r#"{"statement":{"payload":"{\"number\":1}","signatures":[]}}"#,
         r#"{"messages":[{"idempotency_key":"a","content":{"text":"hi","entities":[{"type":"bold"}]}}]}"#,
-        r#"{"idempotency_key":"e","content":{"text":"\u00e9\ud83d\ude00","n":12345678901234567890}}"#,
+        r#"{"idempotency_key":"e","content":{"text":"\u00e9\ud83d\ude00","n":12345678901234567890},"former":{"payload":"{}","signatures":[]}}"#,
+        r#"{"what":"me","messages":[1,4],"range":[2,9],"objects":[]}"#,
     ];
     let corpus = corpus.map(|t| t.as_bytes().to_vec()).into();
     target(Kind::Text, corpus, 150_000, |bytes| {
@@ -235,6 +236,7 @@ pub(crate) fn client_bodies() -> Target {
         keeps::<CreateChat>(bytes)
             | keeps::<Append>(bytes)
             | keeps::<Edit>(bytes)
+            | keeps::<quorate_protocol::api::DeletionTarget>(bytes)
             | keeps::<PostStatement>(bytes)
     })
 }

@@ -75,7 +75,11 @@ pub(crate) fn sealed_bytes() -> Target {
             sign::verify(&signing.public(), b"statement", bytes).is_ok(),
             list.open(&part, bytes).is_ok(),
         ];
-        assert_eq!(record_key.open(&record, bytes).is_ok(), opened[0]);
+        // A record key takes the place of the nonce's first 16 bytes.
+        assert_eq!(
+            record_key.open(&record, bytes).is_ok(),
+            bytes.get(16..) == originals[0].get(16..)
+        );
         for (opened, original) in opened.iter().zip(&originals) {
             assert_eq!(
                 *opened,

@@ -5,6 +5,7 @@ use crate::key_versions::vault::draw;
 use quorate_custody::{VersionState, WrappingKeys};
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::keys::{KeysStep, RotateRequest};
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest};
 use quorate_protocol::peer::StoreRequest;
 use quorate_raft::storage::VAULT_FILE;
 
@@ -265,4 +266,35 @@ async fn an_old_outbox_opens_with_an_image_of_its_sealing_key_only() {
     bench.until(|| open_vault(&vault, 1).get(KeyKind::Sealing, 1).is_none()).await;
     assert_eq!(opened(&vault, &outbox), 0, "today's vault");
     assert_eq!(opened(image.path(), &outbox), 2, "its own vault and root");
+}
+
+#[tokio::test]
+async fn a_destroyed_share_is_purged_only_when_every_node_confirms_that_its_keys_are_gone() {
+    let bench = Bench::new(3).await;
+    let c = bench.node(1);
+    stored(&c, Home::meet(&c).await.store(&[1], Some(T0 + 1))).await;
+    let request = CustodianRequest::Erase(EraseRequest {
+        home: HomeId::new(&home_node().cluster).unwrap(),
+        deployment: place().deployment,
+        chat: chat(),
+        cause: EraseCause::Expiry,
+        keys: vec![EraseKey { epoch: EPOCH, key_id: key(1), successor: None }],
+    });
+    let is_purged = async || {
+        let reply = c.answer(&home_node(), request.clone()).await;
+        let CustodianReply::Erased(outcomes) = &reply else { panic!("{reply:?}") };
+        let EraseOutcome::Destroyed(attestation) = &outcomes[0] else { panic!("{reply:?}") };
+        attestation.purged
+    };
+    bench.set_clocks(T0 + 1);
+    bench.until(|| c.status().unwrap().overview.live == [(1, 0)]).await;
+    assert!(!is_purged().await);
+    bench.set_clocks(T0 + 31 * DAY);
+    only(&bench, 2, &[1, 2, 3]).await;
+    bench.until(|| (1..=3).all(|n| bench.node(n).status().unwrap().sealing_loaded == [2])).await;
+    // A node that answers late makes one attestation say less.
+    assert!(is_purged().await || is_purged().await || is_purged().await);
+    bench.wire.cut.store(true, Ordering::SeqCst);
+    assert!(!is_purged().await);
+    assert!(entries(&bench).iter().all(|e| e.kind != EntryKind::Erase), "polling is not logged");
 }

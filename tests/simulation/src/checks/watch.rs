@@ -252,7 +252,7 @@ fn home_row(kv: &MemKv, key: &[u8], value: Option<&[u8]>, recorder: &mut Recorde
         }
         (table::IDEMPOTENCY, Some(value)) => {
             let row: IdempotencyRow = rows::decode(key, value).expect("applied rows decode");
-            let from = 34 + usize::from(key[33]);
+            let from = 1 + ChatId::LEN + quorate_core::types::DeviceId::LEN;
             recorder.fact(Fact::Remembered {
                 chat: ChatId(array(&key[1..33])),
                 idempotency: String::from_utf8_lossy(&key[from..]).into_owned(),
