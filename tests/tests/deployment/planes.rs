@@ -220,8 +220,11 @@ fn body(path: &str) -> &'static str {
             r#"{"idempotency_key":"k","profile":{},"genesis":{"payload":"{}","signatures":[]}}"#
         }
         Some("messages") => r#"{"messages":[{"idempotency_key":"k","content":{}}]}"#,
-        Some("1") => r#"{"idempotency_key":"k","content":{}}"#,
-        Some("statements") => STATEMENT,
+        Some("1") => {
+            r#"{"idempotency_key":"k","content":{},"former":{"payload":"{}","signatures":[]}}"#
+        }
+        Some("plan") => r#"{"what":"chat"}"#,
+        Some("statements" | "deletions" | "seen") => STATEMENT,
         Some("uploads") => r#"{"idempotency_key":"k","length":2}"#,
         Some("deletions") => r#"{"statement":{"payload":"{}","signatures":[]},"check":false}"#,
         _ => "{}",

@@ -1,9 +1,11 @@
 //! The commands that delete: their effect, their output and their exit codes.
 
 use crate::world::{Ran, World, eventually, node, run, topology};
+use quorate_protocol::api::events::Event;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+const WAIT: Duration = Duration::from_secs(90);
 const UNREADABLE: &str = "--now --wait unreadable";
 
 /// One person's view of a chat.
@@ -149,12 +151,21 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     world.send(chat, &["deleted".into(), "kept".into()]);
     let [early, proof] = ["early", "proof"].map(|n| world.scratch().join(n).display().to_string());
 
+    let mut events = world.client().watch(vec![chat.parse().unwrap()]);
+    assert!(matches!(world.wait(events.next()), Ok(Event::Opened { .. })));
+
     // Without sg, a new key would have less fault tolerance than the policy asks for.
     world.d.stop(&node("sg", 1)).unwrap();
     let user = User { world: &world, name: "tester", chat };
     let late = user.exits(3, &format!("--json message delete CHAT 1 {UNREADABLE} --timeout 1"));
     let status: Value = serde_json::from_str(&late.out).unwrap();
     assert!(status["level"] == "hidden" && late.err.contains("level_not_reached"), "{late:?}");
+    let announced = async {
+        while !matches!(events.next().await.unwrap(), Event::Deleted { messages, .. } if messages == [(1, 1)])
+        {
+        }
+    };
+    world.wait(async { tokio::time::timeout(WAIT, announced).await }).expect("an event");
     let show = format!("deletion show CHAT {}", status["id"].as_str().unwrap());
     let shows = |user: User<'_>, file: &str, text: &str| {
         let look = || {
@@ -162,7 +173,7 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
             anyhow::ensure!(out.contains(text), "{out}");
             Ok(())
         };
-        eventually(Duration::from_secs(90), look).unwrap();
+        eventually(WAIT, look).unwrap();
     };
     shows(user, &early, "not yet: waits for enough custodians");
     assert_eq!(user.history(9), "kept");
