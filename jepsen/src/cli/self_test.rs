@@ -51,7 +51,7 @@ const PLANTED: &[Planted] = &[
     planted("erase-before-switch", "deletion", "none", (20, 20)),
     planted("lease-survives-switch", "deletion", "none", (20, 20)),
     planted("edit-keeps-former", "deletion", "none", (30, 30)),
-    planted("timer-by-one-clock", "deletion", "clock-month", (20, 20)),
+    planted("timer-by-one-clock", "deletion", "clock-month", (40, 20)),
 ];
 /// How many of them `--fast` takes.
 const FAST: usize = 3;

@@ -26,7 +26,7 @@ const WINDOW: i64 = 4;
 /// Operations on one chat.
 const USES: u32 = 60;
 /// Timers of the chats, in turn. The long one ends only if a clock that jumped is believed.
-const TTLS_S: [Option<u32>; 4] = [None, Some(SHORT_TTL_S), None, Some(1_800)];
+const TTLS_S: [Option<u32>; 4] = [None, Some(SHORT_TTL_S), Some(1_800), Some(1_800)];
 const SHORT_TTL_S: u32 = 6;
 
 #[derive(Default)]
@@ -124,8 +124,9 @@ impl Workload for Deletions {
         texts.count += 1;
         let (new, old) = (texts.count, texts.removable.entry(key).or_default());
         match (kind, (pick as usize).checked_rem(old.len())) {
-            (0, Some(at)) => invocation("delete", [key, old.swap_remove(at)]),
-            (1, Some(at)) => invocation("edit", [key, old.swap_remove(at), new]),
+            // Some chats are only edited, because a deletion also destroys former texts.
+            (0, Some(at)) if key % 3 != 0 => invocation("delete", [key, old.swap_remove(at)]),
+            (0 | 1, Some(at)) => invocation("edit", [key, old.swap_remove(at), new]),
             (..6, _) => invocation("add", [key, new].into_iter().chain(ttl_s(key).map(i64::from))),
             _ => invocation("read", [key]),
         }
