@@ -226,7 +226,6 @@ fn body(path: &str) -> &'static str {
         Some("plan") => r#"{"what":"chat"}"#,
         Some("statements" | "deletions" | "seen") => STATEMENT,
         Some("uploads") => r#"{"idempotency_key":"k","length":2}"#,
-        Some("deletions") => r#"{"statement":{"payload":"{}","signatures":[]},"check":false}"#,
         _ => "{}",
     }
 }
