@@ -347,6 +347,11 @@ pub fn order_scope(
         let mut found = epochs::scan(kv, chat, 0..ADMIN_EPOCH, EPOCHS_READ_MAX, true)?;
         found.reverse();
         let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
+        // Looking up each epoch again would cost a seek in every period of the index.
+        let first_ms = |epoch| {
+            let later = &found[found.partition_point(|e| e.epoch < epoch)..];
+            later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()
+        };
         for stored in found.iter().rev() {
             // Only old epochs can be ruled out here: a share may arrive long after its epoch.
             if stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms {
@@ -357,7 +362,9 @@ pub fn order_scope(
                 break;
             }
             if matches!(share(kv, &stored.key)?, Held::Share(_)) {
-                epochs.extend(scoped_epoch(kv, chat, (stored.epoch, stored.key), scope)?);
+                let stored_ms = first_ms(stored.epoch).unwrap_or(stored.stored_ms);
+                let first = StoredEpoch { stored_ms, ..*stored };
+                epochs.extend(in_scope(&first, first_ms(stored.epoch + 1), scope));
             }
         }
         epochs.reverse();
