@@ -120,6 +120,10 @@ pub(super) fn edit_after(
     };
     let action = rights::record_action(c.message, Some(old.account), &c.record.account);
     if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &c.record.account, action)? {
+        // A stain is not enough: a deletion looks for stains only before the message's epoch.
+        if old.account == c.record.account {
+            cx.note_refused(&c.key, Some(c.message))?;
+        }
         return Ok(Reply::Forbidden(why));
     }
     if old.revision != c.revision {

@@ -1,7 +1,7 @@
 //! What each kind of deletion statement hides, and which statements are refused.
 
 use super::scene::{Scene, outcome, signed};
-use crate::command::{Command, DeletionStep, Reply};
+use crate::command::{Command, DeletionStep, EditMessage, Reply};
 use crate::deletion::read as deleted;
 use crate::events::{ChatEvent, Cursor, Watcher};
 use crate::rows::table;
@@ -19,6 +19,17 @@ use quorate_protocol::api::DeletionLevel::Purged;
 fn group() -> Scene {
     let mut s = Scene::new(ChatKind::Group);
     s.write(1, "a");
+    change_members(
+        &mut s,
+        ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 1 },
+    );
+    s.next_epoch();
+    s.write(2, "b");
+    s.write(1, "c");
+    s
+}
+
+fn change_members(s: &mut Scene, change: ChatChange) {
     let payload = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
         number: 1,
@@ -26,13 +37,9 @@ fn group() -> Scene {
         at_ms: s.now,
         account: account(1),
         device: device_id(&public(1)),
-        change: ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 1 },
+        change,
     });
     s.apply(Command::ChatStatement(says(1, &payload)));
-    s.next_epoch();
-    s.write(2, "b");
-    s.write(1, "c");
-    s
 }
 
 fn rows_of(s: &Scene, table: u8) -> usize {
@@ -178,4 +185,17 @@ fn one_member_cannot_use_up_a_chats_deletions_or_displace_anothers_statement() {
     }
     assert!(s.rekey(1).pending.unwrap().causes.contains(&first));
     s.delete(1, Anyone, &[2]);
+}
+
+#[test]
+fn a_deletion_covers_an_edit_that_arrived_after_its_author_was_removed() {
+    let mut s = group();
+    let (key, record) = (s.next_epoch(), s.seal(2, (2, 1), "late"));
+    change_members(&mut s, ChatChange::Remove { account: account(2) });
+    let edit = EditMessage { key, message: 2, revision: 0, record };
+    assert!(matches!(s.apply(Command::EditMessage(edit)), Reply::Forbidden(_)));
+    assert!(s.exposed().contains("late"), "the control");
+    s.delete(1, Anyone, &[2]);
+    s.finish();
+    assert!(s.exposed().iter().eq(["a", "c", "profile"]));
 }
