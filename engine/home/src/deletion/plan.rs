@@ -1,6 +1,6 @@
 //! Determines what a deletion removes, and which epochs its statement must name.
 
-use super::read::{hidden_range, hides};
+use super::read::{hidden_range, hides, rekey};
 use super::rows::{RekeyRow, epoch_prefix, former_key};
 use crate::limits::{DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
@@ -155,7 +155,11 @@ impl Plan {
         }
         // An edit finds older revisions deleted already, but a resealed profile leaves copies.
         for id in self.messages.iter().filter(|id| s.what != DeletionScope::Former || **id == 0) {
-            former.extend(former_epochs(kv, &s.chat, *id)?);
+            for epoch in former_epochs(kv, &s.chat, *id)? {
+                if !former.contains(&epoch) && has_old_key(kv, &s.chat, epoch)? {
+                    former.insert(epoch);
+                }
+            }
         }
         let joined = read::member(kv, &s.chat, &s.account)?.map_or(0, |member| member.from_epoch);
         self.epochs.extend(former.split_off(&joined));
@@ -169,6 +173,14 @@ impl Plan {
         self.epochs.extend(stained.into_iter().rev().take(most));
         Ok(())
     }
+}
+
+/// Whether an epoch has a key that a deletion must replace or report.
+///
+/// The shard forgets a purged key after a year. A proof needs a key for each named epoch.
+fn has_old_key(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
+    let (row, retired) = (rekey(kv, chat, epoch)?, epoch_prefix(table::RETIRED, chat, epoch));
+    Ok(row.covers < row.removals || !rows::scan(kv, &retired, None, 1, |_, _| Ok(()))?.is_empty())
 }
 
 /// Returns the epochs that hold former or refused revisions of a message.
@@ -199,7 +211,9 @@ fn stained_before(
         if closed_ms.is_some_and(|at| began_ms.saturating_sub(at) > IDEMPOTENCY_MS_MAX) {
             break;
         }
-        stained.push(earlier);
+        if has_old_key(kv, chat, earlier)? {
+            stained.push(earlier);
+        }
     }
     Ok(stained)
 }

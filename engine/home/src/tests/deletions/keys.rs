@@ -4,7 +4,7 @@ use super::scene::Scene;
 use crate::command::{Command, DeletionStep, KeySplitState, Reply};
 use crate::deletion::read as deleted;
 use crate::tests::fixtures::*;
-use crate::{COLLECTION_MS_MIN, REKEY_WAIT_MS_MAX, read};
+use crate::{COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_WAIT_MS_MAX, read};
 use proptest::prelude::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Former};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
@@ -131,6 +131,19 @@ fn a_window_that_began_while_the_time_was_ahead_does_not_wait_for_that_time() {
     s.apply(Command::SetTimeBack);
     let due = deleted::due(&s.shard.kv, s.now, None, 9).unwrap();
     assert!(deleted::due(&s.shard.kv, s.now, Some(due[0]), 9).unwrap().is_empty());
+}
+
+#[test]
+fn a_statement_names_no_epoch_whose_old_keys_are_purged_and_forgotten() {
+    let mut s = two_messages();
+    // Epoch 0 is stained, and holds a former revision.
+    s.crash();
+    s.next_epoch();
+    s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
+    s.finish();
+    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [0, 1]);
+    pass(&mut s, METADATA_MS_MAX + 1);
+    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [1]);
 }
 
 /// The texts that each visible message ever had or nearly got, with the current one last.
