@@ -43,6 +43,7 @@ fn object(id: &str, item: &Item) -> Object {
         id: id.to_owned(),
         length: item.request.length,
         chunk_bytes: CHUNK,
+        account: "a".into(),
         device: "d".into(),
         epoch: 0,
         at_ms: 1_700_000_000_000,

@@ -37,6 +37,7 @@ fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Objec
         id: of.blob.to_string(),
         length: head.layout.length(),
         chunk_bytes: head.layout.chunk_bytes(),
+        account: head.account.to_string(),
         device: head.device.to_string(),
         epoch: head.epoch,
         at_ms: row.at_ms,

@@ -54,6 +54,7 @@ fn object(id: BlobId, item: &Item) -> Object {
         id: id.to_string(),
         length: item.request.length,
         chunk_bytes: CHUNK,
+        account: "anna".into(),
         device: "phone".into(),
         epoch: 0,
         at_ms: 5,

@@ -9,7 +9,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_protocol::api::{DeletionTarget, Message};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Longest search for files that stay. Hiding a message must work while its key is unavailable.
@@ -28,7 +28,7 @@ pub struct DeleteMessagesArgs {
     /// Remove them only from your own view
     #[arg(long)]
     for_me: bool,
-    /// Delete their files, too, even if other messages show the same files
+    /// Also delete the files that their senders uploaded, even if other messages show them
     #[arg(long, conflicts_with = "for_me")]
     with_files: bool,
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
         args.ids.iter().partition(|(a, b)| a == b);
     let mut found =
-        Selection { messages: singles.iter().map(|(id, _)| *id).collect(), files: BTreeSet::new() };
+        Selection { messages: singles.iter().map(|(id, _)| *id).collect(), ..Selection::default() };
     if args.for_me {
         let mut targets = found.targets(DeletionScope::Me);
         targets.extend(ranges.iter().map(for_me));
@@ -73,18 +73,25 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         return Err(Failure::new(Exit::Conflict, "not_found", what, next));
     }
     let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
+    let mut kept = found.foreign_files;
     if args.with_files {
         let target = |ids| DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(ids);
         targets.extend(files.chunks(DELETION_OBJECTS_MAX).map(target));
-    } else if !files.is_empty() && !context.global.json {
-        remark(list("These files stay until you run `quorate object delete`", files.iter()).trim());
+    } else {
+        kept.extend(files);
+    }
+    if !kept.is_empty() && (args.with_files || !context.global.json) {
+        remark(list("These files stay until you run `quorate object delete`", kept.iter()).trim());
     }
     delete(&client, chat, &targets, args.how, context).await
 }
 
+#[derive(Default)]
 struct Selection {
     messages: BTreeSet<u64>,
     files: BTreeSet<BlobId>,
+    /// Files of other accounts. A spammer could name them, to have an admin destroy them.
+    foreign_files: BTreeSet<BlobId>,
 }
 
 impl Selection {
@@ -95,17 +102,20 @@ impl Selection {
         chat: ChatId,
         ranges: &[IdRange],
     ) -> Result<(), ClientError> {
-        let (chat, mut named) = (chat.to_string(), BTreeSet::new());
+        let (chat, mut named) = (chat.to_string(), BTreeMap::<BlobId, BTreeSet<String>>::new());
         for &(first, last) in ranges {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
-                named.extend(files::attached(&message.content));
+                for id in files::attached(&message.content) {
+                    named.entry(id).or_default().insert(message.account.to_string());
+                }
             };
             client.each_message(&chat, first..=last, visit).await?;
         }
-        for id in named {
+        for (id, senders) in named {
             match client.object(&chat, &id.to_string()).await {
-                Ok(_) => self.files.extend([id]),
+                Ok(object) if senders.contains(&object.account) => self.files.extend([id]),
+                Ok(_) => self.foreign_files.extend([id]),
                 Err(ClientError::Problem(p)) if p.status == 404 => {}
                 Err(e) => return Err(e),
             }

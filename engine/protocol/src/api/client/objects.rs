@@ -74,6 +74,8 @@ pub struct Object {
     pub length: u64,
     /// Bytes of a chunk: reads that begin and end at multiples of it are the cheapest.
     pub chunk_bytes: u32,
+    /// Account that uploaded it.
+    pub account: String,
     /// Device that uploaded it.
     pub device: String,
     /// Key epoch it is sealed under.
