@@ -196,6 +196,11 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     assert_eq!(verify(&proof, "unreadable"), Some(0));
     assert_eq!([verify(&early, "unreadable"), verify(&proof, "purged")], [Some(3); 2]);
     let genuine: Value = serde_json::from_slice(&std::fs::read(&proof).unwrap()).unwrap();
+    let signed: Value =
+        serde_json::from_str(genuine["statement"]["payload"].as_str().unwrap()).unwrap();
+    let dir = world.dir().to_str().unwrap();
+    let shown = run("quorate", &["--deployment", dir, "deletion", "verify", proof.as_str()]);
+    assert!(shown.out.contains(signed["device"].as_str().unwrap()), "{shown:?}");
     for (field, value, code) in
         [("/attestations/0/purged", json!(true), 1), ("/attestations", json!([]), 3)]
     {

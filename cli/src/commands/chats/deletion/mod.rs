@@ -4,7 +4,7 @@ pub(crate) mod messages;
 mod text;
 
 use crate::commands::Context;
-use crate::output::remark;
+use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
@@ -157,13 +157,18 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     })?;
     let trusted = context.trusted(context.deployment().ok().as_ref())?.ok_or_else(unverified)?;
     let deletion = trusted.verify_deletion(&proof)?;
-    let chat =
-        Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?.deletion().chat;
+    let mandate = Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?;
+    let signed = mandate.deletion();
+    let (chat, device, at) = (signed.chat, signed.device, time(signed.at_ms));
     let mut value = json!(deletion);
     value["chat"] = json!(chat);
+    value["device"] = json!(device);
+    value["signed_ms"] = json!(signed.at_ms);
     context.show(&value, || {
         format!(
-            "Verified the signatures of a deletion in chat {chat}\n{}",
+            "Verified the signatures of a deletion in chat {chat}\n{}\n\
+             Signed at {at} by device {device}; check that you know this device.\n\
+             Nobody signed the time at which the content was hidden.",
             text::describe(&deletion)
         )
     })?;
