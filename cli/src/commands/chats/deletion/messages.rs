@@ -12,8 +12,8 @@ use quorate_protocol::api::{DeletionTarget, Message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Longest search for files that stay. Hiding a message must work while its key is unavailable.
-const FILE_SEARCH_MAX: Duration = Duration::from_secs(2);
+/// Longest search for content that stays. Hiding a message must work while its key is unavailable.
+const REMARK_SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The first and the last id.
 type IdRange = (u64, u64);
@@ -65,7 +65,19 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         search.await?;
     } else {
         // Only the remark about files depends on the result.
-        let _ = tokio::time::timeout(FILE_SEARCH_MAX, search).await;
+        let _ = tokio::time::timeout(REMARK_SEARCH_MAX, search).await;
+    }
+    if args.with_files
+        && let Some(id) = found.messages.difference(&found.visible).next()
+    {
+        let what =
+            format!("message {id} not found in your view of chat {chat}, so its files are unknown");
+        let next = "check the id; if you deleted it --for-me, leave out --with-files and use `quorate object delete`";
+        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+    }
+    if !ranges.is_empty() {
+        let _ =
+            tokio::time::timeout(REMARK_SEARCH_MAX, warn_of_hidden(&client, chat, &ranges)).await;
     }
     if found.messages.is_empty() {
         let what = format!("chat {chat} has no messages in these ranges");
@@ -86,9 +98,25 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     delete(&client, chat, &targets, args.how, context).await
 }
 
+/// Warns if `ranges` overlap a deletion for this account alone, whose messages they skip.
+async fn warn_of_hidden(client: &Client, chat: ChatId, ranges: &[IdRange]) {
+    let earlier = client.deletions(chat).await.unwrap_or_default();
+    let mut hidden = earlier
+        .iter()
+        .filter(|d| d.kept_by_others)
+        .flat_map(|d| d.target.messages.iter().map(|id| (*id, *id)).chain(d.target.range));
+    if hidden.any(|(from, to)| ranges.iter().any(|&(first, last)| first <= to && from <= last)) {
+        remark(
+            "A range skips messages that you deleted --for-me. If others still see them, delete them by their single ids.",
+        );
+    }
+}
+
 #[derive(Default)]
 struct Selection {
     messages: BTreeSet<u64>,
+    /// The messages that the search could read.
+    visible: BTreeSet<u64>,
     files: BTreeSet<BlobId>,
     /// Files of other accounts. A spammer could name them, to have an admin destroy them.
     foreign_files: BTreeSet<BlobId>,
@@ -106,6 +134,7 @@ impl Selection {
         for &(first, last) in ranges {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
+                self.visible.insert(message.id);
                 for id in files::attached(&message.content) {
                     named.entry(id).or_default().insert(message.account.to_string());
                 }
