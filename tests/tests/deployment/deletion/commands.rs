@@ -89,7 +89,7 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     assert_eq!(boris.history(2), "b c");
 
     let kept = anna.exits(3, &format!("message delete CHAT 1-2 --for-me {UNREADABLE}"));
-    assert!(kept.err.contains("their copy"), "{kept:?}");
+    assert!(kept.err.contains("their copy") && kept.err.contains("without --for-me"), "{kept:?}");
     anna.exits(5, "message delete CHAT 2 --with-files");
     assert_eq!([anna.history(9), boris.history(9)], ["c", "a b c"]);
     boris.destroy("message delete CHAT 1 --for-me");

@@ -184,10 +184,14 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
         deletion.level,
         text::waits(deletion)
     );
-    let next = format!(
-        "the deletion continues; follow it with `quorate deletion show {chat} {} --wait {level}`",
-        deletion.id
-    );
+    let next = if deletion.kept_by_others {
+        "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
+    } else {
+        format!(
+            "the deletion continues; follow it with `quorate deletion show {chat} {} --wait {level}`",
+            deletion.id
+        )
+    };
     Err(Failure::new(Exit::Unavailable, "level_not_reached", what, next))
 }
 
