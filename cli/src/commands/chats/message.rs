@@ -138,16 +138,27 @@ async fn send(
     };
     message.extend(reply_to.map(|id| ("reply_to_message_id".to_owned(), id.into())));
     body.add_text_to(&mut message);
+    let mut uploaded = None;
     if let Some(file) = &file {
         let source = Source::of(file, &context.deployment()?.secret()?)?;
-        message.extend(files::describe(&object::put(chat, &source, false, context).await?));
+        let stored = object::put(chat, &source, false, context).await?;
+        message.extend(files::describe(&stored));
+        uploaded = Some(stored.id);
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let new = NewMessage { idempotency_key: key.clone(), content: message };
     let written = context.client()?.append(chat, vec![new]).await;
     let written = written.map_err(|e| with_key(e.into(), &key))?;
     let missing = || Failure::bad_answer("the home's reply contains no message id");
-    show("Sent", written.messages.first().ok_or_else(missing)?, context)
+    let written = written.messages.first().ok_or_else(missing)?;
+    if written.deleted
+        && let Some(id) = uploaded
+    {
+        remark(format!(
+            "The file is in the chat until you run `quorate object delete {chat} {id}`."
+        ));
+    }
+    show("Sent", written, context)
 }
 
 async fn edit(
