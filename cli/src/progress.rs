@@ -85,6 +85,8 @@ impl Progress {
         } else if *unit == "bytes" {
             let [done, total, rate] = [done as f64, total as f64, rate].map(|n| n / 1e6);
             remark(format!("{job}: {done:.1} of {total:.1} MB, {rate:.1} MB/s"));
+        } else if done > total {
+            remark(format!("{job}: {done} {unit}"));
         } else if done > 0 {
             remark(format!("{job}: {done} of {total} {unit}, {left:.0} s left"));
         }
