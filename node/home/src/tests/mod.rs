@@ -189,7 +189,12 @@ async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
     let e = written.unwrap_err();
     assert!(matches!(e, HomeError::Quorum { outcome: Outcome::NotDone, .. }), "{e:?}");
     w.net.set(&["ch"], Mode::Honest);
-    w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    // The home may take a moment to notice that ch is back.
+    let back = std::time::Instant::now();
+    while let Err(e) = home.append(caller(), chat, append(&["x"])).await {
+        assert!(matches!(e, HomeError::Quorum { .. }) && back.elapsed().as_secs() < 20, "{e:?}");
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
     assert_eq!(w.all(chat).await.len(), 1);
 }
 

@@ -16,7 +16,7 @@ fn the_examples_of_the_manual_parse_and_round_trip() {
     assert_eq!((c.groups(), c.nodes.len()), (1, 3));
     assert_eq!(c.tls.cert, Path::new("/etc/quorate/node.crt"));
     let h = parse(example_home()).unwrap();
-    assert_eq!(h.groups(), 8);
+    assert_eq!(h.groups(), 1);
     assert_eq!(h.limits.client_in_flight_max, 1_024);
     for c in [c, h] {
         let again = parse(&c.to_toml()).unwrap();

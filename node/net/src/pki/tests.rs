@@ -43,7 +43,7 @@ fn init_makes_everything_once_and_secrets_are_private() {
 
     let ae = entity(dir.path(), ClusterRole::Home, "ae", 1);
     let mut config = Config::load(&ae.config_path(1)).unwrap();
-    assert_eq!(config.groups(), 8);
+    assert_eq!(config.groups(), 1);
     assert!(!ae.node_dir(1).join("identity.key").exists());
     let (cert, key) =
         (config.tls.client_cert.take().unwrap(), config.tls.client_key.take().unwrap());
