@@ -126,7 +126,7 @@ pub struct SignArgs {
     /// Where to write the signed request [default: over the request]
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Sign `close` or `set_inactivity`; check first that the account's owner wants it
+    /// Name the change, unless it creates an account, renews a device or finishes a recovery; check first that the account's owner wants it
     #[arg(long, value_name = "CHANGE")]
     confirm: Option<String>,
 }
@@ -219,18 +219,21 @@ impl SignArgs {
             let what = format!("the request is for deployment {}", request.deployment);
             return Err(Failure::usage(what, "ask the person for a request for this deployment"));
         }
-        let (change, device) = match request.payload()? {
-            AccountPayload::Genesis(g) => ("genesis", Some(device_id(&g.device))),
-            AccountPayload::Statement(s) => (s.change.name(), s.change.device()),
+        let (change, device, risk) = match request.payload()? {
+            AccountPayload::Genesis(g) => ("genesis", Some(device_id(&g.device)), None),
+            AccountPayload::Statement(s) => {
+                (s.change.name(), s.change.device(), risk_of(&s.change))
+            }
         };
         if device.is_some_and(|d| d != self.device) {
             let what = format!("the request is not for device {}", self.device);
             let next = "do not sign it; ask the person again, over a channel that you trust";
             return Err(Failure::new(Exit::Conflict, "device", what, next));
         }
-        // A thief could present these as a routine request, and they destroy data.
-        if matches!(change, "close" | "set_inactivity") && self.confirm.as_deref() != Some(change) {
-            let what = format!("the request is for {change}, which can destroy the account's data");
+        if let Some(risk) = risk
+            && self.confirm.as_deref() != Some(change)
+        {
+            let what = format!("the request is for {change}, which {risk}");
             let next = format!("ask the owner, not over the device; then add --confirm {change}");
             return Err(Failure::usage(what, next));
         }
@@ -241,6 +244,25 @@ impl SignArgs {
     fn out(&self) -> &Path {
         self.out.as_deref().unwrap_or(&self.request)
     }
+}
+
+/// Describes the harm if an attacker presents `change` as a routine request.
+fn risk_of(change: &AccountChange) -> Option<&'static str> {
+    Some(match change {
+        // Only the device that two authorities confirmed can finish a recovery.
+        AccountChange::Renew { .. } | AccountChange::RecoverFinish { .. } => return None,
+        AccountChange::AddDevice { .. } | AccountChange::RecoverBegin { .. } => {
+            "gives a new device access to an existing account"
+        }
+        AccountChange::Revoke { .. } | AccountChange::Veto => "can lock the owner out",
+        AccountChange::SetSecret { .. } | AccountChange::SetAuthorities { .. } => {
+            "can prevent every recovery of the account"
+        }
+        AccountChange::Close | AccountChange::SetInactivity { .. } => {
+            "can destroy the account's data"
+        }
+        AccountChange::SetRestricted { .. } => "changes how the account's data may be used",
+    })
 }
 
 async fn enrol(args: &SignArgs, registry: &RegistryArgs, context: &Context) -> CommandResult {

@@ -139,16 +139,23 @@ fn attack_with_stolen_phone(world: &World, victim: &Person) {
     );
 
     // The thief tells an authority that the request is a renewal.
+    let changes = [
+        AccountChange::SetSecret { public: None },
+        AccountChange::SetAuthorities { authorities: [].into() },
+        AccountChange::Revoke { device },
+        AccountChange::Close,
+    ];
     let (file, device) = (world.scratch().join("renewal.json"), device.to_string());
-    small_file::save(
-        &file,
-        &SigningRequest::new("anna", layout.deployment, Some(account), &signed),
-    )
-    .unwrap();
     let authority = text(&layout.authorities[0].dir);
     let enrol = ["identity", "enrol", text(&file), "--authority", authority, "--device", &device];
-    let refused = world.quorate(&enrol);
-    assert!(refused.err.contains("--confirm close"), "{refused:?}");
+    for change in changes {
+        let needed = format!("--confirm {}", change.name());
+        let signed = sign_statement((layout.deployment, account), card.tip(), change, &[&key]);
+        let request = SigningRequest::new("anna", layout.deployment, Some(account), &signed);
+        small_file::save(&file, &request).unwrap();
+        let refused = world.quorate(&enrol);
+        assert!(refused.err.contains(&needed), "{refused:?}");
+    }
     act(world, "anna", &["chat", "list"]);
     world.quorate_ok(&[&enrol[..], &["--confirm", "close"]].concat());
 }

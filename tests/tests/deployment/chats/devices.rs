@@ -166,12 +166,12 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
         let told = with_secrets(&world, &["--wallet", text(&keystore)], &args, &[secret]);
         of(&json(&told), "device").to_owned()
     };
-    let enrol = |authority: &str, device: &str| {
-        identity(&["enrol", text(&signed_statement), "--authority", authority, "--device", device])
+    let sign = |command: &str, authority: &str, device: &str| {
+        let args = [command, text(&signed_statement), "--authority", authority, "--device", device];
+        identity(&[&args[..], &["--confirm", "recover_begin"]].concat())
     };
-    let attest = |authority: &str, device: &str| {
-        identity(&["attest", text(&signed_statement), "--authority", authority, "--device", device])
-    };
+    let enrol = |authority: &str, device: &str| sign("enrol", authority, device);
+    let attest = |authority: &str, device: &str| sign("attest", authority, device);
     // Without the right secret both authorities are not enough.
     let device = begin("guessed", "a guess at the secret");
     json(&attest(ee, &device));
