@@ -1,7 +1,7 @@
 //! `quorate device`: the devices of an account.
 
 use super::session::{self, Sent, Session, request};
-use super::{NewDevice, forks, show_request};
+use super::{NewDevice, forks, recover, show_request};
 use crate::commands::Context;
 use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum DeviceCommand {
-    /// List the account's devices and forks
+    /// List the account's devices, forks and pending recovery
     List,
     /// Fetch changes that other devices made to the account
     Fetch,
@@ -77,10 +77,10 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let mut session = open()?;
             let (new, acceptance) = session.fetch().await?;
             let (number, account) = (session.keystore.tip.0, session.keystore.account);
-            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "custodians": acceptance.confirmed});
+            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "recovery_begun_ms": recover::pending_since_ms(&session.views), "custodians": acceptance.confirmed});
             context.done(&value, || {
                 let by = acceptance.confirmed.join(", ");
-                format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}{}", forks::describe(&session.views))
+                format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}{}{}", forks::describe(&session.views), recover::describe(&session.views))
             })
         }
         DeviceCommand::Card { out } => {
@@ -200,13 +200,13 @@ async fn list(session: &mut Session<'_>) -> CommandResult {
         rows.push([id, time(expires_ms), if revoked { "revoked" } else { active }.to_owned()]);
     }
     session.context.done(
-        &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views)}),
+        &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views), "recovery_begun_ms": recover::pending_since_ms(views)}),
         || {
             format!(
-                "account {}\n{}{}",
+                "account {}\n{}{}{}",
                 keystore.account,
                 table(["device", "expires", ""], rows),
-                forks::describe(views)
+                forks::describe(views), recover::describe(views)
             )
         },
     )

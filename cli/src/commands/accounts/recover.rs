@@ -3,8 +3,10 @@
 use super::session::{Sent, Session, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
+use crate::output::time;
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms};
+use quorate_client::accounts::registry::AccountViews;
 use quorate_client::accounts::submission::PendingStatement;
 use quorate_client::accounts::{AccountCard, Keystore, location};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -175,4 +177,20 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
                 legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id over another channel.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";
     show_request(&keystore, &path, next, context)
+}
+
+/// Returns when a pending recovery began. One custodian's report is enough.
+pub(crate) fn pending_since_ms(views: &AccountViews) -> Option<u64> {
+    views.values().filter_map(|view| view.recovery.as_ref()).map(|r| r.begun_ms).min()
+}
+
+/// Returns lines to append to a command's output. Empty without a pending recovery.
+pub(crate) fn describe(views: &AccountViews) -> String {
+    pending_since_ms(views).map_or_else(String::new, |since_ms| {
+        format!(
+            "\nA recovery of this account began at {}. After its wait, a new device can get access.\n\
+             If the owner did not begin it, run `quorate recover veto` on a device of the account now.",
+            time(since_ms)
+        )
+    })
 }

@@ -1,6 +1,6 @@
 //! Changes to an account: signed here, sent to the custodians, confirmed by them.
 
-use super::forks;
+use super::{forks, recover};
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
@@ -244,6 +244,14 @@ impl<'a> Session<'a> {
             let tip = tip.unwrap_or(self.keystore.tip);
             if races == 0 && !self.context.global.json && forks::is_disputed(&self.views) {
                 remark("This account has a fork that is not settled; see `quorate device list`.");
+            }
+            let can_veto = self.keystore.enrolled && change != AccountChange::Veto;
+            if races == 0
+                && !self.context.global.json
+                && can_veto
+                && recover::pending_since_ms(&self.views).is_some()
+            {
+                remark("A recovery of this account has begun; see `quorate device list`.");
             }
             if self.authorities.is_none() && !change.restricts() {
                 let path = self.keystore.dir.join("request.json");

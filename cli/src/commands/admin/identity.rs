@@ -4,8 +4,8 @@
 
 use crate::commands::Context;
 use crate::commands::accounts::device::save_card;
-use crate::commands::accounts::forks;
 use crate::commands::accounts::session::BYPASSED;
+use crate::commands::accounts::{forks, recover};
 use crate::commands::entity::{SEND_DESCRIPTOR, failed, open};
 use crate::output::time;
 use quorate_authz::chain::ChainId;
@@ -140,8 +140,9 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
             authority(&at.authority)?;
             let registry = at.registry.open(&at.authority, context)?.direct;
             let views = registry.views(&at.account).await?;
-            let fork = forks::describe(&views);
-            let next = format!("The person gives it to `quorate recover begin --card`{fork}");
+            let (fork, recovery) = (forks::describe(&views), recover::describe(&views));
+            let next =
+                format!("The person gives it to `quorate recover begin --card`{fork}{recovery}");
             save_card(&registry.card_of(at.account, &views)?, &out, &next, context)
         }
         IdentityCommand::Revoke { at, device } => revoke(&at, device, context).await,

@@ -196,7 +196,11 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     let early = new.with_home(&["recover", "finish"]);
     assert_ne!(early.code, Some(0), "{early:?}");
     assert!(early.err.contains("too_early"), "{early:?}");
-    // An existing device vetoes the recovery.
+    // An existing device sees the recovery and vetoes it.
+    for command in ["list", "fetch"] {
+        let shown = world.quorate_as("anna", &["device", command]);
+        assert!(shown.out.contains("quorate recover veto"), "{shown:?}");
+    }
     let vetoed = world.quorate_as("anna", &["--json", "recover", "veto"]);
     assert_eq!(json(&vetoed)["done"], true);
     let ended = new.with_home(&["recover", "finish"]);
