@@ -224,6 +224,11 @@ impl Custodians {
         let mut last = "it has no endpoints".to_owned();
         // A long poll says nothing about latency.
         let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
+        let attempt_ms = match request {
+            // A custodian holds its answer for up to 3 s while it waits for cosignatures.
+            CustodianRequest::ChatStatement(_) | CustodianRequest::AccountStatement(_) => wait_ms,
+            _ => ATTEMPT_MS_MAX,
+        };
         // The loop cannot spin: each turn returns, sleeps or takes a round trip.
         while !nodes.is_empty() && self.clock.mono() < deadline {
             let node = pick(&mut self.state(id), &nodes);
@@ -231,7 +236,7 @@ impl Custodians {
             let sent = self.clock.mono();
             let reply = tokio::select! {
                 biased;
-                reply = self.attempt(id, node, request, left.min(ATTEMPT_MS_MAX)) => reply,
+                reply = self.attempt(id, node, request, left.min(attempt_ms)) => reply,
                 () = self.replaced(id, node, &nodes), if !held && nodes.len() > 1 => {
                     Err(format!("node {node} lost its leadership"))
                 }

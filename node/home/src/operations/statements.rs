@@ -359,7 +359,15 @@ async fn send(
         ChainId::Chat(_) => CustodianRequest::ChatStatement(body),
         ChainId::Account(_) => CustodianRequest::AccountStatement(body),
     };
-    ask(cx, custodian, chain, &request, deadline.saturating_sub(cx.clock.mono())).await
+    let left_ms = || deadline.saturating_sub(cx.clock.mono());
+    let reply = ask(cx, custodian, chain, &request, left_ms()).await?;
+    // The cosignatures may still arrive before the deadline.
+    if reply.as_ref().is_err_and(|why| why.code == UNCONFIRMED)
+        && let Some(Ok(tip)) = ask(cx, custodian, chain, &request, left_ms()).await
+    {
+        return Some(Ok(tip));
+    }
+    Some(reply)
 }
 
 fn request_for(cx: &Access, statement: &Envelope) -> StatementRequest {

@@ -211,3 +211,22 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
         world.d.stop(&node(custodian, 1)).unwrap();
     }
 }
+
+#[test]
+fn removals_follow_each_other_while_cosignatures_are_missing() {
+    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    json(&world.quorate(&["--json", "login", "--name", "anna"]));
+    let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
+    let chat = of(&chat, "id");
+    for name in ["bo", "cem"] {
+        json(&world.quorate(&["--json", "login", "--name", name]));
+        json(&world.quorate_as("anna", &["--json", "chat", "add", chat, name]));
+    }
+    world.d.stop(&node(CUSTODIANS[2], 1)).unwrap();
+    for name in ["bo", "cem"] {
+        let removed = world.quorate_as("anna", &["chat", "remove", chat, name]);
+        assert!(removed.err.contains("it is in force here"), "{removed:?}");
+        let read = world.quorate_as(name, &["message", "history", chat]);
+        assert_eq!(read.code, Some(7), "{read:?}");
+    }
+}
