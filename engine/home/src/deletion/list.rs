@@ -105,7 +105,6 @@ pub struct Survivors {
 
 impl Survivors {
     /// Collects them from one view. Returns `None` if the epoch is open or has another key.
-
     pub fn collect(kv: &dyn KvRead, opener: &mut Opener) -> KvResult<Option<Self>> {
         let (replaces, deployment, chat) = (opener.key, opener.deployment, opener.key.chat);
         let closed = read::epoch_of(kv, &replaces)?.filter(|(_, row)| row.closed_ms.is_some());
