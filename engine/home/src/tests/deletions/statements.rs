@@ -32,7 +32,7 @@ fn group() -> Scene {
 fn change_members(s: &mut Scene, change: ChatChange) {
     let payload = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
-        number: 1,
+        number: s.row().head.head.number + 1,
         previous: s.row().head.head.hash,
         at_ms: s.now,
         account: account(1),
