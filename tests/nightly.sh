@@ -11,8 +11,8 @@
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
-#   smoke         five short runs with common faults
-#   chaos         ten runs of five minutes with mixed faults
+#   smoke         six short runs with common faults
+#   chaos         twelve runs of five minutes with mixed faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
 #   package       the release programs and their size limit
 set -euo pipefail
