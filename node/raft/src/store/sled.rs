@@ -36,6 +36,17 @@ fn marker(path: &Path) -> PathBuf {
     path.with_extension(CLEAN_MARKER)
 }
 
+/// Waits up to 10 s for sled's threads, which can keep the lock after a database was dropped.
+fn wait_until_unlocked(path: &Path) {
+    let Ok(file) = std::fs::File::open(path.join("db")) else { return };
+    for _ in 0..1_000 {
+        if file.try_lock().is_ok() {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
+
 impl SledStore {
     fn err<E: std::fmt::Display>(&self, what: &'static str) -> impl Fn(E) -> StoreError {
         backend(&self.path, what)
@@ -52,6 +63,7 @@ impl SledStore {
             std::fs::remove_file(&clean).map_err(backend(path, "opening"))?;
         }
         files::sync_parent(path).map_err(backend(path, "syncing"))?;
+        wait_until_unlocked(path);
         let db = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes as u64)
