@@ -45,13 +45,15 @@ fn known(call: &str) -> Result<(), String> {
 fn commands_that_the_pages_name_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut pages = vec![root.join("README.md")];
-    for entry in ["docs", "docs/audit"].iter().flat_map(|dir| root.join(dir).read_dir().unwrap()) {
+    let folders = ["docs", "docs/audit", "docs/operations"];
+    for entry in folders.iter().flat_map(|dir| root.join(dir).read_dir().unwrap()) {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|e| e == "md") {
             pages.push(path);
         }
     }
     let readme = std::fs::read_to_string(&pages[0]).unwrap();
+    let guide = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
     let (mut tried, mut missing) = (0, Vec::new());
     for page in pages {
         let name = page.strip_prefix(root).unwrap().to_str().unwrap();
@@ -62,11 +64,11 @@ fn commands_that_the_pages_name_exist() {
                 missing.extend(known(&call).err());
             }
         }
-        // The README must link to every page.
-        assert!(
-            name == "README.md" || readme.contains(&format!("({name})")),
-            "README.md does not name {name}"
-        );
+        let (index, link) = match name.strip_prefix("docs/") {
+            Some(link) if link.starts_with("operations/") => (&guide, link),
+            _ => (&readme, name),
+        };
+        assert!(name == "README.md" || index.contains(&format!("({link})")), "no link to {name}");
     }
     assert!(tried > 15, "found only {tried} calls");
     assert!(missing.is_empty(), "{missing:?}");

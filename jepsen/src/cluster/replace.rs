@@ -1,4 +1,4 @@
-//! Replaces a home node whose disk is lost or rolled back, following docs/operations.md.
+//! Replaces a home node whose disk is lost or rolled back, following docs/operations/nodes.md.
 
 use super::layout::NodePlace;
 use super::quorate::retry;

@@ -1,7 +1,7 @@
 //! Faults that copy disk images: rollbacks and theft.
 //!
 //! A rolled-back home node must not continue under its old id, and is replaced. A rolled-back
-//! custodian must stop serving until all custodians accept the loss (docs/operations.md).
+//! custodian must stop serving until all custodians accept the loss (docs/operations/incidents.md).
 
 use super::{Injection, Nemesis, Random, home_node, one_custodian};
 use crate::cluster::quorate::retry;

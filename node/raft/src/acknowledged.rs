@@ -68,7 +68,7 @@ impl fmt::Display for Rollback {
 pub fn advice(cluster: &str, node: NodeId) -> String {
     format!(
         "restore its latest disk, or start a new node and run `quorate cluster replace-node \
-         {cluster} --node {node} --with ID --address HOST:PORT` (docs/operations.md, a node \
+         {cluster} --node {node} --with ID --address HOST:PORT` (docs/operations/nodes.md, a node \
          comes back with an old disk)"
     )
 }

@@ -367,7 +367,7 @@ impl Custodian {
             out.push(format!(
                 "CLOSED since log entry {entry}: other custodians cosigned entries of this log that it no longer has. It was \
                  rolled back, and may have forgotten freezes and shreds: nothing is released until its officers accept the loss \
-                 (`quorate officer propose … accept-checkpoint`, docs/operations.md)"
+                 (`quorate officer propose … accept-checkpoint`, docs/operations/incidents.md)"
             ));
         }
         for lag in lags.iter().filter(|l| l.age_ms > ms(COSIGNING_LAG_WARN)) {

@@ -49,7 +49,7 @@ kinds! {
     OVERLOADED = 503, "overloaded", "The node is busy", RETRY;
     UNAVAILABLE = 503, "unavailable", "Temporarily unavailable", RETRY;
     NOT_LEADER = 503, "not_leader", "This node is not the leader",
-        "no leader is known: wait for an election, or see docs/operations.md if a majority is lost";
+        "no leader is known: wait for an election, or see docs/operations/nodes.md if a majority is lost";
     TIMEOUT = 504, "timeout", "The request took too long", RETRY;
 
     // Grants and sessions
@@ -109,7 +109,7 @@ kinds! {
         "check the id; GET /v1/officers lists proposals, and GET /v1/orders lists orders";
     WRONG_ROLE = 409, "not_here", "Not for this kind of node", "send it to the right cluster";
     REFUSED = 409, "refused", "Refused in this state",
-        "check GET /v1/cluster and GET /v1/status; docs/operations.md has the order of steps";
+        "check GET /v1/cluster and GET /v1/status; docs/operations/nodes.md has the order of steps";
     NO_QUORUM = 409, "no_quorum", "Too few custodians release their shares",
         "ask the officers of these custodians, then retry; custodians log every attempt";
 

@@ -34,7 +34,7 @@ pub fn disk_advice(reason: &str, voters: usize) -> String {
     } else {
         return format!(
             "the disk failed, or the data on it is damaged. Keep the data directory, and check the \
-             device and its free space. {} (docs/operations.md, a disk fails)",
+             device and its free space. {} (docs/operations/nodes.md, a disk fails)",
             after_damage(voters)
         );
     };

@@ -56,7 +56,7 @@ impl Fatal {
     pub fn duplicate() -> Self {
         Self::exit(EXIT_STARTED_TWICE, "another process runs as this node", |_, _| {
             "the cluster continues with the other process; do not start this copy again. To add a \
-             node, create one with `new-node` (docs/operations.md, a node was started twice)"
+             node, create one with `new-node` (docs/operations/nodes.md, a node was started twice)"
                 .into()
         })
     }

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Duration;
 
-/// Freezes `scope` with the function `op` from docs/operations.md.
+/// Freezes `scope` with the function `op` from docs/operations/reference.md.
 fn freeze(world: &World, custodian: &str, scope: &str) {
-    let page = read(&root().join("docs/operations.md"));
+    let page = read(&root().join("docs/operations/reference.md"));
     let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
     let function = blocks.find(|block| block.starts_with("op()")).unwrap();
     let at = world.d.node(&node(custodian, 1)).operator;
