@@ -1,0 +1,76 @@
+//! Tells a restored home what happened to its chats after the backup.
+
+use crate::state::view::{self, Held};
+use crate::state::{chains, epochs, erasure, rows};
+use quorate_authz::chain::ChainId;
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_authz::orders::StoredEpoch;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{ChatId, HomeId, KeyId};
+use quorate_protocol::backup::{
+    CHATS_PER_PAGE, HeldChats, INVENTORY_KEYS_MAX, Inventory, InventoryRequest, RECENT_KEYS_MAX,
+    ShareState,
+};
+
+fn state(kv: &dyn KvRead, home: &HomeId, key: &KeyId) -> Result<ShareState, KvError> {
+    Ok(match view::share(kv, key)? {
+        Held::Share(row) if row.home != *home => ShareState::Unknown,
+        Held::Tombstone(stone) if stone.cause == rows::TombstoneCause::Moved => ShareState::Unknown,
+        Held::Share(_) if erasure::pending(kv, key)?.is_none() => ShareState::Held,
+        Held::Share(_) | Held::Tombstone(_) => ShareState::Destroyed,
+        Held::Nothing => ShareState::Unknown,
+    })
+}
+
+/// Returns a chat's keys, the newest epoch first, or none unless one is held for `home`.
+fn keys_of(kv: &dyn KvRead, home: &HomeId, chat: &ChatId) -> Result<Vec<StoredEpoch>, KvError> {
+    let stored = epochs::scan(kv, chat, 0..ADMIN_EPOCH, INVENTORY_KEYS_MAX, true)?;
+    for one in &stored {
+        if state(kv, home, &one.key)? == ShareState::Held {
+            return Ok(stored);
+        }
+    }
+    Ok(Vec::new())
+}
+
+pub fn inventory(
+    kv: &dyn KvRead,
+    home: &HomeId,
+    asked: &InventoryRequest,
+) -> Result<Inventory, KvError> {
+    let keys = asked.keys.iter().take(INVENTORY_KEYS_MAX).map(|key| state(kv, home, key));
+    let keys = keys.collect::<Result<_, _>>()?;
+    let stored = keys_of(kv, home, &asked.chat)?;
+    if stored.is_empty() {
+        return Ok(Inventory { keys, ..Inventory::default() });
+    }
+    let recent = stored.iter().filter(|one| one.stored_ms >= asked.since_ms);
+    Ok(Inventory {
+        keys,
+        recent: recent.map(|one| (one.epoch, one.key)).take(RECENT_KEYS_MAX).collect(),
+        holds_any: true,
+        statements: chains::statements(kv, &ChainId::Chat(asked.chat), asked.from_statement)?,
+    })
+}
+
+pub fn held_chats(
+    kv: &dyn KvRead,
+    home: &HomeId,
+    after: Option<ChatId>,
+) -> Result<HeldChats, KvError> {
+    let [from, to] =
+        [after.unwrap_or(ChatId([0; 32])), HeldChats::END].map(|id| rows::chat_key(&id));
+    let mut page = HeldChats { chats: Vec::new(), until: HeldChats::END };
+    for (count, (key, _)) in
+        (1..).zip(kv.scan(&[&from[..], &[0]].concat(), &to, CHATS_PER_PAGE, false)?)
+    {
+        let chat = ChatId(rows::suffix(&key, 1)?);
+        if !keys_of(kv, home, &chat)?.is_empty() {
+            page.chats.push(chat);
+        }
+        if count == CHATS_PER_PAGE {
+            page.until = chat;
+        }
+    }
+    Ok(page)
+}

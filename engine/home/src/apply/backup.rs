@@ -1,0 +1,217 @@
+//! Records backups, and builds a shard from one. [`crate::backup`] describes the steps.
+
+use crate::apply::context::Context;
+use crate::apply::deletions::{erasure, rekey, remove};
+use crate::apply::{accounts, epochs, members, objects, services};
+use crate::backup::{RestoreRow, restore_row};
+use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
+use crate::deletion::list::candidates;
+use crate::deletion::rows::epoch_prefix;
+use crate::objects::{ObjectRef, UploadStep};
+use crate::read;
+use crate::rows::{self, BackupState, KvResult, Meta, table};
+use quorate_authz::service::service_id;
+use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
+use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChatLoss, PartRows};
+use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeSet;
+
+/// How long the report of a restore is kept.
+const REPORT_MS: u64 = 30 * 24 * 3600 * 1000;
+
+pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
+    let state = &mut cx.meta.backup;
+    match step {
+        BackupStep::Restore(backup_ms, step) => return restore(cx, backup_ms, step),
+        BackupStep::Begun { at_ms } => state.begun_ms = Some(at_ms),
+        BackupStep::Completed { at_ms, .. } if state.begun_ms != Some(at_ms) => {
+            return Ok(Reply::invalid("another backup has begun meanwhile; run one at a time"));
+        }
+        BackupStep::Completed { at_ms, index } => state.newest = Some((at_ms, index)),
+        BackupStep::Disable => *state = BackupState::default(),
+        BackupStep::EndWaits => erasure::end_backup_waits(cx)?,
+    }
+    Ok(Reply::Done)
+}
+
+fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResult<Reply> {
+    let parts = match restore_row(cx.kv)? {
+        Some(row) if row.backup_ms == backup_ms && cx.meta.backup.restoring => row.parts,
+        Some(row) if row.backup_ms == backup_ms => return Ok(Reply::Done),
+        None if step == RestoreStep::Begin && cx.meta.is_unused() => 0,
+        _ => return Ok(Reply::invalid("this home has other data; restore into new, empty nodes")),
+    };
+    match step {
+        RestoreStep::Begin => {
+            // Without a sweep time, nodes keep the chunks whose rows have not arrived yet.
+            (cx.meta.backup.restoring, cx.meta.sweep_ms) = (true, 0);
+            rows::put(cx.kv, &[table::RESTORE], &RestoreRow { backup_ms, parts })?;
+        }
+        RestoreStep::Part { number, .. } if number < parts => {}
+        RestoreStep::Part { number, .. } if number > parts => {
+            return Ok(Reply::invalid(format!("part {parts} must be loaded first")));
+        }
+        RestoreStep::Part { rows, .. } => {
+            match rows {
+                Ok(file) if !load(cx, &file.0)? => {
+                    return Ok(Reply::invalid("the part is malformed"));
+                }
+                Ok(_) => {}
+                Err(lost) => {
+                    for (chat, count) in lost {
+                        cx.meta.records = cx.meta.records.saturating_sub(count);
+                        report(cx, &chat, &|loss| {
+                            loss.damaged_records = loss.damaged_records.saturating_add(count)
+                        })?;
+                    }
+                }
+            }
+            rows::put(cx.kv, &[table::RESTORE], &RestoreRow { backup_ms, parts: parts + 1 })?;
+        }
+        RestoreStep::Damaged(chat, blob) => {
+            cx.kv.put(&rows::object_key(table::RESTORE, &ObjectRef { chat, blob }), &[])?;
+        }
+        RestoreStep::Statements(chat, deployment, statements) => {
+            for statement in statements {
+                if !members::adopt(cx, &chat, deployment, statement)? {
+                    report(cx, &chat, &|loss| loss.members_outdated = true)?;
+                    break;
+                }
+            }
+            accounts::end_if_orphaned(cx, &chat)?;
+        }
+        RestoreStep::DropEpoch(chat, epoch) => drop_epoch(cx, chat, epoch)?,
+        RestoreStep::DropChat(chat) => {
+            remove::end_chat(cx, &chat, None)?;
+            report(cx, &chat, &|loss| loss.deleted_later = true)?;
+        }
+        RestoreStep::Settle { chat, orphans, unconfirmed_epochs } => {
+            remove_damaged(cx, &chat)?;
+            settle(cx, chat, &orphans)?;
+            report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
+        }
+        RestoreStep::Finish => {
+            // Only the lost home knew which credentials were revoked after the backup.
+            for row in read::services(cx.kv)? {
+                services::change(cx, ServiceChange::End { service: service_id(&row.key.public) })?;
+            }
+            let (begun_ms, newest) = (Some(backup_ms), Some((backup_ms, 0)));
+            cx.meta.backup = BackupState { begun_ms, newest, restoring: false };
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Stores a part's rows. Returns false, and stores nothing, if it is malformed.
+fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
+    let Ok(mut part) = codec::decode::<PartRows>("part", BACKUP_VERSION, file) else {
+        return Ok(false);
+    };
+    if let Some((key, value)) = part.extract_if(.., |(key, _)| key.0 == [table::META]).last() {
+        let Ok(saved) = rows::decode::<Meta>(&key.0, &value.0) else { return Ok(false) };
+        cx.meta = Meta {
+            time_ms: cx.now.max(saved.time_ms),
+            sweep_ms: 0,
+            backup: cx.meta.backup,
+            ..saved
+        };
+    }
+    for (Binary(mut key), Binary(value)) in part {
+        // Indexes of the old raft log precede all of this one.
+        if let Some([table::UNREPLICATED | table::AWAITS_BACKUP, index @ ..]) =
+            key.first_chunk_mut::<9>()
+        {
+            index.fill(0);
+        }
+        cx.kv.put(&key, &value)?;
+    }
+    Ok(true)
+}
+
+fn report(cx: &mut Context<'_>, chat: &ChatId, change: &dyn Fn(&mut ChatLoss)) -> KvResult<()> {
+    let key = rows::key(table::LOSS, &[&chat.0]);
+    let mut loss: ChatLoss = rows::get(cx.kv, &key)?.unwrap_or_default();
+    change(&mut loss);
+    if loss == ChatLoss::default() {
+        return cx.kv.delete(&key);
+    }
+    rows::put(cx.kv, &key, &loss)?;
+    cx.forget_at(cx.now.saturating_add(REPORT_MS), &key)
+}
+
+/// Removes an object or an upload. Returns the number of removed objects.
+fn drop_object(cx: &mut Context<'_>, of: ObjectRef) -> KvResult<u64> {
+    match read::object(cx.kv, &of)? {
+        Some(_) => remove::remove_object(cx, &of).map(|()| 1),
+        None => objects::step(cx, UploadStep::Abandon(of)).map(|_| 0),
+    }
+}
+
+/// Deletes the first row with this prefix, and returns its key.
+fn take_first(cx: &mut Context<'_>, prefix: &[u8]) -> KvResult<Option<Vec<u8>>> {
+    let first = cx.kv.scan(prefix, &rows::prefix_end(prefix), 1, false)?.pop();
+    first.map(|(key, _)| cx.kv.delete(&key).map(|()| key)).transpose()
+}
+
+fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+    while let Some(key) = take_first(cx, &rows::key(table::RESTORE, &[&chat.0]))? {
+        let count = drop_object(cx, read::object_ref(&key, 1)?)?;
+        report(cx, chat, &|loss| loss.damaged_objects += count)?;
+    }
+    Ok(())
+}
+
+fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()> {
+    let Some(row) = read::epoch(cx.kv, &chat, epoch)? else { return Ok(()) };
+    let mut count = 0;
+    let (ids, others) = candidates(cx.kv, &chat, epoch, row.first)?;
+    for item in ids.map(|id| ListItem::Record(id, 0)).chain(others) {
+        match item {
+            ListItem::Object(blob) => count += drop_object(cx, ObjectRef { chat, blob })?,
+            ListItem::Record(id, _) => {
+                if read::record(cx.kv, &chat, id)?.is_some_and(|record| record.epoch == epoch) {
+                    count += u64::from(remove::remove_message(cx, &chat, id)?.is_some());
+                }
+            }
+        }
+    }
+    let unsealed = epoch_prefix(table::UNSEALED, &chat, epoch);
+    while let Some(key) = take_first(cx, &unsealed)? {
+        cx.kv.delete(&rows::key(table::REMOVED_TEXT, &[&chat.0, &key[unsealed.len()..]]))?;
+    }
+    rekey::end_epoch(cx, &chat, epoch, None)?;
+    report(cx, &chat, &|loss| loss.destroyed += count)
+}
+
+fn settle(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> KvResult<()> {
+    let Some(before) = cx.chat(&chat)? else {
+        let is_unknown = read::cleared(cx.kv, &chat)?.is_none();
+        return report(cx, &chat, &|loss| loss.created_later = is_unknown);
+    };
+    if let Some((_, key_id)) = before.intent {
+        epochs::abandon(cx, KeyRef { chat, key_id })?;
+    }
+    // The lost home may have written more under this key, with ids that are now used again.
+    if let Some((_, key_id)) = before.last {
+        epochs::close(cx, KeyRef { chat, key_id })?;
+        cx.note_refused(&KeyRef { chat, key_id }, None)?;
+    }
+    let mut row = cx.chat(&chat)?.unwrap_or(before);
+    let (mut later, mut reverted) = (BTreeSet::new(), BTreeSet::new());
+    for &(epoch, key_id) in orphans {
+        cx.kv.put(&[&epoch_prefix(table::ORPHAN, &chat, epoch)[..], &key_id.0].concat(), &[])?;
+        match read::epoch(cx.kv, &chat, epoch)? {
+            None => later.insert(epoch),
+            Some(known) => !known.ended && reverted.insert(epoch),
+        };
+        // Memberships and orders refer to epoch numbers, so none is used twice.
+        if row.last.is_none_or(|(last, _)| last < epoch) {
+            row.last = Some((epoch, key_id));
+        }
+    }
+    cx.put_chat(&chat, &row)?;
+    report(cx, &chat, &|loss| {
+        (loss.later_epochs, loss.reverted_epochs) = (later.len() as u64, reverted.len() as u64);
+    })
+}

@@ -1,0 +1,178 @@
+//! Decides from the custodians' inventories how a restored chat must change.
+//!
+//! Only a report of a blocking set counts. Such a set could withhold the chat's keys anyway.
+
+use crate::command::RestoreStep;
+use crate::deletion::read::record_for;
+use crate::read;
+use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
+use quorate_authz::envelope::Envelope;
+use quorate_core::policy::Policy;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{AccountId, ChatId, CustodianId, DeploymentId, EpochNo, WallMs};
+use quorate_protocol::backup::{
+    CHATS_PER_PAGE, HeldChats, INVENTORY_KEYS_MAX, Inventory, InventoryRequest, RECENT_KEYS_MAX,
+    SampledRecord, ShareState,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Allows for custodians' clocks that are behind the home's.
+const CLOCK_SLACK_MS: u64 = 3600 * 1000;
+
+pub type Answers<T> = BTreeMap<CustodianId, T>;
+
+fn those<T>(answers: &Answers<T>, says: impl Fn(&T) -> bool) -> BTreeSet<CustodianId> {
+    answers.iter().filter(|(_, answer)| says(answer)).map(|(id, _)| id.clone()).collect()
+}
+
+fn blocks(policy: &Policy, set: &BTreeSet<CustodianId>) -> bool {
+    !policy.satisfied_by(&(&policy.custodians() - set))
+}
+
+/// Whether the answers of these custodians allow a decision.
+pub fn suffice(policy: &Policy, answered: &BTreeSet<CustodianId>) -> bool {
+    policy.satisfied_by(answered) && blocks(policy, answered)
+}
+
+/// Returns the items that a blocking set lists among its first `limit`.
+fn agreed<T, I: Ord + Copy>(
+    policy: &Policy,
+    answers: &Answers<T>,
+    limit: usize,
+    list: impl Fn(&T) -> &[I],
+) -> Vec<I> {
+    let mut listed = BTreeMap::<I, BTreeSet<CustodianId>>::new();
+    for (custodian, answer) in answers {
+        for item in list(answer).iter().take(limit) {
+            listed.entry(*item).or_default().insert(custodian.clone());
+        }
+    }
+    listed.into_iter().filter(|(_, by)| blocks(policy, by)).map(|(item, _)| item).collect()
+}
+
+/// Merges the home's next chats, in order, with the custodians' pages.
+pub fn next_chats(policy: &Policy, own: &[ChatId], answers: &Answers<HeldChats>) -> HeldChats {
+    let is_covered = |until: &ChatId| suffice(policy, &those(answers, |page| page.until >= *until));
+    let theirs = answers.values().map(|page| page.until).filter(is_covered).max();
+    let until = theirs
+        .into_iter()
+        .chain(own.get(CHATS_PER_PAGE - 1).copied())
+        .min()
+        .unwrap_or(HeldChats::END);
+    let mut chats =
+        BTreeSet::from_iter(agreed(policy, answers, CHATS_PER_PAGE, |page| &page.chats[..]));
+    chats.extend(own);
+    HeldChats { chats: chats.range(..=until).copied().collect(), until }
+}
+
+/// The comparison of one chat.
+pub struct Comparison {
+    pub request: InventoryRequest,
+    epochs: Vec<(EpochNo, EpochRow)>,
+    tip: Option<[u8; 32]>,
+    /// Whether an epoch that got a new key is dropped, although its old key still exists.
+    drops_changed: bool,
+}
+
+impl Comparison {
+    pub fn new(
+        kv: &dyn KvRead,
+        chat: ChatId,
+        backup_ms: WallMs,
+        drops_changed: bool,
+    ) -> KvResult<Self> {
+        let prefix = rows::key(table::EPOCH, &[&chat.0]);
+        let epochs = rows::scan_some(kv, &prefix, None, INVENTORY_KEYS_MAX, |key, value| {
+            let (epoch, row): (_, EpochRow) = (rows::tail(key, 33)?, rows::decode(key, value)?);
+            Ok((row.opened_ms.is_some() && !row.ended).then(|| (u32::from_be_bytes(epoch), row)))
+        })?;
+        let tip = read::chat(kv, &chat)?.map(|row| row.head.head);
+        let request = InventoryRequest {
+            chat,
+            keys: epochs.iter().map(|(_, row)| row.key_id).collect(),
+            since_ms: backup_ms.saturating_sub(CLOCK_SLACK_MS),
+            from_statement: tip.map_or(u64::MAX, |tip| tip.number),
+        };
+        Ok(Self { request, epochs, drops_changed, tip: tip.map(|tip| tip.hash.0) })
+    }
+
+    /// Returns the agreed statements from the home's tip on, without that tip itself.
+    fn statements(&self, policy: &Policy, answers: &Answers<Inventory>) -> Vec<Envelope> {
+        let at = |n: usize| {
+            let versions = answers.values().filter_map(|answer| answer.statements.get(n));
+            let support = |s| those(answers, |answer| answer.statements.get(n) == Some(s));
+            let best = versions.max_by_key(|s| support(*s).len());
+            best.filter(|s| blocks(policy, &support(*s))).cloned()
+        };
+        (0..).map_while(at).filter(|statement| Some(statement.hash()) != self.tip).collect()
+    }
+
+    /// Returns the steps to commit, in order. `policy` is the one for new epochs.
+    pub fn decide(
+        &self,
+        kv: &dyn KvRead,
+        (deployment, policy): (DeploymentId, &Policy),
+        answers: &Answers<Inventory>,
+    ) -> KvResult<Vec<RestoreStep>> {
+        let (chat, mut steps, mut unconfirmed_epochs) = (self.request.chat, Vec::new(), 0);
+        for (n, (epoch, row)) in self.epochs.iter().enumerate() {
+            let [held, destroyed] = [ShareState::Held, ShareState::Destroyed]
+                .map(|state| those(answers, |answer| answer.keys.get(n) == Some(&state)));
+            // The shares may have moved to the present policy after the backup.
+            let former = read::policy(kv, &row.policy)?.map(|(policy, _)| policy);
+            let either = || former.iter().chain([policy]);
+            if either().any(|policy| policy.satisfied_by(&held)) {
+                continue;
+            }
+            match either().any(|policy| blocks(policy, &destroyed)) {
+                true => steps.push(RestoreStep::DropEpoch(chat, *epoch)),
+                false => unconfirmed_epochs += 1,
+            }
+        }
+        let is_all_destroyed = !steps.is_empty() && steps.len() == self.epochs.len();
+        if is_all_destroyed && blocks(policy, &those(answers, |answer| !answer.holds_any)) {
+            return Ok(vec![RestoreStep::DropChat(chat)]);
+        }
+        let statements = self.statements(policy, answers);
+        if !statements.is_empty() {
+            steps.push(RestoreStep::Statements(chat, deployment, statements));
+        }
+        let mut orphans = Vec::new();
+        for (epoch, key_id) in agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
+        {
+            let is_opening =
+                read::epoch(kv, &chat, epoch)?.is_some_and(|row| row.opened_ms.is_none());
+            if is_opening
+                || read::key_split(kv, &key_id)?.is_none_or(|split| split.abandoned_ms.is_some())
+            {
+                orphans.push((epoch, key_id));
+            }
+        }
+        let is_dropped =
+            |epoch: &EpochNo| self.drops_changed && orphans.iter().any(|(of, _)| of == epoch);
+        let changed = self.epochs.iter().map(|(epoch, _)| *epoch).filter(is_dropped);
+        steps.extend(changed.map(|epoch| RestoreStep::DropEpoch(chat, epoch)));
+        steps.push(RestoreStep::Settle { chat, orphans, unconfirmed_epochs });
+        Ok(steps)
+    }
+}
+
+/// Compares a backup's row with the stored record, unless that was removed or edited.
+pub fn sample(
+    kv: &dyn KvRead,
+    (key, value): (&[u8], &[u8]),
+    reader: Option<AccountId>,
+) -> KvResult<Option<SampledRecord>> {
+    let (chat, id) = (ChatId(rows::field(key, 1)?), u64::from_be_bytes(rows::tail(key, 33)?));
+    let saved: RecordRow = rows::decode(key, value)?;
+    let is_unedited = |row: &RecordRow| (row.revision, row.epoch) <= (saved.revision, saved.epoch);
+    let Some(row) = read::record(kv, &chat, id)?.filter(is_unedited) else { return Ok(None) };
+    let mut is_readable = false;
+    if let Some(reader) = reader
+        && let Some(member) = read::member(kv, &chat, &reader)?
+    {
+        is_readable =
+            member.from_epoch <= row.epoch && record_for(kv, &chat, &reader, id)?.is_some();
+    }
+    Ok(Some(SampledRecord { chat, id, is_equal: row == saved, is_readable }))
+}

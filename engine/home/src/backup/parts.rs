@@ -1,0 +1,77 @@
+//! Divides a shard's rows into parts.
+//!
+//! A row's own key and size decide whether a part ends after it. So a change affects only the part
+//! around it, and the next backup reuses all others.
+
+use crate::read;
+use crate::rows::{self, KvResult, table};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, codec};
+use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows};
+
+/// Tables that describe one cluster and not its data. A backup omits them.
+pub const LOCAL_TABLES: &[u8] = &[table::RESTORE, table::LOSS, table::PLACEMENT];
+
+const PART_BYTES_MEAN: usize = 256 << 10;
+/// A part ends with the row that reaches this size.
+const PART_BYTES_MAX: usize = 1 << 20;
+const PAGE_PARTS_MAX: usize = 64;
+/// A page ends with the part that reaches this number of chats and chunks.
+const PAGE_ITEMS_MAX: usize = 16_384;
+/// Rows read at once. Each can have a mebibyte.
+const STEP: usize = 32;
+
+fn rows_after(kv: &dyn KvRead, after: &[u8]) -> KvResult<PartRows> {
+    let (mut part, mut bytes, mut from) = (PartRows::new(), 0, [after, &[0]].concat());
+    let is_record = |key: &[u8]| key[0] == table::RECORD;
+    loop {
+        let found = kv.scan(&from, &[u8::MAX], STEP, false)?;
+        let Some((last, _)) = found.last() else { return Ok(part) };
+        from = [last, &[0][..]].concat();
+        for (key, value) in found.into_iter().filter(|(key, _)| !LOCAL_TABLES.contains(&key[0])) {
+            if part.first().is_some_and(|(first, _)| is_record(&first.0) != is_record(&key)) {
+                return Ok(part);
+            }
+            let size = key.len() + value.len();
+            let draw = u32::from_le_bytes(rows::field(blake3::hash(&key).as_bytes(), 0)?) as usize;
+            part.push((Binary(key), Binary(value)));
+            bytes += size;
+            if draw % PART_BYTES_MEAN < size || bytes >= PART_BYTES_MAX {
+                return Ok(part);
+            }
+        }
+    }
+}
+
+/// Encodes the part after the key `after`, which is empty for the first one.
+pub fn part(kv: &dyn KvRead, after: &[u8]) -> KvResult<Vec<u8>> {
+    Ok(codec::encode(BACKUP_VERSION, &rows_after(kv, after)?))
+}
+
+/// Describes the next parts after the key `after`.
+pub fn index(kv: &dyn KvRead, after: &[u8]) -> KvResult<IndexPage> {
+    let (mut page, mut items) = (IndexPage::new(), 0);
+    while page.len() < PAGE_PARTS_MAX && items < PAGE_ITEMS_MAX {
+        let part = rows_after(kv, page.last().map_or(after, |info| &info.last_key.0))?;
+        let Some((last_key, _)) = part.last() else { break };
+        let (mut records, mut chunks) = (Vec::<(ChatId, u64)>::new(), Vec::new());
+        for (Binary(key), Binary(value)) in &part {
+            match (key[0], records.last_mut()) {
+                (table::RECORD, Some((chat, count))) if key[1..].starts_with(&chat.0) => {
+                    *count += 1
+                }
+                (table::RECORD, _) => records.push((ChatId(rows::field(key, 1)?), 1)),
+                (table::CHUNK, _) => {
+                    let crate::objects::ChunkRef { of, index, tag } = read::chunk_ref(key, value)?;
+                    chunks.push(ChunkName { chat: of.chat, blob: of.blob, index, tag });
+                }
+                _ => {}
+            }
+        }
+        items += records.len() + chunks.len();
+        let file = codec::encode(BACKUP_VERSION, &part);
+        let (hash, bytes) = (blake3::hash(&file).into(), file.len() as u64);
+        page.push(PartInfo { hash, bytes, last_key: last_key.clone(), records, chunks });
+    }
+    Ok(page)
+}

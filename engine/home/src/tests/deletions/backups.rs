@@ -1,0 +1,125 @@
+//! Deletions wait for backups, and a restore follows only what enough custodians report.
+
+use super::scene::Scene;
+use crate::REKEY_WAIT_MS_MAX;
+use crate::backup::compare::{Comparison, next_chats};
+use crate::backup::{losses, parts};
+use crate::command::{BackupStep, Command, Reply, RestoreStep};
+use crate::tests::fixtures::*;
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::{ChatId, KeyId};
+use quorate_protocol::api::{DeletionLevel, KeyStage};
+use quorate_protocol::backup::{Binary, HeldChats, Inventory, ShareState};
+
+fn backed_up() -> Scene {
+    let mut s = Scene::dialogue();
+    s.write(1, "goes");
+    s.write(2, "stays");
+    s.apply(Command::Backup(BackupStep::Begun { at_ms: 1 }));
+    s
+}
+
+fn restore(s: &mut Scene, step: RestoreStep) -> Reply {
+    s.apply(Command::Backup(BackupStep::Restore(1, step)))
+}
+
+/// Replaces the shard by a new one that has loaded its rows, each part twice.
+fn reload(s: &mut Scene) {
+    let (old, mut after) = (std::mem::replace(&mut s.shard, Shard::new(MARGINS)).kv, Vec::new());
+    assert_eq!(restore(s, RestoreStep::Begin), Reply::Done);
+    for (number, info) in (0..).zip(parts::index(&old, &[]).unwrap()) {
+        let step =
+            RestoreStep::Part { number, rows: Ok(Binary(parts::part(&old, &after).unwrap())) };
+        assert_eq!([restore(s, step.clone()), restore(s, step)], [Reply::Done, Reply::Done]);
+        after = info.last_key.0;
+    }
+    assert!(matches!(s.apply(Command::Sweep), Reply::Invalid { .. }));
+}
+
+#[test]
+fn an_old_key_waits_for_a_backup_with_the_switch_but_at_most_a_day() {
+    let mut s = backed_up();
+    let id = s.delete(1, Anyone, &[1]);
+    while s.work_on_keys() {}
+    let index = s.shard.index;
+    s.finish();
+    assert_eq!(s.old_keys(&id)[0].stage, KeyStage::AwaitingBackup);
+    let is_erased_after = |s: &Scene, ms, command| {
+        let mut s = s.clone();
+        s.now += ms;
+        s.apply(command);
+        s.apply(Command::Backup(BackupStep::EndWaits));
+        s.erase_one()
+    };
+    let completed = |at_ms, index| Command::Backup(BackupStep::Completed { at_ms, index });
+    assert!(is_erased_after(&s, 0, completed(1, index)));
+    assert!(!is_erased_after(&s, 0, completed(1, index - 1)));
+    assert!(!is_erased_after(&s, 0, completed(2, index)));
+    assert!(is_erased_after(&s, REKEY_WAIT_MS_MAX, Command::Sweep));
+    assert!(!is_erased_after(&s, REKEY_WAIT_MS_MAX - 1, Command::Sweep));
+    reload(&mut s);
+    assert!(is_erased_after(&s, 0, Command::Backup(BackupStep::Restore(1, RestoreStep::Finish))));
+}
+
+#[test]
+fn a_deleted_chat_waits_for_no_backup() {
+    let mut s = backed_up();
+    let id = s.delete(1, Chat, &[]);
+    s.finish();
+    assert_eq!(s.level(&id), DeletionLevel::Purged);
+}
+
+#[test]
+fn only_a_blocking_set_changes_a_restored_chat() {
+    let compare = |by: &[&str], state, drops_changed| {
+        let mut s = backed_up();
+        assert!(matches!(restore(&mut s, RestoreStep::Begin), Reply::Invalid { .. }));
+        reload(&mut s);
+        let usual =
+            Inventory { keys: vec![ShareState::Held], holds_any: true, ..Inventory::default() };
+        let recent = vec![(0, KeyId([98; 16])), (5, KeyId([99; 16]))];
+        let changed = Inventory { keys: vec![state], recent, ..usual.clone() };
+        let others = policy().custodians().into_iter().map(|c| (c, usual.clone()));
+        let answers = others.chain(by.iter().map(|c| (id(c), changed.clone()))).collect();
+        let comparison = Comparison::new(&s.shard.kv, s.chat, 1, drops_changed).unwrap();
+        let steps = comparison.decide(&s.shard.kv, (DEPLOYMENT, &policy()), &answers).unwrap();
+        for step in steps.iter().chain(&steps).chain([&RestoreStep::Finish]) {
+            assert_eq!(restore(&mut s, step.clone()), Reply::Done);
+        }
+        s.write(1, "new");
+        let (_, loss) = losses(&s.shard.kv, None).unwrap().pop().unwrap_or_default();
+        let counts =
+            [loss.destroyed, loss.reverted_epochs, loss.unconfirmed_epochs, loss.later_epochs];
+        (s.texts(1).len(), s.row().open.unwrap().epoch, counts)
+    };
+    let three = ["br", "ch", "is"];
+    assert_eq!(compare(&three[..2], ShareState::Destroyed, true), (4, 1, [0, 0, 0, 0]));
+    assert_eq!(compare(&three, ShareState::Destroyed, false), (1, 6, [3, 0, 0, 1]));
+    assert_eq!(compare(&three, ShareState::Unknown, false), (4, 6, [0, 1, 1, 1]));
+    assert_eq!(compare(&three, ShareState::Held, false), (4, 6, [0, 1, 0, 1]));
+    assert_eq!(compare(&three, ShareState::Held, true), (1, 6, [3, 0, 0, 1]));
+}
+
+#[test]
+fn a_lying_custodian_cannot_add_skip_or_delay_chats() {
+    let chat = |n| ChatId([n; 32]);
+    let page = |chats: &[u8], until| HeldChats {
+        chats: chats.iter().copied().map(chat).collect(),
+        until: chat(until),
+    };
+    let honest = policy().custodians().into_iter().map(|c| (c, page(&[5], 7)));
+    let answers = honest.chain([(id("br"), page(&[1], 1)), (id("ch"), page(&[], 255))]).collect();
+    assert_eq!(next_chats(&policy(), &[chat(3), chat(9)], &answers), page(&[3, 5], 7));
+}
+
+#[test]
+fn a_removed_row_changes_only_one_part() {
+    let key = |n| crate::rows::record_key(&ChatId([1; 32]), n);
+    let mut kv = MemKv((0..200).map(|n| (key(n), vec![0; 20_000])).collect());
+    let before = parts::index(&kv, &[]).unwrap();
+    assert_eq!(before.iter().map(|info| info.records[0].1).sum::<u64>(), 200);
+    kv.0.remove(&key(3));
+    let new = parts::index(&kv, &[]).unwrap().into_iter().filter(|info| !before.contains(info));
+    assert!(before.len() > 8 && new.count() == 1);
+}

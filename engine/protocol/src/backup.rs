@@ -1,0 +1,236 @@
+//! The files of a home's backup, and the requests that write and restore one.
+//!
+//! ```text
+//!  signed Manifest ──hash──▶ IndexPage ──hash──▶ part: rows of one shard
+//!                                └──────name──▶ signed chunk
+//! ```
+//!
+//! `quorate` moves the files between the operator plane and the target. See `docs/format.md`.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use quorate_authz::envelope::Envelope;
+use quorate_core::crypto::labels;
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, WallMs,
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Format version of all files.
+pub const BACKUP_VERSION: u8 = 1;
+/// Limit for one file, and for one request.
+pub const BACKUP_FILE_BYTES_MAX: usize = 8 << 20;
+/// Chats that one request lists or compares.
+pub const CHATS_PER_PAGE: usize = 64;
+/// Keys of one chat that are compared with the custodians'.
+pub const INVENTORY_KEYS_MAX: usize = 65_536;
+/// Limit for [`Inventory::recent`].
+pub const RECENT_KEYS_MAX: usize = 4096;
+
+/// BLAKE3 of a file.
+pub type PartHash = [u8; 32];
+
+/// Bytes that are base64 in JSON, and raw in files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Binary(pub Vec<u8>);
+
+impl Serialize for Binary {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => to.serialize_str(&BASE64_STANDARD.encode(&self.0)),
+            false => to.serialize_bytes(&self.0),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Binary {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        if !from.is_human_readable() {
+            return serde_bytes::deserialize(from).map(Self);
+        }
+        BASE64_STANDARD
+            .decode(String::deserialize(from)?)
+            .map(Self)
+            .map_err(serde::de::Error::custom)
+    }
+}
+
+/// The content of a part: keys and values, in order.
+pub type PartRows = Vec<(Binary, Binary)>;
+
+/// A manifest or chunk with the signature of a home node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SignedFile {
+    pub made_ms: WallMs,
+    pub payload: Binary,
+    pub certificate: Binary,
+    pub signature: Binary,
+}
+
+impl SignedFile {
+    /// Returns the bytes to sign. A manifest has no `chunk`.
+    pub fn signed_bytes(&self, deployment: &DeploymentId, chunk: Option<ChunkName>) -> Vec<u8> {
+        let hash: PartHash = blake3::hash(&self.payload.0).into();
+        crate::peer::signed(labels::SIGN_BACKUP, &(deployment, chunk, self.made_ms, hash))
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The home's feature level.
+    pub level: u32,
+    /// The instant that the backup shows. It also names the backup.
+    pub at_ms: WallMs,
+    /// The index pages of each shard.
+    pub shards: Vec<Vec<PartHash>>,
+    pub parts: u64,
+    pub records: u64,
+    pub chunks: u64,
+}
+
+/// Describes consecutive parts of a shard.
+pub type IndexPage = Vec<PartInfo>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartInfo {
+    pub hash: PartHash,
+    pub bytes: u64,
+    pub last_key: Binary,
+    /// The number of records of each chat. A part has either only records, or none.
+    pub records: Vec<(ChatId, u64)>,
+    /// The chunks that its rows name.
+    pub chunks: Vec<ChunkName>,
+}
+
+/// One version of one chunk of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkName {
+    pub chat: ChatId,
+    pub blob: BlobId,
+    pub index: u32,
+    pub tag: [u8; 16],
+}
+
+/// The body of `POST /v1/backup`. Every request may be repeated.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupRequest {
+    /// Takes a snapshot on this node, and ends any other. Returns a [`Manifest`] without parts.
+    Begin,
+    /// Uses the snapshot of this time.
+    Snapshot(WallMs, SnapshotRequest),
+    /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted.
+    Chunk(ChunkName),
+    /// Returns the payload of an encoded [`SignedFile`], or null if this home did not sign it.
+    Verify(Option<ChunkName>, Binary),
+    /// Stops making deletions wait for backups.
+    Disable,
+    /// Restores the backup of this time.
+    Restore(WallMs, RestoreRequest),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SnapshotRequest {
+    /// Returns the encoded [`IndexPage`] after a key. It is empty at the end.
+    Index { shard: u32, after: Binary },
+    /// Returns the part after a key.
+    Part { shard: u32, after: Binary },
+    /// Returns an encoded [`SignedFile`].
+    Sign(Manifest),
+    /// Records that the backup is durable and verified, and frees the snapshot.
+    Complete,
+    /// Fails if another backup has begun.
+    IsNewest,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreRequest {
+    /// Closes an empty home. Returns how many parts each shard has; null for a finished shard.
+    Begin { level: u32, shards: u32 },
+    /// Loads the next part, or records that its records are lost.
+    Part { shard: u32, number: u64, rows: Result<Binary, Vec<(ChatId, u64)>> },
+    /// Stores an encoded [`SignedFile`]. If it is invalid, its object counts as lost.
+    Chunk(ChunkName, Binary),
+    /// Brings some chats up to date with the custodians. Returns the next cursor, or null.
+    Compare { after: Option<ChatId>, drops_changed: bool },
+    /// Opens the home.
+    Finish,
+    /// Returns a page of [`ChatLoss`] by chat. It is empty at the end.
+    Losses { after: Option<ChatId> },
+    /// Compares a record's row with the home's. Returns a [`SampledRecord`], or null if it is gone.
+    Sample { key: Binary, value: Binary, reader: Option<AccountId> },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct SampledRecord {
+    pub chat: ChatId,
+    pub id: MessageId,
+    pub is_equal: bool,
+    /// Whether the request's reader may read it.
+    pub is_readable: bool,
+}
+
+/// What a restored home lacks of one chat.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChatLoss {
+    /// Records in damaged or missing parts.
+    pub damaged_records: u64,
+    /// Objects with a damaged or missing chunk.
+    pub damaged_objects: u64,
+    /// Records and objects whose key was destroyed after the backup.
+    pub destroyed: u64,
+    /// Epochs for which too few custodians confirmed a share. Their content is kept.
+    pub unconfirmed_epochs: u64,
+    /// Epochs with a later deletion or edit that had not destroyed the key yet, and is undone.
+    pub reverted_epochs: u64,
+    /// Epochs that began after the backup.
+    pub later_epochs: u64,
+    pub created_later: bool,
+    pub deleted_later: bool,
+    /// A later change of members could not be applied. Custodians still enforce it.
+    pub members_outdated: bool,
+}
+
+/// Asks a custodian what it knows about a chat. Nothing is released.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InventoryRequest {
+    pub chat: ChatId,
+    /// At most [`INVENTORY_KEYS_MAX`].
+    pub keys: Vec<KeyId>,
+    pub since_ms: WallMs,
+    pub from_statement: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShareState {
+    Held,
+    /// Includes a share whose destruction is only delayed.
+    Destroyed,
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// One state for each requested key.
+    pub keys: Vec<ShareState>,
+    /// The keys stored since the requested time, even if they are destroyed.
+    pub recent: Vec<(EpochNo, KeyId)>,
+    /// Whether any share of the chat is held.
+    pub holds_any: bool,
+    /// As many as fit into one message.
+    pub statements: Vec<Envelope>,
+}
+
+/// Chats of which a custodian holds a share for the asking home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldChats {
+    pub chats: Vec<ChatId>,
+    /// The list is complete up to this id, inclusive.
+    pub until: ChatId,
+}
+
+impl HeldChats {
+    /// The value of `until` on the last page.
+    pub const END: ChatId = ChatId([0xff; 32]);
+}

@@ -1,0 +1,31 @@
+//! Signs and verifies a backup's manifest and chunks.
+
+use crate::context::Context;
+use crate::error::{Result, not_done};
+use quorate_core::types::codec;
+use quorate_home::objects::{ChunkRef, ObjectRef};
+use quorate_net::pki::attest::{Attestation, attested_by};
+use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, SignedFile};
+
+pub fn chunk_ref(ChunkName { chat, blob, index, tag }: ChunkName) -> ChunkRef {
+    ChunkRef { of: ObjectRef { chat, blob }, index, tag }
+}
+
+pub fn sign(cx: &Context, chunk: Option<ChunkName>, payload: Vec<u8>) -> Result<Binary> {
+    let (certificate, signature) = Default::default();
+    let mut file =
+        SignedFile { made_ms: cx.clock.wall(), payload: Binary(payload), certificate, signature };
+    let signed =
+        cx.transport.attest(&file.signed_bytes(&cx.config.deployment, chunk)).map_err(not_done)?;
+    (file.certificate.0, file.signature.0) = (signed.certificate, signed.signature);
+    Ok(Binary(codec::encode(BACKUP_VERSION, &file)))
+}
+
+/// Returns the payload of a file that a node of this home signed.
+pub fn verify(cx: &Context, chunk: Option<ChunkName>, file: &Binary) -> Option<Binary> {
+    let file: SignedFile = codec::decode("signed file", BACKUP_VERSION, &file.0).ok()?;
+    let bytes = file.signed_bytes(&cx.config.deployment, chunk);
+    let attestation = Attestation { certificate: file.certificate.0, signature: file.signature.0 };
+    attested_by(&*cx.transport.own_descriptor()?, file.made_ms, &bytes, &attestation).ok()?;
+    Some(file.payload)
+}

@@ -1,0 +1,172 @@
+//! Loads a backup into an empty home through raft, and compares it with the custodians.
+
+use super::files::{chunk_ref, verify};
+use super::shards::{catch_up, commit, commit_everywhere};
+use crate::error::{Result, invalid, no_quorum, not_done};
+use crate::forward::Home;
+use crate::objects::replicas;
+use crate::objects::store::SealedChunk;
+use futures::future::{join_all, try_join_all};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, WallMs};
+use quorate_home::backup::compare::{self, Answers, Comparison};
+use quorate_home::backup::{losses, restore_row};
+use quorate_home::command::{BackupStep, RestoreStep};
+use quorate_home::read;
+use quorate_home::rows::KvResult;
+use quorate_protocol::backup::{Binary, CHATS_PER_PAGE, ChunkName, HeldChats, RestoreRequest};
+use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use serde_json::{Value, json};
+
+const ANSWER_MS_MAX: u64 = 10_000;
+
+pub struct Restore<'a> {
+    pub home: &'a Home,
+    pub backup_ms: WallMs,
+}
+
+impl Restore<'_> {
+    pub async fn answer(&self, request: RestoreRequest, own_level: u32) -> Result<Value> {
+        let Self { home, backup_ms } = *self;
+        catch_up(home, 0).await?;
+        Ok(match request {
+            RestoreRequest::Begin { level, .. } if level > own_level => {
+                return Err(invalid(format!(
+                    "the backup needs feature level {level}, and this home has {own_level}; install the version that wrote it, and run `quorate cluster finalize-upgrade`"
+                )));
+            }
+            RestoreRequest::Begin { shards, .. } => json!(self.begin(shards).await?),
+            RestoreRequest::Part { shard, number, rows } => {
+                self.commit(shard, RestoreStep::Part { number, rows }).await?;
+                quorate_net::failpoint!("home::restore_after_part");
+                Value::Null
+            }
+            RestoreRequest::Chunk(name, file) => json!(self.store_chunk(name, &file).await?),
+            RestoreRequest::Compare { after, drops_changed } => {
+                json!(self.compare_page(after, drops_changed).await?)
+            }
+            RestoreRequest::Finish => {
+                json!(
+                    commit_everywhere(home, &BackupStep::Restore(backup_ms, RestoreStep::Finish))
+                        .await?
+                )
+            }
+            RestoreRequest::Losses { after } => {
+                let mut page = self.read_all(|kv| losses(kv, after.as_ref()))?.concat();
+                page.truncate(CHATS_PER_PAGE);
+                json!(page)
+            }
+            RestoreRequest::Sample { key, value, reader } => {
+                let found = self.read_all(|kv| compare::sample(kv, (&key.0, &value.0), reader))?;
+                json!(found.into_iter().flatten().next())
+            }
+        })
+    }
+
+    fn read_all<T>(&self, read: impl Fn(&dyn KvRead) -> KvResult<T>) -> Result<Vec<T>> {
+        self.home.parts.shards.iter().map(|shard| shard.view(&read)).collect()
+    }
+
+    async fn commit(&self, shard: u32, step: RestoreStep) -> Result<()> {
+        commit(self.home, shard, &BackupStep::Restore(self.backup_ms, step)).await
+    }
+
+    async fn begin(&self, shards: u32) -> Result<Vec<Option<u64>>> {
+        if shards != self.home.parts.shard_count() {
+            return Err(invalid(format!("the backup needs new nodes with home.shards = {shards}")));
+        }
+        let states = || self.read_all(|kv| Ok((read::meta(kv)?, restore_row(kv)?)));
+        // Check all shards first, or a mistake would close the empty shards of a home in use.
+        if !states()?
+            .iter()
+            .all(|(meta, row)| row.map_or(meta.is_unused(), |row| row.backup_ms == self.backup_ms))
+        {
+            return Err(invalid("this home has other data; restore into new, empty nodes"));
+        }
+        commit_everywhere(self.home, &BackupStep::Restore(self.backup_ms, RestoreStep::Begin))
+            .await?;
+        let loaded = states()?.into_iter().map(|(meta, row)| row.filter(|_| meta.backup.restoring));
+        Ok(loaded.map(|row| Some(row?.parts)).collect())
+    }
+
+    async fn store_chunk(&self, name: ChunkName, file: &Binary) -> Result<()> {
+        let cx = &self.home.parts.objects;
+        let shard = cx.shard(&name.chat);
+        let Some(Binary(bytes)) = verify(cx, Some(name), file) else {
+            return self.commit(shard.number, RestoreStep::Damaged(name.chat, name.blob)).await;
+        };
+        let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
+        let sealed = SealedChunk { sealed_ms: cx.clock.wall(), bytes };
+        replicas::store(cx, shard, chunk_ref(name), sealed, permit).await
+    }
+
+    /// Asks all reachable custodians. Fails unless their answers allow a decision.
+    async fn ask<T>(
+        &self,
+        request: &CustodianRequest,
+        read: fn(CustodianReply) -> Option<T>,
+    ) -> Result<Answers<T>> {
+        let cx = &self.home.parts;
+        let reachable =
+            cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
+        let replies = join_all(reachable.map(|id| async move {
+            let reply = cx.custodians.ask(&id, request, ANSWER_MS_MAX).await.ok()?;
+            Some((id, read(reply)?))
+        }));
+        let answers: Answers<T> = replies.await.into_iter().flatten().collect();
+        let (policy, answered) = (&cx.config.policy, answers.keys().cloned().collect());
+        if compare::suffice(policy, &answered) {
+            return Ok(answers);
+        }
+        let silent = &policy.custodians() - &answered;
+        Err(no_quorum(policy, answered, silent).into())
+    }
+
+    async fn compare_page(
+        &self,
+        after: Option<ChatId>,
+        drops_changed: bool,
+    ) -> Result<Option<ChatId>> {
+        let cx = &self.home.parts;
+        if after.is_none() {
+            join_all(
+                cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
+            )
+            .await;
+        }
+        let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
+        let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
+        let read =
+            |reply| if let CustodianReply::HeldChats(page) = reply { Some(page) } else { None };
+        let answers = self.ask(&CustodianRequest::HeldChats { after }, read).await?;
+        let HeldChats { chats, until } = compare::next_chats(&cx.config.policy, &own, &answers);
+        if Some(until) <= after {
+            return Err(not_done("the custodians' lists of chats do not advance"));
+        }
+        try_join_all(chats.into_iter().map(|chat| self.compare_chat(chat, drops_changed))).await?;
+        Ok((until != HeldChats::END).then_some(until))
+    }
+
+    /// Repeats while the chat's chain grows, because one answer may not hold all statements.
+    async fn compare_chat(&self, chat: ChatId, drops_changed: bool) -> Result<()> {
+        let (config, shard, mut reached) =
+            (&self.home.parts.config, self.home.parts.shard(&chat), None);
+        loop {
+            let comparison =
+                shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, drops_changed))?;
+            let tip = comparison.request.from_statement;
+            if reached.replace(tip) >= Some(tip) {
+                return Ok(());
+            }
+            let read =
+                |reply| if let CustodianReply::Inventory(one) = reply { Some(one) } else { None };
+            let answers =
+                self.ask(&CustodianRequest::Inventory(comparison.request.clone()), read).await?;
+            for step in shard
+                .view(|kv| comparison.decide(kv, (config.deployment, &config.policy), &answers))?
+            {
+                self.commit(shard.number, step).await?;
+            }
+        }
+    }
+}
