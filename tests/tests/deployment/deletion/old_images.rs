@@ -1,9 +1,10 @@
 //! Attacks a deleted message of a real chat with copies of every disk from before the deletion.
 //!
-//! A copy of a node's directory has its store, raft log and snapshots, and stands for a backup.
+//! A copy of a node's directory has its store, raft log and snapshots. A backup is stolen too.
 
 use super::timers::{poll, restart_shifted};
 use crate::custody::rotation::{Disk, copy, dir_of};
+use crate::lifecycle::restore::{delete_until_backup, parts_of};
 use crate::world::{CUSTODIANS, HOME, TESTER, World, eventually, node, offline, topology};
 use quorate_cli::local::attacks::disk::StolenDisk;
 use quorate_cli::local::attacks::home_node::HomeNode;
@@ -152,9 +153,11 @@ fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged
         Ok(())
     };
     eventually(WAIT, delivered).unwrap();
-    stop_all(&mut world);
     let images = world.scratch().join("images");
-    std::fs::create_dir(&images).unwrap();
+    let backups = images.join("backups");
+    let back_up = ["home", "backup", backups.to_str().unwrap(), "--keep-days=0"];
+    world.quorate_ok(&back_up);
+    stop_all(&mut world);
     let home = node(HOME, 1);
     copy(&dir_of(&world, &home), &images.join(HOME));
     let disks = CUSTODIANS.map(|name| {
@@ -168,9 +171,19 @@ fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged
     world.d.start_all().unwrap();
     world.wait_ready();
 
-    let delete = ["message", "delete", chat, &ids[0].to_string(), "--now", "--wait", "unreadable"];
-    let deletion = json(&world, &delete);
-    let id = deletion["id"].as_str().unwrap();
+    // The backup has the same ciphertext as the disk, so each attack below covers both.
+    let (of, _, row) =
+        disk.records.iter().find(|r| r.1 == ids[0] && r.0.to_string() == chat).unwrap();
+    let in_backups = || {
+        let mut all = parts_of(&backups, table::RECORD).into_iter().flat_map(|(_, rows)| rows);
+        let (key, value) = all.find(|(key, _)| key.0 == rows::record_key(of, ids[0]))?;
+        rows::decode::<rows::RecordRow>(&key.0, &value.0).ok()
+    };
+    let id = &*delete_until_backup(&world, chat, ids[0]);
+    assert_eq!(in_backups().as_ref(), Some(row));
+    world.quorate_ok(&back_up);
+    assert_eq!(in_backups(), None, "retention removes even the ciphertext");
+    let deletion = json(&world, &["deletion", "show", chat, id, "--wait", "unreadable"]);
     let show = ["deletion", "show", chat, id];
     poll(&world, (TESTER, 0), &show, |status| {
         CUSTODIANS.iter().all(|c| status["keys"][0]["shares"][c]["state"] == "destroyed")

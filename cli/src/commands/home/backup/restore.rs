@@ -1,0 +1,180 @@
+//! Loads a backup into an empty home, and reports what is lost. The home stores the progress.
+
+use super::sample;
+use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
+use crate::commands::Context;
+use crate::output::{table, time};
+use crate::progress::Progress;
+use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::types::{ChatId, WallMs};
+use quorate_protocol::backup::{ChatLoss, Manifest, PartInfo, RestoreRequest};
+use serde_json::json;
+
+#[derive(Debug, clap::Args)]
+pub struct RestoreArgs {
+    /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables
+    target: String,
+    /// Restore this backup instead of the newest
+    #[arg(long, value_name = "ID")]
+    backup: Option<WallMs>,
+    /// Read N random records and chunks back, and decrypt the records that your login may read
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    verify: Option<u32>,
+    /// Lose each epoch with a deletion or edit that still waited for a backup, instead of undoing that
+    #[arg(long)]
+    drop_changed_epochs: bool,
+    /// List the backups, and restore nothing
+    #[arg(long, conflicts_with_all = ["backup", "verify"])]
+    list: bool,
+}
+
+pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
+    let target = &Target::open(&args.target, context)?;
+    let backups = target.backups().await?;
+    if args.list {
+        let rows = backups.iter().map(|at_ms| [at_ms.to_string(), time(*at_ms)]);
+        return context.done(&backups, || table(["backup", "time"], rows));
+    }
+    let Some(&at_ms) = args.backup.map_or(backups.last(), |id| backups.get(&id)) else {
+        let what = format!("found no such backup in {}/{}", target.bucket, target.folder);
+        return Err(Failure::new(
+            Exit::Conflict,
+            "not_found",
+            what,
+            "check the target with --list",
+        ));
+    };
+    let manifest = target.manifest(at_ms).await?;
+    let begin =
+        RestoreRequest::Begin { level: manifest.level, shards: manifest.shards.len() as u32 };
+    let loaded: Vec<Option<u64>> = target.restore(at_ms, begin).await?;
+    if loaded.iter().any(Option::is_some) {
+        load(target, &manifest, &loaded, context).await?;
+        compare(target, at_ms, args.drop_changed_epochs, context).await?;
+        target.restore::<()>(at_ms, RestoreRequest::Finish).await?;
+    }
+    let chats = report_losses(target, at_ms, context).await?;
+    let sample = match args.verify {
+        Some(count) => Some(sample::read_back(target, &manifest, count, context).await?),
+        None => None,
+    };
+    context.show(
+        &json!({"backup": at_ms, "chats_with_losses": chats, "sample": sample}),
+        || {
+            format!(
+                "Restored backup {at_ms}. Everything written after {} is lost.\n  \
+             chats with known losses: {chats}\n  \
+             service credentials from the backup are revoked{}",
+                time(at_ms),
+                sample.as_ref().map(sample::Sample::text).unwrap_or_default(),
+            )
+        },
+    )?;
+    Ok(match sample {
+        Some(sample) if !sample.failures.is_empty() => Exit::Failed,
+        _ if chats > 0 => Exit::Partial,
+        _ => Exit::Ok,
+    })
+}
+
+async fn load(
+    target: &Target,
+    manifest: &Manifest,
+    loaded: &[Option<u64>],
+    context: &Context,
+) -> Result<()> {
+    let progress =
+        Progress::of("restore", "files", manifest.parts + manifest.chunks, context.output.json);
+    for (shard, (pages, loaded)) in (0..).zip(manifest.shards.iter().zip(loaded)) {
+        let mut numbers = 0..;
+        for page in pages {
+            for (info, number) in target.index(page).await?.into_iter().zip(&mut numbers) {
+                if loaded.is_some_and(|loaded| number >= loaded) {
+                    load_part(target, manifest.at_ms, (shard, number), info, &progress).await?;
+                } else {
+                    progress.advance(info.chunks.len() as u64, 0);
+                }
+                progress.advance(1, 0);
+            }
+        }
+    }
+    progress.end();
+    Ok(())
+}
+
+/// Sends the chunks first, so that a loaded part needs no more work.
+async fn load_part(
+    target: &Target,
+    at_ms: WallMs,
+    (shard, number): (u32, u64),
+    info: PartInfo,
+    progress: &Progress,
+) -> Result<()> {
+    let rows = match target.part(&info.hash).await? {
+        None if info.records.is_empty() => return Err(damaged(&target.data_name(&info.hash))),
+        file => file.ok_or(info.records),
+    };
+    let chunks = stream::iter(info.chunks).map(|chunk| async move {
+        let file = target.read(&target.data_name(&chunk_hash(&chunk))).await?;
+        progress.advance(1, 0);
+        target.restore::<()>(at_ms, RestoreRequest::Chunk(chunk, file)).await
+    });
+    chunks.buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
+    target.restore(at_ms, RestoreRequest::Part { shard, number, rows }).await
+}
+
+async fn compare(
+    target: &Target,
+    at_ms: WallMs,
+    drops_changed: bool,
+    context: &Context,
+) -> Result<()> {
+    let progress =
+        Progress::of("compare with custodians", "ranges of chats", 256, context.output.json);
+    let (mut after, mut done) = (None::<ChatId>, 0);
+    loop {
+        after = target.restore(at_ms, RestoreRequest::Compare { after, drops_changed }).await?;
+        let reached = after.map_or(256, |chat| u64::from(chat.0[0]));
+        progress.advance(reached.saturating_sub(std::mem::replace(&mut done, reached)), 0);
+        if after.is_none() {
+            progress.end();
+            return Ok(());
+        }
+    }
+}
+
+/// Prints one line for each chat with a loss, and returns their number.
+async fn report_losses(target: &Target, at_ms: WallMs, context: &Context) -> Result<usize> {
+    let (mut after, mut count) = (None, 0);
+    loop {
+        let page: Vec<(ChatId, ChatLoss)> =
+            target.restore(at_ms, RestoreRequest::Losses { after }).await?;
+        let Some((last, _)) = page.last() else { return Ok(count) };
+        (after, count) = (Some(*last), count + page.len());
+        for (chat, loss) in page {
+            context.show(&json!({"chat": chat, "loss": loss}), || {
+                format!("chat {chat}: {}", describe(&loss))
+            })?;
+        }
+    }
+}
+
+fn describe(loss: &ChatLoss) -> String {
+    let facts = [
+        (loss.created_later, "created after the backup"),
+        (loss.deleted_later, "deleted after the backup"),
+        (loss.members_outdated, "members are outdated"),
+    ];
+    let counts = [
+        (loss.damaged_records, "damaged records"),
+        (loss.damaged_objects, "damaged objects"),
+        (loss.destroyed, "records and objects with a destroyed key"),
+        (loss.unconfirmed_epochs, "epochs with too few shares"),
+        (loss.reverted_epochs, "epochs with an undone deletion or edit"),
+        (loss.later_epochs, "epochs after the backup"),
+    ];
+    let facts = facts.iter().filter(|(holds, _)| *holds).map(|(_, text)| (*text).to_owned());
+    let counts = counts.iter().filter(|(n, _)| *n > 0).map(|(n, text)| format!("{text}: {n}"));
+    Vec::from_iter(facts.chain(counts)).join("; ")
+}

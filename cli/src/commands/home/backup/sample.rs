@@ -1,0 +1,103 @@
+//! Reads a random sample back from a restored home.
+//!
+//! An operator can only compare ciphertext. Decrypting needs the grant of a chat's member.
+
+use super::target::{Result, Target, chunk_hash, decode};
+use crate::commands::Context;
+use crate::output::list;
+use quorate_client::client::Client;
+use quorate_protocol::backup::{
+    BackupRequest, Binary, ChunkName, Manifest, PartRows, RestoreRequest, SampledRecord, SignedFile,
+};
+use std::collections::BTreeSet;
+
+#[derive(Default, serde::Serialize)]
+pub struct Sample {
+    size: usize,
+    equal: usize,
+    decrypted: usize,
+    pub failures: Vec<String>,
+}
+
+pub async fn read_back(
+    target: &Target,
+    manifest: &Manifest,
+    count: u32,
+    context: &Context,
+) -> Result<Sample> {
+    let total = (manifest.records + manifest.chunks) as usize;
+    let chosen = BTreeSet::from_iter(rand::seq::index::sample(
+        &mut rand::rng(),
+        total,
+        total.min(count as usize),
+    ));
+    let (member, mut first) = (context.client().ok(), 0);
+    let reader = member.as_ref().and_then(Client::signer).map(|signer| signer.account());
+    let mut sample = Sample { size: chosen.len(), ..Sample::default() };
+    for page in manifest.shards.concat() {
+        for info in target.index(&page).await? {
+            let items =
+                info.chunks.len() + info.records.iter().map(|(_, n)| *n as usize).sum::<usize>();
+            let offsets = Vec::from_iter(chosen.range(first..first + items).map(|at| at - first));
+            first += items;
+            let mut rows = PartRows::new();
+            if !offsets.is_empty()
+                && let Some(file) = target.part(&info.hash).await?
+            {
+                rows = decode(&file.0)?;
+            }
+            for offset in offsets {
+                if let Some(chunk) = info.chunks.get(offset) {
+                    sample.check_chunk(target, *chunk).await?;
+                } else if let Some((key, value)) = rows.get(offset).cloned()
+                    && let Some(record) = target
+                        .restore(manifest.at_ms, RestoreRequest::Sample { key, value, reader })
+                        .await?
+                {
+                    sample.check_record(record, member.as_ref()).await;
+                }
+            }
+        }
+    }
+    Ok(sample)
+}
+
+impl Sample {
+    async fn check_chunk(&mut self, target: &Target, chunk: ChunkName) -> Result<()> {
+        let name = target.data_name(&chunk_hash(&chunk));
+        let Some(saved) = target.verified(&name, Some(chunk)).await? else { return Ok(()) };
+        let Some(file) = target.ask::<Option<Binary>>(BackupRequest::Chunk(chunk)).await? else {
+            return Ok(());
+        };
+        match decode::<SignedFile>(&file.0)?.payload == saved {
+            true => self.equal += 1,
+            false => {
+                self.failures.push(format!("chat {}: object {} differs", chunk.chat, chunk.blob))
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_record(&mut self, record: SampledRecord, member: Option<&Client>) {
+        let SampledRecord { chat, id, is_equal, is_readable } = record;
+        if !is_equal {
+            return self.failures.push(format!("chat {chat}: record {id} differs"));
+        }
+        if let Some(member) = member.filter(|_| is_readable) {
+            if let Err(e) = member.message(&chat.to_string(), id).await {
+                return self.failures.push(format!("chat {chat}: record {id} does not open: {e}"));
+            }
+            self.decrypted += 1;
+        }
+        self.equal += 1;
+    }
+
+    pub fn text(&self) -> String {
+        let Self { size, equal, decrypted, failures } = self;
+        format!(
+            "\n  sample of {size}: {equal} equal to the backup ({decrypted} also decrypted with your login), {} lost, deleted or edited{}",
+            size - equal - failures.len(),
+            list("FAILED", failures.iter()),
+        )
+    }
+}

@@ -1,0 +1,303 @@
+//! Backs up a home, loses it, and restores it as `docs/operations/restore.md` says.
+
+use super::guide::Shell;
+use crate::operators::addresses::edit_config;
+use crate::world::{HOME, Ran, TESTER, World, eventually, message, node, topology};
+use quorate_core::types::codec;
+use quorate_home::rows::table;
+use quorate_protocol::backup::{BACKUP_VERSION, PartRows, SignedFile};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(90);
+
+fn last_json(out: &str) -> Value {
+    serde_json::from_str(out.lines().last().unwrap()).unwrap()
+}
+
+fn act(world: &World, args: &[&str]) -> Value {
+    last_json(&world.quorate_ok(&[&["--json"], args].concat()))
+}
+
+fn id_of(world: &World, args: &[&str]) -> String {
+    act(world, args)["id"].as_str().unwrap().to_owned()
+}
+
+fn texts(world: &World, chat: &str) -> Vec<String> {
+    let page = world.wait(world.client().page(chat, 1, 200)).unwrap();
+    page.messages.iter().map(|m| m.content["text"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Creates a chat without an admin list, with the messages `a` and `b`.
+fn own_chat(world: &World) -> String {
+    let chat = id_of(world, &["chat", "create", "notes", "--kind", "own"]);
+    world.send(&chat, &["a".into(), "b".into()]);
+    chat
+}
+
+fn put_object(world: &World, chat: &str, content: &str) -> String {
+    let file = world.scratch().join("object");
+    std::fs::write(&file, content).unwrap();
+    id_of(world, &["object", "put", chat, file.to_str().unwrap(), "--quiet"])
+}
+
+/// Deletes a message, and returns the deletion's id once only a backup is missing.
+pub(crate) fn delete_until_backup(world: &World, chat: &str, message: u64) -> String {
+    let id = id_of(world, &["message", "delete", chat, &message.to_string(), "--now"]);
+    let waits = || {
+        let shown = world.quorate(&["deletion", "show", chat, &id]).out;
+        anyhow::ensure!(shown.contains("the home's next backup (at most a day)"), "{shown}");
+        Ok(())
+    };
+    eventually(WAIT, waits).unwrap();
+    id
+}
+
+fn lose_home(world: &mut World) {
+    for place in world.d.layout.home().nodes.clone() {
+        world.d.kill(&node(HOME, place.id));
+        std::fs::remove_dir_all(place.config.with_file_name("data")).unwrap();
+    }
+}
+
+fn start(world: &mut World) {
+    world.d.start_all().unwrap();
+    world.wait_ready();
+}
+
+#[track_caller]
+fn assert_losses(ran: &Ran, expected: &[(&str, &str)]) {
+    let listed = ran.out.lines().filter_map(|line| line.strip_prefix("chat ")?.split_once(": "));
+    assert_eq!(
+        BTreeMap::from_iter(listed),
+        BTreeMap::from_iter(expected.iter().copied()),
+        "{ran:?}"
+    );
+    assert_eq!(ran.code, Some(6), "{ran:?}");
+}
+
+#[track_caller]
+fn assert_fails(ran: &Ran, why: &str) {
+    assert!(ran.code != Some(0) && ran.err.contains(why), "{ran:?}");
+}
+
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
+}
+
+/// Reads the parts in a target whose first row is of `table`, as a thief would.
+pub(crate) fn parts_of(target: &Path, table: u8) -> Vec<(PathBuf, PartRows)> {
+    let read = |path: PathBuf| {
+        let rows: PartRows =
+            codec::decode("part", BACKUP_VERSION, &std::fs::read(&path).unwrap()).ok()?;
+        (rows.first()?.0.0.first() == Some(&table)).then_some((path, rows))
+    };
+    files_in(target).into_iter().filter_map(read).collect()
+}
+
+fn flip(path: &Path) {
+    let mut bytes = std::fs::read(path).unwrap();
+    bytes[20] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
+    let Some(s3) = quorate_tests::s3::S3Server::start() else { return };
+    let mut world = World::start(&topology(3, [1; 3], ""));
+    let (group, sh) = (world.chat("group"), Shell::of(&world));
+    sh.set("TARGET", s3.url("backups")).set("NAME", HOME);
+    sh.set("QUORATE_KEYSTORE", world.dir().join("keystores").join(TESTER).display());
+    s3.env().into_iter().for_each(|(name, value)| _ = sh.set(name, value));
+    world.wait(world.d.log_in("anna")).unwrap();
+    world.quorate_ok(&["chat", "add", &group, "anna", "--from-epoch", "0"]);
+    let (notes, ended, video) = (own_chat(&world), own_chat(&world), "frame ".repeat(200_000));
+    let object = put_object(&world, &group, &video);
+    let key = world.scratch().join("service.key");
+    let account = world.person().account().to_string();
+    world.quorate_ok(&[
+        "home",
+        "service-credential",
+        "issue",
+        "--name=bot",
+        "--account",
+        &account,
+        "--out",
+        key.to_str().unwrap(),
+    ]);
+    assert!(world.quorate_ok(&["status"]).contains("newest backup: none"));
+    assert!(sh.run("restore#backups/1").contains(" old"));
+    let deletion = delete_until_backup(&world, &notes, 1);
+
+    // One writer alternates between two shards during the backup.
+    let shard = |chat: &str| chat < "8";
+    let other =
+        std::iter::repeat_with(|| world.chat("other")).find(|c| shard(c) != shard(&group)).unwrap();
+    let (client, done) = (world.client(), AtomicBool::new(false));
+    let second = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for chat in [&group, &other]
+                .into_iter()
+                .cycle()
+                .take(300)
+                .take_while(|_| !done.load(Ordering::Relaxed))
+            {
+                world.wait(client.append(chat, vec![message("load")])).unwrap();
+            }
+        });
+        (sh.try_run("restore#backups/2"), done.store(true, Ordering::Relaxed)).0
+    });
+    assert!(second.code == Some(0) && !second.out.contains("), 0 reused"), "{second:?}");
+    world.quorate_ok(&["deletion", "show", &notes, &deletion, "--wait", "unreadable"]);
+    assert_fails(&sh.try_run("restore#restore/2"), "has other data");
+
+    // The backup knows nothing of what follows.
+    sh.run_until("replace#refresh-all-shares", "Finished");
+    let anna_reads =
+        |world: &World| world.quorate_as("anna", &["chat", "show", &group]).code == Some(0);
+    assert!(anna_reads(&world));
+    world.quorate_ok(&["chat", "remove", &group, "anna"]);
+    world.quorate_ok(&["chat", "delete", &ended, "--yes", "--wait", "unreadable"]);
+    let late = world.chat("late");
+    lose_home(&mut world);
+    for place in world.d.layout.home().nodes.clone() {
+        let address = SocketAddr::from(([127, 0, 0, 3], place.peer.port()));
+        sh.set("NODE", place.id).set("ADDRESS", address).run("restore#restore/1");
+        edit_config(&place.config, ([0, 0, 0, 0], address.port()).into(), address);
+    }
+    start(&mut world);
+    assert_fails(&sh.try_run("restore#backups/1"), "nothing to back up");
+    let restored = sh.try_run("restore#restore/2");
+    assert_losses(
+        &restored,
+        &[(&late, "created after the backup"), (&ended, "deleted after the backup")],
+    );
+    // The sample covers everything, and lacks only the deleted chat's profile and messages.
+    assert!(
+        restored.out.contains("), 3 lost") && !restored.out.contains("(0 also"),
+        "{restored:?}"
+    );
+
+    let [first, second] = [&group, &other].map(|chat| texts(&world, chat).len());
+    assert!(first == second || first == second + 1, "no instant had {first} and {second} messages");
+    assert!(
+        world.quorate_ok(&["object", "get", &group, &object, "--out", "-", "--quiet"]) == video
+    );
+    assert_eq!(world.quorate(&["chat", "show", &ended]).code, Some(5));
+    assert!(
+        act(&world, &["home", "service-credential", "list"])["services"][0]["ended_ms"].is_u64()
+    );
+    assert!(!anna_reads(&world));
+    world.quorate_ok(&["chat", "add", &group, "anna", "--from-epoch", "0"]);
+    eventually(WAIT, || anna_reads(&world).then_some(()).ok_or(anyhow::anyhow!("refused")))
+        .unwrap();
+    world.send(&notes, &["c".into()]);
+    assert_eq!(texts(&world, &notes), ["b", "c"]);
+    let deletion = delete_until_backup(&world, &notes, 2);
+    assert!(world.metric(&node(HOME, 1), "quorate_home_backup_age_seconds") > 0.0);
+    sh.run("restore#deletions-wait-for-the-next-backup");
+    world.quorate_ok(&["deletion", "show", &notes, &deletion, "--wait", "unreadable"]);
+    world.wait_equal_states(HOME, WAIT);
+}
+
+#[test]
+fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let crash_at = |world: &mut World, point: &str| {
+        world
+            .d
+            .start_node_with(&node(HOME, 1), &[("FAILPOINTS", &format!("home::{point}=panic"))])
+            .unwrap();
+        start(world);
+    };
+    let restart = |world: &mut World| {
+        world.d.kill(&node(HOME, 1));
+        start(world);
+    };
+    crash_at(&mut world, "backup_before_complete");
+    let dir = world.scratch().join("target");
+    let target = dir.to_str().unwrap();
+    let chat = world.chat("damaged");
+    // A message above the mean size of a part always ends one.
+    let long = ["1", "2", "3", "4"].map(|digit| digit.repeat(270_000));
+    world.send(&chat, &long);
+    put_object(&world, &chat, "photo");
+    assert_eq!(world.quorate(&["home", "backup", target]).code, Some(3));
+    restart(&mut world);
+    assert_eq!(act(&world, &["status"])["backup_age_ms"], Value::Null);
+
+    let part_of = |id: u8| {
+        let parts = parts_of(&dir, table::RECORD).into_iter();
+        parts
+            .filter(|(_, rows)| rows.len() == 1 && rows[0].1.0.len() > 270_000)
+            .find(|(_, rows)| rows[0].0.0[40] == id)
+            .unwrap()
+            .0
+    };
+    let [flipped, missing] = [2, 3].map(part_of);
+    flip(&flipped);
+    let resumed = act(&world, &["home", "backup", target, "--verify-all", "--keep-days=0"]);
+    assert_eq!(json!([resumed["files_repaired"], resumed["backups_removed"]]), json!([1, 1]));
+    assert!(resumed["bytes_written"].as_u64() < Some(2 * 270_000), "{resumed}");
+    let used = ["files_written", "files_reused"].map(|n| resumed[n].as_u64().unwrap() as usize);
+    assert!(files_in(&dir).len() <= used[0] + used[1], "files of the removed backup are left");
+
+    // The first deletion becomes unreadable. The second one still waits when the home is lost.
+    let (destroyed, waiting) = (own_chat(&world), own_chat(&world));
+    let older = act(&world, &["home", "backup", target])["backup"].to_string();
+    let deletion = delete_until_backup(&world, &destroyed, 1);
+    let newest = act(&world, &["home", "backup", target])["backup"].to_string();
+    world.quorate_ok(&["deletion", "show", &destroyed, &deletion, "--wait", "unreadable"]);
+    delete_until_backup(&world, &waiting, 1);
+    lose_home(&mut world);
+    crash_at(&mut world, "restore_after_part");
+
+    let named = |name: &str| files_in(&dir).into_iter().find(|path| path.ends_with(name)).unwrap();
+    flip(&named(&newest));
+    std::fs::copy(named(&older), named(&format!("{newest}.copy"))).unwrap();
+    assert_fails(&world.quorate(&["home", "restore", target]), "damaged, or not from this home");
+    let is_chunk = |path: &PathBuf| {
+        let is_signed =
+            codec::decode::<SignedFile>("", BACKUP_VERSION, &std::fs::read(path).unwrap()).is_ok();
+        is_signed && !path.parent().unwrap().ends_with("manifests")
+    };
+    let mut victims =
+        vec![flipped, named(&older), files_in(&dir).into_iter().find(is_chunk).unwrap()];
+    victims.extend(
+        parts_of(&dir, table::META)
+            .into_iter()
+            .map(|(path, _)| path)
+            .filter(|path| path.extension().is_none()),
+    );
+    victims.iter().for_each(|path| flip(path));
+    std::fs::remove_file(missing).unwrap();
+
+    let restore = ["home", "restore", target, "--backup", &older];
+    assert_eq!(world.quorate(&restore).code, Some(3));
+    restart(&mut world);
+    assert!(world.quorate(&["status"]).out.contains("is being restored"));
+    assert_fails(&world.quorate(&["chat", "show", &waiting]), "is being restored");
+    let losses = [
+        (&*chat, "damaged records: 2; damaged objects: 1"),
+        (&*destroyed, "records and objects with a destroyed key: 3"),
+        (&*waiting, "epochs with an undone deletion or edit: 1"),
+    ];
+    assert_losses(&world.quorate(&restore), &losses);
+    assert_losses(&world.quorate(&restore), &losses);
+    assert!(texts(&world, &chat) == [&*long[0], &*long[3]]);
+    assert_eq!(texts(&world, &waiting), ["a", "b"]);
+    world.send(&destroyed, &["c".into()]);
+    assert_eq!(texts(&world, &destroyed), ["c"]);
+    world.quorate_ok(&["chat", "show", &destroyed]);
+
+    // The key that only the lost home knew is destroyed too.
+    world.quorate_ok(&["home", "backup", "--disable"]);
+    let deletion =
+        act(&world, &["message", "delete", &waiting, "2", "--now", "--wait", "unreadable"]);
+    assert_eq!(deletion["keys"].as_array().unwrap().len(), 2, "{deletion}");
+}
