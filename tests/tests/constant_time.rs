@@ -14,7 +14,8 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use quorate_core::sharing::{
-    ValidThreshold, combine, combine_bytes, commitment, commitment_holds, split, split_bytes,
+    ValidThreshold, combine, combine_bytes, commitment, commitment_holds, reshare, split,
+    split_bytes,
 };
 use quorate_core::types::{CustodianId, DataKey, KeyId, Secret, Share, Structure};
 use rand::{Rng, SeedableRng};
@@ -109,6 +110,13 @@ fn prepare_combine_bytes(case: &Case) -> Box<dyn Fn()> {
     })
 }
 
+/// Covers the arithmetic that resharing adds. Its other steps are splits and combinations.
+fn prepare_checksum(case: &Case) -> Box<dyn Fn()> {
+    let dealt = reshare::deal(&structure(), vec![Share(key(case).0)], &mut case.rng.clone());
+    let (_, parts) = dealt.unwrap().remove(0);
+    Box::new(move || _ = black_box(parts.proof(&[7; 32])))
+}
+
 fn prepare_commitment(case: &Case) -> Box<dyn Fn()> {
     let (key_id, leaf) = (KeyId([3; 16]), id("ch"));
     let share = Share(Secret::from_slice(&case.key).unwrap());
@@ -170,11 +178,12 @@ fn distinct(cases: &[Case], prepare: Prepare) -> Result<Vec<(Trace, usize)>, Str
 
 fn run() -> Result<(), String> {
     single_step::stay_on_one_processor();
-    let measured: [(&str, Prepare); 5] = [
+    let measured: [(&str, Prepare); 6] = [
         ("split along a structure", prepare_split),
         ("combine along a structure", prepare_combine),
         ("split_bytes", prepare_split_bytes),
         ("combine_bytes", prepare_combine_bytes),
+        ("checksum of parts", prepare_checksum),
         ("commitment_holds", prepare_commitment),
     ];
     let controls: [(&str, Prepare); 2] = [

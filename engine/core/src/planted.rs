@@ -11,6 +11,10 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "acknowledge-before-commit",
     // A follower skips an entry when it applies the log.
     "apply-skips",
+    // A custodian deals wrong shares when keys move.
+    "dealer-lies",
+    // A custodian destroys its share when it deals, before any new share is stored.
+    "destroyed-too-early",
     // An edit leaves the former text readable: its key is never replaced.
     "edit-keeps-former",
     // The home asks custodians to destroy a key before the epoch has switched to its successor.
@@ -29,6 +33,8 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "lease-survives-switch",
     // The list of record keys also contains those of deleted records.
     "list-keeps-deleted",
+    // A custodian attests that it destroyed the old shares of moved keys, but keeps them.
+    "old-share-kept",
     // A sealed share stays in the outbox after its custodian has stored it.
     "outbox-kept",
     // A page of history lacks its last message.
@@ -37,11 +43,15 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "page-repeats",
     // A page of history is in reverse order.
     "page-reversed",
+    // The first custodian of a policy deals wrong shares, and no receiver notices.
+    "part-not-verified",
     // A custodian answers auditors from its commitment, without opening the share.
     "possession-from-notes",
+    // A new custodian signs a wrong check of the parts that it received.
+    "receiver-lies",
     // An edit ignores the revision that it was based on.
     "revision-ignored",
-    // A custodian releases a wrong share, correctly sealed.
+    // A custodian releases or deals a wrong share, correctly sealed.
     "share-altered",
     // Every other release overwrites the log entry of the one before.
     "share-before-entry",

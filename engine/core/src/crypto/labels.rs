@@ -63,6 +63,8 @@ labels! {
     SIGN_RECEIPT = "quorate/receipt/1";
     /// A cluster's signed descriptor.
     SIGN_DESCRIPTOR = "quorate/descriptor/1";
+    /// A set of descriptors, signed by an identity key.
+    SIGN_TRUST_BUNDLE = "quorate/trust-bundle/1";
     /// The fingerprint of a descriptor that people compare.
     DESCRIPTOR_FINGERPRINT = "quorate/fingerprint/1";
     /// Hash of an identity key, as policies name custodians.
@@ -95,6 +97,8 @@ labels! {
     SIGN_DELETION = "quorate/deletion/2";
     /// A custodian's attestation that it destroyed a share.
     SIGN_ERASURE = "quorate/erasure/1";
+    /// A home's confirmation that it carried out a deletion.
+    SIGN_DELETION_REPORT = "quorate/deletion-report/1";
     /// A proposal that a custodian's officers decide on, and their approvals.
     SIGN_OFFICER = "quorate/officer/1";
     /// A device's signature of the hashes of an account's export.
@@ -159,6 +163,16 @@ labels! {
     POSSESSION_ASKED = "quorate/possession-asked/1";
     /// An entry of a home's register of metadata disclosures.
     SIGN_METADATA = "quorate/metadata-disclosure/1";
+    /// Hash of the commitments of a key's first split.
+    SHARE_ORIGIN = "quorate/share/origin/1";
+    /// HPKE `info` of the parts that one custodian deals to another.
+    SEAL_PARTS = "quorate/seal/parts/1";
+    /// Hashes of the messages that move shares.
+    RESHARE_HASH = "quorate/reshare/hash/1";
+    /// A custodian's signed statement about a batch of moving shares.
+    SIGN_RESHARE = "quorate/reshare/statement/1";
+    /// The manifest or a chunk of a home's backup.
+    SIGN_BACKUP = "quorate/backup/1";
 }
 
 #[cfg(test)]
@@ -189,7 +203,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "96ecd116f72f039460e93468d8e9d36d402b020be1d97205b6cc138384537c60",
+            "59b2446b627b8cc9f6dfa5e6518f85e2fa6095f555a3b13b1728fee88e404734",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -18,6 +18,7 @@ use hpke::kem::XWing;
 use hpke::{Deserializable, Kem, OpModeR, OpModeS, Serializable};
 use rand_core::CryptoRng;
 use std::fmt;
+use zeroize::Zeroizing;
 
 pub const PUBLIC_LEN: usize = 1216;
 pub const ENCAPSULATED_LEN: usize = 1120;
@@ -248,6 +249,36 @@ pub fn deal_info(deployment: &DeploymentId, custodian: &CustodianId, version: u3
 /// Builds the HPKE `info` for shares that a custodian releases to a lease key.
 pub fn release_info(deployment: &DeploymentId, custodian: &CustodianId) -> Vec<u8> {
     Fields::new(labels::SEAL_RELEASE).add(&deployment.0).add(custodian.as_str().as_bytes()).finish()
+}
+
+/// Builds the HPKE `info` for the parts of one batch that a dealer sends to a new custodian.
+pub fn parts_info(batch: &[u8; 32], dealer: &CustodianId, receiver: &CustodianId) -> Vec<u8> {
+    let fields = Fields::new(labels::SEAL_PARTS).add(batch);
+    fields.add(dealer.as_str().as_bytes()).add(receiver.as_str().as_bytes()).finish()
+}
+
+/// Seals parts under an encapsulation of their own. Returns it and the ciphertext.
+pub fn seal_parts(
+    to: &RecipientPublic,
+    info: &[u8],
+    parts: &[u8],
+    rng: &mut dyn CryptoRng,
+) -> Result<(Vec<u8>, Vec<u8>), SealError> {
+    let (sender, encapsulated) = Sender::new(to, info, rng)?;
+    let mut nonce = [0; aead::NONCE_LEN];
+    rng.fill_bytes(&mut nonce);
+    Ok((encapsulated, aead::seal(sender.export(info).expose(), nonce, &[], parts)))
+}
+
+/// Reverses [`seal_parts`].
+pub fn open_parts(
+    key: &RecipientKey,
+    encapsulated: &[u8],
+    info: &[u8],
+    sealed: &[u8],
+) -> Result<Zeroizing<Vec<u8>>, SealError> {
+    let key = Receiver::new(key, encapsulated, info)?.export(info);
+    aead::open(key.expose(), &[], sealed).map_err(|_| SealError::DoesNotOpen)
 }
 
 #[cfg(test)]

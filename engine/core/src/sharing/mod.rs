@@ -16,12 +16,13 @@
 //! Existing crates do not fit: `shamir` indexes tables by secret bytes and accepts x = 0, and
 //! `vsss-rs` has no nesting. Tests compare every share with a naive implementation.
 //!
-//! There is no error correction, refresh or resharing: every key split uses a new polynomial.
+//! [`reshare`] moves shares to another structure.
 
 mod commitment;
 mod flat;
 mod gf256;
 mod nested;
+pub mod reshare;
 
 pub use commitment::{commitment, commitment_holds, possession};
 pub use flat::{

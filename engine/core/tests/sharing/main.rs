@@ -5,5 +5,6 @@
 mod agreement;
 mod distribution;
 mod hostile;
+mod resharing;
 mod secrecy;
 mod support;
