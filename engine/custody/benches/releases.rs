@@ -232,6 +232,7 @@ impl World {
 
 fn item(chat: ChatId, n: usize, policy: PolicyId) -> StoreItem {
     StoreItem {
+        origin: [0; 16],
         chat,
         epoch: u32::try_from(n).unwrap(),
         key_id: key(n),

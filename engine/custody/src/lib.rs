@@ -24,7 +24,7 @@ pub mod unlock;
 pub use apply::{ABANDON_MS_MAX, Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
 pub use command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
-pub use leader::{departure::*, possession::*, *};
+pub use leader::{departure::*, moves::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
 pub use state::rows::{
@@ -33,8 +33,8 @@ pub use state::rows::{
     authorities, home_entities as homes,
 };
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, erasure::*, memberships::*, standings::*,
-    view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, erasure::*, inventory::*, memberships::*,
+    moves::*, standings::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

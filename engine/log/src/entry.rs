@@ -17,6 +17,7 @@ use quorate_core::types::{
 use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Sha256;
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The version in the `format` field of new entries.
@@ -126,6 +127,14 @@ pub enum EntryKind {
     FieldsExpired,
     /// An account was closed for good. `reason` names the custodians that agreed.
     AccountClosed,
+    /// Shares were split for the custodians of `policy`. `number` is the new generation.
+    MoveDeal,
+    /// Shares of a new generation were verified and stored.
+    MoveStore,
+    /// Shares from before generation `number` were destroyed.
+    MoveRetire,
+    /// A step of a move failed its verification. Always refused.
+    MoveRefused,
 }
 
 /// What happened to one key.
@@ -163,6 +172,14 @@ pub enum KeyOutcome {
     OverallBudget,
     /// The officers have not approved this home with this CA.
     HomeNotApproved,
+    /// Parts of the share were sealed to new custodians.
+    Dealt,
+    /// A share of a new generation was stored.
+    Received,
+    /// Older shares were destroyed, and a newer one remains.
+    Retired,
+    /// The last share was destroyed, because other custodians hold the key now.
+    MovedAway,
     /// Written as `grant_` and the refusal's code.
     #[serde(skip)]
     Grant(GrantRefusal),
@@ -219,11 +236,23 @@ pub struct KeyLine {
     /// The key that replaces an erased one.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub successor: Option<KeyId>,
+    /// When the epoch of a received key reached its first custodians.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub stored_ms: Option<WallMs>,
 }
 
 impl KeyLine {
     pub fn new(key: KeyId, chat: u16, outcome: KeyOutcome, version: Option<u32>) -> Self {
-        Self { key, chat, outcome, version, epoch: None, due_ms: None, successor: None }
+        Self {
+            key,
+            chat,
+            outcome,
+            version,
+            epoch: None,
+            due_ms: None,
+            successor: None,
+            stored_ms: None,
+        }
     }
 }
 
@@ -282,12 +311,18 @@ pub struct Entry {
     pub lease_key: Option<HexBytes<32>>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub policy: Option<PolicyId>,
+    /// The policy that shares move away from.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub from_policy: Option<PolicyId>,
+    /// The entry in which each new custodian stored its shares of a move.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub confirmed: BTreeMap<CustodianId, u64>,
     /// `sealing` or `wrapping`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub key_kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub version: Option<u32>,
-    /// Hash of a sealing key statement, a possession request or an entry of a home's register.
+    /// Hash of a sealing key statement, possession request, register entry or batch of a move.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub statement: Option<HexBytes<32>>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
@@ -391,6 +426,8 @@ impl Entry {
             authority: None,
             lease_key: None,
             policy: None,
+            from_policy: None,
+            confirmed: BTreeMap::new(),
             key_kind: None,
             version: None,
             statement: None,

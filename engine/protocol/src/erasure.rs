@@ -86,8 +86,10 @@ pub struct Attestation {
     pub chat: ChatId,
     pub epoch: EpochNo,
     pub key_id: KeyId,
-    /// The share's policy. `None` if no share arrived; chat and epoch are then the home's claim.
+    /// The key's newest policy. `None` if no share arrived; chat and epoch are then the home's claim.
     pub policy: Option<PolicyId>,
+    /// The other policies under which it still held a share, if the key was moving.
+    pub earlier: Vec<PolicyId>,
     /// The index of the log entry that records the destruction.
     pub entry: u64,
     pub time_ms: WallMs,
@@ -99,9 +101,20 @@ pub struct Attestation {
 
 impl Attestation {
     fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
-        let Self { custodian, chat, epoch, key_id, policy, entry, time_ms, purged, signature: _ } =
-            self;
-        let fields = (deployment, custodian, chat, epoch, key_id, policy, entry, time_ms, purged);
+        let Self {
+            custodian,
+            chat,
+            epoch,
+            key_id,
+            policy,
+            earlier,
+            entry,
+            time_ms,
+            purged,
+            signature: _,
+        } = self;
+        let fields =
+            (deployment, custodian, chat, epoch, key_id, policy, earlier, entry, time_ms, purged);
         signed(labels::SIGN_ERASURE, &fields)
     }
 

@@ -4,9 +4,11 @@
 //! validates a request before it proposes anything. The `home` of a request must match the
 //! certificate of the connection.
 
+use crate::backup::{HeldChats, Inventory, InventoryRequest};
 use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
+use crate::reshare::{Batch, Check, Delivery, Generation, ReshareReply, RetireRequest, Signed};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -15,6 +17,7 @@ use quorate_authz::identity::{AccountState, IdentityRefusal};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, Mono, NodeId,
     OrderId, PolicyId, RequestId, SessionId, WallMs,
@@ -75,6 +78,37 @@ pub enum CustodianRequest {
         account: AccountId,
         from: u64,
     },
+    Reshare(Box<ReshareRequest>),
+    Inventory(InventoryRequest),
+    HeldChats {
+        after: Option<ChatId>,
+    },
+}
+
+/// A step in [moving shares](crate::reshare).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReshareRequest {
+    /// Asks whether the custodian would take part in a move between two canonical policies.
+    Ready {
+        from: Vec<u8>,
+        to: Vec<u8>,
+    },
+    /// Asks which generations it holds of up to [`KEYS_PER_REQUEST_MAX`] keys.
+    Holdings(Vec<KeyRef>),
+    Deal(DealRequest),
+    Check(Delivery),
+    /// Needs the checks of all new custodians.
+    Store(Delivery, Vec<Signed<Check>>),
+    Retire(RetireRequest),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DealRequest {
+    pub batch: Batch,
+    /// One for every custodian of the new policy.
+    pub sealing_keys: Vec<SealingKeyStatement>,
+    /// For each key, the commitments of all shares if generation 0 is dealt, or else nothing.
+    pub commitments: Vec<Vec<[u8; 32]>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +157,9 @@ pub enum CustodianReply {
     /// At most [`ACCOUNTS_PER_PAGE`].
     ClosedAccounts(Vec<AccountId>),
     KeyReleases(KeyReleases),
+    Reshare(Box<ReshareReply>),
+    Inventory(Inventory),
+    HeldChats(HeldChats),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +229,8 @@ pub struct SealedItem {
     pub policy: PolicyId,
     /// Commitment to this leaf's share.
     pub commitment: [u8; 32],
+    /// Keeps a share that a home invents later out of a move of this key.
+    pub origin: Origin,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
     /// When the custodian deletes the share. Fixed at the key split; `None` keeps it until a shred.
@@ -319,6 +358,20 @@ pub enum ShareResult {
     },
     /// The refusal is recorded in the log.
     Refused(Refusal),
+    /// Replaces `Share` once a key has moved: every generation held, sealed under its own policy.
+    Generations(Vec<(Generation, Vec<u8>)>),
+}
+
+impl ShareResult {
+    /// Returns the sealed share of one generation.
+    pub fn sealed(&self, generation: Generation) -> Result<&[u8], Refusal> {
+        let found = match self {
+            Self::Refused(why) => return Err(*why),
+            Self::Share { sealed } => (generation == 0).then_some(sealed),
+            Self::Generations(all) => all.iter().find(|(g, _)| *g == generation).map(|(_, s)| s),
+        };
+        found.map(Vec::as_slice).ok_or(Refusal::NotHeld)
+    }
 }
 
 #[derive(

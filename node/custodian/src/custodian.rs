@@ -52,6 +52,8 @@ pub struct CustodianOptions {
     pub keep_entries: Duration,
     /// Signed statements of officers that the leader submits at the first start.
     pub first_statements: Vec<quorate_authz::envelope::Envelope>,
+    /// The Unix time at which this node was recovered without a majority.
+    pub recovered_s: Option<u64>,
 }
 
 impl Default for CustodianOptions {
@@ -62,6 +64,7 @@ impl Default for CustodianOptions {
             wrapping_rotate: Duration::from_secs(30 * 24 * 60 * 60),
             rewraps_per_tick: 256,
             rechecks_per_tick: 64,
+            recovered_s: None,
             drop_after: Duration::from_secs(10),
             tick: Duration::from_secs(1),
             handover_max: Duration::from_millis(HANDOVER_MS_MIN),

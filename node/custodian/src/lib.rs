@@ -24,13 +24,14 @@ mod unlock;
 
 pub use admin::officers::{AtPosition, ScopedOrder};
 pub use admin::operator::{CustodianStatus, OperatorProblem, Recorded};
+pub use consensus::internal::{NodeReply, NodeRequest};
 pub use consensus::{Consensus, Lead, Peers, SubmitError};
 pub use custodian::{Custodian, CustodianOptions, SigningKeys};
 pub use key_versions::ring::Ring;
 pub use key_versions::vault::{Vault, VaultProblem};
 pub use log::cosigning::WitnessLag;
 pub use log::waiting::{COSIGNED_WAIT_MAX, Waiting};
-pub use open::{GROUP, OpenProblem, Parts, log_key, machine};
+pub use open::{GROUP, OpenProblem, Parts, check_files, log_key, machine};
 pub use statements::exchange::{ExchangeReply, ExchangeRequest};
 pub use trust::{PeerCustodian, TrustDirectory, TrustedHome};
 

@@ -116,7 +116,7 @@ impl Metrics {
         let mut released = 0;
         for share in &reply.shares {
             match share {
-                ShareResult::Share { .. } => released += 1,
+                ShareResult::Share { .. } | ShareResult::Generations(_) => released += 1,
                 ShareResult::Refused(reason) => {
                     of!(counter, self, REFUSALS, "reason" => refusal_label(reason)).increment(1);
                 }

@@ -23,6 +23,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
+use quorate_custody::unlock::Provider;
 use quorate_custody::{Custody, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
@@ -221,16 +222,7 @@ impl Custodian {
         let mut vault = Vault::load(&config.data_dir, &place, config.node)?;
         let provider = own_provider(config);
         let open = match &provider {
-            Some(provider) => {
-                vault.open_by(&**provider).map_err(|e| match (e, &config.keys.key_file) {
-                    (VaultProblem::Slot(cause), Some(path))
-                        if config.keys.provider == KeyProvider::KeyFile =>
-                    {
-                        OpenProblem::WrongKeyFile { path: path.clone(), cause: cause.to_string() }
-                    }
-                    (e, _) => e.into(),
-                })?
-            }
+            Some(provider) => vault.open_by(&**provider).map_err(|e| unlock_problem(e, config))?,
             None => false,
         };
         if !open {
@@ -248,6 +240,7 @@ impl Custodian {
             rewraps_per_tick: rotation.rewraps_s_max,
             rechecks_per_tick: config.possession.unwrap_or_default().checks_s_max,
             keep_entries: hours(24 * retention.entries_days),
+            recovered_s: cluster.status().recovered.map(|recovery| recovery.at_s),
             ..CustodianOptions::default()
         };
         let trust_directory = LocalTrustDirectory(client.clone());
@@ -333,6 +326,52 @@ impl TrustDirectory for LocalTrustDirectory {
             call.await.map_err(|e| e.to_string())
         })
     }
+}
+
+fn unlock_problem(problem: VaultProblem, config: &Config) -> OpenProblem {
+    match (problem, &config.keys.key_file) {
+        (VaultProblem::Slot(cause), Some(path)) if config.keys.provider == KeyProvider::KeyFile => {
+            OpenProblem::WrongKeyFile { path: path.clone(), cause: cause.to_string() }
+        }
+        (problem, _) => problem.into(),
+    }
+}
+
+/// Checks the files that only custodians have. It changes nothing, and does not contact a token.
+pub fn check_files(config: &Config, own: Option<&Descriptor>) -> Vec<OpenProblem> {
+    let keys = &config.keys;
+    let (mut problems, mut unreadable) = (Vec::new(), Vec::new());
+    let key_file = keys.key_file.as_ref().filter(|_| keys.provider == KeyProvider::KeyFile);
+    let key =
+        key_file.and_then(|path| files::read_secret32(path).map_err(|e| unreadable.push(e)).ok());
+    if let Some(own) = own {
+        let check_vault = || {
+            let place = Place { deployment: config.deployment, custodian: custodian(own)? };
+            let vault = Vault::load(&config.data_dir, &place, config.node)?;
+            let slot = vault.slots().find(|slot| slot.provider == Provider::KeyFile);
+            let checked =
+                slot.zip(key.as_ref()).map(|(slot, key)| vault.check(slot.name.as_str(), key));
+            checked.transpose().map_err(|e| unlock_problem(e, config))
+        };
+        problems.extend(check_vault().err());
+        problems.extend(log_key(config, own).err());
+        problems.extend(witness_key(config, own).err());
+    } else {
+        let paths = keys.log_key.iter().chain(&keys.witness_key);
+        unreadable.extend(paths.filter_map(|path| files::read_secret32(path).err()));
+    }
+    if let Some(token) = &keys.pkcs11 {
+        unreadable.extend(files::read_secret(&token.pin_file).err());
+        let path = token.module.clone();
+        unreadable
+            .extend(token.module.metadata().err().map(|source| FileError::Io { path, source }));
+    }
+    unreadable.extend(first_statements(config).err());
+    problems.extend(unreadable.into_iter().map(OpenProblem::File));
+    problems.extend(
+        config.webhook.as_ref().and_then(|w| Webhook::of(w).err()).map(OpenProblem::Webhook),
+    );
+    problems
 }
 
 /// Reads the log key and checks it against the descriptor `own`.

@@ -6,14 +6,15 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::chain::ChainId;
 use quorate_authz::officers::ChatBranch;
-use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId};
+use quorate_core::policy::Policy;
+use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyId};
 use quorate_custody::KeyEvent;
 use quorate_custody::unlock::{Gathering, Rekey};
 use quorate_log::publish::{Checkpoint, Note, Tile};
 use quorate_protocol::api::keys::Purpose;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Instant;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -47,6 +48,12 @@ pub(crate) struct Exchange {
     pub refused: Mutex<BTreeSet<String>>,
     /// For each peer, the next log entry to ask for and its last known leader.
     pub at: Mutex<BTreeMap<CustodianId, (u64, Option<NodeId>)>>,
+    /// For each peer, the log index before which all changed chains have been compared.
+    pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
+    /// Starts the next round early.
+    pub wanted: AtomicBool,
+    /// The old policies of approved moves. The approvals have only their ids.
+    pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
 }
 
 pub(crate) struct Cosigning {

@@ -22,7 +22,7 @@ use quorate_core::types::{
 };
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, approvals};
-use quorate_protocol::api::officers::OfficersView;
+use quorate_protocol::api::officers::{OfficersView, TrustedRole};
 use std::path::{Path, PathBuf};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -144,11 +144,27 @@ pub enum ProposalArgs {
     },
     /// Change how long approved orders and new account recoveries wait
     SetWaits(WaitsArgs),
+    /// Change how many other custodians must cosign a decision before it takes effect
+    SetWitnesses {
+        /// How many. With half or fewer, two different logs could both be cosigned [default: more than half]
+        witnesses: Option<std::num::NonZeroU8>,
+    },
     /// Accept keys split under a policy; legal entities come from descriptors, failure domains from the file
     ApprovePolicy {
         #[command(flatten)]
         input: policy::Input,
         /// Name of the policy in the file
+        #[arg(long, value_name = "NAME", default_value = "default")]
+        policy: String,
+    },
+    /// Let shares move from an old policy to a new one for 90 days, and accept keys split under the new one
+    ApproveMove {
+        /// Id of the old policy, as the plan of the move shows it
+        #[arg(long, value_name = "ID")]
+        from: quorate_core::types::PolicyId,
+        #[command(flatten)]
+        input: policy::Input,
+        /// Name of the new policy in the file
         #[arg(long, value_name = "NAME", default_value = "default")]
         policy: String,
     },
@@ -287,6 +303,16 @@ impl ProposalArgs {
                 Action::ReplaceKey { officer: officer_id(view, &officer)?, public }
             }
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
+            Self::SetWitnesses { witnesses } => {
+                let others =
+                    view.trusted.iter().filter(|t| t.role == TrustedRole::Custodian).count();
+                if let Some(n) = witnesses.filter(|n| usize::from(n.get()) <= others / 2) {
+                    remark(format!(
+                        "warning: {n} of {others} is no majority, so two different logs could both be cosigned"
+                    ));
+                }
+                Action::SetWitnesses { witnesses }
+            }
             Self::SetWaits(args) => {
                 let next = "give --cool-off-hours, --recovery-days, or both";
                 let waits =
@@ -297,6 +323,9 @@ impl ProposalArgs {
                 Action::RaiseFloor { floor: Floor { threshold, entities, blocs } }
             }
             Self::ApprovePolicy { input, policy } => approve_policy(&input, &policy)?,
+            Self::ApproveMove { from, input, policy } => {
+                approve_policy(&input, &policy)?.moving_from(from)
+            }
             Self::Thaw { chat } => {
                 Action::Thaw { scope: chat.map_or(ThawScope::All, ThawScope::Chat) }
             }

@@ -139,12 +139,22 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         }
         Action::SetQuorum { quorum } => format!("require {quorum} officers to agree"),
         Action::RaiseFloor { floor: to } => floor(to),
+        Action::SetWitnesses { witnesses: None } => {
+            "require cosignatures of more than half of the other custodians".into()
+        }
+        Action::SetWitnesses { witnesses: Some(n) } => format!(
+            "require cosignatures of {n} of the other custodians. Warning: unless that is more than half of them, two different logs could both be cosigned"
+        ),
         Action::SetWaits { waits: to } => waits(to),
-        Action::ApprovePolicy { canonical, members } => {
+        act @ (Action::ApprovePolicy { canonical, members }
+        | Action::ApproveMove { canonical, members, .. }) => {
             let bytes = hex::decode(canonical).map_err(wrong)?;
             let policy = Policy::from_canonical(&bytes).map_err(wrong)?;
             let tree = structure(policy.structure());
             let mut out = format!("accept keys split under policy {}: {tree}", policy.id());
+            if let Action::ApproveMove { from, .. } = act {
+                out += &format!("\n    for 90 days, let all keys of policy {from} move to it");
+            }
             for (id, d) in members {
                 let blocs: Vec<_> = d.blocs.iter().map(ToString::to_string).collect();
                 let blocs = if blocs.is_empty() { "none".into() } else { blocs.join(", ") };

@@ -9,7 +9,7 @@ use crate::envelope::Envelope;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId,
-    OfficerId, OrderId, StatementHash, WallMs,
+    OfficerId, OrderId, PolicyId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 /// How long a legal hold lasts unless the officers decide it again.
 pub const HOLD_MS: u64 = 90 * 24 * 60 * 60 * 1000;
+/// How long shares may move after the officers approved it.
+pub const MOVE_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 pub const PROPOSALS_OPEN_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -76,8 +78,19 @@ pub enum Action {
     SetWaits {
         waits: Waits,
     },
+    /// Sets how many other custodians must cosign a decision. `None` means more than half.
+    SetWitnesses {
+        witnesses: Option<std::num::NonZeroU8>,
+    },
     ApprovePolicy {
         /// The policy's canonical form, in hex.
+        canonical: String,
+        members: BTreeMap<CustodianId, Dependence>,
+    },
+    /// Lets shares move from one policy to another for [`MOVE_MS`], and approves the new policy.
+    ApproveMove {
+        from: PolicyId,
+        /// The new policy's canonical form, in hex. It need not name this custodian.
         canonical: String,
         members: BTreeMap<CustodianId, Dependence>,
     },
@@ -169,6 +182,17 @@ impl Action {
     /// Returns the name used in log entries.
     pub fn name(&self) -> &'static str {
         self.into()
+    }
+
+    /// Turns the approval of a policy into that of a move to it. Other actions stay as they are.
+    #[must_use]
+    pub fn moving_from(self, from: PolicyId) -> Self {
+        match self {
+            Self::ApprovePolicy { canonical, members } => {
+                Self::ApproveMove { from, canonical, members }
+            }
+            other => other,
+        }
     }
 
     /// Returns the key that this action adds to the roster.

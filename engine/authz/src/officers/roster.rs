@@ -110,6 +110,7 @@ pub struct Roster {
     retired: BTreeSet<OfficerId>,
     floor: Option<Floor>,
     waits: Waits,
+    witnesses: Option<std::num::NonZeroU8>,
     version: u64,
 }
 
@@ -132,6 +133,7 @@ impl Roster {
             retired: BTreeSet::new(),
             floor: b.floor,
             waits: Waits::default(),
+            witnesses: None,
             version: 1,
         };
         if let Some(waits) = b.waits {
@@ -140,7 +142,7 @@ impl Roster {
         out.appoint(b, envelope, at)
     }
 
-    /// Replaces the officers without their quorum. Floor and waiting periods stay.
+    /// Replaces the officers without their quorum. The rules that they set stay.
     ///
     /// The caller must check that the other custodians endorsed the statement.
     pub fn recover(&self, envelope: &Envelope, at: &Context<'_>) -> Result<Self, OfficerRefusal> {
@@ -206,6 +208,10 @@ impl Roster {
     pub fn waits(&self) -> Waits {
         self.waits
     }
+    /// Returns how many other custodians must cosign, if the officers chose a number.
+    pub fn witnesses(&self) -> Option<usize> {
+        self.witnesses.map(|n| n.get().into())
+    }
 
     fn waiting(mut self, waits: Waits) -> Result<Self, OfficerRefusal> {
         waits.check()?;
@@ -241,6 +247,7 @@ impl Roster {
                 next.floor = Some(self.floor.map_or(*floor, |old| old.higher(floor)));
             }
             Action::SetWaits { waits } => next = next.waiting(*waits)?,
+            Action::SetWitnesses { witnesses } => next.witnesses = *witnesses,
             _ => return Ok(None),
         }
         next.valid().map(Some)

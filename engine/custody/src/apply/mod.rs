@@ -8,6 +8,7 @@ mod disclose;
 mod grant;
 mod keys;
 mod mandate;
+mod moves;
 mod officers;
 mod permit;
 mod release;
@@ -227,6 +228,7 @@ impl Run<'_> {
             Command::StoreShares(c) => self.store(draft, c),
             Command::Release(c) => self.release(draft, c),
             Command::Abandon(c) => self.abandon(draft, c),
+            Command::Move(c) => self.move_shares(draft, c),
             Command::Erase(c) => self.erase(draft, c),
             Command::ExpireShares(c) => self.expire(draft, *c),
             Command::Freeze(c) => self.freeze(draft, c),
@@ -247,6 +249,7 @@ impl Run<'_> {
             Command::Rewrap(c) => self.rewrap(draft, c),
             Command::MandateRelease(c) => self.mandate_release(draft, c),
             Command::LoseCheckpoint(c) => self.lose_head(draft, c),
+            Command::RecoverAlone { at_s } => self.recover_alone(draft, *at_s),
             Command::NodeStarted(c) => self.node_started(draft, c),
             Command::CheckPossession(c) => self.check_possession(draft, *c),
             Command::Audits(c) => self.audits(draft, c),
@@ -256,7 +259,7 @@ impl Run<'_> {
         }
     }
 
-    /// Destroys the share under `key_id`, if there is one, and leaves a tombstone.
+    /// Destroys the shares of all generations of a key, and leaves a tombstone.
     fn destroy(
         &mut self,
         draft: &Draft<'_>,
@@ -272,19 +275,17 @@ impl Run<'_> {
             if cause == TombstoneCause::Abandoned {
                 epochs::remove(self.kv, &row.chat, row.epoch, key_id)?;
             }
-            *self.live.entry(row.version).or_default() -= 1;
+            for version in row.newer.iter().map(|share| share.version).chain([row.version]) {
+                *self.live.entry(version).or_default() -= 1;
+            }
         }
-        let stone = Tombstone {
-            cause,
-            entry: draft.entry.index,
-            time_ms: draft.time_ms(),
-            held: held.map(|row| rows::DestroyedShare {
-                chat: row.chat,
-                epoch: row.epoch,
-                policy: row.policy,
-            }),
+        let key = rows::tombstone_key(key_id);
+        let held = match held {
+            Some(row) => Some(row.destroyed()),
+            None => rows::get::<Tombstone>(self.kv, &key)?.and_then(|moved| moved.held),
         };
-        rows::put(self.kv, &rows::tombstone_key(key_id), &stone)
+        let stone = Tombstone { cause, entry: draft.entry.index, time_ms: draft.time_ms(), held };
+        rows::put(self.kv, &key, &stone)
     }
 
     fn flush_live(&mut self) -> Result<(), KvError> {

@@ -8,7 +8,7 @@ use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
-use quorate_authz::officers::{Action, HOLD_MS, Roster, ShredKey, ThawScope};
+use quorate_authz::officers::{Action, HOLD_MS, MOVE_MS, Roster, ShredKey, ThawScope};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_log::Subject;
@@ -67,17 +67,28 @@ impl Run<'_> {
     }
 
     /// Parses a policy from hex, and checks that it names this custodian with its identity key.
-    fn policy(&self, draft: &mut Draft<'_>, canonical: &str) -> ActionResult<Policy> {
+    fn policy(&self, draft: &mut Draft<'_>, act: &Action, canonical: &str) -> ActionResult<Policy> {
         let bytes = hex::decode(canonical)
             .map_err(|e| impossible(format!("the policy is not hex: {e}")))?;
         let policy =
             Policy::from_canonical(&bytes).map_err(|e| impossible(format!("not a policy: {e}")))?;
         draft.entry.policy = Some(policy.id());
         match policy.identities().get(&self.custody.custodian) {
+            // A custodian that leaves approves the move, too.
+            None if matches!(act, Action::ApproveMove { .. }) => Ok(policy),
             None => Err(impossible("this custodian is not in the policy")),
             Some(hash) if *hash == self.custody.identity => Ok(policy),
             Some(_) => Err(impossible("the policy names another identity key for this custodian")),
         }
+    }
+
+    fn approve_policy(&mut self, entry: u64, policy: &Policy) -> Result<Effect, KvError> {
+        let key = rows::policy_key(&policy.id());
+        if self.kv.get(&key)?.is_some() {
+            return Ok(Effect::Unchanged);
+        }
+        rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
+        Ok(Effect::Done)
     }
 
     /// Checks that `act` could be carried out now, as far as that is known in advance.
@@ -97,8 +108,9 @@ impl Run<'_> {
             false => Err(impossible(format!("no {what} is approved here"))),
         };
         match act {
-            Action::ApprovePolicy { canonical, members } => {
-                let policy = self.policy(draft, canonical)?;
+            Action::ApprovePolicy { canonical, members }
+            | Action::ApproveMove { canonical, members, .. } => {
+                let policy = self.policy(draft, act, canonical)?;
                 floor
                     .admits(&policy.custodians(), members, &|set| policy.satisfied_by(set))
                     .map_err(impossible)
@@ -107,6 +119,14 @@ impl Run<'_> {
             Action::ApproveHome { home, entity, .. } => self.check_home(home, entity),
             Action::ApproveAuthority { record } => self.check_authority(record),
             Action::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
+            Action::SetWitnesses { witnesses: Some(needed) } => {
+                let approved = crate::state::chains::custodians(self.kv)?;
+                let others = approved.map_or(0, |row| row.others.len());
+                if usize::from(needed.get()) > others {
+                    return Err(impossible(format!("only {others} other custodians are approved")));
+                }
+                Ok(())
+            }
             Action::EndorseOfficers { appointment } => self.check_endorsement(appointment),
             Action::SettleChat(branch) => self.check_branch(draft, branch).map(drop),
             Action::SettleFork { account, discard } => {
@@ -136,12 +156,15 @@ impl Run<'_> {
         let entry = draft.entry.index;
         match act {
             Action::ApprovePolicy { canonical, .. } => {
-                let policy = self.policy(draft, canonical)?;
-                let key = rows::policy_key(&policy.id());
-                if self.kv.get(&key)?.is_some() {
-                    return Ok(Effect::Unchanged);
+                let policy = self.policy(draft, act, canonical)?;
+                return Ok(self.approve_policy(entry, &policy)?);
+            }
+            Action::ApproveMove { from, canonical, .. } => {
+                let to = self.policy(draft, act, canonical)?;
+                rows::put(self.kv, &rows::move_key(from, &to.id()), &(draft.time_ms() + MOVE_MS))?;
+                if to.identities().contains_key(&self.custody.custodian) {
+                    self.approve_policy(entry, &to)?;
                 }
-                rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
             }
             Action::Thaw { scope } => self.kv.delete(&rows::freeze_key(&freeze_scope(scope)))?,
             Action::Hold { chat } => {

@@ -6,17 +6,15 @@
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
 use crate::state::budget::{ACCOUNT_BUDGET, Exhausted, HOME_NODE_BUDGET};
-use crate::state::rows::{self, FREEZE, REQUEST, REQUEST_AGE, RequestRow, ShareRow};
+use crate::state::rows::{self, REQUEST, REQUEST_AGE, RequestRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
-use crate::state::witness::lost;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::labels;
-use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, HomeId, KeyId, NodeId, RequestId, WallMs, codec};
 use quorate_log::{EntryRef, HexBytes, KeyOutcome};
-use quorate_protocol::peer::{FreezeScope, KeyRef, Refusal};
+use quorate_protocol::peer::{KeyRef, Refusal};
 use std::collections::BTreeSet;
 
 /// How long a request id stays bound to its request.
@@ -140,7 +138,7 @@ impl Run<'_> {
         mut request: RequestRow,
         permission: &mut dyn Permission,
     ) -> Result<Vec<Result<Granted, Refusal>>, KvError> {
-        let frozen = self.frozen_chats(call.keys)?;
+        let frozen = view::frozen_among(self.kv, call.keys.iter().map(|key| key.chat))?;
         let charged_before = request.charged.len();
         let mut release = |n: u16, key: &KeyRef| -> Result<Granted, Denial> {
             permission.check_chat(self.kv, &key.chat)?;
@@ -155,8 +153,18 @@ impl Run<'_> {
                 row.released = true;
                 rows::put(self.kv, &rows::share_key(&key.key_id), &row)?;
             }
-            let ShareRow { chat, policy, commitment, version, wrapped, .. } = row;
-            Ok(Granted { chat, key_id: key.key_id, policy, commitment, version, wrapped })
+            let ShareRow { chat, policy, commitment, version, wrapped, generation, newer, .. } =
+                row;
+            Ok(Granted {
+                chat,
+                key_id: key.key_id,
+                policy,
+                commitment,
+                version,
+                wrapped,
+                generation,
+                newer,
+            })
         };
         let mut results = Vec::with_capacity(call.keys.len());
         for (n, key) in (0u16..).zip(call.keys) {
@@ -172,25 +180,6 @@ impl Run<'_> {
             rows::put(self.kv, &rows::request_key(&call.request), &request)?;
         }
         Ok(results)
-    }
-
-    fn frozen_chats(&self, keys: &[KeyRef]) -> Result<BTreeSet<ChatId>, KvError> {
-        let chats = keys.iter().map(|key| key.chat);
-        // A custodian that lost part of its log may have lost a freeze or a shred with it.
-        if lost(self.kv)?.is_some_and(|l| l.closed.is_some()) {
-            return Ok(chats.collect());
-        }
-        let mut frozen = BTreeSet::new();
-        if rows::scan(self.kv, FREEZE, 1)?.is_empty() || planted("freeze-unchecked") {
-            return Ok(frozen);
-        }
-        let all = self.kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some();
-        for chat in chats.collect::<BTreeSet<_>>() {
-            if all || self.kv.get(&rows::freeze_key(&FreezeScope::Chat(chat)))?.is_some() {
-                frozen.insert(chat);
-            }
-        }
-        Ok(frozen)
     }
 
     /// Frees the id of a new request that got no log entry, so that it leaves no rows either.
@@ -227,6 +216,7 @@ impl Run<'_> {
 fn releasable(held: Held, home: &HomeId, key: &KeyRef, now: WallMs) -> Result<ShareRow, Refusal> {
     match held {
         Held::Nothing => Err(Refusal::NotHeld),
+        Held::Tombstone(stone) if stone.cause == TombstoneCause::Moved => Err(Refusal::NotHeld),
         Held::Tombstone(_) => Err(Refusal::Tombstoned),
         Held::Share(row) if row.home != *home => Err(Refusal::NotAuthorised),
         Held::Share(row) if row.chat != key.chat => Err(Refusal::WrongChat),

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 impl Run<'_> {
     /// Replaces the shares that still exist under the version that the leader read.
     ///
-    /// The share of a key id never changes, so an equal version means an equal row.
+    /// The share of a generation never changes, so an equal version means an equal share.
     pub(super) fn rewrap(&mut self, draft: &mut Draft<'_>, c: &Rewrap) -> Result<Effect, KvError> {
         draft.entry.key_kind = Some(KeyKind::Wrapping.as_str().to_owned());
         draft.entry.version = Some(c.to);
@@ -28,11 +28,13 @@ impl Run<'_> {
             let Some(mut row) = rows::get::<ShareRow>(self.kv, &key)? else {
                 continue;
             };
-            if row.version != item.from || item.from == c.to {
-                continue;
-            }
-            row.version = c.to;
-            row.wrapped = item.wrapped.clone();
+            let newer =
+                row.newer.iter_mut().map(|n| (n.generation, &mut n.version, &mut n.wrapped));
+            let mut all = newer.chain([(row.generation, &mut row.version, &mut row.wrapped)]);
+            let found = all.find(|(g, version, _)| (*g, **version) == (item.generation, item.from));
+            let Some((_, version, wrapped)) = found.filter(|_| item.from != c.to) else { continue };
+            (*version, *wrapped) = (c.to, item.wrapped.clone());
+            drop(all);
             rows::put(self.kv, &key, &row)?;
             *self.live.entry(item.from).or_default() -= 1;
             *self.live.entry(c.to).or_default() += 1;
@@ -133,7 +135,12 @@ impl Run<'_> {
             wrapped: item.wrapped.clone(),
             stored_ms: draft.time_ms(),
             expires_ms: item.expires_ms,
+            epoch_ms: draft.time_ms(),
             released: false,
+            origin: item.origin,
+            generation: 0,
+            transcript: None,
+            newer: Vec::new(),
         };
         rows::put(self.kv, &key, &row)?;
         if let Some(at) = item.expires_ms {
@@ -148,6 +155,7 @@ impl Run<'_> {
 /// acknowledged although the share is bound to something else.
 fn is_same_share(row: &ShareRow, home: &HomeId, item: &StoreItem) -> bool {
     row.commitment == item.commitment
+        && row.origin == item.origin
         && row.home == *home
         && row.chat == item.chat
         && row.epoch == item.epoch

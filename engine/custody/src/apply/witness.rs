@@ -138,6 +138,22 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
+    /// Closes this custodian even if no witness shows a loss: they may be unreachable, or behind.
+    pub(super) fn recover_alone(
+        &mut self,
+        draft: &mut Draft<'_>,
+        at_s: u64,
+    ) -> Result<Effect, KvError> {
+        draft.entry.reason = Some("recovered without a majority".into());
+        let mut row = lost(self.kv)?.unwrap_or_default();
+        if row.recovered_s.replace(at_s) == Some(at_s) {
+            return Ok(Effect::Unchanged);
+        }
+        row.noticed_ms = draft.time_ms();
+        row.closed.get_or_insert(draft.entry.index);
+        rows::put(self.kv, &[LOST], &row).map(|()| Effect::Done)
+    }
+
     /// Reopens this custodian if `head` is of its own log. Otherwise cosigns that log from `head` on.
     pub(super) fn accept_checkpoint(
         &mut self,

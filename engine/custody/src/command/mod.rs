@@ -114,6 +114,11 @@ pub enum Command {
     Unapproved(Unapproved),
     Erase(Erase),
     CloseAccount(CloseAccount),
+    Move(Box<Move>),
+    /// Closes the custodian, because one node continues without the majority since this Unix time.
+    RecoverAlone {
+        at_s: u64,
+    },
 }
 
 /// Closes an account for good, if its owner signed that or has been absent for long enough.
@@ -227,6 +232,12 @@ impl Command {
             Command::Release(_) => EntryKind::Release,
             Command::Abandon(_) => EntryKind::Abandon,
             Command::Erase(_) => EntryKind::Erase,
+            Command::Move(c) => match c.step {
+                MoveStep::Deal => EntryKind::MoveDeal,
+                MoveStep::Store { .. } => EntryKind::MoveStore,
+                MoveStep::Retire { .. } => EntryKind::MoveRetire,
+                MoveStep::Refuse(_) => EntryKind::MoveRefused,
+            },
             Command::Audits(Audits::ExpireFields) => EntryKind::FieldsExpired,
             Command::Freeze(_) => EntryKind::Freeze,
             Command::AttestKey(_) => EntryKind::AttestKey,
@@ -257,7 +268,7 @@ impl Command {
             Command::OrderRelease(_) => EntryKind::OrderRelease,
             Command::MandateRelease(_) => EntryKind::MandateRelease,
             Command::Witness(_) | Command::Cosigned(_) => return None,
-            Command::LoseCheckpoint(_) => EntryKind::HeadLost,
+            Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::HeadLost,
             Command::NodeStarted(_) => EntryKind::NodeStarted,
             Command::CheckPossession(_) => EntryKind::Possession,
             Command::Audits(Audits::Signed(_)) => EntryKind::AuditSigned,
@@ -284,6 +295,7 @@ impl Command {
                 }
                 count("keys", c.keys.len())
             }
+            Command::Move(c) => moved(c),
             Command::Freeze(c) => signed_off(&c.operator, &c.reason),
             Command::AttestKey(_) | Command::UseVersion(_) | Command::DropVersion(_) => Ok(()),
             Command::Voters(c) => at_most("voters", c.voters.len(), VOTERS_MAX),
@@ -327,7 +339,7 @@ impl Command {
                 at_most("witnesses", c.by.len(), WITNESSES_MAX)?;
                 at_most("bytes of checkpoint", c.note.len(), COSIGNED_BYTES_MAX)
             }
-            Command::LoseCheckpoint(_) => Ok(()),
+            Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => Ok(()),
             Command::NodeStarted(c) => {
                 at_most("bytes of version", c.program.version.len(), PROGRAM_VERSION_BYTES_MAX)
             }
@@ -361,6 +373,26 @@ fn wrapped<'a>(mut shares: impl ExactSizeIterator<Item = &'a Wrapped>) -> Result
         let len = w.0.len();
         Err(format!("wrapped share of {len} bytes, {WRAPPED_LEN} expected"))
     })
+}
+
+fn moved(c: &Move) -> Result<(), String> {
+    let keys: BTreeSet<_> = c.batch.keys.iter().map(|key| key.key_id).collect();
+    count("keys", keys.len())?;
+    match &c.step {
+        _ if keys.len() != c.batch.keys.len() => Err("a key occurs twice".into()),
+        MoveStep::Deal => Ok(()),
+        MoveStep::Store { shares, .. } if shares.len() != keys.len() => {
+            Err("each key needs one share".into())
+        }
+        MoveStep::Store { shares, .. } => wrapped(shares.iter().map(|share| &share.wrapped)),
+        MoveStep::Retire { confirmed, .. } => {
+            at_most("custodians", confirmed.len(), CUSTODIANS_MAX)
+        }
+        // It may name every custodian of two policies.
+        MoveStep::Refuse(why) => {
+            at_most("bytes of reason", why.to_string().len(), 8 * REASON_BYTES_MAX)
+        }
+    }
 }
 
 fn enveloped(e: &Envelope) -> Result<(), String> {

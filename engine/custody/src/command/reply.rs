@@ -1,6 +1,6 @@
 //! The results of `apply`, and the type that proves that a result was committed.
 
-use crate::command::Wrapped;
+use crate::command::{MovedShare, NewerShare, Wrapped};
 use quorate_authz::chain::ChainId;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::kv::Position;
@@ -9,7 +9,9 @@ use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{AbandonOutcome, Refusal, StoreOutcome};
+use quorate_protocol::reshare::{Generation, KeyRefusal, MoveRefusal};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Replies only pass from `apply` to the proposer in memory. They are never stored.
 const REPLY_VERSION: u8 = 1;
@@ -101,6 +103,16 @@ pub enum Effect {
         needed: usize,
         of: usize,
     },
+    /// The shares that the leader may deal, each with its wrapping key version.
+    Dealt {
+        shares: Vec<(u32, MovedShare)>,
+        chains_end: u64,
+    },
+    /// The commitments of the new shares.
+    Received(Vec<[u8; 32]>),
+    /// The keys whose older shares were kept.
+    Retired(BTreeMap<KeyId, KeyRefusal>),
+    NotMoved(MoveRefusal),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,6 +148,8 @@ pub struct Granted {
     pub commitment: [u8; 32],
     pub version: u32,
     pub wrapped: Wrapped,
+    pub generation: Generation,
+    pub newer: Vec<NewerShare>,
 }
 
 /// A value from a committed raft entry.

@@ -4,12 +4,15 @@
 //! `lease_key` is the hash of the key that released shares are sealed to.
 
 use quorate_authz::envelope::Envelope;
+use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::{
-    ChatId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
+    ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{KeyRef, Reason};
+use quorate_protocol::reshare::{Batch, Generation, MoveRefusal};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// A share encrypted under the custodian's wrapping key (72 bytes).
@@ -40,6 +43,7 @@ pub struct StoreItem {
     /// The leader checks the share against this before wrapping it.
     pub commitment: [u8; 32],
     pub wrapped: Wrapped,
+    pub origin: Origin,
     /// `None` keeps the share until it is shredded.
     pub expires_ms: Option<WallMs>,
 }
@@ -96,6 +100,7 @@ pub struct Rewrap {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrapItem {
     pub key_id: KeyId,
+    pub generation: Generation,
     /// The previous wrapping key version.
     pub from: u32,
     pub wrapped: Wrapped,
@@ -123,4 +128,50 @@ pub struct MandateRelease {
     pub node: NodeId,
     pub lease_key: [u8; 32],
     pub keys: Vec<KeyRef>,
+}
+
+/// One step in moving a batch of shares. The leader has verified all signatures and checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub ca: [u8; 32],
+    pub batch: Batch,
+    pub step: MoveStep,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveStep {
+    Deal,
+    Store {
+        /// The wrapping key version.
+        version: u32,
+        /// One for each key of the batch.
+        shares: Vec<MovedShare>,
+    },
+    Retire {
+        /// The entry in which each new custodian stored its shares.
+        confirmed: BTreeMap<CustodianId, u64>,
+        keep: BTreeSet<KeyId>,
+        redundant: bool,
+    },
+    /// Records why the leader refused a request.
+    Refuse(MoveRefusal),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedShare {
+    pub transcript: Option<[u8; 32]>,
+    pub commitment: [u8; 32],
+    pub wrapped: Wrapped,
+    pub stored_ms: WallMs,
+}
+
+/// A share of a later generation, held beside the oldest one while its key moves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerShare {
+    pub transcript: Option<[u8; 32]>,
+    pub generation: Generation,
+    pub policy: PolicyId,
+    pub commitment: [u8; 32],
+    pub version: u32,
+    pub wrapped: Wrapped,
 }

@@ -1,6 +1,7 @@
 //! Pure functions that the leader runs with its secret keys, before and after a proposal.
 
 pub(crate) mod departure;
+pub(crate) mod moves;
 pub(crate) mod possession;
 
 use crate::command::reply::{Applied, Committed, Effect, Granted, ReleaseGranted};
@@ -194,14 +195,23 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
     let mut items = Vec::with_capacity(request.items.len());
     let mut early = Vec::with_capacity(request.items.len());
     for item in &request.items {
-        let SealedItem { chat, epoch, key_id, policy, commitment, expires_ms, .. } = *item;
+        let SealedItem { chat, epoch, key_id, policy, commitment, origin, expires_ms, .. } = *item;
         let binding = place.binding(chat, key_id, policy);
         let share = receiver.open(&binding, None, &item.sealed).ok();
         let share = share.filter(|s| commitment_holds(&key_id, &place.custodian, s, &commitment));
         early.push(share.is_none().then_some(StoreOutcome::BadShare));
         if let Some(share) = share {
             let wrapped = Wrapped(wrap(key, version, &binding, nonce(rng), &share).to_vec());
-            items.push(StoreItem { chat, epoch, key_id, policy, commitment, wrapped, expires_ms });
+            items.push(StoreItem {
+                chat,
+                epoch,
+                key_id,
+                policy,
+                commitment,
+                origin,
+                wrapped,
+                expires_ms,
+            });
         }
     }
     let command = (!items.is_empty()).then(|| {
@@ -396,23 +406,33 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
         if lease.lease_key != granted.lease_key {
             return Err(Refusal::RequestMismatch);
         }
-        let binding = place.binding(g.chat, g.key_id, g.policy);
-        let share = unwrap_checked(keys, g.version, &binding, &g.wrapped, &g.commitment);
-        let mut share = share.ok_or(Refusal::Damaged)?;
-        if planted("share-altered") {
-            share.0.expose_mut()[0] ^= 1;
+        let mut seal_one = |policy, version, wrapped: &Wrapped, commitment: &[u8; 32]| {
+            let binding = place.binding(g.chat, g.key_id, policy);
+            let mut share = unwrap_checked(keys, version, &binding, wrapped, commitment)?;
+            if planted("share-altered") {
+                share.0.expose_mut()[0] ^= 1;
+            }
+            Some(lease.sender.seal(&binding, Some(&context), nonce(rng), &share))
+        };
+        let oldest = seal_one(g.policy, g.version, &g.wrapped, &g.commitment);
+        if g.generation == 0 && g.newer.is_empty() {
+            return oldest.map(|sealed| ShareResult::Share { sealed }).ok_or(Refusal::Damaged);
         }
-        Ok(lease.sender.seal(&binding, Some(&context), nonce(rng), &share))
+        let mut all = Vec::from_iter(oldest.map(|sealed| (g.generation, sealed)));
+        for n in &g.newer {
+            all.extend(Some(n.generation).zip(seal_one(
+                n.policy,
+                n.version,
+                &n.wrapped,
+                &n.commitment,
+            )));
+        }
+        if all.is_empty() { Err(Refusal::Damaged) } else { Ok(ShareResult::Generations(all)) }
     };
-    let shares: Vec<ShareResult> = granted
-        .results
-        .iter()
-        .map(|r| match r.as_ref().map_err(|e| *e).and_then(|g| seal(g, rng)) {
-            Ok(sealed) => ShareResult::Share { sealed },
-            Err(refusal) => ShareResult::Refused(refusal),
-        })
-        .collect();
-    let any = shares.iter().any(|s| matches!(s, ShareResult::Share { .. }));
+    let results =
+        granted.results.iter().map(|r| r.as_ref().map_err(|e| *e).and_then(|g| seal(g, rng)));
+    let shares: Vec<_> = results.map(|r| r.unwrap_or_else(ShareResult::Refused)).collect();
+    let any = shares.iter().any(|s| !matches!(s, ShareResult::Refused(_)));
     let mut reply = ReleaseReply {
         receipt: Receipt::sign(
             &place.deployment,
@@ -445,7 +465,12 @@ pub fn rewrap_shares<R: CryptoRng + ?Sized>(
         if let Some((new, share)) = keys.wrapping_key(to).zip(opened) {
             let binding = place.binding(row.chat, *key_id, row.policy);
             let wrapped = Wrapped(wrap(new, to, &binding, nonce(rng), &share).to_vec());
-            out.push(RewrapItem { key_id: *key_id, from: row.version, wrapped });
+            out.push(RewrapItem {
+                key_id: *key_id,
+                generation: row.generation,
+                from: row.version,
+                wrapped,
+            });
         }
     }
     let damaged = shares.len() - out.len();

@@ -74,6 +74,9 @@ pub struct ShareFound {
     /// The [`possession`] proof of an intact share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<HexBytes<32>>,
+    /// The proofs of later generations, while the key moves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub newer: Vec<HexBytes<32>>,
     /// The log entry that destroyed the share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destroyed: Option<u64>,
@@ -133,7 +136,8 @@ impl PossessionAnswer {
     }
 
     fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
-        let share = |s: &ShareFound| (s.key, s.found, s.proof.map(|p| p.0), s.destroyed);
+        let share =
+            |s: &ShareFound| (s.key, s.found, s.proof.map(|p| p.0), s.newer.clone(), s.destroyed);
         let shares: Vec<_> = self.shares.iter().map(share).collect();
         let fields = (
             deployment,
@@ -164,23 +168,25 @@ pub fn look_for(
     held: &[(KeyId, Held)],
 ) -> Vec<ShareFound> {
     let one = |(key, held): &(KeyId, Held)| {
-        let (found, proof, destroyed) = match held {
-            Held::Nothing => (Found::Missing, None, None),
-            Held::Tombstone(stone) => (Found::Destroyed, None, Some(stone.entry)),
-            Held::Share(row) => match open_row(place, keys, key, row).or_else(|| forged(row)) {
-                None => (Found::Damaged, None, None),
-                Some(share) => {
-                    let proof = possession(&nonce.0, key, &place.custodian, &share);
-                    (Found::Whole, Some(HexBytes(proof)), None)
-                }
+        let prove = |row: ShareRow| {
+            let share = open_row(place, keys, key, &row).or_else(|| forged(&row))?;
+            Some(HexBytes(possession(&nonce.0, key, &place.custodian, &share)))
+        };
+        let (found, proofs, destroyed) = match held {
+            Held::Nothing => (Found::Missing, Vec::new(), None),
+            Held::Tombstone(stone) => (Found::Destroyed, Vec::new(), Some(stone.entry)),
+            Held::Share(row) => match row.generations().map(prove).collect() {
+                None => (Found::Damaged, Vec::new(), None),
+                Some(proofs) => (Found::Whole, proofs, None),
             },
         };
-        ShareFound { key: *key, found, proof, destroyed }
+        let mut proofs = proofs.into_iter();
+        ShareFound { key: *key, found, proof: proofs.next(), newer: proofs.collect(), destroyed }
     };
     held.iter().map(one).collect()
 }
 
 /// Returns whether a share unwraps and matches its commitment.
 pub fn is_whole(place: &Place, keys: &dyn WrappingKeys, key: &KeyId, row: &ShareRow) -> bool {
-    open_row(place, keys, key, row).is_some()
+    row.generations().all(|row| open_row(place, keys, key, &row).is_some())
 }

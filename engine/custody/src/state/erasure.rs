@@ -3,11 +3,14 @@
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
 use crate::command::{Erase, KeyKind};
-use crate::state::rows::{self, HOLD, PendingRow, ShareRow, Tombstone, VersionState, get};
+use crate::state::rows::{
+    self, HOLD, PendingRow, ShareRow, Tombstone, TombstoneCause, VersionState, get,
+};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, memberships};
-use quorate_authz::deletion::{Mandate, MandateContext, MandateRefusal};
+use crate::state::{accounts, chains, epochs, memberships};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
@@ -73,10 +76,17 @@ impl<'a> ErasePlan<'a> {
         let is_of_epoch =
             |row: &ShareRow| (&row.home, row.chat, row.epoch) == (&c.home, c.chat, key.epoch);
         let row = match view::share(kv, &key.key_id)? {
-            Held::Tombstone(stone) => return Ok(self.attest(key, &stone)),
+            Held::Tombstone(stone) if stone.cause != TombstoneCause::Moved => {
+                return Ok(self.attest(key, &stone));
+            }
+            Held::Tombstone(Tombstone { held: Some(moved), .. })
+                if (moved.chat, moved.epoch) != (c.chat, key.epoch) =>
+            {
+                return Ok(EraseStep::Refuse(KeptReason::OtherKey));
+            }
             Held::Share(row) if is_of_epoch(&row) => *row,
             Held::Share(_) => return Ok(EraseStep::Refuse(KeptReason::OtherKey)),
-            Held::Nothing => {
+            Held::Nothing | Held::Tombstone(_) => {
                 return Ok(self
                     .permit(kv, key)?
                     .map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid));
@@ -91,6 +101,11 @@ impl<'a> ErasePlan<'a> {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(why) => return Ok(EraseStep::Refuse(why)),
+            Ok(ValidCause::Statement { mandate, .. })
+                if is_too_new(kv, key.key_id, &row, mandate.deletion())? =>
+            {
+                return Ok(EraseStep::Refuse(KeptReason::Statement(MandateRefusal::HorizonOver)));
+            }
             Ok(ValidCause::Statement { mandate, .. }) if !mandate.deletion().what.ends_epochs() => {
             }
             Ok(_) => return Ok(EraseStep::Erase { row, successor: None }),
@@ -122,7 +137,7 @@ impl<'a> ErasePlan<'a> {
     /// Builds an attestation. The leader sets `purged` and signs it.
     fn attest(&self, key: &EraseKey, stone: &Tombstone) -> EraseStep {
         let (chat, epoch) = (self.command.chat, key.epoch);
-        if stone.held.is_some_and(|share| (share.chat, share.epoch) != (chat, epoch)) {
+        if stone.held.as_ref().is_some_and(|share| (share.chat, share.epoch) != (chat, epoch)) {
             return EraseStep::Refuse(KeptReason::OtherKey);
         }
         EraseStep::Answer(EraseOutcome::Destroyed(Attestation {
@@ -130,7 +145,8 @@ impl<'a> ErasePlan<'a> {
             chat,
             epoch,
             key_id: key.key_id,
-            policy: stone.held.map(|share| share.policy),
+            policy: stone.held.as_ref().map(|share| share.policy),
+            earlier: stone.held.iter().flat_map(|share| share.earlier.clone()).collect(),
             entry: stone.entry,
             time_ms: stone.time_ms,
             purged: false,
@@ -191,6 +207,21 @@ impl<'a> ErasePlan<'a> {
         let valid = mandate.decide_erasure(&MandateContext { deployment, home, device, now_ms });
         Ok(valid.and(from_epoch).map(|from_epoch| ValidCause::Statement { mandate, from_epoch }))
     }
+}
+
+/// Whether a key was made after the last moment at which a home records this statement.
+///
+/// A device signs the epochs that its home plans, and cannot tell whether they exist yet.
+fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Result<bool, KvError> {
+    let last_ms = d.ends_ms().saturating_add(STATEMENT_AHEAD_MS_MAX);
+    // A share may arrive long after its key was made.
+    let is_new = |id: KeyId, stored_ms| id.made_ms().min(stored_ms) > last_ms;
+    if d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
+        return Ok(false);
+    }
+    // A slow replacement of an older key may leave new keys that were never used.
+    let oldest = epochs::scan(kv, &row.chat, row.epoch..row.epoch.saturating_add(1), 1, false)?;
+    Ok(row.released || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
 }
 
 pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>, KvError> {

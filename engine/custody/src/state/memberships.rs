@@ -97,9 +97,18 @@ pub(crate) fn forget(
     {
         kv.delete(&key)?;
     }
+    retain_former_roles(kv, (account, chat), |_, lost_ms| lost_ms >= before_ms)
+}
+
+/// Keeps the former roles for which `keep` holds, given the time of their loss.
+pub(crate) fn retain_former_roles(
+    kv: &mut dyn Kv,
+    (account, chat): (&AccountId, &ChatId),
+    keep: impl Fn(Role, WallMs) -> bool,
+) -> Result<(), KvError> {
     let key = rows::former_role_key(account, chat);
     let Some(mut roles) = get::<FormerRoles>(&*kv, &key)? else { return Ok(()) };
-    roles.retain(|_, (_, lost_ms)| *lost_ms >= before_ms);
+    roles.retain(|role, (_, lost_ms)| keep(*role, *lost_ms));
     if roles.is_empty() { kv.delete(&key) } else { rows::put(kv, &key, &roles) }
 }
 

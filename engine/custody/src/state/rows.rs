@@ -3,12 +3,13 @@
 //! Numbers in keys are big-endian. A field `entry` is the index of the log entry that wrote the
 //! row, and all times are entry times.
 
-use crate::command::{KeyKind, Operator, Wrapped};
+use crate::command::{KeyKind, NewerShare, Operator, Wrapped};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountState, AuthorityRecord};
 use quorate_authz::membership::{ChatHead, ClosureTables};
 use quorate_authz::officers::{ApprovedCustodian, ProposalId};
+use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{
@@ -16,6 +17,7 @@ use quorate_core::types::{
     KeyId, NodeId, OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
 };
 use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
+use quorate_protocol::reshare::Generation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +109,8 @@ tables! {
     // Time, account → nothing, or the chat at which its closing continues.
     CLOSES = 0x7b "closing-time",
     ANNOUNCED = 0x7c "announced-change",
+    // Old policy, new policy → the end of the approval.
+    MOVE = 0x80 "approved-move",
 }
 
 pub const CLOSURES: ClosureTables =
@@ -139,9 +143,43 @@ pub struct ShareRow {
     pub version: u32,
     pub wrapped: Wrapped,
     pub stored_ms: WallMs,
+    /// When the first key of its epoch was stored. Successors and new custodians inherit it.
+    pub epoch_ms: WallMs,
     pub expires_ms: Option<WallMs>,
     /// Whether the share was ever released or replaced another. It can then not be abandoned.
     pub released: bool,
+    pub origin: Origin,
+    /// The oldest generation held. The policy and the share above belong to it.
+    pub generation: Generation,
+    /// The hash of the dealings that made it. `None` for generation 0.
+    pub transcript: Option<[u8; 32]>,
+    /// Later generations, oldest first. Empty unless the key is moving.
+    pub newer: Vec<NewerShare>,
+}
+
+impl ShareRow {
+    /// Returns each generation as a row of its own, oldest first.
+    pub fn generations(&self) -> impl Iterator<Item = Self> {
+        let only = |wrapped: &Wrapped| Self {
+            home: self.home.clone(),
+            wrapped: wrapped.clone(),
+            newer: Vec::new(),
+            ..*self
+        };
+        let newer = self.newer.iter().map(move |share| {
+            let NewerShare { generation, transcript, policy, commitment, version, .. } = *share;
+            Self { generation, transcript, policy, commitment, version, ..only(&share.wrapped) }
+        });
+        std::iter::once(only(&self.wrapped)).chain(newer)
+    }
+
+    pub(crate) fn destroyed(&self) -> DestroyedShare {
+        let newest = self.newer.last().map(|share| (share.generation, share.policy));
+        let (generation, policy) = newest.unwrap_or((self.generation, self.policy));
+        let all: BTreeSet<_> = self.newer.iter().map(|n| n.policy).chain([self.policy]).collect();
+        let earlier = all.into_iter().filter(|id| *id != policy).collect();
+        DestroyedShare { chat: self.chat, epoch: self.epoch, policy, generation, earlier }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +189,8 @@ pub enum TombstoneCause {
     Shredded,
     Expired,
     Erased,
+    /// Other custodians hold the key now. Only a later move can bring it back.
+    Moved,
 }
 
 /// A share whose destruction waits for a successor, or for the end of a hold or freeze.
@@ -163,15 +203,19 @@ pub(crate) struct PendingRow {
 }
 
 /// What attestations state about a destroyed share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestroyedShare {
     pub chat: ChatId,
     pub epoch: EpochNo,
+    /// The policy of `generation`, the newest one known here.
     pub policy: PolicyId,
+    pub generation: Generation,
+    /// The other policies of shares that were destroyed with it.
+    pub earlier: Vec<PolicyId>,
 }
 
 /// Marks a key id as permanently refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     pub cause: TombstoneCause,
     pub entry: u64,
@@ -348,6 +392,7 @@ keys! {
     hold_key(chat: &ChatId) = HOLD, chat.0;
     former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
     policy_key(id: &PolicyId) = POLICY, id.0;
+    move_key(from: &PolicyId, to: &PolicyId) = MOVE, from.0, to.0;
     version_key(kind: KeyKind, version: u32) = VERSION, [kind as u8], version.to_be_bytes();
     live_key(version: u32) = LIVE, version.to_be_bytes();
     current_key(kind: KeyKind) = CURRENT, [kind as u8];

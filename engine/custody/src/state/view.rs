@@ -15,6 +15,7 @@ use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Ros
 use quorate_authz::orders::{
     EPOCH_RUN_MS_MAX, Order, OrderScope, OrderState, ScopedEpoch, StoredEpoch, in_scope,
 };
+use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, ChatId, EpochNo, KeyId, NodeId, OrderId, PolicyId, WallMs};
 use quorate_log::Log;
@@ -26,7 +27,7 @@ use std::collections::BTreeSet;
 /// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
 pub const FREEZES_MAX: usize = 65_536;
 /// Limit for lists of policies and key versions.
-const LIST_MAX: usize = 4096;
+pub(crate) const LIST_MAX: usize = 4096;
 const ORDERS_LISTED_MAX: usize = 1024;
 /// Per chat, when computing an order's scope.
 const EPOCHS_READ_MAX: usize = 65_536;
@@ -96,9 +97,7 @@ pub fn under_other_versions(
         let id = rows::suffix(&key, 1)?;
         last = Some(KeyId(id));
         let row: ShareRow = rows::decode(&value)?;
-        if row.version != current {
-            out.push((KeyId(id), row));
-        }
+        out.extend(row.generations().filter(|r| r.version != current).map(|r| (KeyId(id), r)));
     }
     Ok((out, last.filter(|_| full)))
 }
@@ -205,6 +204,28 @@ pub fn sealing_statement(kv: &dyn KvRead) -> Result<Option<SealingKeyStatement>,
 pub(crate) fn is_all_frozen(kv: &dyn KvRead) -> Result<bool, KvError> {
     Ok(kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some()
         || lost(kv)?.is_some_and(|lost| lost.closed.is_some()))
+}
+
+/// Returns the chats whose shares must not leave.
+pub(crate) fn frozen_among(
+    kv: &dyn KvRead,
+    chats: impl Iterator<Item = ChatId>,
+) -> Result<BTreeSet<ChatId>, KvError> {
+    // A custodian that lost part of its log may have lost a freeze or a shred with it.
+    if lost(kv)?.is_some_and(|l| l.closed.is_some()) {
+        return Ok(chats.collect());
+    }
+    let mut frozen = BTreeSet::new();
+    if rows::scan(kv, FREEZE, 1)?.is_empty() || planted("freeze-unchecked") {
+        return Ok(frozen);
+    }
+    let all = kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some();
+    for chat in chats.collect::<BTreeSet<_>>() {
+        if all || kv.get(&rows::freeze_key(&FreezeScope::Chat(chat)))?.is_some() {
+            frozen.insert(chat);
+        }
+    }
+    Ok(frozen)
 }
 
 /// Returns whether a sweep of expired shares has work to do at `now_ms`.

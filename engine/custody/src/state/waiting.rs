@@ -4,11 +4,12 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, policy, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
-//! both be cosigned. Nothing waits if there are no others, or before the first share is stored:
+//! both be cosigned. Officers can choose another number, which is itself a permission.
+//! Nothing waits if there are no others, or before the first share is stored:
 //! a custodian can be set up while the others do not run yet.
 //!
 //! There is no deadlock. Cosigning needs only a descriptor, not an approval. A new set of custodians
@@ -18,7 +19,7 @@
 //! when they take effect, against the officers, quorum and floor of that moment.
 
 use crate::state::chains::custodians;
-use crate::state::rows::{self, CHAT_EPOCH, WAITING, get};
+use crate::state::rows::{self, CHAT_EPOCH, ROSTER, WAITING, get};
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
 use quorate_authz::identity::RECOVERY_WAIT_MS;
@@ -111,7 +112,10 @@ pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
         (id, size)
     });
     let seen: BTreeMap<_, _> = seen.collect();
-    Ok(WaitsFor::Witnesses(Witnesses { needed: seen.len() / 2 + 1, seen }))
+    let roster: Option<Roster> = get(kv, &[ROSTER])?;
+    // The set of custodians may have shrunk since the officers chose the number.
+    let needed = roster.and_then(|r| r.witnesses()).unwrap_or(seen.len() / 2 + 1).min(seen.len());
+    Ok(WaitsFor::Witnesses(Witnesses { needed, seen }))
 }
 
 /// Returns the waiting permissions with their entry indexes, oldest first.
@@ -168,9 +172,11 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         Action::Thaw { .. }
         | Action::Hold { .. }
         | Action::ApprovePolicy { .. }
+        | Action::ApproveMove { .. }
         | Action::ApproveHome { .. }
         | Action::ApproveAuthority { .. }
         | Action::ApproveCustodians { .. }
+        | Action::SetWitnesses { .. }
         | Action::AdmitAuditor { .. }
         | Action::SettleChat(_)
         | Action::SettleFork { .. }

@@ -50,6 +50,8 @@ pub struct LostRow {
     pub closed: Option<u64>,
     /// When the newest loss was noticed.
     pub noticed_ms: WallMs,
+    /// The Unix time of the latest recovery without a majority.
+    pub recovered_s: Option<u64>,
 }
 
 pub fn witnessed(kv: &dyn KvRead, log: &CustodianId) -> Result<Option<WitnessedRow>, KvError> {

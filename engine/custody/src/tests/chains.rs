@@ -280,6 +280,8 @@ fn a_settled_chat_stays_closed_until_the_kept_statement_arrives() {
     assert!(refused(&w.b.effect(of_chat(forged, Source::Client)), "unsigned"));
     w.b.effect(of_chat(kept, Source::Client));
     assert_eq!(w.stands(chat), MemberStanding::NotMember);
+    let role = crate::state::memberships::former_role(&w.b.kv, (&w.accounts[1], &chat), T0);
+    assert_eq!(role, Ok(None), "a discarded member could sign deletions");
     assert_eq!(settling_chats(&w.b.kv).unwrap(), []);
     assert_eq!(changed_since(&w.b.kv, 0, 100).unwrap().len(), 3);
 }

@@ -81,7 +81,12 @@ fn what_a_node_runs_stands_in_the_log_until_it_votes_no_more() {
 }
 
 fn rewrap(to: u32, from: u32, keys: &[u8]) -> Command {
-    let item = |k: &u8| RewrapItem { key_id: key(*k), from, wrapped: Wrapped(vec![0x40 + k; 72]) };
+    let item = |k: &u8| RewrapItem {
+        generation: 0,
+        key_id: key(*k),
+        from,
+        wrapped: Wrapped(vec![0x40 + k; 72]),
+    };
     Command::Rewrap(Rewrap { to, items: keys.iter().map(item).collect() })
 }
 
@@ -185,7 +190,12 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
             wrapped: Wrapped(wrapped.to_vec()),
             stored_ms: T0,
             expires_ms: None,
+            epoch_ms: T0,
+            transcript: None,
             released: false,
+            origin: [0; 16],
+            generation: 0,
+            newer: Vec::new(),
         };
         (key(k), binding, row)
     };

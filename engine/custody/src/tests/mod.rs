@@ -8,6 +8,7 @@ mod departure;
 mod grants;
 mod mandates;
 mod model;
+mod moves;
 mod officer_recovery;
 mod officers;
 mod order_accounts;
@@ -328,6 +329,7 @@ fn unapproved(party: Party, entity: &str) -> Command {
 }
 fn item(c: u8, k: u8, share: u8) -> StoreItem {
     StoreItem {
+        origin: [0; 16],
         chat: chat(c),
         epoch: EPOCH,
         key_id: key(k),

@@ -270,6 +270,7 @@ fn command(op: &Op, current: u32) -> Option<Command> {
         Op::Use => use_version(wrapping, current + 1, drawn(current + 1), None),
         Op::Rewrap(before, keys) => {
             let item = |k: &u8| RewrapItem {
+                generation: 0,
                 key_id: key(*k),
                 from: back(current, *before),
                 wrapped: Wrapped(vec![anew(current, *k); 72]),

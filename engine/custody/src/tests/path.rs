@@ -56,6 +56,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
             policy,
         };
         SealedItem {
+            origin: [0; 16],
             chat: chat(1),
             epoch: EPOCH,
             key_id: key(k),

@@ -83,6 +83,7 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
         let binding = place.binding(chat(1), key(n), policy);
         let wrapped = wrap(&keys.0, 1, &binding, [n; 24], &share(n));
         StoreItem {
+            origin: [0; 16],
             commitment: commitment(&key(n), &place.custodian, &share(n)),
             wrapped: Wrapped(wrapped.to_vec()),
             ..item(1, n, n)

@@ -196,7 +196,13 @@ fn shredding_deletes_the_bytes_and_leaves_a_tombstone() {
             cause: TombstoneCause::Shredded,
             entry: b.last_entry().index,
             time_ms: T0,
-            held: Some(DestroyedShare { chat: chat(1), epoch: EPOCH, policy: policy().id() })
+            held: Some(DestroyedShare {
+                chat: chat(1),
+                epoch: EPOCH,
+                policy: policy().id(),
+                generation: 0,
+                earlier: Vec::new()
+            })
         })
     );
     assert_eq!(b.effect(shred(vec![key_ref(1, 1)])), Effect::Shredded(vec![AlreadyTombstoned]));

@@ -96,6 +96,24 @@ fn a_thaw_waits_for_both_others_and_a_freeze_for_nobody() {
 }
 
 #[test]
+fn fewer_witnesses_need_the_cosignatures_of_the_former_number() {
+    let mut b = watched(Bench::ready());
+    let set = |n| by_quorum(Action::SetWitnesses { witnesses: std::num::NonZeroU8::new(n) });
+    assert!(refused(&b.effect(set(3))).contains("only 2 other"));
+    b.effect(freeze(FreezeScope::All));
+    waits(&b.effect(set(1)));
+    cosign(&mut b, &["br"]);
+    waits(&b.effect(thaw(FreezeScope::All)));
+    assert_eq!(released(&mut b, 1), [Err(Refusal::Frozen)]);
+    // Now both have cosigned the new number, and only one the thaw.
+    cosign(&mut b, &["is"]);
+    assert_eq!(released(&mut b, 2), [Ok(1)]);
+    assert_eq!(b.effect(set(0)), Effect::Waits { needed: 1, of: 2 });
+    cosign(&mut b, &["is"]);
+    waits(&b.effect(register_home("ce", "Home LLC", CA)));
+}
+
+#[test]
 fn a_freeze_after_a_thaw_that_waits_stays() {
     let mut b = watched(Bench::ready());
     b.effect(freeze(FreezeScope::All));

@@ -56,6 +56,7 @@ fn keys(command: &Command) -> usize {
     match command {
         Command::StoreShares(c) => c.items.len(),
         Command::Release(c) => c.keys.len(),
+        Command::Move(c) => c.batch.keys.len(),
         Command::Erase(c) => c.keys.len(),
         Command::Abandon(c) => c.keys.len(),
         _ => 1,

@@ -20,7 +20,7 @@ const FORMAT: u8 = 1;
 
 /// A key in a message. It deliberately has no `Debug`.
 #[derive(Serialize, Deserialize, ZeroizeOnDrop)]
-pub(crate) struct KeyBytes([u8; 32]);
+pub struct KeyBytes([u8; 32]);
 
 impl KeyBytes {
     pub(crate) fn of(key: &Secret<32>) -> Self {
@@ -32,7 +32,7 @@ impl KeyBytes {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum NodeRequest {
+pub enum NodeRequest {
     Clock,
     /// Store this key version durably.
     Keep {
@@ -65,7 +65,7 @@ pub(crate) enum NodeRequest {
 
 /// A fact about a node that it asks the leader to record.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Report {
+pub enum Report {
     Attested(AttestKey),
     Event(KeyEvent),
     Started(NodeStarted),
@@ -74,7 +74,7 @@ pub(crate) enum Report {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum NodeReply {
+pub enum NodeReply {
     Clock { now_ms: WallMs },
     Kept { fingerprint: [u8; 32] },
     Key { key: Option<KeyBytes> },

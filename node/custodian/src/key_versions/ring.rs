@@ -40,6 +40,12 @@ impl Ring {
     }
 }
 
+impl quorate_custody::MoveKeys for Ring {
+    fn sealing_key(&self, version: u32) -> Option<&RecipientKey> {
+        self.sealing(version)
+    }
+}
+
 impl WrappingKeys for Ring {
     fn wrapping_key(&self, version: u32) -> Option<&WrappingKey> {
         self.wrapping.get(&version)

@@ -128,6 +128,10 @@ impl Custodian {
             // The comparison must include the entries of earlier leaders.
             self.0.consensus.read_index().await?;
             self.0.cosigning.others.lock().clear();
+            let recorded = self.view(quorate_custody::lost)?.and_then(|lost| lost.recovered_s);
+            if let Some(at_s) = self.0.options.recovered_s.filter(|at_s| Some(*at_s) != recorded) {
+                self.execute(Command::RecoverAlone { at_s }).await?;
+            }
         }
         let head = self.publish()?;
         let mut others = self.0.trust_directory.custodians();
@@ -365,7 +369,7 @@ impl Custodian {
         let mut out = Vec::new();
         if let Some(entry) = self.closed()? {
             out.push(format!(
-                "CLOSED since log entry {entry}: other custodians cosigned entries of this log that it no longer has. It was \
+                "CLOSED since log entry {entry}: it was recovered without a majority, or \
                  rolled back, and may have forgotten freezes and shreds: nothing is released until its officers accept the loss \
                  (`quorate officer propose … accept-checkpoint`, docs/operations/incidents.md)"
             ));

@@ -41,7 +41,11 @@ pub(crate) async fn run(custodian: Custodian, config: [u8; 32]) {
     let started = NodeStarted {
         node: custodian.0.consensus.node(),
         run: rand::random(),
-        program: Program { version: env!("CARGO_PKG_VERSION").into(), binary, config },
+        program: Program {
+            version: quorate_core::version::Build::current().version.to_string(),
+            binary,
+            config,
+        },
     };
     // Check the state, because the reply to a successful attempt may have been lost.
     let same = |(node, row): &(_, StartedRow)| *node == started.node && row.run == started.run;

@@ -149,7 +149,7 @@ impl Custodian {
         })
     }
 
-    /// Warns of permissions that have waited too long.
+    /// Warns of permissions that have waited too long, and of too few witnesses.
     pub(crate) fn waiting_warnings(&self, waiting: &[Waiting], lags: &[WitnessLag]) -> Vec<String> {
         let limit = u64::try_from(COSIGNING_LAG_WARN.as_millis()).unwrap_or(u64::MAX);
         let one = |w: &Waiting| {
@@ -164,7 +164,16 @@ impl Custodian {
             )
         };
         let late = waiting.iter().filter(|w| w.age_ms > limit);
-        late.map(one).collect()
+        let mut warnings: Vec<_> = late.map(one).collect();
+        if let Ok(WaitsFor::Witnesses(Witnesses { needed, seen })) = self.waits_for()
+            && needed <= seen.len() / 2
+        {
+            warnings.push(format!(
+                "decisions need only {needed} of {} witnesses, which is no majority: two different logs could both be cosigned. Officers restore the majority with `set-witnesses`",
+                seen.len()
+            ));
+        }
+        warnings
     }
 }
 

@@ -1,8 +1,9 @@
-//! Requests for shares: stores, releases and erasures by homes, possession checks by auditors.
+//! Requests for shares: stores, releases, moves and erasures by homes, and possession checks.
 
 pub(crate) mod cache;
 pub(crate) mod departure;
 mod erase;
+mod moves;
 pub(crate) mod pool;
 pub(crate) mod possession;
 pub(crate) mod service;

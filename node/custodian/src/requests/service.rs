@@ -13,6 +13,7 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, codec};
 use quorate_custody::{
     Command, Effect, KeyKind, LeaseSender, PreparedStore, StoreDecision, WrappingKeys, check_store,
@@ -91,6 +92,7 @@ impl Custodian {
             CustodianRequest::Release(_) => "release",
             CustodianRequest::Abandon(_) => "abandon",
             CustodianRequest::Erase(_) => "erase",
+            CustodianRequest::Reshare(_) => "reshare",
             CustodianRequest::Feed { .. } => "feed",
             CustodianRequest::ChatStatement(_) => "chat_statement",
             CustodianRequest::AccountStatement(_) => "account_statement",
@@ -102,6 +104,7 @@ impl Custodian {
             CustodianRequest::OrderAccounts(_) => "order_accounts",
             CustodianRequest::ClosedAccounts { .. } => "closed_accounts",
             CustodianRequest::KeyReleases { .. } => "key_releases",
+            CustodianRequest::Inventory(_) | CustodianRequest::HeldChats { .. } => "inventory",
             CustodianRequest::Programs => "programs",
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
@@ -173,6 +176,7 @@ impl Custodian {
                 let command = prepare_mandate_release(&self.0.place, &who, &r)?;
                 return self.release_shares(&who, r.lease_key, command).await;
             }
+            CustodianRequest::Reshare(r) => return Box::pin(self.reshare(&caller()?, *r)).await,
             CustodianRequest::Erase(r) => {
                 self.erase(&self.authorise(from, &r.home, r.deployment, None)?, r).await
             }
@@ -204,6 +208,21 @@ impl Custodian {
                 Ok(CustodianReply::KeyReleases(
                     tokio::task::spawn_blocking(search).await.map_err(busy)??,
                 ))
+            }
+            CustodianRequest::Inventory(r) => {
+                let who = caller()?;
+                self.read_inventory(move |kv| {
+                    quorate_custody::inventory(kv, who.home(), &r).map(CustodianReply::Inventory)
+                })
+                .await
+            }
+            CustodianRequest::HeldChats { after } => {
+                let who = caller()?;
+                self.read_inventory(move |kv| {
+                    quorate_custody::held_chats(kv, who.home(), after)
+                        .map(CustodianReply::HeldChats)
+                })
+                .await
             }
             CustodianRequest::Programs => {
                 caller()?;
@@ -243,6 +262,15 @@ impl Custodian {
             }
         };
         Ok((reply?, None))
+    }
+
+    async fn read_inventory(
+        &self,
+        read: impl FnOnce(&dyn KvRead) -> Result<CustodianReply, KvError> + Send + 'static,
+    ) -> RequestResult<CustodianReply> {
+        self.0.consensus.read_index().await?;
+        let this = self.clone();
+        Ok(self.0.pool.run(false, move || this.view(read)).await.map_err(busy)??)
     }
 
     async fn pass_statement(

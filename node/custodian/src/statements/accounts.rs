@@ -58,14 +58,12 @@ impl Custodian {
                 }
             }
         }
-        let policies = self.parsed_policies()?;
         for (source, statement) in &mut missing {
             let set: BTreeSet<_> = holders[&statement.hash()].keys().cloned().collect();
             // Peers that can open or block every key decide the account's access anyway.
-            let mut decisive = policies
-                .iter()
-                .map(|p| p.satisfied_by(&set) || !p.satisfied_by(&(&p.custodians() - &set)));
-            if !policies.is_empty() && decisive.all(|decides| decides) {
+            if self
+                .can_vouch(|p| p.satisfied_by(&set) || !p.satisfied_by(&(&p.custodians() - &set)))?
+            {
                 *source = Source::Vouched;
             }
         }

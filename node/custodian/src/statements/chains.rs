@@ -369,10 +369,7 @@ impl Custodian {
 }
 
 fn registry_error(StatementRefused { code, reason, .. }: StatementRefused) -> RegistryError {
-    match code == UNCONFIRMED {
-        true => SubmitError::Unknown(reason).into(),
-        false => RegistryError::Refused { code, reason },
-    }
+    RegistryError::Refused { code, reason }
 }
 
 impl From<SubmitError> for RegistryError {

@@ -164,7 +164,7 @@ pub(crate) async fn run(custodian: Custodian) {
     loop {
         let lead = custodian.0.consensus.lead();
         let due = done.is_none_or(|(term, at)| term != lead.term || at.elapsed() >= EXCHANGE_EVERY);
-        if lead.is_leader && due {
+        if lead.is_leader && (custodian.0.exchange.wanted.swap(false, Ordering::Relaxed) || due) {
             custodian.exchange_round().await;
             custodian.0.exchange.term.store(lead.term, Ordering::Release);
             done = Some((lead.term, tokio::time::Instant::now()));
@@ -274,6 +274,8 @@ impl Custodian {
                 Err(e) => tracing::warn!("cannot compare a chain: {}", e.0),
             }
         }
+        let ends = self.0.exchange.at.lock().iter().map(|(id, at)| (id.clone(), at.0)).collect();
+        self.0.exchange.compared_to.send_replace(ends);
         self.0.metrics.set(BEHIND, self.0.exchange.behind.lock().len() as f64);
         let chats = self.view(quorate_custody::forks).map_or(0, |all| all.len());
         let accounts = self.view(quorate_custody::disputed_accounts).map_or(0, |all| all.len());
@@ -475,23 +477,37 @@ impl Custodian {
         }
         let same = reported.iter().filter(|(_, h)| h.hash == head.hash);
         let same: BTreeSet<CustodianId> = same.map(|(id, _)| id.clone()).collect();
-        let policies = self.parsed_policies()?;
         let blocks = |policy: &Policy| {
             let all = policy.identities().keys();
             let rest: BTreeSet<_> = all.filter(|c| !same.contains(*c)).cloned().collect();
             !policy.satisfied_by(&rest)
         };
-        let vouched = !policies.is_empty() && policies.iter().all(blocks);
-        Ok(vouched.then(|| same.iter().cloned().collect()))
+        Ok(self.can_vouch(blocks)?.then(|| same.iter().cloned().collect()))
     }
 
-    /// Returns the policies that the officers approved.
+    /// Returns whether a set of peers `decides` every policy here, or one whose keys move here.
+    pub(super) fn can_vouch(&self, decides: impl Fn(&Policy) -> bool) -> Result<bool, KvError> {
+        let (policies, sources) = (self.parsed_policies()?, self.0.exchange.sources.lock().clone());
+        for (id, _) in sources.iter().filter(|(_, policy)| decides(policy)) {
+            if self.view(|kv| quorate_custody::is_source(kv, id, self.now()))? {
+                return Ok(true);
+            }
+        }
+        Ok(!policies.is_empty() && policies.iter().all(decides))
+    }
+
+    /// Returns the policies that the officers approved, without those that a move has replaced.
     pub(super) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
         self.view(|kv| {
+            let others = quorate_custody::custodians(kv)?.map(|row| row.others).unwrap_or_default();
+            let remains =
+                |id: &CustodianId| *id == self.0.place.custodian || others.contains_key(id);
             let mut policies = Vec::new();
             for id in quorate_custody::approved_policies(kv)? {
                 let row = quorate_custody::approved_policy(kv, &id)?;
-                policies.extend(row.and_then(|row| Policy::from_canonical(&row.canonical).ok()));
+                let policy = row.and_then(|row| Policy::from_canonical(&row.canonical).ok());
+                let moved = quorate_custody::is_source(kv, &id, 0)?;
+                policies.extend(policy.filter(|p| !moved || p.identities().keys().all(remains)));
             }
             Ok(policies)
         })

@@ -9,7 +9,12 @@ use quorate_authz::identity::{
 };
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
+use quorate_core::crypto::seal::{parts_info, seal_parts};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
+use quorate_protocol::peer::ReshareRequest;
+use quorate_protocol::reshare::{
+    self, Batch, Dealing, Delivery, MoveRefusal, MovedKey, ReshareReply, SealedParts,
+};
 
 const HOUR: u64 = 60 * 60 * 1000;
 
@@ -252,6 +257,92 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     let member = ch.lookup(2, account_id(&founded(2)), chat).await;
     assert_eq!(member.device, DeviceStanding::Live { public: public(2).0 });
     assert!(matches!(member.chats[0], MemberStanding::Member { .. }));
+}
+
+/// Deals a random share in the name of each custodian of `from`, whose logs have some statement.
+fn delivery(from: &Policy, to: &Custodian) -> Delivery {
+    let keys = vec![MovedKey {
+        chat: chat_id(&chat_of(1)),
+        epoch: 0,
+        key_id: key(1),
+        expires_ms: None,
+        origin: [0; 16],
+        generation: 0,
+    }];
+    let (Place { deployment, custodian: me }, home) = (place(), HomeId::new("ae").unwrap());
+    let batch = Batch {
+        deployment,
+        home,
+        from: from.canonical(),
+        to: policy().canonical(),
+        generation: 1,
+        keys,
+    };
+    let sealing = to.view(quorate_custody::sealing_statement).unwrap().unwrap();
+    let deal = |dealer: CustodianId| {
+        let (rng, info) = (&mut rand::rng(), parts_info(&batch.hash(), &dealer, &me));
+        let all = quorate_core::sharing::reshare::deal(
+            policy().structure(),
+            vec![Share::generate(rng)],
+            rng,
+        );
+        let all = BTreeMap::from_iter(all.unwrap());
+        let (encapsulated, sealed) =
+            seal_parts(&sealing.public, &info, all[&me].expose(), rng).unwrap();
+        let own = SealedParts { version: sealing.version, encapsulated, sealed };
+        let mut dealing = Dealing {
+            entry: 0,
+            time_ms: to.now(),
+            chains_end: 1,
+            stored_ms: vec![T0],
+            sources: [0; 32],
+            parts: [(me.clone(), own.hash())].into(),
+            proof: [].into(),
+        };
+        dealing.proof =
+            all.into_iter().map(|(id, p)| (id, p.proof(&dealing.challenge()))).collect();
+        (reshare::Signed::new(&batch.hash(), dealer, dealing, &signing().log), own)
+    };
+    Delivery { dealings: from.custodians().into_iter().map(deal).collect(), batch }
+}
+
+#[tokio::test]
+async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
+    let (world, mut old) = (Arc::new(World::default()), Vec::new());
+    for name in ["br", "is"] {
+        let site = Site::start(&world, name, T0).await;
+        site.tell("account", &founded(1)).await.unwrap();
+        site.tell("chat", &chat_of(1)).await.unwrap();
+        old.push(site);
+    }
+    world.cut.write().unwrap().insert(custodian_id("br"));
+    let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
+    ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
+    let mut identities = policy().identities().clone();
+    identities.remove(&custodian_id("ch"));
+    let children = identities.keys().cloned().map(Structure::Leaf).collect();
+    let from = Policy::new(Structure::Gate { threshold: 2, children }, identities).unwrap();
+    let (request, home) = (Box::new(ReshareRequest::Check(delivery(&from, &ch.c))), home_node());
+    let check = || ch.c.answer(&home, CustodianRequest::Reshare(request.clone()));
+    let refused = ReshareReply::Refused(MoveRefusal::NotApproved);
+    assert_eq!(check().await, CustodianReply::Reshare(refused.into()));
+    ch.c.exchange_round().await;
+    let chain = ChainId::Chat(chat_id(&chat_of(1)));
+    assert_eq!(ch.head(chain), None);
+
+    // One peer blocks the old policy, so it vouches for old statements. The other may have more.
+    decide(&ch.c, kit::approve_policy(&policy()).moving_from(from.id())).await.unwrap();
+    assert!(
+        matches!(check().await, CustodianReply::Busy { reason, .. } if reason.contains("fetching"))
+    );
+    ch.bench.until(|| ch.head(chain).is_some()).await;
+    world.cut.write().unwrap().clear();
+    ch.bench.until(|| ch.c.0.exchange.compared_to.borrow().values().all(|end| *end > 0)).await;
+    let reply = check().await;
+    assert!(
+        matches!(&reply, CustodianReply::Reshare(r) if matches!(**r, ReshareReply::Checked(_))),
+        "{reply:?}"
+    );
 }
 
 #[tokio::test]

@@ -521,6 +521,7 @@ impl Home {
             rand::Rng::fill_bytes(&mut rand::rng(), &mut nonce);
             let share = share_of(&key_id);
             SealedItem {
+                origin: [0; 16],
                 chat,
                 epoch: EPOCH,
                 key_id,
@@ -576,6 +577,7 @@ impl Home {
         };
         let opened = |(k, s): (&u8, &ShareResult)| match s {
             ShareResult::Refused(why) => Err(*why),
+            ShareResult::Generations(_) => panic!("no key has moved"),
             ShareResult::Share { sealed } => {
                 let opener = Receiver::new(&self.lease, &reply.encapsulated, &info).unwrap();
                 let share = opener

@@ -75,13 +75,14 @@ impl Run<'_> {
                 self.schedule_erasure(draft, id, &row, until_ms)?
             }
             EraseStep::Erase { row, successor } => {
+                let first_ms = row.epoch_ms;
                 self.erase_share(draft, id, row)?;
                 if let Some((next, row)) = successor {
                     // Otherwise the home could abandon the successor, and leave the epoch no key.
                     rows::put(
                         self.kv,
                         &rows::share_key(&next),
-                        &ShareRow { released: true, ..row },
+                        &ShareRow { released: true, epoch_ms: first_ms.min(row.epoch_ms), ..row },
                     )?;
                     draft.last_key().successor = Some(next);
                 }

@@ -82,7 +82,9 @@ impl Run<'_> {
         let mut outcomes = Vec::with_capacity(keys.len());
         for key in keys {
             let (outcome, line) = match view::share(self.kv, &key.key_id)? {
-                Held::Tombstone(_) => (ShredOutcome::AlreadyTombstoned, KeyOutcome::Tombstoned),
+                Held::Tombstone(stone) if stone.cause != TombstoneCause::Moved => {
+                    (ShredOutcome::AlreadyTombstoned, KeyOutcome::Tombstoned)
+                }
                 Held::Share(row) if row.chat != key.chat => {
                     (ShredOutcome::WrongChat, KeyOutcome::WrongChat)
                 }
@@ -90,7 +92,7 @@ impl Run<'_> {
                     self.destroy(draft, &key.key_id, Some(&row), TombstoneCause::Shredded)?;
                     (ShredOutcome::Destroyed, KeyOutcome::Destroyed)
                 }
-                Held::Nothing => {
+                Held::Nothing | Held::Tombstone(_) => {
                     self.destroy(draft, &key.key_id, None, TombstoneCause::Shredded)?;
                     (ShredOutcome::NotHeld, KeyOutcome::NotHeld)
                 }

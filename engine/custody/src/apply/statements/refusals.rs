@@ -26,6 +26,12 @@ impl Run<'_> {
         if let Command::Erase(c) = command {
             return self.admit_erasure(draft, c);
         }
+        if let Command::Move(c) = command
+            && !draft.entry.done
+        {
+            let subject = format!("moves of {}", c.batch.home);
+            return self.admit_refusal(draft, REFUSAL_BUDGET, subject.as_bytes());
+        }
         if let Effect::Released(release) = effect
             && release.results.iter().all(Result::is_err)
             && let Some(home) = &draft.entry.home

@@ -5,8 +5,8 @@
 
 use crate::apply::decisions::{ActionResult, impossible};
 use crate::apply::{Draft, Run};
-use crate::state::chains;
 use crate::state::rows::{self, ForkRow, LinkRow};
+use crate::state::{chains, memberships};
 use quorate_authz::chain::ChainId;
 use quorate_authz::membership::MembershipDelta;
 use quorate_authz::officers::{ChatBranch, KEPT_STATEMENTS_MAX};
@@ -92,8 +92,16 @@ impl Run<'_> {
     ) -> Result<(), KvError> {
         let (chain, undo_key) = (ChainId::Chat(*chat), rows::undo_key(chat, number));
         let (link, previous) = (self.chat_link(chat, number)?, self.chat_link(chat, number - 1)?);
-        let undo = rows::get(self.kv, &undo_key)?.ok_or_else(|| missing(number))?;
+        let undo: MembershipDelta =
+            rows::get(self.kv, &undo_key)?.ok_or_else(|| missing(number))?;
         self.write_membership(draft, &undo)?;
+        // A role from a discarded statement was never valid, so it authorises no deletion.
+        for (account, member) in &undo.members {
+            let restored = member.as_ref().map(|member| member.role);
+            memberships::retain_former_roles(self.kv, (account, chat), |role, _| {
+                Some(role) <= restored
+            })?;
+        }
         for key in [undo_key, rows::link_key(&chain, number), rows::changed_key(link.entry)] {
             self.kv.delete(&key)?;
         }

@@ -206,3 +206,21 @@ fn a_share_is_purged_when_no_node_has_a_key_version_of_its_time() {
     assert!(before(&b, 1) <= entry);
     assert!((entry + 1..b.last_entry().index).contains(&before(&b, 2)));
 }
+
+#[test]
+fn a_statement_destroys_no_key_that_was_made_after_its_day() {
+    let mut b = Bench::ready();
+    b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
+    let clear = Deletion { what: DeletionScope::Clear, messages: Vec::new(), ..good() };
+    let too_new = Some(KeptReason::Statement(MandateRefusal::HorizonOver));
+    b.clock += 2 * DAY;
+    b.effect(store(1, (2..=4).map(|k| item(1, k, k)).collect()));
+    for d in [&clear, &good()] {
+        assert_eq!(kept(&mut b, erase(d, 2, Some(3))), too_new);
+    }
+    // Control: by its id, key 0 is older than the statement. Only its share is late.
+    b.effect(store(1, vec![item(1, 0, 1)]));
+    assert_eq!(kept(&mut b, erase(&good(), 0, Some(2))), None);
+    assert_eq!(kept(&mut b, erase(&good(), 3, Some(2))), None, "a successor that was given up");
+    assert_eq!(kept(&mut b, erase(&good(), 2, Some(4))), too_new, "the successor in use");
+}

@@ -1,0 +1,263 @@
+//! Records the steps that move shares: dealing, storing a new generation, retiring older ones.
+
+use super::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::command::{KeyKind, Move, MoveStep, MovedShare, NewerShare};
+use crate::state::budget::MOVE_BUDGET;
+use crate::state::moves::{MoveError, Route, chains_end, is_same_key};
+use crate::state::rows::{self, DestroyedShare, ShareRow, Tombstone, TombstoneCause};
+use crate::state::view::{self, Held};
+use crate::state::{epochs, erasure};
+use quorate_authz::orders::StoredEpoch;
+use quorate_core::planted::planted;
+use quorate_core::types::KeyId;
+use quorate_core::types::kv::KvError;
+use quorate_log::{HexBytes, KeyOutcome};
+use quorate_protocol::reshare::{Batch, KeyRefusal, MoveRefusal, MovedKey};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Run<'_> {
+    pub(super) fn move_shares(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &Move,
+    ) -> Result<Effect, KvError> {
+        match self.move_step(draft, c) {
+            Ok(effect) => Ok(effect),
+            Err(MoveError::Store(e)) => Err(e),
+            Err(MoveError::Refused(why)) => {
+                draft.refuse(why.to_string());
+                Ok(Effect::NotMoved(why))
+            }
+        }
+    }
+
+    fn move_step(&mut self, draft: &mut Draft<'_>, c: &Move) -> Result<Effect, MoveError> {
+        let batch = &c.batch;
+        draft.entry.home = Some(batch.home.clone());
+        draft.entry.number = Some(batch.generation);
+        draft.entry.statement = Some(HexBytes(batch.hash()));
+        let route = Route::parse(&batch.from, &batch.to)?;
+        draft.entry.from_policy = Some(route.from.id());
+        draft.entry.policy = Some(route.to.id());
+        if self.refuse_unapproved_home(draft, (&batch.home, &c.ca))? {
+            return Err(MoveRefusal::NotApproved.into());
+        }
+        if let Some(refused) = self.spend(draft, MOVE_BUDGET, 1)? {
+            return Ok(refused);
+        }
+        match &c.step {
+            MoveStep::Refuse(why) => Err(why.clone().into()),
+            MoveStep::Deal => self.deal(draft, &route, batch),
+            MoveStep::Store { version, shares } => {
+                self.receive(draft, &route, batch, *version, shares)
+            }
+            MoveStep::Retire { confirmed, keep, redundant } => {
+                draft.entry.confirmed = confirmed.clone();
+                let reason = "the dealers had no redundancy; the home reports a first read";
+                draft.entry.reason = (!redundant).then(|| reason.to_owned());
+                self.retire(draft, &route, batch, keep)
+            }
+        }
+    }
+
+    fn deal(
+        &mut self,
+        draft: &mut Draft<'_>,
+        route: &Route,
+        batch: &Batch,
+    ) -> Result<Effect, MoveError> {
+        let shares = route.dealt(self.kv, batch, draft.time_ms())?;
+        for key in &batch.keys {
+            draft.key(&key.chat, key.key_id, KeyOutcome::Dealt, None);
+            if planted("destroyed-too-early")
+                && let Held::Share(row) = view::share(self.kv, &key.key_id)?
+            {
+                self.destroy(draft, &key.key_id, Some(&row), TombstoneCause::Moved)?;
+            }
+        }
+        let dealt =
+            |ShareRow { version, commitment, wrapped, epoch_ms: stored_ms, transcript, .. }| {
+                (version, MovedShare { transcript, commitment, wrapped, stored_ms })
+            };
+        Ok(Effect::Dealt {
+            shares: shares.into_iter().map(dealt).collect(),
+            chains_end: chains_end(self.kv)?,
+        })
+    }
+
+    fn receive(
+        &mut self,
+        draft: &mut Draft<'_>,
+        route: &Route,
+        batch: &Batch,
+        version: u32,
+        shares: &[MovedShare],
+    ) -> Result<Effect, MoveError> {
+        draft.entry.version = Some(version);
+        let current = view::version_in_use(self.kv, KeyKind::Wrapping)?;
+        if current != Some(version) {
+            draft.refuse("the wrapping version is not in use");
+            return Ok(Effect::WrapAgain { current });
+        }
+        let (generation, policy) = (batch.generation, route.to.id());
+        let (mut new, mut conflicts) = (Vec::new(), BTreeMap::new());
+        let held = route.received(self.kv, batch, draft.time_ms())?;
+        for ((key, share), held) in batch.keys.iter().zip(shares).zip(held) {
+            let stored = match &held {
+                Held::Share(row) => row.generations().find(|r| r.generation == generation),
+                _ => None,
+            };
+            match stored {
+                None => new.push((key, share, held)),
+                Some(row) if row.transcript == share.transcript => {}
+                Some(_) => _ = conflicts.insert(key.key_id, KeyRefusal::Conflict),
+            }
+        }
+        MoveRefusal::if_any(conflicts)?;
+        let mut indexed = Vec::new();
+        for (key, share, held) in new {
+            let MovedKey { chat, epoch, key_id, expires_ms, origin, .. } = *key;
+            let MovedShare { transcript, commitment, wrapped, stored_ms } = share.clone();
+            let (stored_ms, home) = (stored_ms.min(draft.time_ms()), batch.home.clone());
+            draft.key(&chat, key_id, KeyOutcome::Received, None);
+            let row = if let Held::Share(mut row) = held {
+                row.newer.push(NewerShare {
+                    transcript,
+                    generation,
+                    policy,
+                    commitment,
+                    version,
+                    wrapped,
+                });
+                ShareRow { released: true, ..*row }
+            } else {
+                let line = draft.last_key();
+                (line.epoch, line.due_ms, line.stored_ms) =
+                    (Some(epoch), expires_ms, Some(stored_ms));
+                self.admit_key(key, &held)?;
+                indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
+                let (released, newer) = (true, Vec::new());
+                ShareRow {
+                    home,
+                    chat,
+                    epoch,
+                    policy,
+                    commitment,
+                    version,
+                    wrapped,
+                    stored_ms: draft.time_ms(),
+                    epoch_ms: stored_ms,
+                    transcript,
+                    expires_ms,
+                    released,
+                    origin,
+                    generation,
+                    newer,
+                }
+            };
+            rows::put(self.kv, &rows::share_key(&key_id), &row)?;
+            *self.live.entry(version).or_default() += 1;
+        }
+        epochs::insert(self.kv, &indexed)?;
+        Ok(Effect::Received(shares.iter().map(|share| share.commitment).collect()))
+    }
+
+    /// Schedules the expiry of a key that is new here, and forgets that it once moved away.
+    fn admit_key(&mut self, key: &MovedKey, held: &Held) -> Result<(), KvError> {
+        if matches!(held, Held::Tombstone(_)) {
+            self.kv.delete(&rows::tombstone_key(&key.key_id))?;
+            epochs::remove(self.kv, &key.chat, key.epoch, &key.key_id)?;
+        }
+        key.expires_ms.map_or(Ok(()), |at| self.kv.put(&rows::expiry_key(at, &key.key_id), &[]))
+    }
+
+    fn retire(
+        &mut self,
+        draft: &mut Draft<'_>,
+        route: &Route,
+        batch: &Batch,
+        keep: &BTreeSet<KeyId>,
+    ) -> Result<Effect, MoveError> {
+        // A first read may come long after the approval has ended.
+        route.require_approval(self.kv, 0)?;
+        let frozen = view::frozen_among(self.kv, batch.keys.iter().map(|key| key.chat))?;
+        let stays = route.to.identities().contains_key(&self.custody.custodian);
+        let mut kept = BTreeMap::new();
+        for key in &batch.keys {
+            let why = match view::share(self.kv, &key.key_id)? {
+                Held::Tombstone(_) => None,
+                Held::Nothing => self.leave(draft, route, batch, key).map(|()| None)?,
+                Held::Share(row) if row.generation >= batch.generation => None,
+                _ if keep.contains(&key.key_id) => Some(KeyRefusal::Kept),
+                Held::Share(row) if !is_same_key(&row, &batch.home, key) => {
+                    Some(KeyRefusal::Conflict)
+                }
+                _ if frozen.contains(&key.chat) => Some(KeyRefusal::Frozen),
+                _ if erasure::hold(self.kv, &key.chat, draft.time_ms())?.is_some() => {
+                    Some(KeyRefusal::Held)
+                }
+                // A rollback has taken the share that this custodian confirmed.
+                Held::Share(row)
+                    if stays && row.newer.iter().all(|n| n.generation != batch.generation) =>
+                {
+                    Some(KeyRefusal::NotHeld)
+                }
+                Held::Share(row) => self.retire_key(draft, route, batch, key, &row)?,
+            };
+            kept.extend(why.map(|why| (key.key_id, why)));
+        }
+        Ok(Effect::Retired(kept))
+    }
+
+    fn retire_key(
+        &mut self,
+        draft: &mut Draft<'_>,
+        route: &Route,
+        batch: &Batch,
+        key: &MovedKey,
+        row: &ShareRow,
+    ) -> Result<Option<KeyRefusal>, KvError> {
+        let (old, new): (Vec<_>, Vec<_>) =
+            row.generations().partition(|r| r.generation < batch.generation);
+        for share in &old {
+            if !route.replaces(self.kv, &share.policy)? {
+                return Ok(Some(KeyRefusal::Conflict));
+            }
+        }
+        let outcome = if new.is_empty() { KeyOutcome::MovedAway } else { KeyOutcome::Retired };
+        draft.key(&key.chat, key.key_id, outcome, None);
+        if planted("old-share-kept") {
+            return Ok(None);
+        }
+        if let Some(oldest) = new.into_iter().next() {
+            old.iter().for_each(|share| *self.live.entry(share.version).or_default() -= 1);
+            let row = ShareRow { newer: row.newer[old.len()..].to_vec(), ..oldest };
+            rows::put(self.kv, &rows::share_key(&key.key_id), &row)?;
+        } else {
+            self.destroy(draft, &key.key_id, Some(row), TombstoneCause::Moved)?;
+            self.leave(draft, route, batch, key)?;
+        }
+        Ok(None)
+    }
+
+    /// Refuses late shares of older generations, and lets attestations name the key's new policy.
+    fn leave(
+        &mut self,
+        draft: &Draft<'_>,
+        route: &Route,
+        batch: &Batch,
+        key: &MovedKey,
+    ) -> Result<(), KvError> {
+        let held = Some(DestroyedShare {
+            chat: key.chat,
+            epoch: key.epoch,
+            policy: route.to.id(),
+            generation: batch.generation,
+            earlier: Vec::new(),
+        });
+        let (entry, time_ms) = (draft.entry.index, draft.time_ms());
+        let stone = Tombstone { cause: TombstoneCause::Moved, entry, time_ms, held };
+        rows::put(self.kv, &rows::tombstone_key(&key.key_id), &stone)
+    }
+}

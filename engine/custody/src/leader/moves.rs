@@ -1,0 +1,337 @@
+//! The leader's cryptography for [moving shares](quorate_protocol::reshare).
+
+use crate::command::reply::{Applied, Committed, Effect};
+use crate::command::{MoveStep, MovedShare, Wrapped};
+use crate::leader::{Place, WrappingKeys, check_keys, nonce, unwrap_checked};
+use crate::state::moves::{MoveError, Route};
+use quorate_authz::chain::most_reported;
+use quorate_core::crypto::seal::{RecipientKey, open_parts, parts_info, seal_parts};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::wrap::wrap;
+use quorate_core::planted::planted;
+use quorate_core::policy::Policy;
+use quorate_core::sharing::commitment;
+use quorate_core::sharing::reshare::{self, Parts};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{CustodianId, Share, WallMs, WrappingKey};
+use quorate_protocol::peer::{DealRequest, ReshareRequest, SealingKeyStatement};
+use quorate_protocol::reshare::{
+    Batch, BatchStatement, Check, Confirmation, DEALING_LIFE_MS, Dealing, Dealt, Delivery,
+    KeyRefusal, MoveRefusal, ReshareReply, RetireRequest, Retirement, SealedParts, Signed,
+    Transcript, verify,
+};
+use rand_core::CryptoRng;
+use std::collections::BTreeMap;
+
+/// The keys that a node has loaded.
+pub trait MoveKeys: WrappingKeys {
+    fn sealing_key(&self, version: u32) -> Option<&RecipientKey>;
+}
+
+/// The log key of each approved peer custodian, by its name and the hash of its identity key.
+pub type PeerLogKeys = BTreeMap<(CustodianId, [u8; 32]), [u8; 32]>;
+
+/// A leader that answers one request of a move.
+pub struct Mover<'a> {
+    pub place: &'a Place,
+    pub keys: &'a dyn MoveKeys,
+    pub log_key: &'a SigningKey,
+    pub peers: &'a PeerLogKeys,
+    pub route: &'a Route,
+    pub now_ms: WallMs,
+}
+
+fn invalid(reason: impl std::fmt::Display) -> MoveRefusal {
+    MoveRefusal::Invalid(reason.to_string())
+}
+
+/// Validates a batch, and returns its policies.
+pub fn check_batch(batch: &Batch) -> Result<Route, MoveRefusal> {
+    check_keys(batch.keys.iter().map(|key| &key.key_id)).map_err(invalid)?;
+    if batch.keys.iter().any(|key| key.generation >= batch.generation) {
+        return Err(invalid("the new generation is not larger than the old one"));
+    }
+    Route::parse(&batch.from, &batch.to)
+}
+
+impl Mover<'_> {
+    fn log_key_of(&self, policy: &Policy, id: &CustodianId) -> Result<[u8; 32], MoveRefusal> {
+        let key =
+            policy.identities().get(id).and_then(|identity| match *id == self.place.custodian {
+                true => Some(self.log_key.public()),
+                false => self.peers.get(&(id.clone(), *identity)).copied(),
+            });
+        key.ok_or_else(|| MoveRefusal::Untrusted(id.clone()))
+    }
+
+    fn sign<T: BatchStatement>(&self, batch: &Batch, body: T) -> Signed<T> {
+        Signed::new(&batch.hash(), self.place.custodian.clone(), body, self.log_key)
+    }
+
+    /// Returns the statement of every new custodian, each with a valid signature.
+    fn of_all_receivers<'s, T: BatchStatement>(
+        &self,
+        batch: &Batch,
+        statements: &'s [Signed<T>],
+    ) -> Result<Vec<&'s Signed<T>>, MoveRefusal> {
+        let hash = batch.hash();
+        let verified = |id: &CustodianId| {
+            let key = self.log_key_of(&self.route.to, id)?;
+            let found = statements.iter().find(|s| s.custodian == *id);
+            found
+                .filter(|s| s.is_valid(&hash, &key))
+                .ok_or_else(|| MoveRefusal::Unproven(id.clone()))
+        };
+        self.route.to.identities().keys().map(verified).collect()
+    }
+
+    /// Checks the officers' approval, and that all new and enough old custodians are trusted.
+    pub fn ready(&self, kv: &dyn KvRead) -> Result<(), MoveError> {
+        let Route { from, to } = self.route;
+        self.route.require_approval(kv, self.now_ms)?;
+        to.identities().keys().try_for_each(|id| self.log_key_of(to, id).map(drop))?;
+        let (trusted, mut others) =
+            from.custodians().into_iter().partition(|id| self.log_key_of(from, id).is_ok());
+        let enough = from.satisfied_by(&trusted);
+        others
+            .pop_first()
+            .filter(|_| !enough)
+            .map_or(Ok(()), |id| Err(MoveRefusal::Untrusted(id).into()))
+    }
+
+    fn sealing_key_of<'r>(
+        &self,
+        request: &'r DealRequest,
+        id: &CustodianId,
+    ) -> Result<&'r SealingKeyStatement, MoveRefusal> {
+        let key = self.log_key_of(&self.route.to, id)?;
+        let found = request.sealing_keys.iter().find(|s| s.custodian == *id);
+        let valid =
+            found.filter(|s| s.verify(&self.place.deployment, id, &key, self.now_ms).is_ok());
+        valid.ok_or_else(|| MoveRefusal::Unproven(id.clone()))
+    }
+
+    /// Checks the receivers' keys, and that each share of generation 0 belongs to the first split.
+    ///
+    /// A home can store an invented share where the real one never arrived. If that were dealt,
+    /// its published error would reveal the real one.
+    pub fn prepare_deal(
+        &self,
+        kv: &dyn KvRead,
+        request: &DealRequest,
+    ) -> Result<MoveStep, MoveError> {
+        let rows = self.route.dealt(kv, &request.batch, self.now_ms)?;
+        for id in self.route.to.identities().keys() {
+            self.sealing_key_of(request, id)?;
+        }
+        let mut foreign = BTreeMap::new();
+        for (n, (key, row)) in request.batch.keys.iter().zip(rows).enumerate() {
+            let proves = |all: &Vec<[u8; 32]>| {
+                all.contains(&row.commitment)
+                    && reshare::origin(&row.policy, all.iter().copied()) == row.origin
+            };
+            if row.generation == 0 && !request.commitments.get(n).is_some_and(proves) {
+                foreign.insert(key.key_id, KeyRefusal::Conflict);
+            }
+        }
+        MoveRefusal::if_any(foreign)?;
+        Ok(MoveStep::Deal)
+    }
+
+    fn unwrap_all(
+        &self,
+        batch: &Batch,
+        rows: &[(u32, MovedShare)],
+    ) -> Result<Vec<Share>, MoveRefusal> {
+        let (mut shares, mut damaged) = (Vec::new(), BTreeMap::new());
+        for (key, (version, row)) in batch.keys.iter().zip(rows) {
+            let binding = self.place.binding(key.chat, key.key_id, self.route.from.id());
+            match unwrap_checked(self.keys, *version, &binding, &row.wrapped, &row.commitment) {
+                Some(share) => shares.push(share),
+                None => _ = damaged.insert(key.key_id, KeyRefusal::Damaged),
+            }
+        }
+        let is_first = self.route.from.identities().keys().next() == Some(&self.place.custodian);
+        if planted("dealer-lies")
+            || planted("share-altered")
+            || planted("part-not-verified") && is_first
+        {
+            shares.iter_mut().for_each(|share| share.0.expose_mut()[0] ^= 1);
+        }
+        MoveRefusal::if_any(damaged).map(|()| shares)
+    }
+
+    fn deal(
+        &self,
+        request: &DealRequest,
+        rows: &[(u32, MovedShare)],
+        (entry, chains_end): (u64, u64),
+        rng: &mut dyn CryptoRng,
+    ) -> Result<Dealt, MoveRefusal> {
+        let (batch, hash) = (&request.batch, request.batch.hash());
+        let shares = self.unwrap_all(batch, rows)?;
+        let plain = reshare::deal(self.route.to.structure(), shares, rng).map_err(invalid)?;
+        let mut parts = BTreeMap::new();
+        for (id, own) in &plain {
+            let key = self.sealing_key_of(request, id)?;
+            let info = parts_info(&hash, &self.place.custodian, id);
+            let (encapsulated, sealed) = seal_parts(&key.public, &info, own.expose(), rng)
+                .map_err(|_| MoveRefusal::Unproven(id.clone()))?;
+            parts.insert(id.clone(), SealedParts { version: key.version, encapsulated, sealed });
+        }
+        let mut dealing = Dealing {
+            entry,
+            time_ms: self.now_ms,
+            chains_end,
+            sources: Dealing::sources_of(&Vec::from_iter(
+                rows.iter().map(|(_, row)| row.transcript),
+            )),
+            stored_ms: rows.iter().map(|(_, row)| row.stored_ms).collect(),
+            parts: parts.iter().map(|(id, sealed)| (id.clone(), sealed.hash())).collect(),
+            proof: BTreeMap::new(),
+        };
+        let challenge = dealing.challenge();
+        dealing.proof = plain.into_iter().map(|(id, own)| (id, own.proof(&challenge))).collect();
+        Ok(Dealt { dealing: self.sign(batch, dealing), parts })
+    }
+
+    /// Unseals this custodian's parts from each dealer. Does not check them against the proofs.
+    fn unseal(&self, delivery: &Delivery) -> Result<BTreeMap<CustodianId, Parts>, MoveRefusal> {
+        let (me, hash, keys) =
+            (&self.place.custodian, delivery.batch.hash(), delivery.batch.keys.len());
+        // An outdated sealing key is the home's mistake, so no dealer is blamed for it.
+        if delivery.dealings.iter().all(|(_, p)| self.keys.sealing_key(p.version).is_none()) {
+            return Err(MoveRefusal::Unproven(me.clone()));
+        }
+        let mut out = BTreeMap::new();
+        for (signed, sealed) in &delivery.dealings {
+            let (dealer, dealing) = (&signed.custodian, &signed.body);
+            if out.contains_key(dealer)
+                || !signed.is_valid(&hash, &self.log_key_of(&self.route.from, dealer)?)
+                || dealing.time_ms.abs_diff(self.now_ms) > DEALING_LIFE_MS
+                || dealing.parts.get(me) != Some(&sealed.hash())
+            {
+                return Err(MoveRefusal::Unproven(dealer.clone()));
+            }
+            let info = parts_info(&hash, dealer, me);
+            let open = |key| open_parts(key, &sealed.encapsulated, &info, &sealed.sealed).ok();
+            let bytes = self.keys.sealing_key(sealed.version).and_then(open);
+            let parts = bytes.and_then(|bytes| Parts::from_bytes(bytes, keys));
+            let parts = parts.filter(|_| dealing.stored_ms.len() == keys);
+            out.insert(dealer.clone(), parts.ok_or_else(|| MoveRefusal::BadParts(dealer.clone()))?);
+        }
+        if !self.route.from.satisfied_by(&out.keys().cloned().collect()) {
+            return Err(invalid("the dealers do not satisfy the old policy"));
+        }
+        Ok(out)
+    }
+
+    /// Verifies each dealer's proof, and signs this custodian's share of the dealers' errors.
+    pub fn check(&self, delivery: &Delivery) -> Result<Signed<Check>, MoveRefusal> {
+        let Route { from, to } = self.route;
+        let parts = self.unseal(delivery)?;
+        let sources = most_reported(delivery.dealings.iter().map(|(d, _)| (0, d.body.sources)));
+        for (Signed { custodian, body, .. }, _) in &delivery.dealings {
+            let own = body.proof.get(&self.place.custodian);
+            if sources != Some((0, body.sources))
+                || !body.proof.keys().eq(to.identities().keys())
+                || reshare::value_of(to.structure(), &body.proof).is_none()
+                || !own.is_some_and(|own| parts[custodian].matches(&body.challenge(), own))
+            {
+                return Err(MoveRefusal::BadParts(custodian.clone()));
+            }
+        }
+        let transcript = delivery.transcript().hash;
+        let mut errors = reshare::errors(from.structure(), &parts, &transcript);
+        for error in errors.values_mut() {
+            error.0[0] ^= u8::from(planted("receiver-lies"));
+            if planted("part-not-verified") {
+                error.0.fill(0);
+            }
+        }
+        Ok(self.sign(&delivery.batch, Check { transcript, errors }))
+    }
+
+    /// Verifies all checks, then computes and wraps the new shares.
+    ///
+    /// This custodian's own check shows that it has verified the dealers' proofs.
+    pub fn prepare_store(
+        &self,
+        delivery: &Delivery,
+        checks: &[Signed<Check>],
+        (version, wrapping): (u32, &WrappingKey),
+        rng: &mut dyn CryptoRng,
+    ) -> Result<MoveStep, MoveRefusal> {
+        let (Route { from, to }, transcript) = (self.route, delivery.transcript());
+        self.log_key_of(to, &self.place.custodian)?;
+        // The home may have mixed two attempts, so this does not show that the signer lies.
+        let signed = self.of_all_receivers(&delivery.batch, checks)?;
+        if let Some(other) = signed.iter().find(|c| c.body.transcript != transcript.hash) {
+            return Err(MoveRefusal::Unproven(other.custodian.clone()));
+        }
+        verify(from, to, &transcript, checks)?;
+        let parts = self.unseal(delivery)?;
+        let mut shares = Vec::new();
+        for (n, key) in delivery.batch.keys.iter().enumerate() {
+            let share = reshare::join(from.structure(), &parts, n).map_err(invalid)?;
+            let binding = self.place.binding(key.chat, key.key_id, to.id());
+            // With the median, a minority cannot move an epoch into the dates of an order.
+            let mut dates: Vec<_> =
+                delivery.dealings.iter().map(|(d, _)| d.body.stored_ms[n]).collect();
+            dates.sort_unstable();
+            shares.push(MovedShare {
+                transcript: Some(transcript.hash),
+                commitment: commitment(&key.key_id, &self.place.custodian, &share),
+                wrapped: Wrapped(wrap(wrapping, version, &binding, nonce(rng), &share).to_vec()),
+                stored_ms: dates[(dates.len() - 1) / 2],
+            });
+        }
+        Ok(MoveStep::Store { version, shares })
+    }
+
+    /// Verifies that every new custodian stored shares from the same dealings.
+    pub fn prepare_retire(&self, request: &RetireRequest) -> Result<MoveStep, MoveRefusal> {
+        let all = self.of_all_receivers(&request.batch, &request.confirmations)?;
+        let transcript: &Transcript = &all[0].body.transcript;
+        if all.iter().any(|c| c.body.transcript != *transcript) {
+            return Err(invalid("the confirmations are about different dealings"));
+        }
+        let redundant = transcript.is_redundant(&self.route.from);
+        if !redundant && !request.opened {
+            return Err(MoveRefusal::NoRedundancy);
+        }
+        let ids = request.batch.keys.iter().map(|key| key.key_id);
+        Ok(MoveStep::Retire {
+            confirmed: all.iter().map(|c| (c.custodian.clone(), c.body.entry)).collect(),
+            keep: ids.filter(|id| request.keep.contains(id)).collect(),
+            redundant,
+        })
+    }
+
+    /// Builds the reply to a request whose step is committed.
+    pub fn finish(
+        &self,
+        request: &ReshareRequest,
+        committed: &Committed<Applied>,
+        rng: &mut dyn CryptoRng,
+    ) -> Result<ReshareReply, MoveRefusal> {
+        let Applied { entry, effect } = committed.value();
+        let (entry, time_ms) = (entry.index, entry.time_ms);
+        match (request, effect) {
+            (ReshareRequest::Deal(request), Effect::Dealt { shares, chains_end }) => {
+                self.deal(request, shares, (entry, *chains_end), rng).map(ReshareReply::Dealt)
+            }
+            (ReshareRequest::Store(delivery, _), Effect::Received(commitments)) => {
+                let body = Confirmation { transcript: delivery.transcript(), entry };
+                let confirmation = self.sign(&delivery.batch, body);
+                Ok(ReshareReply::Stored { confirmation, commitments: commitments.clone() })
+            }
+            (ReshareRequest::Retire(request), Effect::Retired(kept)) => {
+                let body = Retirement { entry, time_ms, kept: kept.clone() };
+                Ok(ReshareReply::Retired(self.sign(&request.batch, body)))
+            }
+            (_, Effect::NotMoved(why)) => Err(why.clone()),
+            _ => Err(invalid("the committed result does not fit the request")),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Decides which shares may move. The leader asks before it computes, and `apply` asks again.
+
+use crate::state::erasure::pending;
+use crate::state::rows::{self, CHANGED, MOVE, ShareRow, TombstoneCause};
+use crate::state::view::{self, Held};
+use quorate_core::policy::Policy;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{HomeId, PolicyId, WallMs};
+use quorate_protocol::peer::KeyRef;
+use quorate_protocol::reshare::{
+    Batch, GENERATIONS_MAX, Holding, KeyRefusal, MoveRefusal, MovedKey, ReshareReply,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Generations are times. Without this limit, a home could use up all larger numbers.
+const GENERATION_AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+
+/// Ends a step of a move early.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    #[error(transparent)]
+    Refused(#[from] MoveRefusal),
+    #[error(transparent)]
+    Store(#[from] KvError),
+}
+
+/// The old and the new policy of a move.
+#[derive(Clone, Debug)]
+pub struct Route {
+    pub from: Policy,
+    pub to: Policy,
+}
+
+/// Returns the end of the officers' approval of a move. A refresh needs only the policy's.
+fn approved_until(
+    kv: &dyn KvRead,
+    from: &PolicyId,
+    to: &PolicyId,
+) -> Result<Option<WallMs>, KvError> {
+    if from == to {
+        return Ok(kv.get(&rows::policy_key(to))?.map(|_| WallMs::MAX));
+    }
+    rows::get(kv, &rows::move_key(from, to))
+}
+
+/// Returns whether the officers approved a move away from `policy` that lasts beyond `at_ms`.
+pub fn is_source(kv: &dyn KvRead, policy: &PolicyId, at_ms: WallMs) -> Result<bool, KvError> {
+    let approvals = rows::scan_pairs(kv, MOVE, &policy.0, view::LIST_MAX)?;
+    approvals.iter().try_fold(false, |any, (_, end)| Ok(any || at_ms < rows::decode(end)?))
+}
+
+/// Returns the log index after the newest statement of any account or chat.
+pub(crate) fn chains_end(kv: &dyn KvRead) -> Result<u64, KvError> {
+    let newest = kv.scan(&[CHANGED], &[CHANGED + 1], 1, true)?.pop();
+    newest.map_or(Ok(0), |(key, _)| Ok(u64::from_be_bytes(rows::suffix(&key, 1)?) + 1))
+}
+
+pub(crate) fn is_same_key(row: &ShareRow, home: &HomeId, key: &MovedKey) -> bool {
+    (&row.home, row.chat, row.epoch, row.origin) == (home, key.chat, key.epoch, key.origin)
+}
+
+impl Route {
+    /// Parses two canonical policies.
+    pub fn parse(from: &[u8], to: &[u8]) -> Result<Self, MoveRefusal> {
+        let parse = |p| Policy::from_canonical(p).map_err(|e| MoveRefusal::Invalid(e.to_string()));
+        Ok(Self { from: parse(from)?, to: parse(to)? })
+    }
+
+    pub fn require_approval(&self, kv: &dyn KvRead, at_ms: WallMs) -> Result<(), MoveError> {
+        match approved_until(kv, &self.from.id(), &self.to.id())? {
+            Some(end_ms) if at_ms < end_ms => Ok(()),
+            _ => Err(MoveRefusal::NotApproved.into()),
+        }
+    }
+
+    /// Whether this move may destroy a share under `policy`: that of an earlier or failed move.
+    ///
+    /// Otherwise the custodians of a weak policy could "refresh" any key into garbage.
+    pub(crate) fn replaces(&self, kv: &dyn KvRead, policy: &PolicyId) -> Result<bool, KvError> {
+        let (from, to) = (&self.from.id(), &self.to.id());
+        let approved = |a, b| approved_until(kv, a, b).map(|end| end.is_some());
+        Ok(policy == from
+            || approved(policy, to)?
+            || approved(policy, from)?
+            || from != to && approved(from, policy)?)
+    }
+
+    /// Returns the generation of each key that this custodian would deal.
+    pub(crate) fn dealt(
+        &self,
+        kv: &dyn KvRead,
+        batch: &Batch,
+        now_ms: WallMs,
+    ) -> Result<Vec<ShareRow>, MoveError> {
+        self.each_key(kv, batch, now_ms, |key, held| {
+            let Held::Share(row) = held else { return Err(KeyRefusal::NotHeld) };
+            let named = |r: &ShareRow| (r.generation, r.policy) == (key.generation, self.from.id());
+            row.generations().find(named).ok_or(KeyRefusal::NotHeld)
+        })
+    }
+
+    /// Returns the state of each key, if this custodian would store the new generation.
+    pub fn received(
+        &self,
+        kv: &dyn KvRead,
+        batch: &Batch,
+        now_ms: WallMs,
+    ) -> Result<Vec<Held>, MoveError> {
+        self.each_key(kv, batch, now_ms, |_, held| {
+            let fits = match &held {
+                Held::Nothing => true,
+                Held::Tombstone(stone) => {
+                    stone.held.as_ref().is_none_or(|gone| gone.generation < batch.generation)
+                }
+                Held::Share(row) => {
+                    let newest = row.newer.last().map_or(row.generation, |n| n.generation);
+                    newest == batch.generation
+                        || newest < batch.generation && row.newer.len() + 1 < GENERATIONS_MAX
+                }
+            };
+            fits.then_some(held).ok_or(KeyRefusal::Conflict)
+        })
+    }
+
+    /// Applies the rules that dealers and receivers share, then `decide`.
+    fn each_key<T>(
+        &self,
+        kv: &dyn KvRead,
+        batch: &Batch,
+        now_ms: WallMs,
+        decide: impl Fn(&MovedKey, Held) -> Result<T, KeyRefusal>,
+    ) -> Result<Vec<T>, MoveError> {
+        self.require_approval(kv, now_ms)?;
+        if batch.generation > now_ms.saturating_add(GENERATION_AHEAD_MS_MAX) {
+            return Err(
+                MoveRefusal::Invalid("its generation is a time in the future".into()).into()
+            );
+        }
+        let frozen = view::frozen_among(kv, batch.keys.iter().map(|key| key.chat))?;
+        let any_pending = !rows::scan(kv, rows::PENDING, 1)?.is_empty();
+        let (mut out, mut refused) = (Vec::new(), BTreeMap::new());
+        for key in &batch.keys {
+            let is_due = key.expires_ms.is_some_and(|at| at <= now_ms)
+                || any_pending && pending(kv, &key.key_id)?.is_some();
+            let result = match view::share(kv, &key.key_id)? {
+                _ if is_due => Err(KeyRefusal::Destroyed),
+                Held::Tombstone(stone) if stone.cause != TombstoneCause::Moved => {
+                    Err(KeyRefusal::Destroyed)
+                }
+                Held::Share(row)
+                    if !is_same_key(&row, &batch.home, key) || row.expires_ms != key.expires_ms =>
+                {
+                    Err(KeyRefusal::Conflict)
+                }
+                _ if frozen.contains(&key.chat) => Err(KeyRefusal::Frozen),
+                held => decide(key, held),
+            };
+            match result {
+                Ok(value) => out.push(value),
+                Err(why) => _ = refused.insert(key.key_id, why),
+            }
+        }
+        MoveRefusal::if_any(refused)?;
+        Ok(out)
+    }
+}
+
+/// Lists the generations that this custodian holds of a home's keys.
+pub fn holdings(kv: &dyn KvRead, home: &HomeId, asked: &[KeyRef]) -> Result<ReshareReply, KvError> {
+    let holding = |key: &KeyRef| {
+        Ok(match view::share(kv, &key.key_id)? {
+            Held::Share(row) if (&row.home, row.chat) == (home, key.chat) => Some(Holding {
+                origin: row.origin,
+                shares: row.generations().map(|r| (r.generation, r.policy, r.commitment)).collect(),
+            }),
+            _ => None,
+        })
+    };
+    let keys = asked.iter().map(holding).collect::<Result<Vec<_>, KvError>>()?;
+    let ids: BTreeSet<_> = keys.iter().flatten().flat_map(|h| &h.shares).map(|s| s.1).collect();
+    let mut policies = Vec::new();
+    for id in &ids {
+        policies.extend(view::approved_policy(kv, id)?.map(|row| row.canonical));
+    }
+    Ok(ReshareReply::Holdings { keys, policies })
+}

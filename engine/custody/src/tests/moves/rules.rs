@@ -1,0 +1,171 @@
+//! Moves that are interrupted, and restrictions that meet a move.
+
+use super::*;
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
+
+#[test]
+fn keys_open_wherever_a_move_stops_and_the_next_attempt_cleans_up() {
+    let mut s = Scene::new();
+    let mut confirmations = Vec::new();
+    for reached in 0..=NEW.len() {
+        s.batch.generation += 1;
+        let checked = s.checked(OLD, NEW);
+        // The first replies are lost.
+        s.store(&NEW[..reached], &checked).unwrap();
+        confirmations = s.store(&NEW[..reached], &checked).unwrap();
+        if let Some(missing) = NEW.chars().nth(reached) {
+            assert_eq!(
+                s.retire("e", &confirmations, true),
+                Err(MoveRefusal::Unproven(id(missing)))
+            );
+        }
+        assert!(s.opens(OLD, "abc", 0) && s.opens(OLD, "cde", 0));
+    }
+    assert_eq!(s.at('a').generations(1), [0, 3, 4, 5, 6, 7]);
+    for name in ["e", "a", "a", "b", "c", "d", "x", "e"] {
+        assert_eq!(s.retire(name, &confirmations, false), Ok(vec![]));
+        assert!(s.opens(NEW, "abc", 7) && s.opens(NEW, "cdx", 7));
+    }
+    for name in NEW.chars() {
+        assert_eq!((s.at(name).generations(1), s.at(name).bench.live()), (vec![7], vec![(1, 2)]));
+    }
+    assert_eq!((s.at('e').generations(1), s.at('e').bench.live()), (vec![], vec![(1, 0)]));
+    let released = s.at('e').bench.effect(release(1, vec![key_ref(1, 1)]));
+    assert_eq!(results(&released), [Err(Refusal::NotHeld)]);
+}
+
+#[test]
+fn without_redundancy_old_shares_stay_until_a_first_read() {
+    let mut s = Scene::new();
+    let too_few = s.deal("ab").unwrap();
+    assert!(matches!(s.check("x", &too_few), Err(MoveRefusal::Invalid(_))));
+    let confirmations = s.stored("abe", NEW);
+    assert_eq!(s.retire("a", &confirmations, false), Err(MoveRefusal::NoRedundancy));
+    assert!(s.opens(OLD, "abe", 0) && s.opens(NEW, "cdx", 1));
+    s.wait(quorate_authz::officers::MOVE_MS);
+    let (batch, keep) = (s.batch.clone(), [key(2)].into());
+    s.ask('a', &ReshareRequest::Retire(RetireRequest { batch, confirmations, keep, opened: true }))
+        .unwrap();
+    assert_eq!((s.at('a').generations(1), s.at('a').generations(2)), (vec![1], vec![0, 1]));
+    assert!(s.at('a').bench.last_entry().reason.unwrap().contains("no redundancy"));
+}
+
+#[test]
+fn a_freeze_stops_every_step_and_a_hold_keeps_the_old_share() {
+    let mut s = Scene::new();
+    let checked = s.checked(OLD, NEW);
+    assert_eq!(s.at('a').bench.last_entry().keys[0].outcome, quorate_log::KeyOutcome::Dealt);
+    s.at('a').bench.effect(freeze(FreezeScope::Chat(chat(1))));
+    assert_eq!(s.deal("a"), refused_keys(&[1], KeyRefusal::Frozen));
+    assert_eq!(s.check("a", &checked.0), refused_keys(&[1], KeyRefusal::Frozen));
+    assert_eq!(s.store("a", &checked), refused_keys(&[1], KeyRefusal::Frozen));
+    assert_eq!(s.at('a').generations(2), [0]);
+    s.at('a').decide(Action::Thaw { scope: ThawScope::Chat(chat(1)) });
+    let confirmations = s.store(NEW, &checked).unwrap();
+    s.at('a').bench.effect(freeze(FreezeScope::Chat(chat(1))));
+    s.at('e').decide(Action::Hold { chat: chat(2) });
+    let kept = vec![(key(1), KeyRefusal::Frozen), (key(2), KeyRefusal::Held)];
+    assert_eq!(s.retire(OLD, &confirmations, false), Ok(kept));
+    assert_eq!((s.at('e').generations(1), s.at('e').generations(2)), (vec![], vec![0]));
+    let released = s.at('a').bench.effect(release(1, vec![key_ref(1, 1), key_ref(2, 2)]));
+    assert!(matches!(results(&released)[..], [Err(Refusal::Frozen), Ok(_)]));
+}
+
+#[test]
+fn a_shred_destroys_all_generations_and_refuses_late_parts() {
+    let mut s = Scene::new();
+    let checked = s.checked(OLD, NEW);
+    s.store("a", &checked).unwrap();
+    for name in ['a', 'x'] {
+        s.at(name).decide(Action::Shred { keys: vec![ShredKey { chat: chat(1), key: key(1) }] });
+        assert_eq!(s.store(&name.to_string(), &checked), refused_keys(&[1], KeyRefusal::Destroyed));
+    }
+    assert_eq!(s.deal("a"), refused_keys(&[1], KeyRefusal::Destroyed));
+    assert_eq!(s.at('a').bench.live(), [(1, 2)]);
+}
+
+#[test]
+fn a_new_custodian_inherits_dates_and_attestations_name_all_policies() {
+    let mut s = Scene::new();
+    s.wait(1_000 * HOUR);
+    let mut dealt = s.deal(OLD).unwrap();
+    let backdated = Dealing { stored_ms: vec![0, 0], ..dealt[0].dealing.body.clone() };
+    dealt[0].dealing = Signed::new(&s.batch.hash(), id('a'), backdated, &kit::key(b'a'));
+    let checks = s.check(NEW, &dealt).unwrap();
+    let confirmations = s.store(NEW, &(dealt, checks)).unwrap();
+    let indexed =
+        crate::state::epochs::scan(&s.at('x').bench.kv, &chat(1), 0..9, 9, false).unwrap();
+    assert_eq!((indexed[0].epoch, indexed[0].stored_ms), (EPOCH, T0));
+    let abandoned = s.at('x').bench.effect(abandon(vec![key_ref(1, 1)]));
+    assert_eq!(abandoned, Effect::Abandoned(vec![AbandonOutcome::Refused]));
+    s.retire("e", &confirmations, false).unwrap();
+    s.wait(4_000 * HOUR);
+    assert_eq!(
+        s.at('x').bench.effect(expire(EXPIRES_MS)),
+        Effect::Expired { destroyed: 1, more: false }
+    );
+    for (name, earlier) in [('a', vec![any(3, OLD).id()]), ('e', vec![])] {
+        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(2), successor: None }];
+        let erase =
+            Erase { home: home("ae"), ca: CA, chat: chat(2), cause: EraseCause::Expiry, keys };
+        let Effect::SharesErased(all) = s.at(name).bench.effect(Command::Erase(erase)) else {
+            panic!()
+        };
+        let EraseOutcome::Destroyed(attested) = &all[0] else { panic!("{all:?}") };
+        assert_eq!((attested.policy, &attested.earlier), (Some(any(3, NEW).id()), &earlier));
+    }
+}
+
+#[test]
+fn a_rotation_rewraps_every_generation() {
+    let mut s = Scene::new();
+    s.stored(OLD, NEW);
+    let a = s.at('a');
+    a.rotate(2);
+    let (rows, _) = under_other_versions(&a.bench.kv, 2, None, 9).unwrap();
+    let (items, _) = rewrap_shares(&a.place, &a.keys, 2, &rows, &mut a.bench.rng);
+    a.bench.effect(Command::Rewrap(Rewrap { to: 2, items }));
+    assert_eq!(a.bench.live(), [(1, 0), (2, 4)]);
+    assert!(s.opens(OLD, "abc", 0) && s.opens(NEW, "abx", 1));
+}
+
+#[test]
+fn a_custodian_that_left_can_return_but_old_messages_cannot() {
+    let mut s = Scene::new();
+    let (first, checked) = (s.batch.clone(), s.checked(OLD, NEW));
+    let earlier = s.store(NEW, &checked).unwrap();
+    s.retire(OLD, &earlier, false).unwrap();
+    (s.batch.from, s.batch.to, s.batch.generation) = (first.to.clone(), first.from.clone(), 2);
+    s.batch.keys.iter_mut().for_each(|key| key.generation = 1);
+    assert_eq!(s.deal("a"), Err(MoveRefusal::NotApproved));
+    s.approve();
+    let confirmations = s.stored(NEW, OLD);
+    s.retire(NEW, &confirmations, false).unwrap();
+    s.batch = first;
+    for name in ["a", "x"] {
+        assert_eq!(s.store(name, &checked), refused_keys(&[1, 2], KeyRefusal::Conflict));
+    }
+    s.retire(OLD, &earlier, false).unwrap();
+    assert!(s.opens(OLD, "ade", 2));
+}
+
+#[test]
+fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
+    let mut s = Scene::new();
+    let (epoch, expires_ms, first) = (EpochNo::MAX, Some(WallMs::MAX), s.batch.keys[0]);
+    s.batch.keys = (0..=255)
+        .map(|k| MovedKey { chat: chat(k), key_id: key(k), epoch, expires_ms, ..first })
+        .collect();
+    let share = MovedShare {
+        transcript: Some([0; 32]),
+        commitment: [0; 32],
+        wrapped: Wrapped(vec![0; 72]),
+        stored_ms: WallMs::MAX,
+    };
+    let step = MoveStep::Store { version: 1, shares: vec![share; 256] };
+    let command = Command::Move(Box::new(Move { ca: CA, batch: s.batch.clone(), step }));
+    let x = &mut s.at('x').bench;
+    MOVE_BUDGET.spend(&mut x.kv, T0, MOVE_BUDGET.capacity - 1).unwrap().unwrap();
+    assert!(matches!(x.effect(command.clone()), Effect::Received(_)));
+    assert!(matches!(x.effect(command), Effect::OverBudget { .. }));
+}

@@ -1,0 +1,219 @@
+//! Answers the requests that move shares to other custodians.
+
+use crate::consensus::{RequestResult, SubmitError, busy, invalid};
+use crate::custodian::Custodian;
+use crate::requests::departure::ReleaseGuard;
+use quorate_authz::AuthorisedPeer;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
+use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest};
+use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, ReshareReply};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long a check waits for the dealers' newest statements about accounts and chats.
+const CHAINS_WAIT_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Refused(#[from] MoveRefusal),
+    #[error(transparent)]
+    Failed(#[from] SubmitError),
+}
+
+type StepResult<T> = Result<T, StepError>;
+type StepAnswer = (ReshareReply, Option<ReleaseGuard>);
+
+/// A request with its parsed policies.
+type MoveCall = Arc<(ReshareRequest, Route)>;
+
+impl Custodian {
+    pub(super) async fn reshare(
+        &self,
+        who: &AuthorisedPeer,
+        request: ReshareRequest,
+    ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
+        let (reply, leaving) = match self.answer_move(who, request).await {
+            Ok(answer) => answer,
+            Err(StepError::Refused(why)) => (ReshareReply::Refused(why), None),
+            Err(StepError::Failed(e)) => return Err(e),
+        };
+        Ok((CustodianReply::Reshare(Box::new(reply)), leaving))
+    }
+
+    async fn answer_move(
+        &self,
+        who: &AuthorisedPeer,
+        request: ReshareRequest,
+    ) -> StepResult<StepAnswer> {
+        self.0.consensus.read_index().await?;
+        let batch = match &request {
+            ReshareRequest::Holdings(keys) if keys.len() > KEYS_PER_REQUEST_MAX => {
+                return Err(invalid(quorate_custody::RequestError::Count(keys.len())).into());
+            }
+            ReshareRequest::Holdings(keys) => {
+                return Ok((
+                    self.decide_move(|kv| Ok(quorate_custody::holdings(kv, who.home(), keys)?))?,
+                    None,
+                ));
+            }
+            ReshareRequest::Ready { from, to } => {
+                let route = Route::parse(from, to)?;
+                self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv)))?;
+                self.0.exchange.sources.lock().insert(route.from.id(), route.from);
+                return Ok((ReshareReply::Ready, None));
+            }
+            ReshareRequest::Deal(r) => r.batch.clone(),
+            ReshareRequest::Check(r) | ReshareRequest::Store(r, _) => r.batch.clone(),
+            ReshareRequest::Retire(r) => r.batch.clone(),
+        };
+        if (&batch.home, batch.deployment) != (who.home(), self.0.place.deployment) {
+            return Err(invalid("the batch names another home or deployment").into());
+        }
+        // A rolled-back custodian may have lost a freeze, a hold or a shred.
+        self.require_log_compared()?;
+        let call = Arc::new((request, quorate_custody::check_batch(&batch)?));
+        let prepared = match &call.0 {
+            ReshareRequest::Check(delivery) => match self.check_parts(&call, delivery).await {
+                Ok(reply) => return Ok((reply, None)),
+                Err(e) => Err(e),
+            },
+            _ => self.compute(&call, Self::prepare_move).await,
+        };
+        let step = match prepared {
+            // Refused keys are routine. Every other refusal goes into the log.
+            Err(StepError::Refused(why)) if !matches!(why, MoveRefusal::Keys(_)) => {
+                quorate_net::warn_throttled!(home = %who.home(), "refused to move shares: {why}");
+                MoveStep::Refuse(why)
+            }
+            other => other?,
+        };
+        self.commit_move(who, &call, batch, step).await
+    }
+
+    fn prepare_move(&self, mover: &Mover<'_>, request: &ReshareRequest) -> StepResult<MoveStep> {
+        match request {
+            ReshareRequest::Deal(r) => self.decide_move(|kv| mover.prepare_deal(kv, r)),
+            ReshareRequest::Store(delivery, checks) => {
+                self.0.consensus.check_space()?;
+                let version = self.decide_move(|kv| {
+                    Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?)
+                })?;
+                let key = version.and_then(|v| Some((v, mover.keys.wrapping_key(v)?)));
+                let key = key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?;
+                Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
+            }
+            ReshareRequest::Retire(r) => Ok(mover.prepare_retire(r)?),
+            _ => Err(invalid("this request changes nothing").into()),
+        }
+    }
+
+    async fn commit_move(
+        &self,
+        who: &AuthorisedPeer,
+        call: &MoveCall,
+        batch: Batch,
+        step: MoveStep,
+    ) -> StepResult<StepAnswer> {
+        let term = self.require_leader()?.term;
+        // Like a release, parts must not leave after a freeze or shred was confirmed.
+        let leaving = matches!(step, MoveStep::Deal).then(|| self.0.gate.begin());
+        quorate_net::failpoint!("custodian-move-before-propose");
+        let committed =
+            self.submit(Command::Move(Box::new(Move { ca: *who.ca(), batch, step }))).await?;
+        quorate_net::failpoint!("custodian-move-after-commit");
+        match committed.value().effect {
+            Effect::OverBudget { .. } => {
+                return Err(busy("the budget for moves is exhausted").into());
+            }
+            Effect::WrapAgain { .. } => return Err(busy("the wrapping key is changing").into()),
+            // No old share may leave after the attestation.
+            Effect::Retired(_) => self.0.gate.confirmed(term).await,
+            _ => {}
+        }
+        let reply = self
+            .compute(call, move |_, mover, request| {
+                Ok(mover.finish(request, &committed, &mut rand::rng())?)
+            })
+            .await?;
+        if leaving.as_ref().is_some_and(|guard| !guard.may_leave()) {
+            return Err(busy("the parts were ready too late to be sent; ask again").into());
+        }
+        Ok((reply, leaving))
+    }
+
+    async fn check_parts(&self, call: &MoveCall, delivery: &Delivery) -> StepResult<ReshareReply> {
+        let own = delivery.clone();
+        let check = self.compute(call, move |this, mover, _| {
+            this.decide_move(|kv| mover.route.received(kv, &own.batch, mover.now_ms))?;
+            Ok(mover.check(&own)?)
+        });
+        let (check, route) = (check.await?, &call.1);
+        if route.from != route.to {
+            self.require_chains(route, delivery).await?;
+        }
+        Ok(ReshareReply::Checked(check))
+    }
+
+    /// Waits until this custodian has compared its chains with those of an authorised set of dealers.
+    ///
+    /// Such a set overlaps every blocking set, so it knows each confirmed revocation and removal.
+    async fn require_chains(&self, route: &Route, delivery: &Delivery) -> StepResult<()> {
+        let exchange = &self.0.exchange;
+        exchange.sources.lock().insert(route.from.id(), route.from.clone());
+        let mut compared = exchange.compared_to.subscribe();
+        let caught_up = compared.wait_for(|ends| {
+            let known = delivery.dealings.iter().map(|(d, _)| d).filter(|d| {
+                d.custodian == self.0.place.custodian
+                    || ends.get(&d.custodian).copied().unwrap_or(0) >= d.body.chains_end
+            });
+            let enough = route.from.satisfied_by(&known.map(|d| d.custodian.clone()).collect());
+            exchange.wanted.fetch_or(!enough, Ordering::Relaxed);
+            enough
+        });
+        if tokio::time::timeout(CHAINS_WAIT_MAX, caught_up).await.is_err() {
+            return Err(busy(
+                "fetching statements about accounts and chats from the old custodians",
+            )
+            .into());
+        }
+        self.require_current([], None)?;
+        let behind = delivery
+            .batch
+            .keys
+            .iter()
+            .filter(|key| self.require_current([key.chat], None).is_err());
+        Ok(MoveRefusal::if_any(behind.map(|key| (key.key_id, KeyRefusal::Behind)).collect())?)
+    }
+
+    fn decide_move<T>(
+        &self,
+        decide: impl FnOnce(&dyn KvRead) -> Result<T, MoveError>,
+    ) -> StepResult<T> {
+        let decided: Result<_, KvError> = self.view(|kv| Ok(decide(kv)));
+        match decided.unwrap_or_else(|e| Err(e.into())) {
+            Ok(value) => Ok(value),
+            Err(MoveError::Refused(why)) => Err(why.into()),
+            Err(MoveError::Store(e)) => Err(SubmitError::from(e).into()),
+        }
+    }
+
+    fn with_mover<T>(&self, route: &Route, work: impl FnOnce(&Mover<'_>) -> T) -> T {
+        let peers = self.approved_peers().into_iter();
+        let peers = &peers.map(|peer| ((peer.id, peer.identity), *peer.log.public())).collect();
+        let (place, log_key) = (&self.0.place, &self.0.signing.log);
+        work(&Mover { place, keys: &*self.ring(), log_key, peers, route, now_ms: self.now() })
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        call: &MoveCall,
+        work: impl FnOnce(&Self, &Mover<'_>, &ReshareRequest) -> StepResult<T> + Send + 'static,
+    ) -> StepResult<T> {
+        let (this, call) = (self.clone(), call.clone());
+        let work = move || this.with_mover(&call.1, |mover| work(&this, mover, &call.0));
+        self.0.pool.run_in_background(work).await.map_err(busy)?
+    }
+}
