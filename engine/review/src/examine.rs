@@ -118,6 +118,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         }
     }
     find_overdue(&logs, now_ms, &mut notes.found);
+    crate::replay::moves::compare(&logs, now_ms, &mut notes.found);
     let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));
     let answers = possession::read(request, &about, &logs, &mut notes);
     let (mut counted, mut metadata, mut margins) = (None, None, Vec::new());

@@ -2,7 +2,7 @@
 
 use crate::finding::{Code, Findings, names};
 use crate::input::KnownPolicy;
-use crate::replay::ReplayedLogs;
+use crate::replay::{ReplayedLogs, moves};
 use quorate_core::types::{CustodianId, KeyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,9 @@ pub(crate) fn count(
         for (key, share) in &log.shares {
             let held = keys.entry(*key).or_default();
             held.destroyed |= share.destroyed.is_some();
-            if !lacks(custodian, key) {
+            let outdated =
+                moves::retired(logs, key).is_some_and(|(at, _)| share.generations.1 < at);
+            if !outdated && !lacks(custodian, key) {
                 held.by |= 1u64.checked_shl(n as u32).unwrap_or(0);
             }
             let first = held.first_ms;

@@ -151,11 +151,18 @@ pub(crate) fn read(
             match decoys.get(&(whom, share.key)) {
                 None => {}
                 Some(d) if d.told == ShareAnswer::Good && d.proof.is_none() => {}
-                Some(d) if d.told == ShareAnswer::Good && d.proof == share.proof => {
+                Some(d)
+                    if d.told == ShareAnswer::Good
+                        && share.proof.iter().chain(&share.newer).any(|p| d.proof == Some(*p)) =>
+                {
                     count.decoys += 1
                 }
                 Some(d) if matches!(d.told, ShareAnswer::Refused | ShareAnswer::Unreachable) => {
                     let what = "cannot verify its answers, because it released no decoy shares";
+                    notes.inconclusive(Check::Possession, whom.as_str(), what);
+                }
+                Some(_) if was_moving(answer, &share.key, logs) => {
+                    let what = "cannot verify its answers, because the decoy shares were moving";
                     notes.inconclusive(Check::Possession, whom.as_str(), what);
                 }
                 Some(_) => liars.entry(whom).or_insert((0u64, share.key, answer.entry)).0 += 1,
@@ -217,6 +224,13 @@ fn destroyed(
     };
     let known = log.shares.get(&key).is_none_or(|s| s.destroyed.is_some());
     known || at.is_some_and(|at| at >= *size)
+}
+
+/// Whether the answer and the release of a decoy may be about different generations.
+fn was_moving(answer: &PossessionAnswer, key: &KeyId, logs: &ReplayedLogs<'_>) -> bool {
+    let moved_ms = logs.get(&answer.custodian).and_then(|(log, _)| log.shares.get(key)?.moved_ms);
+    moved_ms
+        .is_some_and(|at| at.abs_diff(answer.time_ms) < quorate_protocol::reshare::DEALING_LIFE_MS)
 }
 
 impl Answers {

@@ -83,6 +83,9 @@ impl Narrator {
             K::Store => format!("{shares} from home {home}"),
             K::Release | K::MandateRelease => format!("{shares} for a {reason} by {account}"),
             K::OrderRelease => format!("{shares} under {order}"),
+            K::MoveDeal | K::MoveStore | K::MoveRetire | K::MoveRefused => {
+                format!("{shares} in a move to {}", self.named("policy", entry.policy))
+            }
             K::Abandon => format!("{shares}, which the home never used"),
             K::Expire => format!("{shares} at their expiry"),
             K::Erase if entry.accounts.is_empty() => format!("{shares} for home {home}"),
@@ -117,6 +120,9 @@ impl Narrator {
                 self.officers(entry, &chats)
             }
             K::Order => format!("received {order} for {chats}"),
+            K::HeadLost if entry.head.is_none() => {
+                "recovered without a majority of its nodes".into()
+            }
             K::HeadLost => format!("noticed a rollback: its log once had {size} entries"),
             K::Possession => {
                 format!("checked {} for an auditor", counted(entry.checked.unwrap_or(0), "share"))
@@ -219,10 +225,13 @@ fn outcomes(entry: &Entry) -> String {
     let mut counts: BTreeMap<(&str, String), usize> = BTreeMap::new();
     for line in &entry.keys {
         let words = match line.outcome {
-            KeyOutcome::Stored => ("stored", String::new()),
+            KeyOutcome::Dealt => ("dealt", String::new()),
+            KeyOutcome::Stored | KeyOutcome::Received => ("stored", String::new()),
             KeyOutcome::AlreadyStored => ("already had", String::new()),
             KeyOutcome::Released => ("released", String::new()),
-            KeyOutcome::Destroyed => ("destroyed", String::new()),
+            KeyOutcome::Destroyed | KeyOutcome::Retired | KeyOutcome::MovedAway => {
+                ("destroyed", String::new())
+            }
             KeyOutcome::Scheduled => ("scheduled the destruction of", String::new()),
             KeyOutcome::NotHeld => ("did not have", String::new()),
             why => ("refused", format!(" ({why})").replace('_', " ")),

@@ -102,6 +102,10 @@ impl Names {
                 "required policies to need {} custodians, {} legal entities and {} failure domains",
                 floor.threshold, floor.entities, floor.blocs
             ),
+            Action::SetWitnesses { witnesses } => {
+                let number = witnesses.map_or("more than half".into(), |n| n.to_string());
+                format!("required cosignatures of {number} of the other custodians")
+            }
             Action::SetWaits { waits } => {
                 let each =
                     [("orders", waits.cool_off_ms), ("account recoveries", waits.recovery_ms)];
@@ -112,6 +116,10 @@ impl Names {
                 Some(policy) => format!("approved policy {}: {policy}", short(&policy.id())),
                 None => "approved a policy that cannot be read".into(),
             },
+            Action::ApproveMove { from, canonical, .. } => {
+                let to = decode_policy(canonical).map(|p| format!("{}: {p}", short(&p.id())));
+                format!("approved moving shares from policy {} to policy {}", short(from), list(to))
+            }
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Hold { .. } => HOLD_BEGUN.into(),
             Action::EndHold { .. } => HOLD_ENDED.into(),

@@ -11,7 +11,7 @@ use quorate_protocol::erasure::ERASE_DELAY_MS;
 use std::collections::BTreeMap;
 
 /// A deletion may wait a day each for the write margin, the home's voters and the successor.
-const OVERDUE_MS: u64 = 4 * DAY_MS;
+pub(super) const OVERDUE_MS: u64 = 4 * DAY_MS;
 
 impl Replay {
     pub(super) fn erase(&mut self, entry: &Entry, fields: &DisclosedFields) {

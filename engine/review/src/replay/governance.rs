@@ -12,7 +12,7 @@ use quorate_authz::officers::{
     Action, Bootstrap, Decision, OFFICERS_MIN, OfficerKey, Statement, Subject, Verdict,
 };
 use quorate_core::crypto::labels;
-use quorate_core::types::{CustodianId, DeploymentId, OfficerId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, OfficerId, PolicyId, WallMs};
 use quorate_log::{Entry, EntryKind, Hash};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +63,8 @@ pub(crate) struct Governance {
     pub(crate) erasures: Vec<Change>,
     /// The custodians that the officers approved last.
     pub(crate) custodians: BTreeSet<CustodianId>,
+    /// The new custodians of each approved move or refresh, by old and new policy.
+    pub(super) moves: BTreeMap<(PolicyId, PolicyId), BTreeSet<CustodianId>>,
     /// The log's beginning is missing, so the officers are unknown.
     pub(super) pruned: bool,
     /// The fewest custodians that may be in effect.
@@ -256,9 +258,9 @@ impl Governance {
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
-            Some(Action::ApprovePolicy { canonical, .. }) => {
-                decode_policy(canonical).map(|p| p.id())
-            }
+            Some(
+                Action::ApprovePolicy { canonical, .. } | Action::ApproveMove { canonical, .. },
+            ) => decode_policy(canonical).map(|p| p.id()),
             _ => None,
         };
         let as_signed = (entry.policy, entry.scope) == (policy, scope)
@@ -315,12 +317,16 @@ impl Governance {
                     rollback.accepted.get_or_insert_with(|| change.clone());
                 }
             }
+            Action::ApprovePolicy { canonical, .. } => self.approve_move(None, &canonical),
+            Action::ApproveMove { from, canonical, .. } => {
+                self.approve_move(Some(from), &canonical)
+            }
             Action::EndorseOfficers { appointment } => {
                 self.endorsed.insert(appointment.hash(), change.clone());
             }
             Action::RaiseFloor { .. }
             | Action::SetWaits { .. }
-            | Action::ApprovePolicy { .. }
+            | Action::SetWitnesses { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
             | Action::SettleChat(_)
@@ -333,6 +339,12 @@ impl Governance {
             | Action::ApproveAuthority { .. }
             | Action::WithdrawAuthority { .. } => {}
         }
+    }
+
+    fn approve_move(&mut self, from: Option<PolicyId>, canonical: &str) {
+        let Some(to) = decode_policy(canonical) else { return };
+        let sources = from.into_iter().chain([to.id()]);
+        self.moves.extend(sources.map(|from| ((from, to.id()), to.custodians())));
     }
 
     /// Records a lost checkpoint. `kept_ms` is the time of the last entry known to have survived.

@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod deletions;
 pub(crate) mod disclosed_fields;
 pub(crate) mod governance;
+pub(crate) mod moves;
 pub(crate) mod orders;
 pub(crate) mod tally;
 
@@ -26,7 +27,7 @@ use quorate_core::types::{
     OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_custody::ReleaseBudget;
-use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyLine, KeyOutcome, Subject};
+use quorate_log::{DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, Subject};
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
 
@@ -44,6 +45,10 @@ pub(crate) struct Share {
     /// Whether a deletion covers it.
     erased: bool,
     lacks_successor: bool,
+    /// The oldest and the newest generation held.
+    pub(crate) generations: (u64, u64),
+    /// When a move last concerned it.
+    pub(crate) moved_ms: Option<WallMs>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +129,12 @@ pub struct Replay {
     unknown_stores_ms: Option<WallMs>,
     /// When each key was first released or erased for a deletion.
     deleted: BTreeMap<KeyId, WallMs>,
+    /// The generation before which each moved key's shares were destroyed, and when.
+    retired: BTreeMap<KeyId, (u64, WallMs)>,
+    /// The hash of each batch of new shares, by entry.
+    stored_batches: BTreeMap<u64, Option<HexBytes<32>>>,
+    /// An entry that destroyed old shares, a new custodian, that custodian's entry, and the batch.
+    confirmations: Vec<(u64, CustodianId, u64, Option<HexBytes<32>>)>,
     /// The end of each chat's latest legal hold.
     holds: BTreeMap<ChatId, WallMs>,
     orders: BTreeMap<OrderId, OrderState>,
@@ -198,6 +209,14 @@ impl Replay {
             }
             EntryKind::Abandon | EntryKind::Expire => self.destroy_due(entry),
             EntryKind::Erase => self.erase(entry, &fields),
+            EntryKind::MoveDeal
+            | EntryKind::MoveStore
+            | EntryKind::MoveRetire
+            | EntryKind::MoveRefused => {
+                if entry.done || !entry.keys.is_empty() {
+                    self.move_step(entry, &fields);
+                }
+            }
             EntryKind::RegisterAuthority
             | EntryKind::RegisterHome
             | EntryKind::RegisterCustodians => {
@@ -233,6 +252,9 @@ impl Replay {
                     let what = "an account was closed without its owner's statement or absence";
                     self.find(Code::DecisionUnauthorised, entry, what);
                 }
+            }
+            EntryKind::HeadLost if entry.head.is_none() => {
+                self.change(entry, "recovered without a majority of its nodes".to_owned());
             }
             EntryKind::HeadLost => {
                 let last = entry.number.and_then(|kept| kept.checked_sub(self.from + 1));
@@ -306,7 +328,9 @@ impl Replay {
 
     fn store(&mut self, entry: &Entry, fields: &DisclosedFields) {
         let home = self.home(entry);
-        let stored = |l: &&KeyLine| l.outcome == KeyOutcome::Stored;
+        // A received key has a date only if it is new to this custodian.
+        let stored = |l: &&KeyLine| l.outcome == KeyOutcome::Stored || l.stored_ms.is_some();
+        let generation = entry.number.unwrap_or(0);
         for line in entry.keys.iter().filter(stored) {
             if self.shares.contains_key(&line.key) {
                 let what = format!("key {} was stored a second time", line.key);
@@ -328,11 +352,20 @@ impl Replay {
                 due_ms: line.due_ms,
                 erased: false,
                 lacks_successor: false,
+                generations: (generation, generation),
+                moved_ms: None,
             };
             self.shares.insert(line.key, share);
             if let Some(chat) = chat {
-                let stored =
-                    StoredKey { key: line.key, epoch, at_ms: entry.time_ms, abandoned: false };
+                let stored = StoredKey {
+                    key: line.key,
+                    epoch,
+                    at_ms: line
+                        .stored_ms
+                        .filter(|_| entry.kind == EntryKind::MoveStore)
+                        .unwrap_or(entry.time_ms),
+                    abandoned: false,
+                };
                 self.stored.entry(chat).or_default().push(stored);
             } else {
                 self.unknown_stores_ms = Some(entry.time_ms);

@@ -82,8 +82,10 @@ impl Tally {
         for line in &entry.keys {
             match line.outcome {
                 KeyOutcome::Released => self.release(entry),
-                KeyOutcome::Stored => self.stored += 1,
-                KeyOutcome::Destroyed => self.destroyed += 1,
+                KeyOutcome::Stored | KeyOutcome::Received => self.stored += 1,
+                KeyOutcome::Destroyed | KeyOutcome::Retired | KeyOutcome::MovedAway => {
+                    self.destroyed += 1
+                }
                 _ if release => self.refused += 1,
                 _ => {}
             }

@@ -5,6 +5,7 @@ mod bundles;
 mod deletions;
 mod journal;
 mod lifecycle;
+mod moves;
 mod possession;
 mod retention;
 mod verdicts;

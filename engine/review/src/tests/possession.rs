@@ -22,7 +22,13 @@ fn share(name: &str, key: &KeyId) -> Share {
 
 fn honest(name: &str, key: &KeyId) -> ShareFound {
     let proof = possession(&NONCE.0, key, &custodian(name), &share(name, key));
-    ShareFound { key: *key, found: Found::Whole, proof: Some(HexBytes(proof)), destroyed: None }
+    ShareFound {
+        key: *key,
+        found: Found::Whole,
+        proof: Some(HexBytes(proof)),
+        newer: Vec::new(),
+        destroyed: None,
+    }
 }
 
 /// A custodian that has lost its shares and keeps only their metadata.
@@ -37,6 +43,7 @@ fn gone(found: Found) -> impl Fn(&str, &KeyId) -> ShareFound {
         key: *key,
         found,
         proof: None,
+        newer: Vec::new(),
         destroyed: (found == Found::Destroyed).then_some(3),
     }
 }

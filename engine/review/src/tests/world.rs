@@ -51,7 +51,7 @@ pub(super) fn key(n: u8) -> KeyId {
 pub(super) fn custodian(name: &str) -> CustodianId {
     CustodianId::new(name).unwrap()
 }
-fn home() -> HomeId {
+pub(super) fn home() -> HomeId {
     HomeId::new("ae").unwrap()
 }
 

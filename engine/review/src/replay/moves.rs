@@ -1,0 +1,88 @@
+//! Checks moves of shares: their approval, and that old shares go neither too early nor too late.
+
+use super::deletions::OVERDUE_MS;
+use super::disclosed_fields::DisclosedFields;
+use super::{Replay, ReplayedLogs, Share};
+use crate::finding::{Code, Findings};
+use crate::words::{counted, time};
+use quorate_core::types::{KeyId, WallMs};
+use quorate_log::{Entry, EntryKind, KeyOutcome};
+use std::collections::BTreeMap;
+
+impl Replay {
+    pub(super) fn move_step(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        let generation = entry.number.unwrap_or(0);
+        let route = entry.from_policy.zip(entry.policy);
+        let approval = route.and_then(|route| self.governance.moves.get(&route));
+        let is_retirement = entry.kind == EntryKind::MoveRetire;
+        let lacks_confirmation = approval.is_some_and(|to| !entry.confirmed.keys().eq(to));
+        if approval.is_none() && self.from == 0 {
+            let what = "shares were moved without the approval of the officers";
+            self.find(Code::ReleaseUnjustified, entry, what);
+        }
+        if is_retirement && lacks_confirmation {
+            let what = "old shares were destroyed before every new custodian had confirmed";
+            self.find(Code::DestroyedWithoutCause, entry, what);
+        }
+        if entry.kind == EntryKind::MoveStore {
+            self.store(entry, fields);
+            self.stored_batches.insert(entry.index, entry.statement);
+        }
+        for (by, at) in &entry.confirmed {
+            self.confirmations.push((entry.index, by.clone(), *at, entry.statement));
+        }
+        for line in &entry.keys {
+            if line.outcome == KeyOutcome::Dealt {
+                self.check_share(entry, line, fields);
+            }
+            let Some(share) = self.shares.get_mut(&line.key) else { continue };
+            share.moved_ms = Some(entry.time_ms);
+            match line.outcome {
+                KeyOutcome::Received => share.generations.1 = generation,
+                KeyOutcome::Retired if is_retirement => {
+                    share.generations.0 = generation;
+                    self.retired.insert(line.key, (generation, entry.time_ms));
+                }
+                KeyOutcome::MovedAway if is_retirement => {
+                    self.shares.remove(&line.key);
+                    self.retired.insert(line.key, (generation, entry.time_ms));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Returns the generation before which any custodian destroyed a key's shares, and when.
+pub(crate) fn retired(logs: &ReplayedLogs<'_>, key: &KeyId) -> Option<(u64, WallMs)> {
+    let all = logs.values().filter_map(|(log, _)| log.retired.get(key).copied());
+    all.max_by_key(|(generation, at_ms)| (*generation, std::cmp::Reverse(*at_ms)))
+}
+
+/// Compares the logs. Finds confirmations that their author never logged, and old shares that stay.
+pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findings) {
+    for (custodian, (log, _)) in logs {
+        for (entry, by, at, batch) in &log.confirmations {
+            let Some((other, size)) = logs.get(by) else { continue };
+            if (other.from..*size).contains(at) && other.stored_batches.get(at) != Some(batch) {
+                let what = format!(
+                    "old shares were destroyed, but entry {at} of {by} does not store the new ones"
+                );
+                found.add(Code::DestroyedWithoutCause, custodian.as_str(), vec![*entry], what);
+            }
+        }
+        let overdue = |(key, share): (&KeyId, &Share)| {
+            let (generation, since_ms) = retired(logs, key)?;
+            let held_until = share.chat.and_then(|chat| log.holds.get(&chat).copied());
+            let is_late = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS) < now_ms;
+            (is_late && share.destroyed.is_none() && share.generations.0 < generation)
+                .then_some((*key, since_ms))
+        };
+        let keys: BTreeMap<_, _> = log.shares.iter().filter_map(overdue).collect();
+        if let Some(since_ms) = keys.values().min() {
+            let (shares, since) = (counted(keys.len(), "old share"), time(*since_ms));
+            let what = format!("it still holds {shares} of keys that have moved (since {since})");
+            found.add_about(Code::DeletionOverdue, custodian.as_str(), &keys, what);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Findings about a refresh of key 3.
+
+use super::world::*;
+use quorate_core::types::PolicyId;
+use quorate_log::{Entry, EntryKind, HexBytes, KeyOutcome};
+use std::collections::BTreeMap;
+
+const LATE: u64 = T0 + 12 * DAY;
+
+fn step(log: &mut Made, kind: EntryKind, outcome: KeyOutcome) -> u64 {
+    log.put(kind, LATE, |l| {
+        (l.entry.from_policy, l.entry.policy) = (Some(policy().id()), Some(policy().id()));
+        (l.entry.home, l.entry.number, l.entry.statement) =
+            (Some(home()), Some(1), Some(HexBytes([7; 32])));
+        l.keys(CHAT, &[3], outcome);
+    })
+}
+
+fn last(log: &mut Made) -> &mut Entry {
+    &mut log.lines.last_mut().unwrap().entry
+}
+
+/// All custodians deal, store and retire. Then `change` edits the log of the first.
+fn assert_found(codes: &[&str], change: fn(&mut Made)) {
+    let (mut w, mut confirmed) = (World::honest(), BTreeMap::new());
+    for log in &mut w.logs {
+        step(log, EntryKind::MoveDeal, KeyOutcome::Dealt);
+        confirmed
+            .insert(custodian(log.name), step(log, EntryKind::MoveStore, KeyOutcome::Received));
+    }
+    for log in &mut w.logs {
+        step(log, EntryKind::MoveRetire, KeyOutcome::Retired);
+        last(log).confirmed = confirmed.clone();
+    }
+    change(&mut w.logs[0]);
+    assert_eq!(w.codes(), codes);
+}
+
+#[test]
+fn an_audit_finds_unapproved_moves_and_old_shares_that_go_too_early_or_stay() {
+    assert_found(&[], |_| {});
+    assert_found(&["deletion_overdue"], |log| last(log).keys.clear());
+    assert_found(&["destroyed_without_cause"], |log| _ = last(log).confirmed.pop_last());
+    assert_found(&["destroyed_without_cause"], |log| {
+        *last(log).confirmed.values_mut().next_back().unwrap() -= 1
+    });
+    assert_found(&["release_unjustified"], |log| {
+        step(log, EntryKind::MoveDeal, KeyOutcome::Dealt);
+        last(log).policy = Some(PolicyId([1; 32]));
+    });
+}
