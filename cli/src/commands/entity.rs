@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// The next step after creating a descriptor.
-pub(crate) const SEND_DESCRIPTOR: &str = "Send the descriptor to every other entity. Before they run `quorate trust add`, they compare\n\
+pub(crate) const SEND_DESCRIPTOR: &str = "Send the descriptor to whoever runs `quorate trust bundle`. Before the others import it, they compare\n\
      the fingerprint with you over another channel, such as a phone call.";
 
 /// A node: its id, host, and port of the peer plane.
@@ -34,6 +34,14 @@ pub enum EntityCommand {
         /// Renew the operator's certificate, too
         #[arg(long)]
         operator: bool,
+    },
+    /// Replace the CA and all certificates. The cluster is unreachable until the others have its new descriptor
+    ReplaceCa {
+        /// This entity's own directory, made by `init`; its identity.key is needed
+        dir: PathBuf,
+        /// Confirm: the old CA's key is overwritten
+        #[arg(long, required = true)]
+        yes: bool,
     },
     /// Create the directory of a new node, for `cluster add-node`
     NewNode {
@@ -146,6 +154,17 @@ pub(crate) fn run(role: ClusterRole, command: EntityCommand, context: &Context) 
         EntityCommand::Renew { dir, nodes, operator } => {
             renew(role, &dir, nodes, operator, context)
         }
+        EntityCommand::ReplaceCa { dir, .. } => {
+            let next = "fix the error and run the command again";
+            let skipped = open(role, &dir)?
+                .replace_ca()
+                .map_err(|e| Failure::new(Exit::Failed, "entity", e, next))?;
+            warn_skipped(&skipped, "run this command again");
+            remark(
+                "Replaced the CA. Nodes, clients and the other entities need the new descriptor.json and ca.crt.",
+            );
+            renew(role, &dir, Vec::new(), true, context)
+        }
         EntityCommand::NewNode { dir, node } => new_node(role, &dir, &node, context),
         EntityCommand::MoveNode { dir, node } => move_node(role, &dir, &node, context),
     }
@@ -227,7 +246,8 @@ fn renew(
     let entity = open(role, dir)?;
     let endpoints = &entity.descriptor.endpoints;
     if nodes.is_empty() {
-        nodes = endpoints.keys().copied().collect();
+        // The descriptor also lists removed nodes, whose directories may be gone.
+        nodes = endpoints.keys().copied().filter(|id| entity.node_dir(*id).exists()).collect();
     }
     let host = |node: NodeId| {
         let host = endpoints.get(&node).and_then(|at| at.rsplit_once(':'));
@@ -289,7 +309,7 @@ fn move_node(
         format!(
             "Moved node {} to {}\n\
              Stop the node, copy config.toml, descriptor.json, certificates and keys from {} over its own, and start it at the new address.\n\
-             Copy descriptor.json to the other nodes. The other entities need it, too (`quorate trust add`, same fingerprint).",
+             The other entities need the new descriptor.json (`quorate trust add`, same fingerprint).",
             spec.id, spec.peer, dir.display()
         )
     })

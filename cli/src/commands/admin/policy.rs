@@ -1,8 +1,9 @@
-//! `quorate policy explain|lint FILE`.
+//! `quorate policy explain|lint|migrate FILE`.
 //!
 //! What a policy means depends on who runs which custodian, and in which jurisdiction. This comes
 //! from descriptors or from a topology file. Without them, all custodians count as independent.
 
+use super::moves::{self, MoveArgs};
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -12,8 +13,10 @@ use quorate_core::policy::{
 };
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::descriptor::Descriptor;
+use quorate_net::pki::bundle::Bundle;
+use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_net::topology::Topology;
+use quorate_protocol::api::moves::MoveTarget;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,8 +29,8 @@ const DESCRIPTORS_MAX: usize = 1024;
 pub struct Input {
     /// TOML file with [policy.NAME] and [bloc], or a whole topology
     file: PathBuf,
-    /// Directory with the descriptors of home and custodians (*.json, or one directory for each)
-    #[arg(long, value_name = "DIR")]
+    /// Trust bundle, or directory with the descriptors of home and custodians (*.json, or one directory for each)
+    #[arg(long, value_name = "PATH")]
     descriptors: Option<PathBuf>,
 }
 
@@ -52,6 +55,16 @@ pub enum PolicyCommand {
         #[arg(long)]
         strict: bool,
     },
+    /// Move the shares of all keys to another policy, as the home's operator
+    Migrate {
+        /// TOML file whose [policy.default] becomes the home's policy
+        file: PathBuf,
+        /// Declare a custodian lost for good, and go on without it; repeat for more
+        #[arg(long, value_name = "NAME")]
+        lost: Vec<CustodianId>,
+        #[command(flatten)]
+        args: MoveArgs,
+    },
 }
 
 fn chance(text: &str) -> Result<Probability, String> {
@@ -59,12 +72,17 @@ fn chance(text: &str) -> Result<Probability, String> {
     chance.ok_or_else(|| "give a number between 0 and 1, such as 0.99".to_owned())
 }
 
-pub fn run(command: &PolicyCommand, context: &Context) -> CommandResult {
+pub async fn run(command: &PolicyCommand, context: &Context) -> CommandResult {
     match command {
         PolicyCommand::Explain { input, policy, availability } => {
             explain(input, policy.as_deref(), *availability, context)
         }
         PolicyCommand::Lint { input, strict } => lint(input, *strict, context),
+        PolicyCommand::Migrate { file, lost, args } => {
+            let bytes = read_limited(file).map_err(|e| Failure::file("read", file, &e))?;
+            let target = MoveTarget::Policy(String::from_utf8_lossy(&bytes).into_owned());
+            moves::start(target, lost, args, context).await
+        }
     }
 }
 
@@ -197,20 +215,23 @@ fn members(value: &toml::Value, names: &mut BTreeSet<String>) {
     }
 }
 
-fn from_descriptors(dir: &Path) -> Result<Facts, Failure> {
-    let mut facts = Facts::default();
-    for path in descriptor_files(dir)? {
-        let next = "ask its owner for a valid descriptor, or move the file away";
-        let d = Descriptor::load(&path).map_err(|e| Failure::usage(e, next))?;
-        if d.role == ClusterRole::Home {
-            facts.home_jurisdiction.clone_from(&d.jurisdiction);
-            facts.home_entity.clone_from(&d.legal_entity);
-        } else {
-            let about: [&str; 4] = [&d.jurisdiction, &d.legal_entity, &d.provider, &d.network];
-            add(&mut facts, &d.id, d.identity_hash(), about)?;
-        }
-    }
-    Ok(facts)
+fn from_descriptors(path: &Path) -> Result<Facts, Failure> {
+    let next =
+        "give a trust bundle, or a directory with valid descriptors of the home and the custodians";
+    let mut all: Vec<Descriptor> = if path.is_file() {
+        let bundle = Bundle::load(path).map_err(|e| Failure::usage(e, next))?;
+        bundle.members.values().map(|member| member.descriptor.clone()).collect()
+    } else {
+        let loaded = descriptor_files(path)?.into_iter().map(|file| Descriptor::load(&file));
+        loaded.collect::<Result<_, _>>().map_err(|e| Failure::usage(e, next))?
+    };
+    all.sort_by_key(|d| d.revision);
+    let no_home =
+        || Failure::usage(format!("{} has no descriptor of a home", path.display()), next);
+    let home = all.iter().rfind(|d| d.role == ClusterRole::Home).ok_or_else(no_home)?.clone();
+    all.retain(|d| d.role == ClusterRole::Custodian);
+    let trust = TrustStore::of(home, all).map_err(|e| Failure::usage(e, next))?;
+    Ok(facts(&trust, trust.own()))
 }
 
 /// `DIR/*.json` and `DIR/*/descriptor.json`.

@@ -490,7 +490,7 @@ async fn connections_of_an_impostor_end_when_the_real_descriptor_returns() {
 
     std::fs::remove_file(dir.join("ae.json")).unwrap();
     assert!(store.reload().unwrap());
-    TrustStore::add(&dir, &w.ae.descriptor).unwrap();
+    w.ae.descriptor.save(&dir.join("ae.json")).unwrap();
     assert!(store.reload().unwrap());
     assert!(!answers(&incoming, &ch).await);
     assert!(!answers(&outgoing, &ae).await);

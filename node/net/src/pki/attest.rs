@@ -29,7 +29,30 @@ pub struct Attestation {
 #[error("{0}")]
 pub struct AttestError(pub String);
 
+fn verify_chain(
+    cluster: &Descriptor,
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    at: UnixTime,
+) -> Result<(), rustls::Error> {
+    rustls::client::verify_server_cert_signed_by_trust_anchor(
+        &rustls::server::ParsedCertificate::try_from(leaf)?,
+        &roots_of(cluster).map_err(|e| rustls::Error::General(e.to_string()))?,
+        intermediates,
+        at,
+        super::tls::hybrid_provider().signature_verification_algorithms.all,
+    )
+}
+
 impl CertSource {
+    /// Checks that the certificate is valid now under the CA of `cluster`.
+    pub fn verify_issuer(&self, cluster: &Descriptor) -> Result<(), AttestError> {
+        let certified = self.certified();
+        verify_chain(cluster, &certified.cert[0], &certified.cert[1..], UnixTime::now()).map_err(
+            |e| AttestError(format!("not valid under the CA of {} ({e}); renew it", cluster.id)),
+        )
+    }
+
     /// Signs `bytes`, which must begin with a domain separation label.
     pub fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
         let certified = self.certified();
@@ -62,19 +85,9 @@ pub fn attested_by(
             cluster.role, cluster.id
         )));
     }
-    let roots = roots_of(cluster).map_err(|e| wrong(&e))?;
-    let provider = super::tls::hybrid_provider();
-    let algorithms = provider.signature_verification_algorithms;
-    let at = UnixTime::since_unix_epoch(Duration::from_millis(made_ms));
-    let parsed = rustls::server::ParsedCertificate::try_from(&der).map_err(|e| wrong(&e))?;
-    rustls::client::verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        &roots,
-        &[],
-        at,
-        algorithms.all,
-    )
-    .map_err(|e| wrong(&format_args!("the certificate of {who}: {e}")))?;
+    verify_chain(cluster, &der, &[], UnixTime::since_unix_epoch(Duration::from_millis(made_ms)))
+        .map_err(|e| wrong(&format_args!("the certificate of {who}: {e}")))?;
+    let algorithms = super::tls::hybrid_provider().signature_verification_algorithms;
     let (_, x509) = X509Certificate::from_der(&der).map_err(|e| wrong(&e))?;
     let key = &x509.public_key().subject_public_key.data;
     let of_scheme = algorithms.mapping.iter().find(|(s, _)| *s == SCHEME);

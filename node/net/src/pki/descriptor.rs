@@ -116,7 +116,8 @@ pub struct Body {
 }
 
 /// A descriptor whose signature has been verified.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "FileForm", into = "FileForm")]
 pub struct Descriptor {
     body: Body,
     signature: [u8; 64],
@@ -130,6 +131,31 @@ struct FileForm {
     signature: String,
 }
 
+impl From<Descriptor> for FileForm {
+    fn from(Descriptor { body, signature }: Descriptor) -> Self {
+        Self { format: DESCRIPTOR_FORMAT, descriptor: body, signature: hex::encode(signature) }
+    }
+}
+
+impl TryFrom<FileForm> for Descriptor {
+    type Error = DescriptorError;
+
+    fn try_from(form: FileForm) -> Result<Self, DescriptorError> {
+        if form.format != DESCRIPTOR_FORMAT {
+            return Err(invalid(&form.descriptor, format!("unknown format {}", form.format)));
+        }
+        let body = form.descriptor;
+        check(&body)?;
+        let mut signature = [0u8; 64];
+        let forged = || DescriptorError::Signature { id: body.id.clone() };
+        hex::decode_to_slice(&form.signature, &mut signature).map_err(|_| forged())?;
+        let key = body.identity_key.verifying().ok_or_else(forged)?;
+        key.verify_strict(&body.signed_bytes(), &Signature::from_bytes(&signature))
+            .map_err(|_| forged())?;
+        Ok(Self { body, signature })
+    }
+}
+
 impl std::ops::Deref for Descriptor {
     type Target = Body;
     fn deref(&self) -> &Body {
@@ -137,12 +163,14 @@ impl std::ops::Deref for Descriptor {
     }
 }
 
-fn signed_bytes(body: &Body) -> Vec<u8> {
-    // The label provides domain separation.
-    let mut out = labels::SIGN_DESCRIPTOR.as_bytes().to_vec();
-    out.push(0);
-    out.extend_from_slice(&codec::encode(1, body));
-    out
+impl Body {
+    pub(super) fn signed_bytes(&self) -> Vec<u8> {
+        // The label provides domain separation.
+        let mut out = labels::SIGN_DESCRIPTOR.as_bytes().to_vec();
+        out.push(0);
+        out.extend_from_slice(&codec::encode(1, self));
+        out
+    }
 }
 
 impl Descriptor {
@@ -152,7 +180,7 @@ impl Descriptor {
         if PublicKey::of(identity) != body.identity_key {
             return Err(invalid(&body, "the signing key is not its identity key"));
         }
-        let signature = identity.sign(&signed_bytes(&body)).to_bytes();
+        let signature = identity.sign(&body.signed_bytes()).to_bytes();
         Ok(Self { body, signature })
     }
 
@@ -170,16 +198,7 @@ impl Descriptor {
         if head.format != u64::from(DESCRIPTOR_FORMAT) {
             return Err(DescriptorError::Format { path: path.to_owned(), got: head.format });
         }
-        let form: FileForm = serde_json::from_slice(text).map_err(parse)?;
-        let body = form.descriptor;
-        check(&body)?;
-        let mut signature = [0u8; 64];
-        let forged = || DescriptorError::Signature { id: body.id.clone() };
-        hex::decode_to_slice(&form.signature, &mut signature).map_err(|_| forged())?;
-        let key = body.identity_key.verifying().ok_or_else(forged)?;
-        key.verify_strict(&signed_bytes(&body), &Signature::from_bytes(&signature))
-            .map_err(|_| forged())?;
-        Ok(Self { body, signature })
+        serde_json::from_slice::<FileForm>(text).map_err(parse)?.try_into()
     }
 
     pub fn load(path: &Path) -> Result<Self, DescriptorError> {
@@ -187,12 +206,7 @@ impl Descriptor {
     }
 
     pub fn to_json(&self) -> String {
-        let form = FileForm {
-            format: DESCRIPTOR_FORMAT,
-            descriptor: self.body.clone(),
-            signature: hex::encode(self.signature),
-        };
-        let mut text = serde_json::to_string_pretty(&form).expect("strings and numbers only");
+        let mut text = serde_json::to_string_pretty(self).expect("strings and numbers only");
         text.push('\n');
         text
     }

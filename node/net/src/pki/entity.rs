@@ -9,15 +9,17 @@
 //! ```
 //!
 //! Only a node's directory is copied to its machine, so `ca.key` and `identity.key` stay offline.
-//! The identity key is needed only to change the descriptor. All nodes of a custodian share the log
+//! The identity key is needed only to sign descriptors and bundles. All nodes of a custodian share the log
 //! and witness keys, because any of them can become leader and sign. An identity authority has no
 //! nodes: its tool holds the statement key and a client certificate.
 
+use super::bundle::{Bundle, Contents, Purpose};
 use super::ca::{Authority, BACKDATE, PkiError};
 use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey};
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
-use super::trust::{TrustError, TrustStore, json_files};
+use super::trust::TrustError;
+use crate::clock::system_clock;
 use crate::config::{
     CONFIG_FORMAT, ClusterNode, ClusterRole, Config, HomeOptions, KeyProvider, Keys, Limits,
     Listen, Pkcs11, RaftOptions, Store, StoreKind, Tls, Trust,
@@ -178,7 +180,14 @@ pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
     };
     let descriptor = Descriptor::sign(body, &identity)?;
     descriptor.save(&dir.join("descriptor.json"))?;
-    files::make_dir(&dir.join("trust"))?;
+    let mut first = Contents {
+        purpose: Purpose::Accepted,
+        issuer: spec.id.clone(),
+        issued_ms: system_clock()(),
+        members: Default::default(),
+    };
+    first.add(&descriptor)?;
+    first.sign(&identity)?.write_to(&dir.join("trust"))?;
     let entity = Entity { dir: dir.to_owned(), descriptor, authority, identity };
     match spec.role {
         ClusterRole::Authority => entity.issue_authority()?,
@@ -381,9 +390,6 @@ impl Entity {
             like.home.as_ref(),
             (like.keys.provider, like.keys.pkcs11.clone()),
         )?;
-        for path in json_files(&self.dir.join("trust"))?.keys() {
-            TrustStore::add(&self.node_dir(node.id).join("trust"), &Descriptor::load(path)?)?;
-        }
         // A home node does not start without its own copy of the policy.
         if let Some(policy) = like.trust.policy.as_deref().filter(|p| p.exists()) {
             let text = std::fs::read(policy)
@@ -411,19 +417,69 @@ impl Entity {
 
     /// Signs `body` as the next revision and writes it here and to every node's directory.
     pub fn publish(&mut self, mut body: Body) -> Result<Skipped, EntityError> {
+        let mut trusted = self.draft()?;
         body.revision = self.descriptor.revision + 1;
-        self.descriptor = Descriptor::sign(body, &self.identity)?;
+        let next = Descriptor::sign(body, &self.identity)?;
+        trusted.add(&next)?;
+        self.descriptor = next;
         self.descriptor.save(&self.dir.join("descriptor.json"))?;
-        self.update_nodes(|dir| Ok(self.descriptor.save(&dir.join("descriptor.json"))?))
+        let mut skipped = self.accept(trusted)?;
+        skipped.extend(
+            self.update_nodes(|dir| Ok(self.descriptor.save(&dir.join("descriptor.json"))?))?,
+        );
+        Ok(skipped)
     }
 
-    /// Trusts another entity on all nodes whose directories are here.
-    pub fn trust(&self, other: &Descriptor) -> Result<Skipped, EntityError> {
-        let add = |dir: &Path| {
-            Ok::<_, EntityError>(TrustStore::add(&dir.join("trust"), other).map(drop)?)
+    /// Replaces the CA, which invalidates all certificates. The caller must issue new ones.
+    pub fn replace_ca(&mut self) -> Result<Skipped, EntityError> {
+        let mut body = (*self.descriptor).clone();
+        let (authority, key) = Authority::generate(body.deployment, body.role, &body.id)?;
+        body.ca_pem = authority.cert_pem().to_owned();
+        let mut skipped = self.publish(body)?;
+        self.authority = authority;
+        let write = |dir: &Path| {
+            files::replace(&dir.join("ca.crt"), self.descriptor.ca_pem.as_bytes(), Access::Public)
         };
-        add(&self.dir)?;
-        self.update_nodes(add)
+        files::replace(&self.dir.join("ca.key"), key.as_bytes(), Access::Secret)?;
+        write(&self.dir)?;
+        skipped.extend(self.update_nodes(|dir| Ok(write(dir)?))?);
+        Ok(skipped)
+    }
+
+    /// Loads the bundle of everybody whom this entity trusts.
+    pub fn accepted(&self) -> Result<Bundle, EntityError> {
+        Ok(Bundle::accepted(&self.dir.join("trust"), &self.descriptor)?)
+    }
+
+    /// Starts the next bundle, with the entities that are trusted now.
+    pub fn draft(&self) -> Result<Contents, EntityError> {
+        let mut draft = (*self.accepted()?).clone();
+        draft.issued_ms = system_clock()().max(draft.issued_ms + 1);
+        Ok(draft)
+    }
+
+    /// Trusts exactly the members of `draft`, here and at all nodes whose directories are here.
+    pub fn accept(&self, draft: Contents) -> Result<Skipped, EntityError> {
+        let bundle = draft.sign(&self.identity)?;
+        bundle.write_to(&self.dir.join("trust"))?;
+        self.update_nodes(|dir| Ok(bundle.write_to(&dir.join("trust"))?))
+    }
+
+    /// Accepts one more entity, or its next descriptor.
+    pub fn trust(&self, other: &Descriptor) -> Result<Skipped, EntityError> {
+        self.accept(self.draft_with(std::slice::from_ref(other))?)
+    }
+
+    /// Like [`Self::draft`], with `more` descriptors.
+    pub fn draft_with(&self, more: &[Descriptor]) -> Result<Contents, EntityError> {
+        let mut draft = self.draft()?;
+        more.iter().try_for_each(|descriptor| draft.add(descriptor))?;
+        Ok(draft)
+    }
+
+    /// Signs a bundle for others, with the trusted entities and `more`. Trust does not change.
+    pub fn offer(&self, more: &[Descriptor]) -> Result<Bundle, EntityError> {
+        Ok(Contents { purpose: Purpose::Offered, ..self.draft_with(more)? }.sign(&self.identity)?)
     }
 
     /// Continues after errors, because a node's broken disk must not prevent its replacement.
@@ -459,7 +515,7 @@ impl Entity {
     ) -> Result<(), EntityError> {
         let dir = self.node_dir(node.id);
         files::make_dir(&dir)?;
-        files::make_dir(&dir.join("trust"))?;
+        self.accepted()?.write_to(&dir.join("trust"))?;
         let key_file = (provider == KeyProvider::KeyFile).then(|| PathBuf::from("root.key"));
         if let Some(name) = &key_file {
             files::create_secret32(&dir.join(name), &new_secret()?)?;

@@ -29,7 +29,7 @@ fn io_at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
     move |source| FileError::Io { path: path.to_owned(), source }
 }
 
-fn content(path: &Path, what: impl Into<String>) -> FileError {
+pub(super) fn content(path: &Path, what: impl Into<String>) -> FileError {
     FileError::Content { path: path.to_owned(), what: what.into() }
 }
 

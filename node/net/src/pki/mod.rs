@@ -11,6 +11,7 @@
 
 pub mod approvals;
 pub mod attest;
+pub mod bundle;
 pub mod ca;
 pub mod descriptor;
 pub mod entity;

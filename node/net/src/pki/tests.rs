@@ -194,19 +194,13 @@ fn trust_refuses_impostors_older_revisions_and_other_deployments() {
     let mut ch = entity(dir.path(), ClusterRole::Custodian, "ch", 1);
     let first = ch.descriptor.clone();
     ch.publish((*first).clone()).unwrap();
-    let trusted = dir.path().join("trusted");
-    TrustStore::add(&trusted, &ch.descriptor).unwrap();
-    TrustStore::add(&trusted, &ch.descriptor).unwrap();
-    assert!(matches!(
-        TrustStore::add(&trusted, &first),
-        Err(TrustError::Older { known: 2, got: 1, .. })
-    ));
+    let mut trusted = ae.draft().unwrap();
+    trusted.add(&ch.descriptor).unwrap();
+    trusted.add(&ch.descriptor).unwrap();
+    assert!(matches!(trusted.add(&first), Err(TrustError::Older { known: 2, got: 1, .. })));
     let other = tempfile::tempdir().unwrap();
     let impostor = entity(other.path(), ClusterRole::Custodian, "ch", 1);
-    assert!(matches!(
-        TrustStore::add(&trusted, &impostor.descriptor),
-        Err(TrustError::Identity { .. })
-    ));
+    assert!(matches!(trusted.add(&impostor.descriptor), Err(TrustError::Identity { .. })));
     // A home with a custodian's name is a different entity, even with the same key owner.
     let disguised = entity(other.path(), ClusterRole::Home, "is", 1);
     let mut foreign = spec(ClusterRole::Custodian, "br", 1);

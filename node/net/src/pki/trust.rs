@@ -1,9 +1,9 @@
 //! The descriptors that a node trusts: its own and those in the trust directory.
 
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
-use super::files::{self, FileError};
+use super::files::FileError;
 use crate::config::ClusterRole;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::types::{CustodianId, DeploymentId, HomeId, NodeId};
@@ -29,7 +29,7 @@ pub enum TrustError {
     #[error(
         "{id} is trusted with identity key {known}, but the new descriptor has {got}: not the \
          same entity. If the key really changed, compare the new fingerprint with its \
-         operators, remove the old file and add it again"
+         operators, run `quorate trust remove`, and add it again"
     )]
     Identity { id: String, known: PublicKey, got: PublicKey },
     #[error("{id}: revision {got} is older than the trusted {known}; ask for the newest")]
@@ -38,6 +38,8 @@ pub enum TrustError {
     Ca { id: String, reason: String },
     #[error("{dir}: more than {TRUST_ENTRIES_MAX} descriptors")]
     TooMany { dir: PathBuf },
+    #[error("the trust bundle is refused: {0}")]
+    Bundle(String),
 }
 
 /// A trusted cluster.
@@ -62,6 +64,8 @@ pub struct TrustStore {
     own: Arc<Descriptor>,
     dir: Option<PathBuf>,
     state: RwLock<(Arc<Entries>, Stamp)>,
+    /// Keeps a reload from seeing half of a rewrite.
+    updating: Mutex<()>,
 }
 
 pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustError> {
@@ -110,7 +114,7 @@ fn insert(entries: &mut Entries, own: &Descriptor, d: Descriptor) -> Result<(), 
     Ok(())
 }
 
-fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
+pub(super) fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
     if known.identity_key != new.identity_key || known.role != new.role {
         return Err(TrustError::Identity {
             id: new.id.clone(),
@@ -128,7 +132,8 @@ fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
     Ok(())
 }
 
-pub(super) fn json_files(dir: &Path) -> Result<Stamp, TrustError> {
+/// Lists the descriptor files in `dir`, each with its modification time and size.
+pub fn json_files(dir: &Path) -> Result<Stamp, TrustError> {
     let io = |source| FileError::Io { path: dir.to_owned(), source };
     let mut out = Stamp::new();
     let listing = match std::fs::read_dir(dir) {
@@ -155,9 +160,28 @@ fn read_all(own: &Arc<Descriptor>, files: &Stamp) -> Result<Entries, TrustError>
     let mut entries = Entries::new();
     entries.insert(own.id.clone(), entry(own.clone())?);
     for path in files.keys() {
-        insert(&mut entries, own, Descriptor::load(path)?)?;
+        match insert(&mut entries, own, Descriptor::load(path)?) {
+            // A node gets its own descriptor both as a file and in bundles. The newer one counts.
+            Err(TrustError::Older { id, .. }) if id == own.id => {}
+            result => result?,
+        }
     }
     Ok(entries)
+}
+
+/// Puts `next` into effect, and closes the connections of clusters that it removes.
+fn replace_entries(current: &mut Arc<Entries>, mut next: Entries) {
+    for (id, old) in current.iter() {
+        let same_identity =
+            |new: &Entry| new.descriptor.identity_key == old.descriptor.identity_key;
+        match next.get_mut(id) {
+            Some(new) if new.ca == old.ca && same_identity(new) => {
+                new.revoked = old.revoked.clone()
+            }
+            _ => old.revoked.cancel(),
+        }
+    }
+    *current = Arc::new(next);
 }
 
 impl TrustStore {
@@ -167,8 +191,9 @@ impl TrustStore {
         let stamp = json_files(dir)?;
         let entries = read_all(&own, &stamp)?;
         Ok(Arc::new(Self {
-            own,
+            own: entries[&own.id].descriptor.clone(),
             dir: Some(dir.to_owned()),
+            updating: Mutex::default(),
             state: RwLock::new((Arc::new(entries), stamp)),
         }))
     }
@@ -179,12 +204,17 @@ impl TrustStore {
         for d in others {
             insert(&mut entries, &own, d)?;
         }
-        Ok(Arc::new(Self { own, dir: None, state: RwLock::new((Arc::new(entries), Stamp::new())) }))
+        Ok(Arc::new(Self {
+            own,
+            dir: None,
+            updating: Mutex::default(),
+            state: RwLock::new((Arc::new(entries), Stamp::new())),
+        }))
     }
 
     /// Reloads the directory if a file changed. After an error, the old set stays in use.
     pub fn reload(&self) -> Result<bool, TrustError> {
-        let Some(dir) = &self.dir else {
+        let (Some(dir), Some(_updating)) = (&self.dir, self.updating.try_lock()) else {
             return Ok(false);
         };
         let stamp = json_files(dir)?;
@@ -195,37 +225,31 @@ impl TrustStore {
         let mut state = self.state.write();
         // Record the stamp even after an error, so that the error is reported only once.
         state.1 = stamp;
-        let mut entries = entries?;
+        let entries = entries?;
         for (id, old) in state.0.iter() {
             if let Some(new) = entries.get(id) {
                 supersedes(&old.descriptor, &new.descriptor)?;
             }
         }
-        for (id, old) in state.0.iter() {
-            match entries.get_mut(id) {
-                Some(new) if new.ca == old.ca => new.revoked = old.revoked.clone(),
-                _ => old.revoked.cancel(),
-            }
-        }
-        state.0 = Arc::new(entries);
+        replace_entries(&mut state.0, entries);
         Ok(true)
     }
 
-    /// Adds or updates a descriptor in a trust directory.
-    ///
-    /// # Errors
-    /// [`TrustError`] if another entity has this name, or the revision is older.
-    pub fn add(dir: &Path, descriptor: &Descriptor) -> Result<PathBuf, TrustError> {
-        files::make_dir(dir)?;
-        for path in json_files(dir)?.keys() {
-            let known = Descriptor::load(path)?;
-            if known.id == descriptor.id {
-                supersedes(&known, descriptor)?;
-            }
-        }
-        let path = dir.join(format!("{}.json", descriptor.id));
-        descriptor.save(&path)?;
-        Ok(path)
+    /// Changes the directory with `write`, and then uses it whatever was trusted before.
+    pub(super) fn rewrite(
+        &self,
+        write: impl FnOnce(&Path) -> Result<(), TrustError>,
+    ) -> Result<(), TrustError> {
+        let no_directory = || TrustError::Bundle("there is no trust directory".into());
+        let dir = self.dir.as_ref().ok_or_else(no_directory)?;
+        let _updating = self.updating.lock();
+        write(dir)?;
+        let stamp = json_files(dir)?;
+        let entries = read_all(&self.own, &stamp)?;
+        let mut state = self.state.write();
+        replace_entries(&mut state.0, entries);
+        state.1 = stamp;
+        Ok(())
     }
 
     /// Reloads in the background until the store is dropped.

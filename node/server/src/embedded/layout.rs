@@ -103,15 +103,11 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         let name = spec.name.clone();
         authorities.push(AuthorityLayout { name, dir });
     }
+    let descriptors: Vec<_> = entities.iter().map(|entity| entity.descriptor.clone()).collect();
     for entity in &entities {
-        for other in &entities {
-            if other.descriptor.id != entity.descriptor.id {
-                entity.trust(&other.descriptor)?;
-            }
-        }
+        entity.accept(entity.draft_with(&descriptors)?)?;
     }
     let layout = Layout { deployment, dir, clusters, authorities };
-    let descriptors: Vec<_> = entities.into_iter().map(|entity| entity.descriptor).collect();
     super::officers::appoint(&layout, &descriptors, &topology.policy_toml)
         .map_err(|e| LayoutError::Approvals(e.to_string()))?;
     layout.create_file()?;

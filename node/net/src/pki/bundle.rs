@@ -1,0 +1,290 @@
+//! Trust bundles: sets of descriptors that one entity signed with its identity key.
+//!
+//! An entity sends an *offered* bundle to others, who compare fingerprints before they import it.
+//! Its *accepted* bundle tells its own nodes whom to trust. The identity key is on no node, so
+//! nodes can pass that bundle on without being able to change it.
+
+use super::descriptor::Descriptor;
+use super::files::{self, Access, FILE_BYTES_MAX, FileError};
+use super::trust::{TrustError, TrustStore, json_files, supersedes};
+use ed25519_dalek::{Signature, Signer, SigningKey};
+use quorate_core::crypto::labels::SIGN_TRUST_BUNDLE;
+use quorate_core::types::{WallMs, codec};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The accepted bundle in a trust directory.
+pub const ACCEPTED_FILE: &str = "accepted.bundle";
+const FORMAT: u32 = 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    Offered,
+    Accepted,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Member {
+    pub descriptor: Descriptor,
+    /// When the issuer first trusted this identity.
+    pub since_ms: WallMs,
+}
+
+/// The signed part of a bundle.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Contents {
+    pub purpose: Purpose,
+    /// The name of the member that signed.
+    pub issuer: String,
+    /// Grows with every accepted bundle, even if the clock goes back.
+    pub issued_ms: WallMs,
+    pub members: BTreeMap<String, Member>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BundleFile {
+    format: u32,
+    bundle: Contents,
+    signature: String,
+}
+
+/// A bundle whose signatures have been verified. Its issuer may be anybody.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "BundleFile")]
+pub struct Bundle(BundleFile);
+
+/// How an entity in an offered bundle differs from the trusted one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, strum::Display)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Change {
+    New,
+    Changed,
+    Gone,
+    /// The trusted descriptor is newer, and stays.
+    Outdated,
+    Unchanged,
+}
+
+fn invalid(reason: impl ToString) -> TrustError {
+    TrustError::Bundle(reason.to_string())
+}
+
+impl Contents {
+    fn signed_bytes(&self) -> Vec<u8> {
+        let members = self.members.values().map(|m| (m.descriptor.signed_bytes(), m.since_ms));
+        let fields = (self.purpose, &self.issuer, self.issued_ms, members.collect::<Vec<_>>());
+        [SIGN_TRUST_BUNDLE.as_bytes(), &[0], &codec::encode(1, &fields)].concat()
+    }
+
+    /// Adds an entity, or a later revision of a member's descriptor.
+    pub fn add(&mut self, descriptor: &Descriptor) -> Result<(), TrustError> {
+        let mut member = Member { descriptor: descriptor.clone(), since_ms: self.issued_ms };
+        if let Some(known) = self.members.get(&descriptor.id) {
+            supersedes(&known.descriptor, descriptor)?;
+            member.since_ms = known.since_ms;
+        }
+        self.members.insert(descriptor.id.clone(), member);
+        Ok(())
+    }
+
+    /// Takes over the members of `offered`, but no older revision and no other identity.
+    pub fn import(&mut self, offered: &Bundle) -> Result<BTreeMap<String, Change>, TrustError> {
+        if !offered.members.contains_key(&self.issuer) {
+            return Err(invalid(format!("it lacks your own descriptor ({})", self.issuer)));
+        }
+        let mut changes: BTreeMap<_, _> =
+            self.members.keys().map(|name| (name.clone(), Change::Gone)).collect();
+        self.members.retain(|name, _| offered.members.contains_key(name));
+        for (name, Member { descriptor, .. }) in &offered.members {
+            let same = self.members.get(name).map(|known| known.descriptor == *descriptor);
+            let change = match (self.add(descriptor), same) {
+                (Err(TrustError::Older { .. }), _) => Change::Outdated,
+                (Err(e), _) => return Err(e),
+                (Ok(()), None) => Change::New,
+                (Ok(()), Some(false)) => Change::Changed,
+                (Ok(()), Some(true)) => Change::Unchanged,
+            };
+            changes.insert(name.clone(), change);
+        }
+        Ok(changes)
+    }
+
+    pub(super) fn sign(self, identity: &SigningKey) -> Result<Bundle, TrustError> {
+        let signature = hex::encode(identity.sign(&self.signed_bytes()).to_bytes());
+        BundleFile { format: FORMAT, bundle: self, signature }.try_into()
+    }
+}
+
+impl TryFrom<BundleFile> for Bundle {
+    type Error = TrustError;
+
+    fn try_from(file: BundleFile) -> Result<Self, TrustError> {
+        if file.format != FORMAT {
+            return Err(invalid(format!("format {}, this build reads {FORMAT}", file.format)));
+        }
+        let Contents { issuer, members, .. } = &file.bundle;
+        let issuer = members.get(issuer).ok_or_else(|| invalid("its issuer is not a member"))?;
+        let issuer = &issuer.descriptor;
+        let verify = || {
+            let signature = Signature::from_slice(&hex::decode(&file.signature).ok()?).ok()?;
+            let key = issuer.identity_key.verifying()?;
+            key.verify_strict(&file.bundle.signed_bytes(), &signature).ok()
+        };
+        verify().ok_or_else(|| invalid("its signature is wrong"))?;
+        // Names become file names, and only those in descriptors are validated.
+        if members.iter().any(|(name, member)| *name != member.descriptor.id) {
+            return Err(invalid("a member is listed under another name"));
+        }
+        // A node must be able to load them together.
+        TrustStore::of(issuer.clone(), members.values().map(|m| m.descriptor.clone()).collect())?;
+        let bundle = Self(file);
+        if bundle.to_json().len() as u64 > FILE_BYTES_MAX {
+            return Err(invalid(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+        }
+        Ok(bundle)
+    }
+}
+
+impl std::ops::Deref for Bundle {
+    type Target = Contents;
+    fn deref(&self) -> &Contents {
+        &self.0.bundle
+    }
+}
+
+impl Bundle {
+    pub fn from_json(json: &[u8]) -> Result<Self, TrustError> {
+        if json.len() as u64 > FILE_BYTES_MAX {
+            return Err(invalid(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+        }
+        serde_json::from_slice::<BundleFile>(json).map_err(invalid)?.try_into()
+    }
+
+    pub fn load(path: &Path) -> Result<Self, FileError> {
+        Self::from_json(&files::read(path)?).map_err(|e| files::content(path, e.to_string()))
+    }
+
+    /// Loads the bundle in the trust directory `dir`, which `own` must have accepted.
+    pub fn accepted(dir: &Path, own: &Descriptor) -> Result<Self, FileError> {
+        let path = dir.join(ACCEPTED_FILE);
+        let bundle = Self::load(&path)?;
+        bundle.require_accepted_by(own).map_err(|e| files::content(&path, e.to_string()))?;
+        Ok(bundle)
+    }
+
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec_pretty(&self.0).expect("strings and numbers only")
+    }
+
+    fn require_accepted_by(&self, own: &Descriptor) -> Result<(), TrustError> {
+        let issuer = &self.members[&self.issuer].descriptor;
+        if self.purpose != Purpose::Accepted || issuer.fingerprint() != own.fingerprint() {
+            return Err(invalid(format!("{} has not accepted it", own.id)));
+        }
+        Ok(())
+    }
+
+    /// Makes the trust directory `dir` contain exactly the members, unless it has a newer bundle.
+    pub(super) fn write_to(&self, dir: &Path) -> Result<(), TrustError> {
+        let io = |source| FileError::Io { path: dir.to_owned(), source };
+        files::make_dir(dir)?;
+        // A node and a command may write at the same time.
+        let lock = std::fs::File::open(dir).map_err(io)?;
+        lock.lock().map_err(io)?;
+        let own = &self.members[&self.issuer].descriptor;
+        if Self::accepted(dir, own).is_ok_and(|known| known.issued_ms > self.issued_ms) {
+            return Err(invalid(format!("{} has a newer one", dir.display())));
+        }
+        let mut unlisted = json_files(dir)?;
+        for (name, Member { descriptor, .. }) in &self.members {
+            let path = dir.join(format!("{name}.json"));
+            unlisted.remove(&path);
+            if !files::read(&path).is_ok_and(|json| json == descriptor.to_json().as_bytes()) {
+                descriptor.save(&path)?;
+            }
+        }
+        unlisted.keys().try_for_each(std::fs::remove_file).map_err(io)?;
+        // This comes last, so that a node fetches the bundle again after a crash.
+        Ok(files::replace(&dir.join(ACCEPTED_FILE), &self.to_json(), Access::Public)?)
+    }
+
+    /// Stores the bundle at a running node, and puts it into effect.
+    pub fn install(&self, store: &TrustStore) -> Result<(), TrustError> {
+        self.require_accepted_by(store.own())?;
+        store.rewrite(|dir| self.write_to(dir))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testkit::entity;
+    use super::*;
+    use crate::config::ClusterRole::Custodian;
+
+    #[test]
+    fn an_import_names_changes_and_refuses_impostors_and_older_revisions() {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, mut changed, mut outdated, gone, new] =
+            ["a", "b", "c", "d", "e"].map(|name| entity(dir.path(), Custodian, name, 1));
+        let old = outdated.descriptor.clone();
+        outdated.publish((*old).clone()).unwrap();
+        for other in [&changed, &outdated, &gone] {
+            own.trust(&other.descriptor).unwrap();
+        }
+        changed.publish((*changed.descriptor).clone()).unwrap();
+        let offered = new.offer(&[own.descriptor.clone(), changed.descriptor, old]).unwrap();
+        let mut next = own.draft().unwrap();
+        let before = next.members.clone();
+        let changes: Vec<_> = next.import(&offered).unwrap().into_values().collect();
+        use Change::*;
+        assert_eq!(changes, [Unchanged, Changed, Outdated, Gone, New]);
+        assert!(next.members.keys().eq(["a", "b", "c", "e"]));
+        assert_eq!(next.members["b"].since_ms, before["b"].since_ms);
+        assert_eq!(next.members["c"], before["c"]);
+
+        let impostor = |name| entity(&dir.path().join("x"), Custodian, name, 1).descriptor;
+        for members in [vec![], vec![impostor("a")], vec![own.descriptor.clone(), impostor("b")]] {
+            assert!(own.draft().unwrap().import(&new.offer(&members).unwrap()).is_err());
+        }
+        let json = String::from_utf8(offered.to_json()).unwrap();
+        assert!(Bundle::from_json(json.as_bytes()).is_ok());
+        for (from, to) in [("offered", "accepted"), ("\"a\": {", "\"../a\": {"), ("b host", "c")] {
+            assert!(Bundle::from_json(json.replace(from, to).as_bytes()).is_err(), "{to}");
+        }
+    }
+
+    #[test]
+    fn a_node_installs_only_newer_bundles_that_its_own_entity_accepted() {
+        let dir = tempfile::tempdir().unwrap();
+        let make = |folder: &str, name| entity(&dir.path().join(folder), Custodian, name, 1);
+        let (ch, fake, is, next_is) =
+            (make("x", "ch"), make("y", "ch"), make("x", "is"), make("y", "is"));
+        let store = TrustStore::load(&ch.dir.join("descriptor.json"), &dir.path().join("node"));
+        let store = store.unwrap();
+        ch.trust(&is.descriptor).unwrap();
+        let first = ch.accepted().unwrap();
+        first.install(&store).unwrap();
+        let connection = store.entry("is").unwrap().revoked;
+
+        // The node misses the removal, and learns only of the new identity.
+        let mut without = ch.draft().unwrap();
+        without.members.remove("is");
+        ch.accept(without).unwrap();
+        ch.trust(&next_is.descriptor).unwrap();
+        ch.accepted().unwrap().install(&store).unwrap();
+        assert!(connection.is_cancelled());
+
+        fake.trust(&is.descriptor).unwrap();
+        for refused in [first, fake.accepted().unwrap(), ch.offer(&[]).unwrap()] {
+            assert!(refused.install(&store).is_err());
+            store.reload().unwrap();
+            assert_eq!(*store.get("is").unwrap(), next_is.descriptor);
+        }
+    }
+}

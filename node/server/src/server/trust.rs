@@ -1,0 +1,85 @@
+//! Spreads the entity's accepted trust bundle among the nodes of its cluster.
+//!
+//! This does not use raft, so it also works without a majority and at a locked node.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate_core::types::WallMs;
+use quorate_net::peer::{PeerClient, PeerIdentity, Service, ServiceError, services};
+use quorate_net::pki::bundle::{ACCEPTED_FILE, Bundle};
+use quorate_net::pki::{TrustError, files};
+use quorate_raft::cluster::WeakCluster;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+pub(super) const IN_FLIGHT_MAX: usize = 4;
+const FETCH_EVERY: Duration = Duration::from_secs(3);
+
+pub(super) struct TrustSync {
+    dir: PathBuf,
+    peers: PeerClient,
+    cluster: WeakCluster,
+    /// The file as it was last verified, and its `issued_ms`.
+    verified: Mutex<(Vec<u8>, WallMs)>,
+}
+
+impl TrustSync {
+    pub fn new(dir: PathBuf, peers: PeerClient, cluster: WeakCluster) -> Arc<Self> {
+        Arc::new(Self { dir, peers, cluster, verified: Mutex::default() })
+    }
+
+    /// Returns the stored bundle and its `issued_ms`, which is 0 if it is missing or invalid.
+    fn stored(&self) -> (Vec<u8>, WallMs) {
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if !files::read(&self.dir.join(ACCEPTED_FILE)).is_ok_and(|json| json == verified.0) {
+            let bundle = Bundle::accepted(&self.dir, self.peers.trust().own());
+            *verified = bundle.map(|b| (b.to_json(), b.issued_ms)).unwrap_or_default();
+        }
+        verified.clone()
+    }
+
+    pub async fn install(&self, bundle: Bundle) -> Result<(), TrustError> {
+        let (store, issued_ms) = (self.peers.trust().clone(), bundle.issued_ms);
+        let installed = tokio::task::spawn_blocking(move || bundle.install(&store)).await;
+        installed.map_err(|e| TrustError::Bundle(e.to_string()))??;
+        tracing::info!(issued_ms, "installed a trust bundle");
+        Ok(())
+    }
+
+    async fn fetch_from(&self, peer: &PeerIdentity) -> Result<(), TrustError> {
+        let request = self.stored().1.to_be_bytes().to_vec();
+        match self.peers.call(peer, services::TRUST, request, FETCH_EVERY).await {
+            Ok(json) if !json.is_empty() => self.install(Bundle::from_json(&json)?).await,
+            // The cluster's status reports unreachable nodes.
+            _ => Ok(()),
+        }
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        let own = self.peers.own();
+        loop {
+            tokio::time::sleep(FETCH_EVERY).await;
+            let group = self.cluster.upgrade().and_then(|cluster| cluster.group(0));
+            let voters = group.map(|group| group.status().voters).unwrap_or_default();
+            for node in voters.into_keys() {
+                if node != own.node
+                    && let Err(e) = self.fetch_from(&PeerIdentity { node, ..own.clone() }).await
+                {
+                    tracing::warn!(node, "cannot use this peer's trust bundle: {e}");
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Service for TrustSync {
+    /// Replies with the stored bundle if it is newer than the caller's, and otherwise with nothing.
+    async fn call(&self, _: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        let known_ms = body[..].try_into().map(WallMs::from_be_bytes);
+        let known_ms = known_ms.map_err(|_| ServiceError::Invalid("expected 8 bytes".into()))?;
+        let (json, issued_ms) = self.stored();
+        Ok(if issued_ms > known_ms { json } else { Vec::new() })
+    }
+}
