@@ -39,5 +39,8 @@ fn a_configuration_that_is_missing_or_wrong_is_exit_code_2() {
     let said = String::from_utf8_lossy(&typo.stderr).into_owned();
     assert!(said.contains("snapshot_entires") && said.contains(path), "{said}");
     std::fs::write(&file, good).expect("written");
-    assert!(run(&["--config", path, "--check"]).status.success());
+    let check = run(&["--config", path, "--check"]);
+    let said = String::from_utf8_lossy(&check.stderr);
+    assert_eq!(check.status.code(), Some(2));
+    assert!(said.contains("node.crt") && !said.contains(path), "{said}");
 }

@@ -1,0 +1,110 @@
+//! `quorate-node --check`: finds every file of a node that is missing or wrong.
+//!
+//! It writes and locks nothing, so it is safe beside a running node.
+
+use super::{check_certificate, check_descriptor, data_owner, policies};
+use quorate_net::config::{ClusterRole, Config};
+use quorate_net::pki::bundle::Bundle;
+use quorate_net::pki::trust::json_files;
+use quorate_net::pki::{CertSource, Descriptor, TrustStore, files};
+use quorate_raft::storage;
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+const RESTORE_TRUST: &str = "run `quorate trust push`, or copy trust/ from the entity's directory";
+
+#[derive(Default)]
+struct Report(Vec<String>);
+
+impl Report {
+    fn add(&mut self, path: &Path, problem: impl Display) {
+        let (path, problem) = (path.display().to_string(), problem.to_string());
+        self.0.push(if problem.contains(&path) { problem } else { format!("{path}: {problem}") });
+    }
+
+    /// Records an error that names its file.
+    fn check<T>(&mut self, result: Result<T, impl Display>) -> Option<T> {
+        result.map_err(|e| self.0.push(e.to_string())).ok()
+    }
+
+    fn check_file<T>(&mut self, path: &Path, result: Result<T, impl Display>) -> Option<T> {
+        result.map_err(|e| self.add(path, e)).ok()
+    }
+
+    fn certificate(&mut self, cert: &Path, key: &Path) -> Option<Arc<CertSource>> {
+        self.check(files::read(cert)).and(self.check(files::read_secret(key)))?;
+        self.check_file(cert, CertSource::load("check", cert, key))
+    }
+}
+
+/// Returns one message for each problem. Files are not compared with a file that is itself wrong.
+pub fn check_files(config: &Config) -> Vec<String> {
+    let mut report = Report::default();
+    let Config { trust, tls, .. } = config;
+    let own = report.check_file(&trust.own, Descriptor::load(&trust.own));
+    let own = own.filter(|d| report.check_file(&trust.own, check_descriptor(config, d)).is_some());
+    let store = check_trust(config, own.as_ref(), &mut report);
+    let own = store.as_ref().map(|store| &**store.own()).or(own.as_ref());
+    if let Some(certs) = report.certificate(&tls.cert, &tls.key)
+        && report.check(check_certificate(config, &certs)).is_some()
+        && let Some(own) = own
+    {
+        report.check_file(&tls.cert, certs.verify_issuer(own));
+    }
+    if let (Some(cert), Some(key)) = (&tls.client_cert, &tls.client_key)
+        && let (Some(certs), Some(own)) = (report.certificate(cert, key), own)
+    {
+        report.check_file(cert, certs.verify_issuer(own));
+    }
+    if config.role == ClusterRole::Custodian {
+        let problems = quorate_custodian_node::check_files(config, own);
+        report.0.extend(problems.iter().map(ToString::to_string));
+    } else if let Some(store) = &store {
+        report.check(policies::of_home(config, store));
+    } else if let Some(path) = &trust.policy {
+        report.check(files::read(path));
+    }
+    if let Some(home) = config.home.as_ref().filter(|home| home.bucket_credentials.exists()) {
+        let access = quorate_bucket::Access::from_file(&home.bucket_credentials);
+        // Opening validates the settings, and sends no request.
+        report.check(access.and_then(|access| quorate_bucket::Bucket::open("s3://any", &access)));
+    }
+    report.check(storage::check_directory(
+        &config.data_dir,
+        config.store.kind,
+        &data_owner(config),
+    ));
+    report.0
+}
+
+/// Returns the trusted descriptors if nothing is wrong with them.
+fn check_trust(
+    config: &Config,
+    own: Option<&Descriptor>,
+    report: &mut Report,
+) -> Option<Arc<TrustStore>> {
+    let (dir, problems_before) = (&config.trust.dir, report.0.len());
+    let accepted = own.and_then(|own| report.check(Bundle::accepted(dir, own)));
+    let members = accepted.as_ref().map(|bundle| &bundle.members);
+    for path in report.check(json_files(dir))?.keys() {
+        if let Some(found) = report.check_file(path, Descriptor::load(path))
+            && members.is_some_and(|all| all.values().all(|m| m.descriptor != found))
+        {
+            report.add(path, format!("not in the accepted bundle; {RESTORE_TRUST}"));
+        }
+    }
+    for name in members?.keys() {
+        let path = dir.join(format!("{name}.json"));
+        if !path.exists() {
+            report.add(&path, format!("missing; {RESTORE_TRUST}"));
+        }
+    }
+    if members?.len() == 1 {
+        report.add(dir, "no other entity is trusted; run `quorate trust import`");
+    }
+    if report.0.len() > problems_before {
+        return None;
+    }
+    report.check_file(dir, TrustStore::load(&config.trust.own, dir))
+}
