@@ -11,6 +11,7 @@ mod custody;
 mod deletion;
 mod failures;
 mod hostile_home;
+mod lifecycle;
 mod load;
 mod operators;
 mod planes;

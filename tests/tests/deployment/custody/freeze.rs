@@ -1,5 +1,6 @@
 //! A freeze stops releases immediately and makes the home drop its leases.
 
+use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -95,7 +96,7 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
         }
         world.quorate(&args)
     };
-    let good = drill(&CUSTODIANS[..2]);
+    let good = Shell::of(&world).set("CHAT", &chat).try_run("watch#freeze-drills");
     assert_eq!(good.code, Some(0), "{good:?}");
     assert!(good.out.contains("ok   told: ch, is froze in"), "{good:?}");
     let bad = drill(&CUSTODIANS[..1]);

@@ -1,5 +1,6 @@
 //! Nodes with wrong clocks, and nodes that are cut off from their cluster.
 
+use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, eventually, message, node, run, topology};
 use anyhow::ensure;
 use futures::StreamExt;
@@ -136,6 +137,7 @@ fn wrong_clocks_cause_no_refusals_and_no_wrong_dates() {
         Ok(())
     });
     noticed.unwrap();
+    Shell::at(&world, HOME, 1).run_until("nodes#a-clock-is-wrong", CLOCK_OFF);
     assert_correctly_dated_write(&world, &client, &chat);
     let status = json(&world, &["custodian", "status", "ch"]).unwrap();
     assert!(status[0]["log"]["time_ms"].as_u64().unwrap() < system_clock()() + 3_000, "{status}");
@@ -192,6 +194,8 @@ fn a_node_that_is_cut_off_is_not_ready_and_clients_avoid_it() {
     signal("STOP");
     wait_unready(&world, &node("ch", leader));
     wait_unready(&world, &node(HOME, 3));
+    Shell::at(&world, HOME, 3)
+        .run_until("nodes#a-node-is-cut-off", "no leader that a majority confirms");
     wait_refusing(&world, &node(HOME, 3), &chat);
     signal("CONT");
     world.wait_ready();

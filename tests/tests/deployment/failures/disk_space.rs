@@ -1,7 +1,8 @@
 //! The only node of a home runs out of space or inodes, and its log stays small.
 
 use crate::custody::rotation::dir_of;
-use crate::world::{HOME, World, content, eventually, message, node, run_node, topology};
+use crate::lifecycle::guide::Shell;
+use crate::world::{HOME, World, content, eventually, message, node, topology};
 use quorate_client::client::ClientError;
 use quorate_raft::space::Space;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -58,7 +59,7 @@ fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
 
     world.d.kill(&home);
     let assert_start_fails = |cause: &str| {
-        let ran = run_node(&world.d.node(&home).config);
+        let ran = Shell::at(&world, HOME, 1).try_run("nodes#a-disk-fails");
         assert_eq!(ran.code, Some(EXIT_DISK_FAILED), "{ran:?}");
         assert!(ran.err.contains(cause), "{ran:?}");
         assert!(
@@ -82,6 +83,7 @@ fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
     world.d.start_node(&home).unwrap();
     world.wait_ready();
     assert_eq!(world.texts(&chat).len(), stored);
+    assert!(Shell::at(&world, HOME, 1).run("nodes#a-disk-is-full").contains("node-1/data"));
     disk.grow(300).unwrap();
     world.send(&chat, &["there is space again".into()]);
 }

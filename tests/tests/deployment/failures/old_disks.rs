@@ -2,6 +2,7 @@
 
 use crate::custody::officers::{Officers, done, refused};
 use crate::custody::rotation::{copy, dir_of};
+use crate::lifecycle::guide::Shell;
 use crate::load::{Load, check};
 use crate::operators::operations::join;
 use crate::world::{HOME, World, eventually, node, topology};
@@ -74,9 +75,10 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
 
     // Replace the node, as the message advises.
     let address = join(&mut world, HOME, 4).to_string();
-    let replace = ["cluster", "replace-node", HOME, "--node", "3"];
-    let with = ["--with", "4", "--address", &address];
-    world.quorate_ok(&[&replace[..], &with].concat());
+    Shell::at(&world, HOME, 3)
+        .set("NEW_NODE", 4)
+        .set("ADDRESS", address)
+        .run("nodes#one-node-lost/2");
     world.d.kill(&victim);
     world.wait_ready();
     load.wait_for(20, WAIT);
@@ -154,8 +156,9 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     std::thread::sleep(Duration::from_secs(3));
     let (_, lag) = cosigned(&o);
     assert!(lag > 0, "ch cosigned another history");
-    let both = ["--key", o.file("anna"), "--also", o.file("bo")];
-    done(propose("ch", &both));
+    Shell::at(&world, "ch", 1)
+        .set("CLOSED", "is")
+        .run("incidents#a-custodian-is-closed-after-a-rollback");
     eventually(WAIT, || {
         let (size, lag) = cosigned(&o);
         anyhow::ensure!(size > 0 && lag == 0, "{size} entries, lag {lag}");

@@ -1,6 +1,7 @@
 //! A stopped node's directory is copied, as when a machine is cloned, and both copies are started.
 
 use crate::custody::rotation::{copy, dir_of};
+use crate::lifecycle::guide::Shell;
 use crate::operators::addresses::edit_config;
 use crate::world::{HOME, World, eventually, node, topology};
 use anyhow::Context;
@@ -78,7 +79,7 @@ fn only_one_of_two_copies_of_a_node_takes_part() {
     assert_eq!(world.texts(&chat), ["before", "after"]);
     world.wait_equal_states(HOME, WAIT);
     world.wait_equal_states("ch", WAIT);
-    let status = world.quorate(&["status"]).out;
+    let status = Shell::of(&world).try_run("nodes#a-node-was-started-twice").out;
     assert!(status.contains("node 3 was started twice"), "{status}");
     // Control: nodes 1 and 2 were killed and restarted at once.
     assert_eq!(status.matches("started twice").count(), 1, "{status}");

@@ -3,6 +3,7 @@
 use super::forks::Device;
 use super::taken::{Hostile, now_ms};
 use crate::audits::audit::{auditor, text};
+use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use anyhow::{Context, ensure};
 use quorate_authz::envelope::Envelope;
@@ -119,7 +120,9 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     decide("ch", &of_home);
     assert_eq!(boris.done(&["message", "get", &id, "1"])["content"]["text"], "hello");
     assert_eq!(h.chat_statement("ch", &removal).unwrap_err().code, "fork");
-    decide("sg", &of_home);
+    let (shell, words) = (Shell::at(&world, "sg", 1), of_home.split(' ').collect::<Vec<_>>());
+    shell.set("CHAT", words[1]).set("NUMBER", words[3]).set("HASHES", words[5]);
+    shell.run("incidents#settle-a-chat");
     laptop.done(&["chat", "remove", &id, "cy"]);
     let key = auditor(&world);
     let clean = || {

@@ -1,6 +1,7 @@
 //! Attempts to fork an account, or to keep a stolen device from being revoked.
 
 use super::taken::{Hostile, home, now_ms, public, signing_key};
+use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use anyhow::ensure;
 use quorate_authz::envelope::Envelope;
@@ -139,7 +140,7 @@ impl Device {
 
 #[test]
 fn retries_races_and_stolen_phones_do_not_lock_an_account() {
-    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let h = Hostile::new(&world);
     let (laptop, phone) = Device::pair(&world, "anna");
 
@@ -188,22 +189,38 @@ fn retries_races_and_stolen_phones_do_not_lock_an_account() {
     let logged = entry() - before.1;
     assert!((REFUSAL_BUDGET.capacity..attempts / 2).contains(&logged), "{logged} entries");
     assert_eq!(phone.run(&["device", "renew"]).code, Some(7));
+
+    // Without `sg`, the others apply a revocation but cannot confirm it. The command says so.
+    drop(h);
+    world.d.kill(&node(HOME, 1));
+    world.d.kill(&node("sg", 1));
+    let revoke = ["device", "revoke", &laptop.id.to_string(), "--yes"];
+    assert_eq!(laptop.run(&revoke[..3]).code, Some(2));
+    let reported = || {
+        let ran = laptop.run(&revoke);
+        ensure!(ran.code == Some(3) && ran.err.contains("may be in force already"), "{ran:?}");
+        Ok(())
+    };
+    eventually(SETTLED_MAX, reported).unwrap();
 }
 
 #[test]
 fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
-    let [anna, boris, cy, dora, emil] =
-        ["anna", "boris", "cy", "dora", "emil"].map(|name| Device::pair(&world, name));
+    let [anna, boris, cy, dora, emil, finn] =
+        ["anna", "boris", "cy", "dora", "emil", "finn"].map(|name| Device::pair(&world, name));
     let h = Hostile::new(&world);
     let ((_, by_thief), (kept, by_laptop), (unwanted, by_phone)) =
         (boris.1.adds(&h), cy.0.adds(&h), cy.1.adds(&h));
     let retaliation = dora.1.revokes(&h, &dora.0);
+    let revokes_itself =
+        |at_ms| finn.1.next(&h, at_ms, AccountChange::Revoke { device: finn.1.id }, &[&finn.1.key]);
     // Each pair has the same number. The first goes to `is` and `sg`, the second to `ch`.
     let pairs = [
         (anna.0.renews(&h, now_ms()), anna.1.renews(&h, now_ms())),
         (boris.0.revokes(&h, &boris.1), by_thief),
         (by_laptop, by_phone),
+        (revokes_itself(1), revokes_itself(2)),
         (dora.0.revokes(&h, &dora.1), retaliation.clone()),
     ];
     drop(h);
@@ -245,6 +262,9 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     assert!(anna.0.run(&["device", "list"]).out.contains("The fork is settled"));
     boris.0.wait_for(&h, &CUSTODIANS, |s| s.devices.keys().eq([&boris.0.id]));
 
+    // Different revocations of a phone by itself merge, although their signer is revoked.
+    finn.0.wait_for(&h, &CUSTODIANS, |s| s.fork.len() == 1);
+
     // Neither of two new devices has access, until the owner revokes one.
     cy.0.wait_for(&h, &CUSTODIANS, |s| s.disputed().count() == 2 && s.devices.len() == 2);
     assert_eq!(cy.0.done(&["device", "list"])["fork"][0]["status"], "disputed");
@@ -258,11 +278,14 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     let (account, hash) = (dora.0.account.to_string(), hex::encode(retaliation.hash()));
     let status = || world.quorate(&["--json", "custodian", "status", "ch"]).out;
     assert!(status().contains(&hash), "{}", status());
-    world.decide("ch", &["settle-fork", &account, "--discard", &hash]);
+    Shell::at(&world, "ch", 1)
+        .set("ACCOUNT", account)
+        .set("HASH", &hash)
+        .run("incidents#chains-behind-forked");
     dora.0.wait_for(&h, &CUSTODIANS, only_laptop);
     assert!(!status().contains(&hash));
 
-    for (laptop, _) in [&anna, &boris, &cy, &dora] {
+    for (laptop, _) in [&anna, &boris, &cy, &dora, &finn] {
         laptop.done(&["device", "renew"]);
         assert_eq!(laptop.agreed(&h).disputed().count(), 0);
         laptop.done(&["device", "fetch"]);

@@ -1,5 +1,6 @@
 //! Nodes that move to other addresses.
 
+use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, all, eventually, node, run, topology};
 use quorate_net::pki::Descriptor;
 use std::net::{SocketAddr, TcpStream};
@@ -86,7 +87,7 @@ fn a_custodian_moves_to_a_new_address_and_still_releases_its_shares() {
     world.d.running.clear();
     let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
     let new = SocketAddr::from(([127, 0, 0, 2], world.d.node(&ch).peer.port()));
-    world.quorate_ok(&["custodian", "move-node", &path("ch"), "--node", &format!("1={new}")]);
+    Shell::at(&world, "ch", 1).set("ADDRESS", new).run("nodes#a-node-gets-a-new-address");
     edit_config(&world.d.node(&ch).config, ([0, 0, 0, 0], new.port()).into(), new);
     let descriptor = path("ch/descriptor.json");
     let fingerprint = Descriptor::load(Path::new(&descriptor)).unwrap().fingerprint();

@@ -1,5 +1,6 @@
 //! Renewing certificates and creating nodes through the CLI, at a custodian and at the home.
 
+use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use quorate_net::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
@@ -42,7 +43,7 @@ fn renew_replaces_certificates_that_running_nodes_then_show_and_refuses_what_is_
         assert!(done.contains("node-2") && !done.contains("node-1"), "{done}");
         assert_eq!(cert(1), before[0]);
         assert_ne!(cert(2), before[1]);
-        let done = world.quorate_ok(&[role, "renew", &text(&dir), "--operator"]);
+        let done = Shell::at(&world, cluster, 1).run("nodes#a-certificate-expires");
         assert!(done.contains("operator.crt"), "{done}");
         assert!((1..=3).all(|id| cert(id) != before[id as usize - 1]));
         assert_ne!(bytes(&dir.join("operator.crt")), operator);
@@ -70,7 +71,10 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64, trusting: &[&
     let address = format!("127.0.0.1:{}", free_ports());
     let spec = format!("{id}={address}");
     let make = [role, "new-node", &text(&dir), "--node", &spec];
-    let done = world.quorate_ok(&make);
+    let done = Shell::at(world, cluster, 1)
+        .set("NEW_NODE", id)
+        .set("ADDRESS", &address)
+        .run("nodes#one-node-lost/1");
     assert!(done.contains(&format!("--node {id} --address {address}")), "{done}");
     let again = world.quorate(&make);
     assert_eq!(again.code, Some(1), "{again:?}");

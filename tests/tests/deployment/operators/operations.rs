@@ -1,5 +1,6 @@
 //! Operator tasks: renewing certificates, adding and removing nodes, recovering from a lost majority.
 
+use crate::lifecycle::guide::Shell;
 use crate::load::{Load, check};
 use crate::world::{HOME, World, all, eventually, node, run, topology};
 use quorate_net::config::{Config, Listen};
@@ -207,11 +208,21 @@ fn a_lost_majority_is_given_up_only_when_told_so_and_status_alarms() {
     assert_eq!(without.code, Some(2), "{without:?}");
     let flag = "--i-accept-losing-acknowledged-writes";
     assert!(without.err.contains(flag), "{without:?}");
-    let done = run("quorate-node", &["recover", "--config", config, flag]);
+    let done = Shell::at(&world, "ch", 3).try_run("nodes#majority-lost");
     assert_eq!(done.code, Some(0), "{done:?}");
     assert!(done.out.contains("without nodes 1, 2"), "{done:?}");
 
     world.d.start_node(&node("ch", 3)).unwrap();
+    // No witness can show a loss, and yet the officers must approve.
+    let closed = || {
+        let status = world.quorate(&["custodian", "status", "ch"]).out;
+        anyhow::ensure!(status.contains("CLOSED since"), "{status}");
+        Ok(())
+    };
+    eventually(Duration::from_secs(60), closed).unwrap();
+    Shell::at(&world, "ch", 3)
+        .set("CLOSED", "ch")
+        .run_until("incidents#a-custodian-is-closed-after-a-rollback", "");
     world.wait_ready();
     let status = world.quorate(&["custodian", "status", "ch"]);
     assert!(status.out.contains("RECOVERED without a majority"), "{status:?}");

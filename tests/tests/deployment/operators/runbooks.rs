@@ -1,24 +1,18 @@
 //! The runbooks' shell function, with this system's `curl`.
 
-use crate::world::{World, eventually, node, topology};
+use crate::lifecycle::guide::Shell;
+use crate::world::{World, eventually, topology};
 use anyhow::ensure;
-use quorate_tests::source::{read, root};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Duration;
 
 /// Freezes `scope` with the function `op` from docs/operations/reference.md.
 fn freeze(world: &World, custodian: &str, scope: &str) {
-    let page = read(&root().join("docs/operations/reference.md"));
-    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
-    let function = blocks.find(|block| block.starts_with("op()")).unwrap();
-    let at = world.d.node(&node(custodian, 1)).operator;
     let body = json!({ "scope": scope, "reason": "machines were seized" });
-    let script = format!("{function}\nop {at} POST /v1/freeze '{body}'");
-    let dir = world.d.layout.cluster(custodian).unwrap().operator_cert.parent().unwrap();
-    let mut shell = Command::new("sh");
-    let ran = shell.args(["-c", &script]).current_dir(dir).env("no_proxy", "*").output().unwrap();
-    assert!(ran.status.success(), "{ran:?}");
+    let ran =
+        Shell::at(world, custodian, 1).execute(&format!("op $OPERATOR POST /v1/freeze '{body}'"));
+    assert_eq!(ran.code, Some(0), "{ran:?}");
 }
 
 #[test]
@@ -50,6 +44,6 @@ fn curl_freezes_a_chat_and_only_operators_learn_which() {
     public_status_becomes(true);
 
     freeze(&world, "ch", "all");
-    freeze(&world, "is", "all");
+    Shell::at(&world, "is", 1).run("incidents#a-custodian-is-seized-or-may-be");
     public_status_becomes(false);
 }

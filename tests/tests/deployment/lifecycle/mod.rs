@@ -1,0 +1,11 @@
+//! Joining, upgrading, replacing, restoring and leaving, as `docs/operations` describes them.
+
+mod bucket;
+pub mod guide;
+mod install;
+mod join;
+mod moves;
+mod recorded;
+pub mod restore;
+mod runbooks;
+mod upgrade;

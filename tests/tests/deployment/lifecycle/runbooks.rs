@@ -1,0 +1,102 @@
+//! The runbooks that no test of a single fault runs.
+
+use super::guide::Shell;
+use crate::failures::old_disks::not_ready;
+use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
+use quorate_net::pki::Descriptor;
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(90);
+
+/// Starts a deployment with one message, whose shares all custodians have.
+fn start() -> (World, String) {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let chat = world.chat("runbooks");
+    world.send(&chat, &["kept".into()]);
+    let stored = || {
+        anyhow::ensure!(!world.wait(world.client().chat(&chat, false))?.under_replicated);
+        Ok(())
+    };
+    eventually(WAIT, stored).unwrap();
+    (world, chat)
+}
+
+/// Restarts the home, so that reading needs the custodians.
+fn assert_readable(world: &mut World, chat: &str) {
+    world.d.kill(&node(HOME, 1));
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    assert_eq!(eventually(WAIT, || world.wait(all(&world.client(), chat))).unwrap(), ["kept"]);
+}
+
+#[test]
+fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_say_so() {
+    const STATUS: &str = "incidents#a-permission-waits/1";
+    let (mut world, chat) = start();
+    let (home, custodians) =
+        (Shell::at(&world, HOME, 1), CUSTODIANS.map(|c| Shell::at(&world, c, 1)));
+    let [ch, is, _] = &custodians;
+    home.set("ACCOUNT", world.person().account()).run("reference#service-credentials");
+    home.set("PASSWORD", "for the browser").run("watch#the-console");
+    assert!(!ch.run(STATUS).contains("no majority"));
+    ch.set("WITNESSES", 1).run("plan#choose-the-number-of-witnesses");
+    ch.run_until(STATUS, "only 1 of 2 witnesses, which is no majority");
+
+    for custodian in &custodians {
+        custodian.run("incidents#the-home-is-breached/1");
+        custodian.set("HOME_NAME", HOME).run("incidents#the-home-is-breached/2");
+    }
+    world.d.kill(&node(HOME, 1));
+    let path = world.dir().join("ae/descriptor.json");
+    let old = Descriptor::load(&path).unwrap();
+    home.run("nodes#replace-the-ca");
+    assert_ne!(Descriptor::load(&path).unwrap().ca_pem, old.ca_pem);
+    for custodian in [ch, is] {
+        custodian.set("DESCRIPTOR", path.display()).set("FINGERPRINT", old.fingerprint());
+    }
+    is.run("incidents#the-home-is-breached/3");
+    let thawed = || {
+        anyhow::ensure!(!is.run(STATUS).contains("FROZEN"));
+        Ok(())
+    };
+    eventually(WAIT, thawed).unwrap();
+    // The decisions of `ch` take effect without `sg`.
+    world.d.kill(&node("sg", 1));
+    ch.run("incidents#the-home-is-breached/3");
+    assert_readable(&mut world, &chat);
+
+    // Control: those of `is` do not.
+    let decided = is.set("WITNESSES", 1).try_run("plan#choose-the-number-of-witnesses");
+    assert!(decided.err.contains("no majority"), "{decided:?}");
+    is.run_until(STATUS, "WAITING: set_witnesses");
+    let proposal = decided.out.split(' ').find(|word| word.len() == 64).unwrap();
+    is.set("PROPOSAL", proposal).run("incidents#a-permission-waits/2");
+    assert!(!is.run(STATUS).contains("WAITING"));
+}
+
+#[test]
+#[ignore = "nightly: custody::keys tests the same commands, and Argon2 is slow"]
+fn holders_take_over_a_custodians_keys_as_the_guide_says() {
+    let (mut world, chat) = start();
+    let (shell, ch) = (Shell::at(&world, "ch", 1), node("ch", 1));
+    let each = |holders: &[&str], block| {
+        for holder in holders {
+            shell.set("HOLDER", holder).run(block);
+        }
+    };
+    shell.run("keys#set-up-shares/1");
+    each(&["anna", "bo", "cy"], "keys#set-up-shares/2");
+    each(&["anna", "bo"], "keys#set-up-shares/3");
+    std::fs::write(world.dir().join("safe"), "a long emergency passphrase").unwrap();
+    shell.set("PASSPHRASE_FILE", "safe").run("keys#set-up-shares/4");
+    shell.run("keys#set-up-shares/5");
+    shell.run("join#start-the-nodes/1");
+    shell.run("keys#rotate-keys");
+    shell.run("keys#lock-in-danger");
+    not_ready(&world, &ch, "locked");
+    world.d.stop(&ch).unwrap();
+    world.d.start_node(&ch).unwrap();
+    not_ready(&world, &ch, "locked");
+    each(&["bo", "cy"], "keys#unlock-after-a-restart");
+    world.d.kill(&node("sg", 1));
+    assert_readable(&mut world, &chat);
+}
