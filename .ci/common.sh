@@ -20,13 +20,15 @@ summary() {
 }
 
 # Installs only missing Debian packages, so a prepared machine needs no network.
+# Arguments name further tools.
 install_tools() {
     local -A packages=(
         [gcc]=build-essential [strace]=strace [nft]=nftables [ip]=iproute2 [softhsm2-util]=softhsm2
         [mkfs.ext4]=e2fsprogs [openssl]=openssl [git]=git [mount]=mount [losetup]=util-linux
-        [chromium]=chromium [go]=golang-go [faketime]=faketime [curl]=curl
+        [chromium]=chromium [go]=golang-go [faketime]=faketime [curl]=curl [systemd-analyze]=systemd [jq]=jq [script]=bsdutils
     )
     local missing=() tool
+    for tool in "$@"; do packages[$tool]=$tool; done
     for tool in "${!packages[@]}"; do
         command -v "$tool" >/dev/null || missing+=("${packages[$tool]}")
     done
@@ -35,6 +37,14 @@ install_tools() {
     if [ "${#missing[@]}" -gt 0 ]; then
         apt-get update -q
         DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}"
+    fi
+    # Tests need an S3 server that checks signatures. Debian has no small one.
+    if ! command -v weed >/dev/null && [ ! -x /opt/seaweedfs/bin/weed ]; then
+        if command -v micromamba >/dev/null; then
+            micromamba create -q -y -p /opt/seaweedfs -c conda-forge seaweedfs=4.18
+        else
+            echo "Tests with S3 need SeaweedFS: put 'weed' or 'micromamba' into PATH." >&2
+        fi
     fi
     cargo fetch --locked
     echo "$(rustc --version), $(nproc) cores, Linux $(uname -r), CI=${CI:-}"

@@ -28,6 +28,13 @@ pub struct Process {
 }
 
 impl Process {
+    /// Starts any program, with its output in `log`.
+    pub fn spawn(command: &mut Command, log: PathBuf) -> std::io::Result<Self> {
+        let out = std::fs::File::create(&log)?;
+        let child = command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out).spawn()?;
+        Ok(Self { child, log })
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -121,14 +128,19 @@ impl Deployment {
         // Tests share a busy machine, and most of them do not expect elections.
         let mut topology = topology.clone();
         topology.options.slow_elections.get_or_insert(true);
-        Ok(Self {
-            layout: lay_out(&topology, dir)?,
+        Ok(Self::of(lay_out(&topology, dir)?))
+    }
+
+    /// Uses a deployment that exists, and starts nothing.
+    pub fn of(layout: Layout) -> Self {
+        Self {
+            layout,
             running: BTreeMap::new(),
             env: Vec::new(),
             logs: None,
             cores: None,
             open_files: None,
-        })
+        }
     }
 
     /// Lays out, starts every node and waits until all are ready.

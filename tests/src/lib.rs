@@ -2,6 +2,7 @@
 
 pub mod deployment;
 pub mod powercut;
+pub mod s3;
 pub mod shared;
 pub mod source;
 pub mod storage_load;

@@ -1,0 +1,83 @@
+//! The address and credentials of an S3 server, under the names that the AWS tools use.
+
+use crate::BucketError;
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+pub const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+pub const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
+pub const TOKEN: &str = "AWS_SESSION_TOKEN";
+pub const REGION: &str = "AWS_REGION";
+pub const ENDPOINT: &str = "AWS_ENDPOINT_URL";
+const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
+const NAMES: [&str; 6] = [KEY_ID, SECRET, TOKEN, REGION, ENDPOINT, CA_BUNDLE];
+
+/// Where Debian and Red Hat keep the system's CA certificates.
+const SYSTEM_CAS: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// How to reach an S3 server. It can be neither printed nor serialised.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    values: BTreeMap<String, String>,
+    /// The file that the values are from.
+    file: Option<PathBuf>,
+}
+
+impl Access {
+    pub fn from_env() -> Self {
+        let value = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
+        Self { values: NAMES.into_iter().filter_map(value).collect(), file: None }
+    }
+
+    /// Reads lines of `NAME=VALUE` from a file that only its owner can read.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BucketError> {
+        let mut access = Self { file: Some(path.as_ref().to_owned()), ..Self::default() };
+        let text = read_private(path.as_ref()).map_err(|e| access.invalid(e))?;
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            if let Some((name, value)) = line.split_once('=').filter(|(n, _)| NAMES.contains(n)) {
+                access.values.insert(name.to_owned(), value.trim_matches(['"', '\'']).to_owned());
+            } else if !line.is_empty() && !line.starts_with('#') {
+                let names = NAMES.join(", ");
+                return Err(access.invalid(format!("line {number} must set one of {names}")));
+            }
+        }
+        Ok(access)
+    }
+
+    /// Returns a value that is valid in an HTTP header. `object_store` panics on others.
+    pub(crate) fn get(&self, name: &str) -> Result<Option<&str>, BucketError> {
+        let value = self.values.get(name).map_or("", String::as_str);
+        if !value.bytes().all(|b| b.is_ascii_graphic()) {
+            return Err(self.invalid(format!("{name} must be ASCII without spaces")));
+        }
+        Ok(Some(value).filter(|value| !value.is_empty()))
+    }
+
+    pub(crate) fn require(&self, name: &str) -> Result<&str, BucketError> {
+        self.get(name)?.ok_or_else(|| self.invalid(format!("set {name}")))
+    }
+
+    pub(crate) fn ca_file(&self) -> PathBuf {
+        let system = || SYSTEM_CAS.into_iter().find(|path| Path::new(path).exists());
+        let own = self.values.get(CA_BUNDLE).map(String::as_str).filter(|path| !path.is_empty());
+        let dir = self.file.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+        dir.join(own.or_else(system).unwrap_or(SYSTEM_CAS[0]))
+    }
+
+    pub(crate) fn invalid(&self, why: impl std::fmt::Display) -> BucketError {
+        let source = self.file.as_deref().unwrap_or(Path::new("the environment")).display();
+        BucketError::Settings(format!("S3 credentials in {source}: {why}"))
+    }
+}
+
+fn read_private(path: &Path) -> std::io::Result<String> {
+    let file = std::fs::File::open(path)?;
+    if file.metadata()?.permissions().mode() & 0o077 != 0 {
+        return Err(std::io::Error::other("other users have access; run `chmod 600` on it"));
+    }
+    std::io::read_to_string(file.take(FILE_BYTES_MAX))
+}
