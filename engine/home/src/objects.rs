@@ -7,11 +7,14 @@
 //!             deleted; sweeps remove its chunk rows in batches
 //! ```
 //!
-//! The encrypted chunks are files on a majority of the home's nodes. The shard stores only each
-//! chunk's tag, which identifies the valid file. An object exists once its manifest does.
+//! The encrypted chunks are files on a majority of the home's nodes, or in a bucket ([`placement`]).
+//! The shard stores only each chunk's tag, which identifies the valid file.
+//! An object exists once its manifest does.
 //!
 //! Deleting files is safe because of two rules: entry time never runs backwards, and a chunk is
 //! recorded within [`CHUNK_RECORD_MS_MAX`] of its encryption or never.
+
+pub mod placement;
 
 use quorate_core::crypto::blob::Layout;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId, EpochNo, KeyId, WallMs};
@@ -50,12 +53,14 @@ pub struct ChunkRef {
 pub enum UploadStep {
     /// Begins an upload. Its idempotency key stays valid as long as the upload or object exists.
     Begin(BeginUpload),
-    /// A majority of nodes has these chunks durably.
+    /// A majority of nodes, or the bucket, has these chunks durably.
     Stored(ChunksStored),
     /// Turns the upload into an object if all chunks are stored. Idempotent.
     Complete(CompleteUpload),
     /// Ends an incomplete upload. Idempotent.
     Abandon(ObjectRef),
+    /// Starts or advances a move of all chunks.
+    Place(Box<placement::ChangePlacement>),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +92,8 @@ pub struct ChunksStored {
     pub upload: ObjectRef,
     /// When the first chunk was encrypted: the later of the leader's clock and entry time.
     pub sealed_ms: WallMs,
+    /// The generation of the placement under which the chunks were stored.
+    pub generation: u32,
     /// Index and tag of each chunk. A new tag replaces the previous one.
     pub chunks: Vec<(u32, [u8; 16])>,
 }
@@ -116,7 +123,7 @@ pub enum UploadReply {
     },
     /// The device or chat has reached its limit of uploads in progress.
     TooMany,
-    /// The chunks were encrypted too long ago. Encrypt and send them again.
+    /// The chunks were encrypted too long ago, or before a move started. Encrypt and send them again.
     Late,
     Complete,
     /// Chunks are missing.

@@ -6,6 +6,7 @@ use crate::command::Reply;
 use crate::deletion::rows::item_key;
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::BATCH_ITEMS_MAX;
+use crate::objects::placement::Placement;
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHead,
     ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
@@ -23,6 +24,7 @@ pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
         UploadStep::Stored(c) => stored(cx, &c),
         UploadStep::Complete(c) => complete(cx, &c),
         UploadStep::Abandon(upload) => abandon(cx, &upload),
+        UploadStep::Place(change) => change.apply(cx.kv),
     }
 }
 
@@ -41,11 +43,9 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     let name = rows::upload_key(&c.key.chat, &c.device, &c.idempotency);
     if let Some(blob) = rows::get::<BlobId>(cx.kv, &name)? {
         let first = ObjectRef { chat: c.key.chat, blob };
-        if read::object(cx.kv, &first)?.is_some() || live(cx, &first)?.is_some() {
-            return Ok(Reply::Upload(UploadReply::Begun { blob, repeated: true }));
-        }
-        if let Some(over) = read::upload(cx.kv, &first)? {
-            end(cx, &first, &over)?;
+        match read::upload(cx.kv, &first)?.filter(|row| row.expires_ms <= cx.now) {
+            Some(over) => end(cx, &first, &over)?,
+            None => return Ok(Reply::Upload(UploadReply::Begun { blob, repeated: true })),
         }
     }
     let (chat_id, blob) = (c.key.chat, c.blob);
@@ -133,7 +133,9 @@ fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {
     if c.chunks.iter().any(|(index, _)| *index >= chunks) {
         return Ok(Reply::invalid("a chunk index is out of range"));
     }
-    if cx.now > c.sealed_ms.saturating_add(CHUNK_RECORD_MS_MAX) {
+    if cx.now > c.sealed_ms.saturating_add(CHUNK_RECORD_MS_MAX)
+        || c.generation != Placement::read(cx.kv)?.generation
+    {
         return Ok(Reply::Upload(UploadReply::Late));
     }
     for (index, tag) in &c.chunks {

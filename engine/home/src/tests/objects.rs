@@ -2,6 +2,7 @@
 
 use super::fixtures::*;
 use crate::command::{Command, ConflictReason, Reply};
+use crate::objects::placement::{ChangePlacement, Placement};
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectRef,
     UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
@@ -54,6 +55,7 @@ fn begin(shard: &mut Shard, now: u64, c: BeginUpload) -> Reply {
 
 fn store(shard: &mut Shard, now: u64, upload: ObjectRef, chunks: &[(u32, u8)]) -> Reply {
     let step = ChunksStored {
+        generation: 0,
         upload,
         sealed_ms: now,
         chunks: chunks.iter().map(|(i, tag)| (*i, [*tag; 16])).collect(),
@@ -162,7 +164,12 @@ fn a_chunk_is_recorded_soon_after_its_sealing_or_never() {
     let at = of(key.chat, 1);
     begin(&mut shard, 30, new(key, 1, "k", 1));
     let sealed = |sealed_ms| {
-        UploadStep::Stored(ChunksStored { upload: at, sealed_ms, chunks: vec![(0, [1; 16])] })
+        UploadStep::Stored(ChunksStored {
+            generation: 0,
+            upload: at,
+            sealed_ms,
+            chunks: vec![(0, [1; 16])],
+        })
     };
     let now = 40 + CHUNK_RECORD_MS_MAX;
     let late = Reply::Upload(UploadReply::Late);
@@ -284,7 +291,7 @@ proptest! {
                     if device { c.device = DeviceId([2; 32]) }
                     UploadStep::Begin(c)
                 }
-                ObjectOp::Store { name, index, tag, aged } => UploadStep::Stored(ChunksStored {
+                ObjectOp::Store { name, index, tag, aged } => UploadStep::Stored(ChunksStored { generation: 0,
                     upload: of(key.chat, model.get(&(name, false)).map_or(0, |k| k.blob)),
                     sealed_ms: if aged { 0 } else { now },
                     chunks: vec![(index, [tag; 16])],
@@ -387,4 +394,29 @@ fn expect(
         },
         ObjectOp::Sweep { .. } => Reply::Done,
     }
+}
+
+#[test]
+fn the_start_of_a_move_refuses_chunks_and_progress_from_before_it() {
+    let (mut shard, key) = ready();
+    let at = of(key.chat, 1);
+    begin(&mut shard, 30, new(key, 1, "k", 2));
+    assert_eq!(store(&mut shard, 31, at, &[(0, 4)]), Reply::Done);
+    let from = Placement::default();
+    let to = from.start(Some("s3://a"), [1; 16]).unwrap();
+    let start = UploadStep::Place(Box::new(ChangePlacement { from, to }));
+    assert_eq!(apply(&mut shard, 32, start.clone()), Reply::Done);
+    assert!(matches!(apply(&mut shard, 32, start), Reply::Invalid { .. }));
+    assert_eq!(store(&mut shard, 33, at, &[(1, 5)]), Reply::Upload(UploadReply::Late));
+}
+
+#[test]
+fn a_move_keeps_a_folder_that_has_chunks_and_never_reuses_an_emptied_one() {
+    let there = Placement::default().start(Some("s3://a"), [1; 16]).unwrap();
+    assert_eq!(there.start(Some("s3://a"), [2; 16]).unwrap(), there);
+    let mut back = there.start(None, [2; 16]).unwrap();
+    assert!(back.start(Some("s3://b"), [2; 16]).is_err());
+    assert_eq!(back.start(Some("s3://a"), [2; 16]).unwrap().folder, there.folder);
+    back.end_phase();
+    assert_ne!(back.start(Some("s3://a"), [2; 16]).unwrap().folder, there.folder);
 }

@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use bytes::Bytes;
 use quorate_core::crypto::blob::{BlobError, BlobKey, Manifest};
 use quorate_core::types::{BlobId, ChatId};
+use quorate_home::objects::placement::{ChunkPlace, Placement};
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read;
 use quorate_protocol::api::objects::{Object, ObjectList};
@@ -96,6 +97,8 @@ pub async fn chunk(
     }
     let found = replicas::fetch(cx, shard, chunk, &open).await?;
     let (plain, sealed) = found.ok_or_else(|| damaged(&of, &BlobError::Chunk { index }))?;
-    super::repair::restore(cx, chunk, sealed, "read").await;
+    if shard.view(Placement::read)?.place_of(&chunk) == ChunkPlace::Disks {
+        super::repair::restore(cx, chunk, sealed, "read").await;
+    }
     Ok(plain)
 }

@@ -1,4 +1,4 @@
-//! Large objects, stored as encrypted chunk files on the home's nodes.
+//! Large objects, stored as encrypted chunk files on the home's nodes or in a bucket.
 //!
 //! ```text
 //!   PUT chunk ─▶ any node ─▶ leader encrypts ─▶ files, fsynced on a majority
@@ -9,8 +9,10 @@
 //! Only the leader has the keys, and it checks permission for every chunk. So a freeze, revocation
 //! or expired grant also stops a running download. Chunks bypass raft to keep snapshots small.
 
+pub mod bucket;
 pub mod description;
 pub mod download;
+pub mod relocate;
 pub mod repair;
 pub mod replicas;
 pub mod service;
@@ -18,7 +20,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 pub mod upload;
-mod wire;
+pub mod wire;
 
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, not_found};
@@ -39,6 +41,7 @@ pub const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 pub struct Objects {
     keys: Arc<DataKeys>,
     pub store: Arc<ChunkStore>,
+    pub buckets: bucket::Buckets,
     pub permits: Arc<Semaphore>,
 }
 
@@ -52,7 +55,8 @@ impl Deref for Objects {
 impl Objects {
     pub fn open(keys: Arc<DataKeys>) -> std::io::Result<Self> {
         let store = Arc::new(ChunkStore::open(&keys.config.objects_dir)?);
-        Ok(Self { keys, store, permits: Arc::new(Semaphore::new(CONCURRENT_CHUNKS_MAX)) })
+        let buckets = bucket::Buckets::new(keys.config.bucket_credentials.clone());
+        Ok(Self { keys, store, buckets, permits: Arc::new(Semaphore::new(CONCURRENT_CHUNKS_MAX)) })
     }
 }
 

@@ -1,13 +1,16 @@
 //! Scrubs this node's chunk files: detects damage, fetches missing chunks, deletes orphans.
+//!
+//! A shard's leader also checks and cleans the shard's folder in the bucket.
 
 use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done};
 use crate::objects::Objects;
-use crate::objects::replicas::{self, ChunkCheck};
+use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
+use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
 use crate::shard::{Shard, sleep_ms};
-use futures::StreamExt;
-use quorate_core::crypto::blob::chunk_tag;
+use futures::{StreamExt, TryStreamExt};
+use quorate_home::objects::placement::{ChunkPlace, Phase, Placement};
 use quorate_home::objects::{CHUNK_RECORD_MS_MAX, ChunkRef};
 use quorate_home::read;
 use std::sync::Arc;
@@ -24,6 +27,8 @@ const SETTLE_MS: u64 = 500;
 const FETCHES_MAX: usize = 4;
 /// Files whose hash is verified in one round.
 const CHECKED_MAX: usize = 16;
+/// Timeout for a question to the leader.
+const ASK_MS_MAX: u64 = 5_000;
 
 /// Stores a chunk that was missing or damaged. Returns whether that succeeded.
 pub async fn restore(
@@ -48,6 +53,8 @@ pub async fn run(cx: Arc<Objects>, shard: Shard) {
         let round = round(&cx, &shard, &mut checked);
         if let Some(Err(e)) = cx.stop.run_until_cancelled(round).await {
             tracing::warn!(shard = shard.number, "could not check all chunks: {e}");
+            // A bucket's timeout must not lengthen the pause.
+            continue;
         }
         pause_ms = ((cx.clock.mono() - began) * PAUSE_FACTOR).max(ROUND_MS);
     }
@@ -55,28 +62,50 @@ pub async fn run(cx: Arc<Objects>, shard: Shard) {
 
 /// Runs one round. `checked` is the cursor of the hash verification.
 pub async fn round(cx: &Arc<Objects>, shard: &Shard, checked: &mut Option<ChunkRef>) -> Result<()> {
-    check(cx, shard, checked).await?;
+    let sample = check(cx, shard, checked).await?;
     let lacking = fetch_missing(cx, shard).await?;
     let labels = [("shard", shard.number.to_string())];
     metrics::gauge!("quorate_home_chunks_lacking", &labels).set(lacking as f64);
-    delete_unnamed(cx, shard).await
+    delete_unneeded(cx, shard).await?;
+    let scrubbed = scrub_bucket(cx, shard, sample).await;
+    metrics::gauge!("quorate_home_bucket_failing", &labels).set(u8::from(scrubbed.is_err()));
+    scrubbed
 }
 
-/// Returns the chunks that have no local file.
-async fn lacking(cx: &Objects, chunks: Vec<ChunkRef>) -> Result<Vec<ChunkRef>> {
-    let store = cx.store.clone();
-    blocking(move || chunks.into_iter().filter(|c| !store.has(c)).collect()).await
+/// Returns the chunks that need a local file and have none.
+async fn lacking(cx: &Objects, shard: &Shard, mut chunks: Vec<ChunkRef>) -> Result<Vec<ChunkRef>> {
+    let (store, placement) = (cx.store.clone(), shard.view(Placement::read)?);
+    chunks.retain(|chunk| placement.place_of(chunk) != ChunkPlace::Bucket);
+    let absent: Vec<_> =
+        blocking(move || chunks.into_iter().filter(|c| !store.has(c)).collect()).await?;
+    let (mut lacking, mut bucket_answers) = (Vec::new(), true);
+    for chunk in absent {
+        if bucket_answers && placement.place_of(&chunk) == ChunkPlace::Either {
+            let bucket = cx.buckets.open(shard.number, &placement.folder);
+            let stored = async { bucket.await?.has(&chunk).await }.await;
+            bucket_answers = stored.is_ok();
+            if stored == Ok(true) {
+                continue;
+            }
+        }
+        lacking.push(chunk);
+    }
+    Ok(lacking)
 }
 
-/// Whether a chunk that the applied state names has no file here.
+/// Whether a chunk that the applied state names has no file here. Fails without bucket access.
 pub async fn lacks_any(cx: &Objects, shard: &Shard) -> Result<bool> {
+    let placement = shard.view(Placement::read)?;
+    if placement.needs_bucket() {
+        cx.buckets.probe(&placement.folder).await.map_err(not_done)?;
+    }
     let mut after = None;
     loop {
         let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), STEP))?;
         let Some(last) = step.last().copied() else {
             return Ok(false);
         };
-        if !lacking(cx, step).await?.is_empty() {
+        if !lacking(cx, shard, step).await?.is_empty() {
             return Ok(true);
         }
         after = Some(last);
@@ -92,12 +121,12 @@ async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
             return Ok(left);
         };
         after = Some(last);
-        let mut missing = lacking(cx, step).await?;
+        let mut missing = lacking(cx, shard, step).await?;
         if missing.is_empty() {
             continue;
         }
         sleep_ms(SETTLE_MS).await;
-        missing = lacking(cx, missing).await?;
+        missing = lacking(cx, shard, missing).await?;
         let fetched = futures::stream::iter(missing)
             .map(|chunk| fetch(cx, shard, chunk))
             .buffer_unordered(FETCHES_MAX);
@@ -105,16 +134,13 @@ async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
     }
 }
 
-/// Fetches one chunk. Checking its tag is enough, because the sender has verified the file's hash.
+/// Fetches one chunk. Returns whether that succeeded.
 async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
-    let same: ChunkCheck<()> = Arc::new(move |b| (chunk_tag(b) == Some(chunk.tag)).then_some(()));
-    match replicas::fetch(cx, shard, chunk, &same).await {
+    match replicas::fetch_from_nodes(cx, shard, chunk, &replicas::has_tag(chunk)).await {
         Ok(Some((_, sealed))) => return restore(cx, chunk, sealed, "search").await,
         Err(e) => tracing::debug!("a chunk is still missing: {e}"),
         Ok(None) => {
-            // The chunk may have been replaced, or its upload may have ended meanwhile.
-            let now = shard.view(|kv| read::tag(kv, &chunk.of, chunk.index));
-            if matches!(now, Ok(Some(tag)) if tag == chunk.tag) {
+            if matches!(replicas::is_named(shard, &chunk), Ok(true)) {
                 let (blob, index) = (chunk.of.blob, chunk.index);
                 tracing::error!(%blob, index, "no node has this chunk");
             }
@@ -123,21 +149,85 @@ async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
     false
 }
 
-/// Verifies the next few files. Reading a damaged file deletes it.
-async fn check(cx: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -> Result<()> {
+/// Verifies the next few files, and returns their chunks. Reading a damaged file deletes it.
+async fn check(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    after: &mut Option<ChunkRef>,
+) -> Result<Vec<ChunkRef>> {
     let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), CHECKED_MAX))?;
     *after = step.last().copied().filter(|_| step.len() == CHECKED_MAX);
-    for chunk in step {
-        replicas::load_local(cx, chunk).await;
+    for chunk in &step {
+        replicas::load_local(cx, *chunk).await;
+    }
+    Ok(step)
+}
+
+/// On the leader, verifies `sample` in the bucket, and deletes the bucket's orphans.
+async fn scrub_bucket(cx: &Objects, shard: &Shard, sample: Vec<ChunkRef>) -> Result<()> {
+    let placement = shard.view(Placement::read)?;
+    if !placement.needs_bucket() || !shard.leading().here {
+        return Ok(());
+    }
+    let bucket = cx.buckets.open(shard.number, &placement.folder).await.map_err(not_done)?;
+    for chunk in sample {
+        if placement.place_of(&chunk) == ChunkPlace::Bucket
+            && bucket.get(chunk).await.map_err(not_done)?.is_none()
+            && replicas::is_named(shard, &chunk)?
+            && shard.view(Placement::read)?.generation == placement.generation
+        {
+            metrics::counter!("quorate_home_bucket_damaged_total").increment(1);
+            let url = bucket.url_of(&chunk);
+            tracing::error!(url, "a chunk in the bucket is missing or damaged; restore this file");
+        }
+    }
+    let mut pages = bucket.list().try_chunks(STEP);
+    while let Some(page) = pages.try_next().await.map_err(|e| not_done(e.1))? {
+        // An upload begins before its files exist, and records none after its end. So the state
+        // from after the listing decides, without any clock.
+        shard.read_index().await?;
+        if shard.view(read::meta)?.backup.restoring {
+            break;
+        }
+        let mut orphans = Vec::new();
+        for chunk in page {
+            let has_ended = shard.view(|kv| read::upload(kv, &chunk.of))?.is_none();
+            if has_ended && !replicas::is_named(shard, &chunk)? {
+                orphans.push(chunk);
+            }
+        }
+        bucket.delete_all(orphans).await.map_err(not_done)?;
     }
     Ok(())
 }
 
-/// Deletes files that the state does not name and that are too old for `apply` to record.
-async fn delete_unnamed(cx: &Arc<Objects>, shard: &Shard) -> Result<()> {
+/// Reads the phase linearisably. Fails on a follower.
+pub async fn phase_at_leader(shard: &Shard) -> Result<Phase> {
+    shard.led()?.read_index().await?;
+    Ok(shard.view(Placement::read)?.phase)
+}
+
+/// Whether the bucket has all chunks. Only the leader knows that no move back has started.
+async fn is_all_in_bucket(cx: &Objects, shard: &Shard) -> Result<bool> {
+    let (phase, leading) = (shard.view(Placement::read)?.phase, shard.leading());
+    let (Phase::Bucket, Some(leader)) = (phase, leading.leader) else { return Ok(false) };
+    if leading.here {
+        return Ok(phase_at_leader(shard).await? == Phase::Bucket);
+    }
+    let reply = ask(cx, leader, &ChunkRequest::Phase(shard.number), ASK_MS_MAX).await?;
+    Ok(matches!(reply, ChunkReply::Phase(Ok(Phase::Bucket))))
+}
+
+/// Deletes files that were moved to the bucket, or that the state does not name and that are too
+/// old for `apply` to record.
+async fn delete_unneeded(cx: &Arc<Objects>, shard: &Shard) -> Result<()> {
     let store = cx.store.clone();
-    let all = blocking(move || store.all()).await?.map_err(not_done)?;
-    for of in all.into_iter().filter(|of| cx.shard(&of.chat).number == shard.number) {
+    // A move back that starts after the leader's answer changes `writes`, which stops the deletion.
+    let (writes, all) = blocking(move || (store.writes(), store.all())).await?;
+    let mut all = all.map_err(not_done)?;
+    all.retain(|of| cx.shard(&of.chat).number == shard.number);
+    let moved = !all.is_empty() && is_all_in_bucket(cx, shard).await?;
+    for of in all {
         let (store, shard) = (cx.store.clone(), shard.clone());
         let swept = blocking(move || {
             for chunk in store.chunks(&of).map_err(not_done)? {
@@ -145,7 +235,9 @@ async fn delete_unnamed(cx: &Arc<Objects>, shard: &Shard) -> Result<()> {
                     let named = read::tag(kv, &of, chunk.index)?;
                     Ok((named, read::meta(kv)?.sweep_ms))
                 })?;
-                if named != Some(chunk.tag) {
+                if moved {
+                    store.delete_if_unchanged(&chunk, writes).map_err(not_done)?;
+                } else if named != Some(chunk.tag) {
                     let before = time.saturating_sub(CHUNK_RECORD_MS_MAX);
                     store.delete_older(&chunk, before).map_err(not_done)?;
                 }

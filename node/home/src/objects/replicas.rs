@@ -1,16 +1,20 @@
-//! Replicates chunks to the home's nodes, and fetches them back.
+//! Stores chunks on the home's nodes or in its bucket, and fetches them back.
 
 use crate::context::blocking;
 use crate::error::{Result, not_done};
 use crate::objects::Objects;
+use crate::objects::bucket::to_client;
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
 use crate::shard::Shard;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use quorate_core::crypto::blob::chunk_tag;
 use quorate_core::types::NodeId;
 use quorate_home::objects::ChunkRef;
+use quorate_home::objects::placement::{Phase, Placement};
+use quorate_home::read;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,9 +28,7 @@ const GET_MS_MAX: u64 = 5_000;
 
 type ChunkSends = FuturesUnordered<BoxFuture<'static, (NodeId, Result<(), String>)>>;
 
-/// Sends a chunk to every node, and returns once a majority of voters has stored it durably.
-///
-/// The remaining sends continue in the background and hold the permit `permit` until they end.
+/// Stores a new chunk durably, where the shard's placement says.
 pub async fn store(
     cx: &Arc<Objects>,
     shard: &Shard,
@@ -34,8 +36,25 @@ pub async fn store(
     sealed: SealedChunk,
     permit: OwnedSemaphorePermit,
 ) -> Result<()> {
+    let (placement, sealed) = (shard.view(Placement::read)?, Arc::new(sealed));
+    if placement.target().is_none() {
+        return store_on_disks(cx, shard, chunk, sealed, permit).await;
+    }
+    let bucket = cx.buckets.open(shard.number, &placement.folder).await.map_err(to_client)?;
+    bucket.put(chunk, sealed).await.map_err(to_client)
+}
+
+/// Sends a chunk to every node, and returns once a majority of voters has stored it durably.
+///
+/// The remaining sends continue in the background and hold the permit `permit` until they end.
+pub async fn store_on_disks(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    chunk: ChunkRef,
+    sealed: Arc<SealedChunk>,
+    permit: OwnedSemaphorePermit,
+) -> Result<()> {
     let members = shard.members();
-    let sealed = Arc::new(sealed);
     let mut sends = ChunkSends::new();
     for node in members.voters.iter().chain(&members.learners).copied() {
         let (cx, sealed) = (cx.clone(), sealed.clone());
@@ -116,10 +135,52 @@ pub async fn read_local<T: Send + 'static>(
 /// Verifies an encrypted chunk and converts it, for example by decrypting it.
 pub type ChunkCheck<T> = Arc<dyn Fn(&[u8]) -> Option<T> + Send + Sync>;
 
+/// Checks only the tag. That is enough for a copy, whose file hash was verified when it was read.
+pub fn has_tag(chunk: ChunkRef) -> ChunkCheck<()> {
+    Arc::new(move |bytes| (chunk_tag(bytes) == Some(chunk.tag)).then_some(()))
+}
+
+/// Whether the state names this version of a chunk. It may have been replaced or deleted.
+pub fn is_named(shard: &Shard, chunk: &ChunkRef) -> Result<bool> {
+    Ok(shard.view(|kv| read::tag(kv, &chunk.of, chunk.index))? == Some(chunk.tag))
+}
+
+/// Fetches a chunk that passes `check` from the bucket or from another node.
+///
+/// Returns `None` only if every place that could have it answered.
+pub async fn fetch<T: Send + 'static>(
+    cx: &Arc<Objects>,
+    shard: &Shard,
+    chunk: ChunkRef,
+    check: &ChunkCheck<T>,
+) -> Result<Option<(T, Arc<SealedChunk>)>> {
+    let placement = shard.view(Placement::read)?;
+    let mut in_bucket = Ok(None);
+    if placement.needs_bucket() {
+        let bucket = cx.buckets.open(shard.number, &placement.folder);
+        in_bucket = async { bucket.await?.get(chunk).await }.await;
+    }
+    if let Ok(Some(sealed)) = &in_bucket
+        && let Some(made) = run_check(check, sealed).await
+    {
+        return Ok(Some((made, sealed.clone())));
+    }
+    if placement.phase != Phase::Bucket
+        && let Some(found) = fetch_from_nodes(cx, shard, chunk, check).await?
+    {
+        return Ok(Some(found));
+    }
+    in_bucket.map_err(to_client)?;
+    if shard.view(Placement::read)? != placement {
+        return Err(not_done("the chunk is being moved"));
+    }
+    Ok(None)
+}
+
 /// Asks the other nodes in turn for a chunk that passes `check`.
 ///
 /// Returns `None` only if all of them answered and none has it.
-pub async fn fetch<T: Send + 'static>(
+pub async fn fetch_from_nodes<T: Send + 'static>(
     cx: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,

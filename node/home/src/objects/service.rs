@@ -5,6 +5,7 @@ use crate::error::{OperationError, Result};
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkReply, ChunkRequest, WIRE_VERSION, ask};
 use crate::objects::{Objects, download, repair, replicas, upload};
+use crate::shard::Shard;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::grant::GrantAction;
@@ -80,9 +81,13 @@ impl Chunks {
         Ok(At { shard: shard.number, index: shard.applied(), value })
     }
 
+    fn shard(&self, number: u32) -> Result<&Shard, ServiceError> {
+        let shard = self.0.shards.get(number as usize);
+        shard.ok_or_else(|| ServiceError::Invalid("no such shard".into()))
+    }
+
     async fn lacks(&self, shard: u32, index: u64) -> Result<Option<bool>, ServiceError> {
-        let shard = self.0.shards.get(shard as usize);
-        let shard = shard.ok_or_else(|| ServiceError::Invalid("no such shard".into()))?;
+        let shard = self.shard(shard)?;
         if shard.applied() < index {
             return Ok(None);
         }
@@ -107,6 +112,10 @@ impl Service for Chunks {
             ChunkRequest::Get(chunk) => {
                 let found = replicas::load_local(&self.0, chunk).await;
                 ChunkReply::Chunk(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
+            }
+            ChunkRequest::Probe(folder) => ChunkReply::Probed(self.0.buckets.probe(&folder).await),
+            ChunkRequest::Phase(shard) => {
+                ChunkReply::Phase(repair::phase_at_leader(self.shard(shard)?).await)
             }
             ChunkRequest::Lacks { shard, index } => {
                 ChunkReply::Lacks(self.lacks(shard, index).await?)

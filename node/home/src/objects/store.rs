@@ -33,6 +33,7 @@ const MAGIC: &[u8; 8] = b"quochunk";
 const VERSION: u32 = 1;
 /// Bytes before the sealed chunk.
 const HEADER_BYTES: usize = 56;
+pub const FILE_BYTES_MAX: u64 = (HEADER_BYTES + sealed_chunk_len(CHUNK_BYTES_MAX)) as u64;
 const HASHED_BYTES: usize = 24;
 /// Free space reserved for the write-ahead log, which is on the same disk.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -48,11 +49,40 @@ pub struct SealedChunk {
     pub bytes: Vec<u8>,
 }
 
+impl SealedChunk {
+    /// Returns the content of the chunk's file.
+    pub fn to_file(&self, chunk: &ChunkRef) -> Vec<u8> {
+        [&header(chunk, self)[..], &self.bytes].concat()
+    }
+
+    /// Parses a chunk's file, unless it is damaged.
+    pub fn from_file(chunk: &ChunkRef, file: &[u8]) -> Option<Self> {
+        let (head, bytes) = file.split_first_chunk()?;
+        Self::verified(chunk, head, bytes.to_vec())
+    }
+
+    fn verified(chunk: &ChunkRef, head: &[u8; HEADER_BYTES], bytes: Vec<u8>) -> Option<Self> {
+        let sealed = Self { sealed_ms: sealed_ms(head), bytes };
+        let whole = *head == header(chunk, &sealed) && chunk_tag(&sealed.bytes) == Some(chunk.tag);
+        whole.then_some(sealed)
+    }
+}
+
+pub fn file_name(chunk: &ChunkRef) -> String {
+    format!("{:08x}-{}", chunk.index, hex::encode(chunk.tag))
+}
+
+pub fn parse_file_name(of: &ObjectRef, name: &str) -> Option<ChunkRef> {
+    let (index, tag) = name.split_once('-')?;
+    let index = u32::from_str_radix(index, 16).ok()?;
+    Some(ChunkRef { of: *of, index, tag: hex::decode(tag).ok()?.try_into().ok()? })
+}
+
 pub struct ChunkStore {
     dir: PathBuf,
     next: AtomicU64,
-    /// Held while a file is renamed into place or deleted.
-    names: Mutex<()>,
+    /// Held while a file is renamed into place or deleted. Counts the renames.
+    names: Mutex<u64>,
     fatal: Fatal,
     free_bytes_min: u64,
 }
@@ -69,7 +99,7 @@ impl ChunkStore {
         Ok(Self {
             dir: dir.to_owned(),
             next: AtomicU64::new(0),
-            names: Mutex::new(()),
+            names: Mutex::new(0),
             fatal: Fatal::default(),
             free_bytes_min: FREE_BYTES_MIN,
         })
@@ -80,8 +110,7 @@ impl ChunkStore {
     }
 
     fn path(&self, chunk: &ChunkRef) -> PathBuf {
-        let name = format!("{:08x}-{}", chunk.index, hex::encode(chunk.tag));
-        self.of(&chunk.of).join(name)
+        self.of(&chunk.of).join(file_name(chunk))
     }
 
     /// Whether this version of the chunk has a file. The file may be damaged.
@@ -112,7 +141,8 @@ impl ChunkStore {
         file.write_all(&sealed.bytes)?;
         self.durable(file.sync_all(), incoming)?;
         let (path, dir) = (self.path(chunk), self.of(&chunk.of));
-        let names = self.names.lock();
+        let mut names = self.names.lock();
+        *names += 1;
         create_dir_durably(&dir)?;
         fs::rename(incoming, path)?;
         drop(names);
@@ -180,16 +210,8 @@ impl ChunkStore {
 
     /// Lists the chunk files of an object or upload, including replaced versions.
     pub fn chunks(&self, of: &ObjectRef) -> io::Result<Vec<ChunkRef>> {
-        let parsed = |name: &str| {
-            let (index, tag) = name.split_once('-')?;
-            Some(ChunkRef {
-                of: *of,
-                index: u32::from_str_radix(index, 16).ok()?,
-                tag: hex::decode(tag).ok()?.try_into().ok()?,
-            })
-        };
         let found = entries(&self.of(of))?;
-        Ok(found.iter().filter_map(|(name, _)| parsed(name)).collect())
+        Ok(found.iter().filter_map(|(name, _)| parse_file_name(of, name)).collect())
     }
 
     /// Deletes a chunk's file if it was encrypted before `before_ms` or its header is cut off.
@@ -207,6 +229,17 @@ impl ChunkStore {
         }
         fs::remove_file(&path)?;
         Ok(true)
+    }
+
+    /// Returns how many files were stored since the store was opened.
+    pub fn writes(&self) -> u64 {
+        *self.names.lock()
+    }
+
+    /// Deletes a chunk's file, unless any file was stored after [`ChunkStore::writes`] was `writes`.
+    pub fn delete_if_unchanged(&self, chunk: &ChunkRef, writes: u64) -> io::Result<()> {
+        let names = self.names.lock();
+        if *names == writes { fs::remove_file(self.path(chunk)) } else { Ok(()) }
     }
 
     /// Deletes the directories of an object that has no files left.
@@ -280,9 +313,7 @@ fn read(path: &Path, chunk: &ChunkRef) -> io::Result<ChunkFile> {
     }
     let mut bytes = Vec::with_capacity(len);
     file.read_to_end(&mut bytes)?;
-    let sealed = SealedChunk { sealed_ms: sealed_ms(&head), bytes };
-    let whole = head == header(chunk, &sealed) && chunk_tag(&sealed.bytes) == Some(chunk.tag);
-    Ok(if whole { ChunkFile::Whole(sealed) } else { ChunkFile::Damaged })
+    Ok(SealedChunk::verified(chunk, &head, bytes).map_or(ChunkFile::Damaged, ChunkFile::Whole))
 }
 
 #[cfg(test)]

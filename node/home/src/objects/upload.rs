@@ -14,6 +14,7 @@ use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Lay
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
 use quorate_home::deletion::timers::Writing;
+use quorate_home::objects::placement::Placement;
 use quorate_home::objects::{
     self, ChunkRef, ChunksStored, CompleteUpload, ObjectHead, ObjectRef, UploadReply, UploadRow,
     UploadStep,
@@ -68,6 +69,10 @@ pub async fn begin(
         {
             compare(cx, &author, &of, &head, (layout, &about)).await?;
             return Ok((0, show(shard, who, &of)?));
+        }
+        if shard.view(|kv| read::is_deleted_upload(kv, &chat, &device, &idempotency))? {
+            let detail = "the object with this idempotency key was uploaded, and then deleted";
+            return Err(refusal(UploadRefusal::Deleted, detail));
         }
         if shard.chat(&chat)?.next == 0 {
             return Err(no_chat(&chat));
@@ -200,7 +205,7 @@ fn complete_already(of: &ObjectRef) -> OperationError {
     refusal(UploadRefusal::Complete, detail)
 }
 
-/// Encrypts a chunk with a fresh nonce, stores it on a majority of nodes, and commits its tag.
+/// Encrypts a chunk with a fresh nonce, stores it durably, and commits its tag.
 pub async fn put_chunk(
     cx: &Arc<Objects>,
     shard: &Shard,
@@ -230,10 +235,15 @@ pub async fn put_chunk(
     let time = shard.view(read::meta)?.time_ms;
     let sealed_ms = cx.clock.wall().max(time);
     let chunk = ChunkRef { of, index, tag };
+    let generation = shard.view(Placement::read)?.generation;
     replicas::store(cx, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
     quorate_net::failpoint!("home::chunk_stored");
-    let step =
-        UploadStep::Stored(ChunksStored { upload: of, sealed_ms, chunks: vec![(index, tag)] });
+    let step = UploadStep::Stored(ChunksStored {
+        upload: of,
+        sealed_ms,
+        generation,
+        chunks: vec![(index, tag)],
+    });
     match shard.propose(Command::Upload(step)).await? {
         (at, Reply::Done) => {
             metrics::counter!("quorate_home_chunks_written_total").increment(1);

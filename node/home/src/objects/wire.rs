@@ -3,6 +3,7 @@
 use crate::error::Result;
 use crate::objects::Objects;
 use quorate_core::types::{NodeId, WallMs, codec};
+use quorate_home::objects::placement::{BucketFolder, Phase};
 use quorate_home::objects::{ChunkRef, ObjectRef};
 use quorate_http::home_api::{At, Caller};
 use quorate_net::peer::{CallError, services};
@@ -25,6 +26,10 @@ pub enum ChunkRequest<B> {
     Seal(Caller, ObjectRef, u32, B),
     /// Asks the leader to decrypt a chunk of an object.
     Open(Caller, ObjectRef, u32),
+    /// Whether the node can read this folder of a bucket.
+    Probe(BucketFolder),
+    /// Asks a shard's leader for the current phase of the placement.
+    Phase(u32),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -35,6 +40,8 @@ pub enum ChunkReply {
     Lacks(Option<bool>),
     Sealed(Result<At<()>>),
     Opened(Result<At<ByteBuf>>),
+    Probed(Result<(), String>),
+    Phase(Result<Phase>),
 }
 
 /// Asks another node of this home.

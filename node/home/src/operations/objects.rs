@@ -1,15 +1,18 @@
 //! Operations on uploads and objects. Chunks take another path: `objects::service`.
 
-use crate::objects::{download, no_object, upload};
+use crate::objects::{download, no_object, relocate, upload};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::ObjectRef;
+use quorate_home::objects::placement::{CopyProgress, Phase, Placement};
 use quorate_home::read;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, Object, ObjectList,
     StartUpload, Upload,
 };
+use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::operation::Nothing;
+use serde::{Deserialize, Serialize};
 
 fn of(chat: ChatId, blob: BlobId) -> ObjectRef {
     ObjectRef { chat, blob }
@@ -86,5 +89,36 @@ impl LeaderOperation for ListObjects {
         let (after, limit) = (self.query.after, self.query.limit.0);
         let list = download::list(&leader.objects, &leader.shard, &who, &self.chat, after, limit);
         Ok((leader.index, list.await?))
+    }
+}
+
+/// Does a step of a move for an operator, or without one, checks the shard's bucket.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct PlaceObjects {
+    pub shard: u32,
+    pub step: Option<MoveObjects>,
+}
+
+impl LeaderOperation for PlaceObjects {
+    type Reply = PlacementView;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (cx, shard) = (&leader.objects, &leader.shard);
+        shard.read_index().await?;
+        if let Some(request) = &self.step {
+            relocate::step(cx, shard, request).await?;
+        }
+        let placement = shard.view(Placement::read)?;
+        let mut problems = Vec::new();
+        if self.step.is_none() && placement.needs_bucket() {
+            problems = relocate::probe(cx, shard, &placement.folder).await;
+        }
+        let Placement { phase, folder, progress, .. } = placement;
+        let CopyProgress { copied, lost, total, .. } = progress;
+        let bucket = (phase != Phase::Disks).then_some(folder.url);
+        Ok((0, PlacementView { phase, bucket, copied, lost, total: total.max(copied), problems }))
     }
 }

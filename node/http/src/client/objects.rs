@@ -4,7 +4,7 @@
 //! several ranges gets the whole object. Browsers may display only images, audio and video inline.
 
 use super::session::{Authentication, Credential};
-use crate::home_api::{Caller, HomeApi};
+use crate::home_api::{Caller, HomeApi, HomeError};
 use crate::input::{self, Segments};
 use crate::places::{Places, Pool};
 use crate::problem::responses::{ChunkProblems, ReadProblems};
@@ -17,11 +17,11 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use bytes::Bytes;
+use futures::StreamExt;
 use quorate_core::crypto::blob::CHUNK_BYTES_MAX;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_protocol::api::objects::{GetObject, Object, is_media_type};
 use std::fmt::Write as _;
-use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -93,7 +93,7 @@ pub(super) async fn content<H: HomeApi>(
         true => Body::empty(),
         false => {
             Places::of(&extensions).acquire(Pool::Downloads).await?;
-            stream(home, reader.caller.clone(), (chat, id, object.chunk_bytes), span)
+            stream(home, reader.caller.clone(), (chat, id, object.chunk_bytes), span).await?
         }
     };
     let headers = content_headers(object, &tag, status, span);
@@ -192,23 +192,22 @@ fn parse_range(range: &str, length: u64) -> ByteRange {
 }
 
 /// Streams a range of an object, reading one chunk ahead of the client.
-fn stream<H: HomeApi>(
+///
+/// Waits for the first chunk, so that its failure gets a status and an explanation.
+async fn stream<H: HomeApi>(
     home: Arc<H>,
     caller: Caller,
     (chat, id, chunk_bytes): (ChatId, BlobId, u32),
     (from, to): (u64, u64),
-) -> Body {
-    let (ready, mut pieces) = mpsc::channel::<io::Result<Bytes>>(1);
+) -> HttpResult<Body> {
+    let (ready, mut pieces) = mpsc::channel::<Result<Bytes, HomeError>>(1);
     tokio::spawn(async move {
         let mut next = from;
         while next < to {
             let (index, start) = (next / u64::from(chunk_bytes), next % u64::from(chunk_bytes));
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             let chunk = home.chunk(caller.clone(), chat, id, index).await;
-            let piece = match chunk {
-                Ok(found) => part(&found.value, start, to - next),
-                Err(e) => Err(io::Error::other(e.to_string())),
-            };
+            let piece = chunk.and_then(|found| part(id, &found.value, start, to - next));
             next += piece.as_ref().map_or(0, |p| p.len() as u64);
             if let Err(e) = &piece {
                 quorate_net::warn_throttled!(blob = %id, "download aborted: {e}");
@@ -219,15 +218,18 @@ fn stream<H: HomeApi>(
             }
         }
     });
+    let first = pieces.recv().await.transpose()?;
+    let rest = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
     // Because of `Content-Length`, the client sees an early end as an error, not as a short file.
-    Body::from_stream(futures::stream::poll_fn(move |context| pieces.poll_recv(context)))
+    Ok(Body::from_stream(futures::stream::iter(first.map(Ok)).chain(rest)))
 }
 
 /// Returns up to `most` bytes of a chunk, beginning at `start`.
-fn part(chunk: &Bytes, start: u64, most: u64) -> io::Result<Bytes> {
+fn part(id: BlobId, chunk: &Bytes, start: u64, most: u64) -> Result<Bytes, HomeError> {
     let start = usize::try_from(start).unwrap_or(usize::MAX);
     if start >= chunk.len() {
-        return Err(io::Error::other("a chunk is shorter than it should be"));
+        let detail = "a chunk is shorter than it should be".into();
+        return Err(HomeError::Damaged { what: format!("object {id}"), detail });
     }
     let most = usize::try_from(most).unwrap_or(usize::MAX);
     Ok(chunk.slice(start..chunk.len().min(start.saturating_add(most))))
