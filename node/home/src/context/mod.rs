@@ -11,6 +11,7 @@
 pub mod availability;
 pub mod leases;
 pub mod locks;
+pub mod moves;
 mod receipts;
 
 use crate::custodians::{AskError, Custodians, Transport};
@@ -18,6 +19,7 @@ use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
 use leases::LeasedKey;
 use leases::Leases;
+use moves::{ActivePolicy, MoveNotes};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::message::record_keys::RecordKey;
 use quorate_core::policy::{Margins, Policy};
@@ -52,7 +54,7 @@ pub struct HomeConfig {
     pub node: NodeId,
     /// All nodes of this home.
     pub nodes: Vec<NodeId>,
-    /// The policy for new epochs.
+    /// The policy in this node's file. A move may have replaced it.
     pub policy: Policy,
     /// The policy as the status shows it.
     pub policy_text: String,
@@ -62,6 +64,8 @@ pub struct HomeConfig {
     pub margin_wait_ms: u64,
     /// The directory for chunks of large objects.
     pub objects_dir: PathBuf,
+    /// The file with S3 credentials, for chunks in a bucket.
+    pub bucket_credentials: PathBuf,
 }
 
 pub struct Context {
@@ -75,6 +79,9 @@ pub struct Context {
     pub changes: RwLock<ChangeView>,
     pub poll_feeds: Notify,
     pub stop: CancellationToken,
+    /// One for each shard.
+    pub move_notes: Vec<Mutex<MoveNotes>>,
+    active_policy: RwLock<Arc<ActivePolicy>>,
     policies: Mutex<BTreeMap<PolicyId, Arc<Policy>>>,
 }
 
@@ -85,6 +92,7 @@ impl Context {
         transport: Arc<dyn Transport>,
     ) -> std::io::Result<Self> {
         let clock = Clock::default();
+        let move_notes = groups.iter().map(|_| Mutex::default()).collect();
         let shards =
             (0..).zip(groups).map(|(n, group)| Shard::new(n, group, clock.clone())).collect();
         Ok(Self {
@@ -95,6 +103,8 @@ impl Context {
             changes: RwLock::default(),
             poll_feeds: Notify::new(),
             stop: CancellationToken::new(),
+            move_notes,
+            active_policy: RwLock::new(Arc::new(ActivePolicy::of_file(&config))),
             policies: Mutex::default(),
             config,
             clock,
@@ -129,7 +139,7 @@ impl Context {
         let ask = |id: CustodianId| async move {
             (id.clone(), self.custodians.ask(&id, request, wait_ms).await)
         };
-        self.config.policy.custodians().into_iter().map(ask).collect()
+        self.current_policy().custodians().into_iter().map(ask).collect()
     }
 
     /// Sums the shards' counters of under-replicated epochs, undelivered shares and lost shares.
@@ -146,6 +156,12 @@ impl Context {
             }
         }
         sum
+    }
+
+    /// Returns the age of the newest backup that all shards have recorded.
+    pub fn backup_age_ms(&self) -> Option<u64> {
+        let newest = self.shards.iter().map(|shard| shard.view(read::meta).ok()?.backup.newest);
+        Some(self.clock.wall().saturating_sub(newest.min()??.0))
     }
 
     /// A parsed policy by id, from memory or from the shard's state.
@@ -219,12 +235,29 @@ impl Context {
     }
 
     /// Moves a key into locked memory and leases it. On failure the key is wiped.
+    ///
+    /// Only a shard's leader learns that a key is retired, so no other node may lease one.
     pub fn lease(&self, lease: NewLease<DataKey>) -> Result<LeasedKey> {
         let (key, policy) = (lease.key, lease.policy.clone());
-        self.leases.insert(lease)?.map_err(|why| {
+        let leased = self.leases.insert(lease)?.map_err(|why| {
             tracing::info!(key = %key.key_id, "key not leased: {why}");
-            self.why_unavailable(&policy, &key.chat).into()
-        })
+            self.why_unavailable(&policy, &key.chat)
+        })?;
+        // Check after inserting: a later switch or change of leader then finds the lease.
+        self.check_lease(&key, Some(policy.id())).map(|()| leased)
+    }
+
+    /// Drops the lease of a key that is not in use here, or updates its policy after a move.
+    pub fn check_lease(&self, key: &KeyRef, leased_under: Option<PolicyId>) -> Result<()> {
+        let shard = self.shard(&key.chat);
+        let in_use = shard.led().and_then(|shard| shard.epoch_of(key));
+        let (_, row) = in_use.inspect_err(|_| self.leases.remove_retired(&key.key_id))?;
+        // After a restore, the lease may have a newer policy than the row.
+        if leased_under.is_none_or(|id| id != row.policy && id != self.active_policy().policy.id())
+        {
+            self.leases.set_policy(key, self.known_policy(shard, &row.policy)?);
+        }
+        Ok(())
     }
 }
 

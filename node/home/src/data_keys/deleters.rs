@@ -1,17 +1,25 @@
 //! Passes deletions from the requests that record them to the tasks that replace keys.
 
 use crate::access::AuthorizedCaller;
+use crate::context::locks::LockMap;
 use parking_lot::Mutex;
-use quorate_core::types::{ChatId, WallMs};
-use std::collections::HashMap;
+use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs};
+use std::collections::{BTreeMap, HashMap};
 use tokio::sync::watch;
 
 /// Without a remembered grant, the statement's mandate releases the key.
 const GRANTS_MAX: usize = 4_096;
+/// Beyond this, keys displace each other until their next attempt.
+const WANTED_MAX: usize = 65_536;
+const LOCKS_MAX: usize = 4_096;
 
-/// The latest caller who deleted something in each chat.
 #[derive(Default)]
 pub struct Deleters {
+    /// Held while an edit or a deletion is proposed.
+    pub chats: LockMap<ChatId, (), LOCKS_MAX>,
+    /// Old keys that wait for any member's grant.
+    wanted: Mutex<BTreeMap<(ChatId, EpochNo), KeyId>>,
+    /// The latest caller who deleted something in each chat.
     callers: Mutex<HashMap<ChatId, AuthorizedCaller>>,
     news: watch::Sender<()>,
 }
@@ -26,6 +34,21 @@ impl Deleters {
 
     pub fn get(&self, chat: &ChatId) -> Option<AuthorizedCaller> {
         self.callers.lock().get(chat).cloned()
+    }
+
+    pub fn want(&self, chat: ChatId, epoch: EpochNo, key_id: KeyId) {
+        let mut wanted = self.wanted.lock();
+        if wanted.len() >= WANTED_MAX {
+            wanted.pop_first();
+        }
+        wanted.insert((chat, epoch), key_id);
+    }
+
+    /// Removes and returns the chat's wanted keys that `who` may get.
+    pub fn take_wanted(&self, chat: ChatId, who: &AuthorizedCaller) -> Vec<(EpochNo, KeyId)> {
+        let (mut wanted, all) = (self.wanted.lock(), (chat, 0)..=(chat, EpochNo::MAX));
+        let allowed = wanted.extract_if(all, |(_, epoch), _| who.may(&chat, *epoch).is_ok());
+        allowed.map(|((_, epoch), key_id)| (epoch, key_id)).collect()
     }
 
     pub fn remove_expired(&self, now_ms: WallMs) {

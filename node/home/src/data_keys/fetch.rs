@@ -131,9 +131,6 @@ async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<RecipientKey>, batch: Batc
         let result = opened.and_then(|UnleasedKey { epoch, data_key, releases }| {
             cx.lease(NewLease { key, epoch, policy, releases, asked, holder: data_key })
         });
-        // A deletion may have retired the key meanwhile. Then a retry finds its successor.
-        let is_current = cx.shard(&key.chat).epoch_of(&key);
-        let result = is_current.inspect_err(|_| cx.leases.remove_retired(&key.key_id)).and(result);
         let outcome = if result.is_ok() { "leased" } else { "failed" };
         metrics::counter!("quorate_home_keys_total", "outcome" => outcome).increment(1);
         results.push((key.key_id, result));

@@ -7,6 +7,7 @@ pub mod deliver_shares;
 pub mod fetch;
 pub mod openings;
 pub mod seal_sessions;
+mod splits;
 
 use crate::access::{Access, Author, AuthorizedCaller};
 use crate::context::leases::LeasedKey;
@@ -69,6 +70,13 @@ impl DataKeys {
         }
         // If the queue is full, the reader requests the key later.
         let _ = self.enqueue(key, reason, grant);
+    }
+
+    /// Uses a member's grant for the old keys that a deletion could not get in any other way.
+    pub fn fetch_for_deletions(&self, chat: ChatId, who: &AuthorizedCaller, reason: Reason) {
+        for (epoch, key_id) in self.deleters.take_wanted(chat, who) {
+            self.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, reason);
+        }
     }
 
     fn enqueue(&self, key: KeyRef, reason: Reason, grant: &Arc<Grant>) -> Result<KeyReceiver> {

@@ -38,10 +38,12 @@ pub async fn seal(
         prepared.map_err(not_done)?.into_admin_key(target.deployment, unsealed, rand::random)
     };
     let (EpochIntent { chat, key_id, .. }, mut sends) = (split.clone(), ShareSends::new());
+    let origin = split.origin();
     for SplitLeaf { custodian, commitment, sealed } in &mut split.leaves {
         let Some((share, session)) = sealed.take().zip(sessions.get(custodian)) else { continue };
         let (policy, commitment, sealed) = (policy.id(), *commitment, share.bytes);
-        let item = SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms };
+        let item =
+            SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms };
         let (cx, number, session) = (cx.clone(), shard.number, Arc::new(session.session().clone()));
         sends.push(Box::pin(async move {
             (session.custodian.clone(), cx.stores.send(&cx, number, session, item).await)

@@ -23,7 +23,7 @@ const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS_MAX: u64 = 600_000;
 /// Timeout for one request.
 const ERASE_MS_MAX: u64 = 5_000;
-const IN_FLIGHT_MAX: usize = 16;
+const IN_FLIGHT_MAX: usize = 64;
 
 type Answers = Vec<(RetiredKeyId, EraseOutcome)>;
 

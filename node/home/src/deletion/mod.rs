@@ -9,9 +9,8 @@ mod rekey;
 use crate::data_keys::DataKeys;
 use crate::error::Result;
 use crate::shard::{Shard, sleep_ms};
-use futures::future::join_all;
-use quorate_home::command::DeletionStep;
-use quorate_home::deletion::read::{has_garbage, has_waited, unreplicated};
+use quorate_home::command::{BackupStep, DeletionStep};
+use quorate_home::deletion::read::{backed_up, has_garbage, has_waited, unreplicated};
 use quorate_home::{BATCH_ITEMS_MAX, Command};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -25,9 +24,12 @@ const VOTERS_MS_MIN: u64 = 10;
 
 /// Runs until it is cancelled.
 pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
+    // Another node may have led, and retired keys, since this one leased them.
+    cx.leases.remove_if(|key| {
+        cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
+    });
     let erasable = watch::Sender::new(());
-    let custodians = cx.transport.custodians().into_keys();
-    let erasers = join_all(custodians.map(|c| erase::run(cx, shard, c, erasable.subscribe())));
+    let erasers = cx.for_each_custodian(|c| erase::run(cx, shard, c, erasable.subscribe()));
     let voters = wait_for_voters(cx, shard, &erasable);
     tokio::join!(rekey::run(cx, shard), voters, erasers, drop_garbage(shard), end_timers(shard));
 }
@@ -71,6 +73,9 @@ async fn wait_for_voters(cx: &DataKeys, shard: &Shard, erasable: &watch::Sender<
 
 /// Returns whether any key became erasable.
 async fn mark_replicated(cx: &DataKeys, shard: &Shard) -> Result<bool> {
+    if !shard.view(|kv| backed_up(kv, 1))?.is_empty() {
+        return shard.propose(Command::Backup(BackupStep::EndWaits)).await.map(|_| true);
+    }
     let waiting = shard.view(|kv| unreplicated(kv, BATCH_ITEMS_MAX))?;
     let Some(&(retired_at, since_ms, _)) = waiting.first() else { return Ok(false) };
     waiting.iter().for_each(|(_, _, id)| cx.leases.remove_retired(&id.key_id));

@@ -9,6 +9,7 @@ use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{Result, not_done, rejected};
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_authz::deletion::Mandate;
 use quorate_core::planted::planted;
@@ -24,15 +25,16 @@ use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::{EpochRow, LeafState};
 use quorate_home::{Command, read};
 use quorate_protocol::peer::{KeyRef, Reason};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// Pause between two rounds, unless a deletion ends it.
 const ROUND_MS: u64 = 1_000;
-/// Epochs read from the store at a time.
-const STEP: usize = 256;
-/// Epochs that are re-keyed at once.
-const JOBS_MAX: usize = 16;
+/// Epochs that are re-keyed at once. They share commits at the home and at the custodians.
+const JOBS_MAX: usize = 64;
+/// Limits the processors and memory for making lists. Each may hold 64 records of 1 MiB.
+static LIST_MAKERS: Semaphore = Semaphore::const_new(2);
 /// Longest pause between two requests for an old key. Each is an entry in the custodians' logs.
 const ASK_MS_MAX: u64 = 3_600_000;
 /// Pause before another key is split, after custodians refused the shares of a new one.
@@ -50,32 +52,48 @@ impl Drop for LeaderGauge {
     }
 }
 
-/// Runs until it is cancelled.
+/// Runs until it is cancelled. Each round starts a job for every due epoch that has none.
 pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
     let (mut news, attempts) = (cx.deleters.subscribe(), &Attempts::default());
     let labels = [("shard", shard.number.to_string())];
     let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
+    let (mut jobs, mut running) = (FuturesUnordered::new(), HashSet::new());
+    let (mut round_ms, mut after) = (Some(cx.clock.wall()), None);
+    let mut pause = Box::pin(sleep_ms(ROUND_MS));
     loop {
-        let (now_ms, mut after, mut overdue_ms) = (cx.clock.wall(), None, 0);
-        cx.deleters.remove_expired(now_ms);
-        attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
-        while let Ok(step) = shard.view(|kv| due(kv, now_ms, after, STEP))
-            && let Some((oldest_ms, ..)) = step.first()
-        {
-            overdue_ms = overdue_ms.max(now_ms.saturating_sub(*oldest_ms));
+        while let Some(now_ms) = round_ms.filter(|_| jobs.len() < JOBS_MAX) {
+            let step =
+                shard.view(|kv| due(kv, now_ms, after, JOBS_MAX - jobs.len())).unwrap_or_default();
+            if after.is_none() {
+                let late_ms = step.first().map_or(0, |(due_ms, ..)| now_ms.saturating_sub(*due_ms));
+                overdue.0.set(late_ms as f64 / 1e3);
+            }
             after = step.last().copied();
-            let each = |(_, chat, epoch)| async move {
-                if let Err(e) = advance(cx, shard, chat, epoch, attempts).await {
+            round_ms = after.and(round_ms);
+            for (_, chat, epoch) in step {
+                if running.insert((chat, epoch)) {
+                    jobs.push(async move {
+                        (chat, epoch, advance(cx, shard, chat, epoch, attempts).await)
+                    });
+                }
+            }
+        }
+        tokio::select! {
+            Some((chat, epoch, result)) = jobs.next() => {
+                running.remove(&(chat, epoch));
+                if let Err(e) = result {
                     tracing::debug!(%chat, epoch, "could not replace the key yet: {e}");
                 }
-            };
-            futures::stream::iter(step).for_each_concurrent(JOBS_MAX, each).await;
+                continue;
+            }
+            _ = news.changed(), if round_ms.is_none() => {}
+            () = &mut pause, if round_ms.is_none() => {
+                pause.set(sleep_ms(ROUND_MS));
+                cx.deleters.remove_expired(cx.clock.wall());
+                attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
+            }
         }
-        overdue.0.set(overdue_ms as f64 / 1e3);
-        tokio::select! {
-            _ = news.changed() => {}
-            () = sleep_ms(ROUND_MS) => {}
-        }
+        round_ms = Some(cx.clock.wall());
     }
 }
 
@@ -113,7 +131,9 @@ async fn advance(
         let policy = shard.view(|kv| cx.policy(kv, &next.split.policy))?;
         // The outbox delivers the remaining shares. Only a key that can never open is given up.
         let is_recent = cx.clock.wall().abs_diff(next.split.intent_ms) < RESPLIT_MS;
-        if is_recent || policy.is_some_and(|policy| policy.satisfied_by(&live)) {
+        // Under a former policy, it might wait for a custodian that was replaced.
+        let is_current = shard.view(read::meta)?.policy == Some(next.split.policy);
+        if is_current && (is_recent || policy.is_some_and(|policy| policy.satisfied_by(&live))) {
             return Ok(());
         }
     }
@@ -175,6 +195,7 @@ impl RekeyJob<'_> {
                 Ok(Some((survivors, UnsealedKeys::collect(kv, &mut opener, epoch)?)))
             })
         };
+        let _permit = LIST_MAKERS.acquire().await;
         blocking(collect).await??.ok_or_else(|| not_done("the epoch has changed"))
     }
 
@@ -205,7 +226,10 @@ impl RekeyJob<'_> {
             (!d.what.ends_epochs() && cx.clock.wall() < d.ends_ms()).then_some(row.statement)
         });
         let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
-        let mandate = mandate.ok_or_else(|| not_done("it waits until a member reads the epoch"))?;
+        if attempt > 0 || mandate.is_none() {
+            cx.deleters.want(old.chat, epoch, old.key_id);
+        }
+        let mandate = mandate.ok_or_else(|| not_done("it waits until a member uses the chat"))?;
         let authority = Authority::Mandate(Arc::new(mandate));
         let found = gather(cx, new_lease_key(), authority, vec![split]).await.pop();
         let (split, quorum) = found.ok_or_else(|| not_done("no custodian was asked"))?;

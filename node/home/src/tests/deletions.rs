@@ -2,15 +2,17 @@
 
 use super::accounts::{ANNA, BORIS};
 use super::world::{Mode, World, append, caller, content, id, policy, until, wall};
+use crate::access;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{BlobId, ChatId};
+use quorate_home::deletion::read::rekey;
 use quorate_http::home_api::{HomeApi, HomeError, Perform};
 use quorate_protocol::api::objects::BeginUpload;
 use quorate_protocol::api::{
     self, DeletionLevel, GetDeletion, KeyStage, PostDeletion, ShareStatus,
 };
-use quorate_protocol::peer::Refusal;
+use quorate_protocol::peer::{Reason, Refusal};
 use std::sync::atomic::Ordering;
 
 const WAIT_MS: u64 = 60_000;
@@ -198,4 +200,65 @@ async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
     let deletion = submit(&w, &hers, false).await.unwrap().id;
     let shown = w.home().perform(BORIS.calls(&[chat]), GetDeletion { chat, deletion }).await;
     assert!(matches!(shown, Err(HomeError::NotFound { .. })), "{shown:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_outlives_its_nodes_leadership_leaves_no_lease() {
+    let (w, chat) = written().await;
+    let parts = &w.homes[0].parts;
+    let who = access::admit(parts, &caller(), GrantAction::Write, Some(chat)).await.unwrap();
+    let key = parts.current_key(chat, 0).unwrap();
+    w.drop_leases();
+    assert!(parts.exact_key(key, 0, Reason::Write, &who).await.is_ok(), "the control");
+    w.elect(2);
+    until("the lease ends", WAIT_MS, || parts.leases.get(&key).is_none()).await;
+    assert!(parts.exact_key(key, 0, Reason::Write, &who).await.is_err());
+    assert_eq!(parts.leases.metrics().0, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_mandate_any_request_of_a_member_brings_the_old_key() {
+    let (w, chat) = written().await;
+    let each = |exhausted| {
+        for custodian in policy().custodians() {
+            w.net.get(&custodian).exhausted = exhausted;
+        }
+    };
+    w.drop_leases();
+    each(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
+    // A statement `clear` releases no key, and the new leader has not seen its signer's grant.
+    let d = ANNA.deletion(chat, DeletionScope::Clear, &[]);
+    submit(&w, &d, true).await.unwrap();
+    w.elect(2);
+    each(None);
+    let deadline = wall() + WAIT_MS;
+    while wait_for(&w, &d, |_| true).await.keys[0].stage == KeyStage::Opening {
+        assert!(w.all(chat).await.is_empty() && wall() < deadline);
+        crate::shard::sleep_ms(10).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
+    let (w, chat) = written().await;
+    let (parts, d) = (&w.homes[0].parts, of_messages(chat, &[1]));
+    let lock = &parts.deleters.chats.get(chat);
+    let held = lock.lock().await;
+    let waiting = |n: usize| {
+        until("they queue", WAIT_MS, move || std::sync::Arc::strong_count(lock) == 2 + n)
+    };
+    // Both run in this task, so the deletion is in the lock's queue before the edit begins.
+    let request = PostDeletion { statement: ANNA.sign_deletion(&d), now: false };
+    let edit = async {
+        waiting(1).await;
+        w.homes[0].edit(caller(), chat, 1, 0, ("late".into(), content("late"))).await
+    };
+    let release = async {
+        waiting(2).await;
+        drop(held);
+    };
+    let (deleted, edited, ()) =
+        tokio::join!(w.homes[0].delete(caller(), chat, request), edit, release);
+    assert!(deleted.is_ok() && matches!(edited, Err(HomeError::NotFound { .. })), "{edited:?}");
+    assert_eq!(parts.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
 }

@@ -5,7 +5,7 @@ mod timers;
 use crate::access::{self, AuthorizedCaller};
 use crate::context::{Context, blocking};
 use crate::data_keys::DataKeys;
-use crate::error::{OperationError, Result, invalid, not_found, rejected};
+use crate::error::{OperationError, Result, invalid, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
@@ -23,7 +23,7 @@ use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{
     Deletion, DeletionList, DeletionPlan, DeletionProof, DeletionTarget, GetDeletion,
-    GetDeletionProof, ListDeletions, PlanDeletion, ShareStatus, SubmitDeletion,
+    GetDeletionProof, ListDeletions, PlanDeletion, ReportSignature, ShareStatus, SubmitDeletion,
 };
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;
@@ -63,7 +63,10 @@ impl LeaderOperation for SubmitDeletion {
         let who = leader.writer(chat).await?;
         let (mandate, command) = command(leader, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
-        let (index, repeated) = match leader.shard.propose(step).await? {
+        let edits = leader.deleters.chats.get(chat).lock_owned().await;
+        let outcome = leader.shard.propose(step).await?;
+        drop(edits);
+        let (index, repeated) = match outcome {
             (index, Reply::DeletionRecorded { repeated, .. }) => (index, repeated),
             (_, Reply::NotFound) => return Err(nothing_to_delete(&chat)),
             (_, other) => return Err(rejected("deletion", other)),
@@ -162,9 +165,8 @@ impl LeaderOperation for GetDeletion {
         ShardRef::Chat(self.chat)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let Self { chat, deletion } = self;
-        let (index, proof) = GetDeletionProof { chat, deletion }.run(leader).await?;
-        Ok((index, proof.deletion))
+        let account = signer(leader, &self.chat).await?;
+        Ok((leader.index, show(leader, self.chat, account, self.deletion).await?.deletion))
     }
 }
 
@@ -175,7 +177,13 @@ impl LeaderOperation for GetDeletionProof {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let account = signer(leader, &self.chat).await?;
-        Ok((leader.index, show(leader, self.chat, account, self.deletion).await?))
+        let mut proof = show(leader, self.chat, account, self.deletion).await?;
+        proof.home_signature.at_ms = leader.clock.wall();
+        let bytes = proof.report_bytes(&leader.config.deployment);
+        let signed = leader.transport.attest(&bytes).map_err(not_done)?;
+        proof.home_signature.certificate = hex::encode(signed.certificate);
+        proof.home_signature.signature = hex::encode(signed.signature);
+        Ok((leader.index, proof))
     }
 }
 
@@ -206,9 +214,10 @@ fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProo
         Ok((found, admins.until_ms))
     })?;
     let (mut keys, attestations): (Vec<_>, Vec<_>) = found.into_iter().unzip();
-    let trusted = cx.transport.custodians();
+    let (mut trusted, active) = (cx.transport.custodians(), cx.active_policy());
+    trusted.retain(|custodian, _| !active.lost.contains(custodian));
     for (custodian, status) in keys.iter_mut().flat_map(|key| &mut key.shares) {
-        // Operators declare a custodian lost by removing its descriptor.
+        // Operators declare a custodian lost in a move, or by removing its descriptor.
         if status.destroyed_ms().is_none() && !trusted.contains_key(custodian) {
             *status = ShareStatus::Lost;
         }
@@ -219,7 +228,8 @@ fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProo
         ..Deletion::new(&mandate, row.at_ms)
     };
     let (statement, attestations) = (Statement::from(&row.statement), attestations.concat());
-    Ok(DeletionProof { statement, deletion: facts.with_keys(keys), attestations })
+    let (deletion, home_signature) = (facts.with_keys(keys), ReportSignature::default());
+    Ok(DeletionProof { statement, deletion, attestations, home_signature })
 }
 
 fn parse(statement: &Envelope) -> Result<Mandate> {

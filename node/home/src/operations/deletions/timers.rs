@@ -159,6 +159,8 @@ async fn fetch_admin_keys(
         let split = leader.shard.view(|kv| admin_key(kv, &id))?;
         splits.push(KeySplit::of(
             leader,
+            chat,
+            id.epoch,
             split.ok_or_else(|| not_done("an admin key has just expired"))?,
         )?);
     }
