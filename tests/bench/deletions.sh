@@ -74,8 +74,10 @@ insert into message
     from (select n, gen_random_bytes(16) iv from generate_series(4096, ($epochs + 1) * 4096 - 1) n) rows;
 vacuum analyze;
 SQL
-# The first run fills Quorate.
-{ delete_q; delete_pg 0; } >>"$dir/logs/bench"
+# The first run fills Quorate. It has no list of record keys to reuse, so it reads every record.
+flush_pg
+record "first deletions" delete_q
+record "PostgreSQL, first" delete_pg 0
 wait $waiting
 flush_pg
 
@@ -101,6 +103,7 @@ done
 
 table
 compare "deletions a second, until unreadable" deletions PostgreSQL ≥ 2
+compare "the same for the first deletion in each epoch" "first deletions" "PostgreSQL, first"
 compare "kB written for a deletion, on all nodes" "deletions, kB" "PostgreSQL, kB" ≤ 0.2
 compare "hiding a message, p99 in ms" hidden edits ≤ 1.5
 compare "seconds until one deletion is unreadable" window "" ≤ 60

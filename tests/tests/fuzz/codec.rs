@@ -4,7 +4,7 @@ use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::GrantRefusal;
+use quorate_authz::grant::{ADMIN_EPOCH, GrantRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{self, ChatChange, ChatGenesis, ChatKind, ChatPayload};
 use quorate_authz::service::{ServiceKey, service_id};
@@ -105,6 +105,7 @@ fn statement() -> StatementRequest {
 pub(crate) fn custodian_request() -> Target {
     let mut rng = FuzzRng::new(0, "corpus", 0);
     let item = |rng: &mut FuzzRng, n: u8| SealedItem {
+        origin: [0; 16],
         chat: ChatId([n; 32]),
         epoch: u32::from(n) << 9,
         key_id: KeyId([n; 16]),
@@ -180,6 +181,7 @@ pub(crate) fn custodian_request() -> Target {
 
 fn attestation() -> Attestation {
     Attestation {
+        earlier: Vec::new(),
         custodian: name("ch"),
         chat: ChatId([1; 32]),
         epoch: 3,
@@ -347,10 +349,15 @@ pub(crate) fn deletion_proof() -> Target {
         stage: api::KeyStage::Erasing,
         shares: [(name("is"), api::ShareStatus::Destroyed { at_ms: 1 })].into(),
         reduced_fault_tolerance: None,
+        other_splits: Vec::new(),
     };
     let deletion = api::Deletion::new(&mandate, 1).with_keys(vec![key]);
-    let proof =
-        api::DeletionProof { statement: (&statement).into(), deletion, attestations: vec![signed] };
+    let proof = api::DeletionProof {
+        statement: (&statement).into(),
+        deletion,
+        attestations: vec![signed],
+        home_signature: api::ReportSignature::default(),
+    };
     let log_keys = ["br", "ch", "is"].map(|c| (name(c), log_key.public())).into();
     let check = move |bytes: &[u8]| {
         let Ok(proof) = serde_json::from_slice::<api::DeletionProof>(bytes) else { return false };
@@ -435,11 +442,23 @@ fn script() -> Vec<Command> {
             first: 0,
             records: (0..3).map(|n| record(&mut rng, n)).collect(),
         }),
-        Command::EditMessage(EditMessage {
-            key,
-            message: 1,
-            revision: 0,
-            record: record(&mut rng, 9),
+        Command::Deletion(DeletionStep::Edit(
+            Box::new(EditMessage { key, message: 1, revision: 0, record: record(&mut rng, 9) }),
+            deletion(DeletionScope::Former, vec![1]),
+        )),
+        Command::Timer(TimerStep::AdminKey {
+            split: EpochIntent {
+                epoch: ADMIN_EPOCH,
+                key_id: KeyId([4; 16]),
+                expires_ms: Some(1_800_000_000_020),
+                ..split.clone()
+            },
+            keys: vec![SealedRecordKey { id: 1, revision: 0, sealed: rng.bytes(85) }],
+        }),
+        Command::Timer(TimerStep::SetTtl { chat, by: AccountId([6; 32]), ttl_s: Some(1) }),
+        Command::Timer(TimerStep::Seen {
+            deletion: deletion(DeletionScope::Anyone, vec![2]),
+            ttl_s: 1,
         }),
         Command::ResealProfile(quorate_home::command::ResealProfile {
             key,
@@ -471,6 +490,9 @@ fn script() -> Vec<Command> {
         Command::Deletion(DeletionStep::Record(deletion(DeletionScope::Clear, Vec::new()))),
         Command::Deletion(DeletionStep::DropGarbage),
         Command::Sweep,
+        Command::SetTimeBack,
+        Command::CloseAccount(AccountId([6; 32])),
+        Command::EndIfOrphaned(chat),
     ]
 }
 

@@ -189,6 +189,7 @@ fn script() -> Vec<Vec<u8>> {
     let key = |n: u8| key(&member, n);
     let (kind, version, fingerprint) = (KeyKind::Wrapping, 1, [4; 32]);
     let item = |rng: &mut FuzzRng, n: u8| StoreItem {
+        origin: [0; 16],
         chat: key(n).chat,
         epoch: EPOCH + u32::from(n == 3),
         key_id: key(n).key_id,
@@ -234,6 +235,10 @@ fn script() -> Vec<Vec<u8>> {
         vec![erase(&member)],
         vec![by_quorum(&operator, Action::EndHold { chat: member.chat })],
         vec![erase(&member), Command::Audits(quorate_custody::Audits::ExpireFields)],
+        vec![Command::CloseAccount(quorate_custody::CloseAccount {
+            account: member.account,
+            agreed: [name("ch"), name("is")].into(),
+        })],
         vec![Command::DropVersion(DropVersion { kind, version })],
         vec![Command::EraseOpenings(EraseOpenings {
             operator: operator.clone(),

@@ -3,13 +3,14 @@
 use crate::command::{Conflict, ConflictReason, Reply};
 use crate::deletion::plan::former_epochs;
 use crate::deletion::read::rekey;
-use crate::deletion::rows::{RekeyRow, epoch_prefix, former_key};
+use crate::deletion::rows::{RekeyRow, block_bit, epoch_prefix, former_key};
 use crate::deletion::timers::Timer;
 use crate::limits::EXTRA_EPOCHS_MAX;
+use crate::moves::state::KeyClass;
 use crate::read;
-use crate::rows::{self, ChatRow, KvResult, Meta};
+use crate::rows::{self, ChatRow, EpochRow, KvResult, Meta};
 use quorate_core::types::kv::{Kv, Position, Row};
-use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs, codec};
 use quorate_protocol::peer::KeyRef;
 
 pub(super) struct Context<'a> {
@@ -38,9 +39,22 @@ impl Context<'_> {
         rows::put(self.kv, &epoch_prefix(rows::table::REKEY, chat, epoch), row)
     }
     /// Notes that the epoch's key opens something that is no longer stored.
-    pub fn count_removal(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
-        let row = self.rekey(chat, epoch)?;
-        self.put_rekey(chat, epoch, &RekeyRow { removals: row.removals + 1, ..row })
+    ///
+    /// If a record has left the epoch or changed, `message` must name it.
+    pub fn count_removal(
+        &mut self,
+        chat: &ChatId,
+        epoch: EpochNo,
+        message: Option<MessageId>,
+    ) -> KvResult<()> {
+        let mut row = self.rekey(chat, epoch)?;
+        row.removals += 1;
+        row.changed_blocks |= message.map_or(0, block_bit);
+        self.put_rekey(chat, epoch, &row)
+    }
+    /// Adds the epoch to the next deletion or edit of a member who may read it.
+    pub fn await_statement(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
+        self.kv.put(&epoch_prefix(rows::table::UNNAMED_EPOCH, chat, epoch), &[])
     }
     /// Notes that old raft entries hold a version of message `id` under a key of `epoch`.
     pub fn note_copy(&mut self, chat: &ChatId, id: MessageId, epoch: EpochNo) -> KvResult<()> {
@@ -49,7 +63,7 @@ impl Context<'_> {
             epochs.pop_first();
         }
         rows::put(self.kv, &former_key(chat, id), &epochs)?;
-        self.count_removal(chat, epoch)
+        self.count_removal(chat, epoch, Some(id))
     }
     /// Notes that old raft entries hold records under `key` that were never stored.
     ///
@@ -65,6 +79,16 @@ impl Context<'_> {
         let row = self.rekey(&key.chat, split.epoch)?;
         let row = RekeyRow { stained: true, removals: row.removals + 1, ..row };
         self.put_rekey(&key.chat, split.epoch, &row)
+    }
+    /// Changes the number of live keys in the class of `row`.
+    pub fn count_key(&mut self, row: &EpochRow, change: i64) -> KvResult<()> {
+        let (mark, unproven) = (row.history.mark, row.history.fallback.is_some());
+        let class = KeyClass { policy: row.policy, mark, unproven };
+        let key = rows::key(rows::table::KEY_COUNT, &[&codec::encode(rows::ROW_VERSION, &class)]);
+        match rows::get::<u64>(self.kv, &key)?.unwrap_or(0).saturating_add_signed(change) {
+            0 => self.kv.delete(&key),
+            count => rows::put(self.kv, &key, &count),
+        }
     }
     pub fn put_chat(&mut self, chat: &ChatId, row: &ChatRow) -> KvResult<()> {
         rows::put(self.kv, &rows::chat_key(chat), row)

@@ -96,7 +96,7 @@ pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
             }
             Timer::Object(upload) => drop(objects::step(cx, UploadStep::Abandon(upload))?),
             Timer::Seen(of) => delete_seen(cx, &of)?,
-            Timer::Epoch(chat, epoch) => drop(rekey::end_epoch(cx, &chat, epoch, None)?),
+            Timer::Epoch(chat, epoch) => rekey::end_epoch(cx, &chat, epoch, None)?,
             Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
             Timer::Retired(id) => erasure::forget(cx, id)?,
             Timer::Row(key) => cx.kv.delete(&key)?,

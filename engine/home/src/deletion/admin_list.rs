@@ -9,7 +9,7 @@ use super::rows::{DeletionRow, epoch_prefix, retired_suffix};
 use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
-use crate::rows::{self, KvResult, RecordRow, field, table};
+use crate::rows::{self, EpochRow, KvResult, RecordRow, field, table};
 use quorate_authz::deletion::Deletion;
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
@@ -61,7 +61,7 @@ pub(crate) fn admin_row_key(id: &RetiredKeyId) -> Vec<u8> {
 }
 
 /// Returns the key split of an admin key that is not retired.
-pub fn admin_key(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<EpochIntent>> {
+pub fn admin_key(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<EpochRow>> {
     rows::get(kv, &admin_row_key(id))
 }
 
@@ -170,8 +170,8 @@ pub struct AdminAccess {
 
 pub fn admin_access(kv: &dyn KvRead, d: &Deletion, row: &DeletionRow) -> KvResult<AdminAccess> {
     let (mut access, sweep_ms) = (AdminAccess::default(), read::meta(kv)?.sweep_ms);
-    for (epoch, _) in row.epochs.iter().filter(|_| d.what.ends_epochs()) {
-        access.retired.extend(admin_keys(kv, table::RETIRED, &d.chat, *epoch)?);
+    for (epoch, _) in row.all_epochs().filter(|_| d.what.ends_epochs()) {
+        access.retired.extend(admin_keys(kv, table::RETIRED, &d.chat, epoch)?);
     }
     for id in &d.messages {
         let prefix = rows::key(table::REMOVED, &[&d.chat.0, &id.to_be_bytes()]);

@@ -1,8 +1,8 @@
 //! Finds the key of a record, and builds an epoch's list of record keys.
 
-use super::rows::{ListPartRow, epoch_prefix, list_key};
+use super::rows::{BLOCK_IDS, ListPartRow, RekeyRow, block_bit, epoch_prefix, list_key};
 use crate::command::{EpochIntent, ListPart, RekeyIntent};
-use crate::limits::EPOCH_RECORDS_MAX;
+use crate::limits::{EPOCH_RECORDS_MAX, LIST_PARTS_MAX};
 use crate::objects::{ObjectHead, ObjectRef, ObjectRow};
 use crate::read;
 use crate::rows::{self, KvResult, RecordRow, missing, table};
@@ -12,10 +12,10 @@ use quorate_core::crypto::message::record_keys::{
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{BlobId, DataKey, DeploymentId, EpochNo, KeyId, MessageId};
+use quorate_core::types::{BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId};
 use quorate_protocol::peer::KeyRef;
 use rand_core::CryptoRng;
-use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// A record or an object's wrapped key, with the data key that encrypted it.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ pub struct Opener {
     key: KeyRef,
     subkeys: Subkeys,
     list_key: ListKey,
-    /// The part of the list that was used last.
+    /// The parts of the list that were loaded last.
     part: Vec<(ListItem, RecordKey)>,
 }
 
@@ -81,16 +81,28 @@ impl Opener {
         if let Some(key) = self.known_key(of) {
             return Ok(Some(key));
         }
+        self.load(kv, of.item, 1)?;
+        Ok(self.known_key(of))
+    }
+
+    /// Opens up to `count` parts of the list, beginning with the one that would contain `from`.
+    ///
+    /// Returns how many parts the whole list has, or 0 if none was found.
+    fn load(&mut self, kv: &dyn KvRead, from: ListItem, count: usize) -> KvResult<u32> {
         let (deployment, KeyRef { chat, key_id }) = (self.deployment, self.key);
         let end = rows::prefix_end(&rows::key(table::KEY_LIST, &[&key_id.0]));
-        let Some((key, value)) = kv.scan(&list_key(&key_id, of.item), &end, 1, false)?.pop() else {
-            return Ok(None);
-        };
-        let ListPartRow { epoch, part, parts, removals, sealed } = rows::decode(&key, &value)?;
-        let at = ListBinding { deployment, chat, epoch, key_id, part, parts, removals };
-        let damaged = |_| KvError(format!("part {part} of the list of key {key_id} is damaged"));
-        self.part = self.list_key.open(&at, &sealed).map_err(damaged)?;
-        Ok(self.known_key(of))
+        let found = kv.scan(&list_key(&key_id, from), &end, count, false)?;
+        self.part = Vec::with_capacity(found.len() * PART_KEYS_MAX);
+        let mut total = 0;
+        for (key, value) in found {
+            let ListPartRow { epoch, part, parts, removals, sealed } = rows::decode(&key, &value)?;
+            let at = ListBinding { deployment, chat, epoch, key_id, part, parts, removals };
+            let damaged =
+                |_| KvError(format!("part {part} of the list of key {key_id} is damaged"));
+            self.part.extend(self.list_key.open(&at, &sealed).map_err(damaged)?);
+            total = parts;
+        }
+        Ok(total)
     }
 }
 
@@ -105,25 +117,39 @@ pub struct Survivors {
 
 impl Survivors {
     /// Collects them from one view. Returns `None` if the epoch is open or has another key.
+    ///
+    /// Reading records is the largest cost of a deletion, so unchanged blocks come from the old list.
     pub fn collect(kv: &dyn KvRead, opener: &mut Opener) -> KvResult<Option<Self>> {
         let (replaces, deployment, chat) = (opener.key, opener.deployment, opener.key.chat);
         let closed = read::epoch_of(kv, &replaces)?.filter(|(_, row)| row.closed_ms.is_some());
         let Some((epoch, row)) = closed else { return Ok(None) };
-        let removals = super::read::rekey(kv, &chat, epoch)?.removals;
-        let mut keys = Vec::new();
+        let RekeyRow { removals, changed_blocks, .. } = super::read::rekey(kv, &chat, epoch)?;
+        let (appended, others) = candidates(kv, &chat, epoch, row.first)?;
+        let parts = opener.load(kv, ListItem::Record(0, 0), LIST_PARTS_MAX)?;
+        if opener.part.len().div_ceil(PART_KEYS_MAX) != parts as usize {
+            return Err(missing("part of a list of record keys", &chat));
+        }
+        let is_reused = |item: &ListItem| matches!(item, ListItem::Record(id, _) if appended.contains(id) && changed_blocks & block_bit(*id) == 0);
+        let last_listed = opener.part.iter().rev().find_map(|(item, _)| match item {
+            ListItem::Record(id, _) => Some(*id),
+            ListItem::Object(_) => None,
+        });
+        let (mut fresh, mut ranges, mut from) = (Vec::new(), Vec::new(), appended.start);
+        while from < appended.end {
+            let to = appended.end.min((from + 1).next_multiple_of(BLOCK_IDS));
+            if changed_blocks & block_bit(from) != 0 || last_listed < Some(to - 1) {
+                ranges.push(from..to);
+            }
+            from = to;
+        }
         let mut add = |of: Ciphertext<'_>| -> KvResult<()> {
-            let key = opener.record_key(kv, of)?;
-            keys.push((of.item, key.ok_or_else(|| missing("key of a record", &chat))?));
+            let key = opener.known_key(of).ok_or_else(|| missing("key of a record", &chat))?;
+            fresh.push((of.item, key));
             Ok(())
         };
-        for item in candidates(kv, &replaces, epoch, row.first)? {
+        for item in others {
             match item {
-                ListItem::Record(id, _) => {
-                    let row: Option<RecordRow> = rows::get(kv, &rows::record_key(&chat, id))?;
-                    if let Some(row) = row.filter(|row| row.epoch == epoch) {
-                        add(Ciphertext::record(id, &row))?;
-                    }
-                }
+                ListItem::Record(id, _) => ranges.push(id..id + 1),
                 ListItem::Object(blob) => {
                     let of = ObjectRef { chat, blob };
                     let object = rows::get::<ObjectRow>(kv, &rows::object_key(table::OBJECT, &of))?;
@@ -134,11 +160,18 @@ impl Survivors {
                 }
             }
         }
-        if planted("list-keeps-deleted") {
-            keys.append(&mut opener.part);
-            keys.sort_by_key(|(item, _)| *item);
-            keys.dedup_by_key(|(item, _)| *item);
+        for ids in ranges {
+            let found = read::records(kv, &chat, ids, BLOCK_IDS as usize)?;
+            let mut own = found.iter().filter(|(_, row)| row.epoch == epoch);
+            own.try_for_each(|(id, row)| add(Ciphertext::record(*id, row)))?;
         }
+        let mut keys = std::mem::take(&mut opener.part);
+        if !planted("list-keeps-deleted") {
+            keys.retain(|(item, _)| is_reused(item));
+        }
+        keys.append(&mut fresh);
+        keys.sort_by_key(|(item, _)| *item);
+        keys.dedup_by_key(|(item, _)| *item);
         Ok(Some(Self { replaces, deployment, removals, keys }))
     }
 
@@ -163,27 +196,26 @@ impl Survivors {
     }
 }
 
-/// Lists the records, at revision 0, and the objects that may be in an epoch.
-fn candidates(
+/// Returns the messages that may have been appended in an epoch, and all else that it may contain.
+pub(crate) fn candidates(
     kv: &dyn KvRead,
-    key: &KeyRef,
+    chat: &ChatId,
     epoch: EpochNo,
     first: MessageId,
-) -> KvResult<BTreeSet<ListItem>> {
-    let mut items = BTreeSet::from([ListItem::Record(0, 0)]);
-    if read::is_cleared(kv, &key.chat, epoch)? {
-        return Ok(items);
+) -> KvResult<(Range<MessageId>, Vec<ListItem>)> {
+    let mut others = vec![ListItem::Record(0, 0)];
+    if read::is_cleared(kv, chat, epoch)? {
+        return Ok((Range::default(), others));
     }
-    let end = match read::epoch(kv, &key.chat, epoch.saturating_add(1))? {
+    let end = match read::epoch(kv, chat, epoch.saturating_add(1))? {
         Some(next) if next.opened_ms.is_some() => next.first,
-        _ => read::chat(kv, &key.chat)?.map_or(first, |chat| chat.next),
+        _ => read::chat(kv, chat)?.map_or(first, |chat| chat.next),
     };
-    // The next epoch's row is gone a year after it expired.
-    items.extend((first..end).take(EPOCH_RECORDS_MAX as usize).map(|id| ListItem::Record(id, 0)));
-    let prefix = epoch_prefix(table::EPOCH_ITEM, &key.chat, epoch);
-    items.extend(rows::scan(kv, &prefix, None, EPOCH_RECORDS_MAX as usize, |row, _| {
+    let prefix = epoch_prefix(table::EPOCH_ITEM, chat, epoch);
+    others.extend(rows::scan(kv, &prefix, None, EPOCH_RECORDS_MAX as usize, |row, _| {
         let item = ListItem::parse(&row[prefix.len()..]);
-        Ok(item.ok_or_else(|| missing("item of an epoch", &key.chat))?.0)
+        Ok(item.ok_or_else(|| missing("item of an epoch", chat))?.0)
     })?);
-    Ok(items)
+    // The next epoch's row is gone a year after it expired.
+    Ok((first.max(1)..end.min(first + u64::from(EPOCH_RECORDS_MAX)), others))
 }

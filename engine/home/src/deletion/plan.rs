@@ -115,7 +115,7 @@ impl Plan {
     fn add_hidden(&mut self, kv: &dyn KvRead, s: &Selection, chat: &ChatRow) -> KvResult<bool> {
         let members = read::members(kv, &s.chat, None, 2)?.into_iter();
         let partner = match members.map(|(account, _)| account).find(|other| *other != s.account) {
-            Some(other) if !rows::CLOSURES.is_closed(kv, &other)? => Some(other),
+            Some(other) if !CLOSURES.is_closed(kv, &other)? => Some(other),
             _ => None,
         };
         for &(first, last) in &s.ranges {
@@ -131,10 +131,8 @@ impl Plan {
             while at < end && self.messages.len() <= DELETED_AT_ONCE_MAX {
                 let unseen = match partner {
                     _ if !chat.head.kind.has_fixed_members() => None,
-                    Some(partner) if !CLOSURES.is_closed(kv, &partner)? => {
-                        hidden_range(kv, &s.chat, &partner, at)?
-                    }
-                    _ => Some((at, end)),
+                    Some(partner) => hidden_range(kv, &s.chat, &partner, at)?,
+                    None => Some((at, end)),
                 };
                 let (from, to) =
                     unseen.map_or((end, end), |(a, b)| (a.clamp(at, end), end.min(b + 1)));
@@ -171,6 +169,14 @@ impl Plan {
         // However many epochs are stained, a single message must remain deletable.
         let most = EXTRA_EPOCHS_MAX * (self.messages.len() + s.objects.len());
         self.epochs.extend(stained.into_iter().rev().take(most));
+        if !self.epochs.is_empty() {
+            let room = DELETION_EPOCHS_MAX.saturating_sub(self.epochs.len()).min(EXTRA_EPOCHS_MAX);
+            let [from, to] =
+                [joined, EpochNo::MAX].map(|at| epoch_prefix(table::UNNAMED_EPOCH, &s.chat, at));
+            for (key, _) in kv.scan(&from, &to, room, false)? {
+                self.epochs.insert(EpochNo::from_be_bytes(rows::tail(&key, 33)?));
+            }
+        }
         Ok(())
     }
 }

@@ -141,7 +141,23 @@ pub fn can_switch(kv: &dyn KvRead, row: &RekeyRow) -> KvResult<bool> {
 
 /// Retired keys that are not yet erasable, with the log index and time of their retirement.
 pub fn unreplicated(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
-    rows::scan(kv, &[table::UNREPLICATED], None, limit, |key, value| {
+    waiting(kv, table::UNREPLICATED, limit)
+}
+
+/// Like [`unreplicated`], for keys whose wait for a backup is over.
+pub fn backed_up(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
+    let (backup, mut found) = (read::meta(kv)?.backup, Vec::new());
+    for key @ (index, since_ms, _) in waiting(kv, table::AWAITS_BACKUP, limit)? {
+        if backup.needs(index) && !has_waited(kv, since_ms)? {
+            break;
+        }
+        found.push(key);
+    }
+    Ok(found)
+}
+
+fn waiting(kv: &dyn KvRead, queue: u8, limit: usize) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
+    rows::scan(kv, &[queue], None, limit, |key, value| {
         Ok((u64::from_be_bytes(field(key, 1)?), rows::decode(key, value)?, retired_id(key, 9)?))
     })
 }
@@ -188,7 +204,8 @@ pub fn erasure(
     Ok(Some((EraseKey { epoch, key_id, successor }, causes.collect())))
 }
 
-/// Whether rows of cleared or deleted chats wait to be dropped.
+/// Whether epochs or rows of cleared or deleted chats are left.
 pub fn has_garbage(kv: &dyn KvRead) -> KvResult<bool> {
-    Ok(!rows::scan(kv, &[table::GARBAGE], None, 1, |_, _| Ok(()))?.is_empty())
+    let count = |table| rows::scan(kv, &[table], None, 1, |_, _| Ok(())).map(|found| found.len());
+    Ok(count(table::GARBAGE)? + count(table::ENDING)? > 0)
 }

@@ -1,6 +1,7 @@
 //! The rows of deletions and of the keys that they replace.
 
 use crate::command::RetiredKeyId;
+use crate::moves::state::Holders;
 use crate::rows::{EpochRow, OpenEpoch, key, table};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::message::record_keys::ListItem;
@@ -23,8 +24,39 @@ pub struct DeletionRow {
     pub at_ms: WallMs,
     /// Each affected epoch, with its number of removals after this deletion.
     pub epochs: Vec<(EpochNo, u64)>,
+    /// For `clear` and `chat`: all other epochs before this one end.
+    pub ends_before: EpochNo,
     /// For `me`: other members still see some of the messages.
     pub kept_by_others: bool,
+}
+
+/// The number of removals that only the end of an epoch covers.
+pub const ALL_REMOVED: u64 = u64::MAX;
+
+impl DeletionRow {
+    /// Returns each affected epoch, with the removals that its key must cover.
+    pub fn all_epochs(&self) -> impl Iterator<Item = (EpochNo, u64)> {
+        let ended = (0..self.ends_before).filter(|n| self.epochs.iter().all(|(kept, _)| kept != n));
+        self.epochs.iter().copied().chain(ended.map(|epoch| (epoch, ALL_REMOVED)))
+    }
+}
+
+/// The epochs of a cleared or deleted chat whose keys are not retired yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndingEpochs {
+    pub chat: ChatId,
+    /// Counts down to 0.
+    pub before: EpochNo,
+    /// The epoch of the profile, which stays.
+    pub except: Option<EpochNo>,
+    pub cause: Option<DeletionId>,
+}
+
+/// Consecutive message ids that share a bit of [`RekeyRow::changed_blocks`].
+pub(crate) const BLOCK_IDS: u64 = 64;
+
+pub(crate) fn block_bit(id: MessageId) -> u64 {
+    1 << (id / BLOCK_IDS % u64::from(u64::BITS))
 }
 
 /// The removals from one epoch, and the replacement of its key. An absent row is the default.
@@ -34,6 +66,8 @@ pub struct RekeyRow {
     pub removals: u64,
     /// The removals that the current key covers.
     pub covers: u64,
+    /// A bit for each block of message ids in which the current list may be out of date.
+    pub changed_blocks: u64,
     /// Old raft entries may hold copies, under a key of this epoch, of records of later epochs.
     pub stained: bool,
     pub pending: Option<PendingRekey>,
@@ -43,6 +77,8 @@ pub struct RekeyRow {
     /// The length of the latest collection window.
     pub window_ms: u64,
     pub switched_ms: WallMs,
+    /// When a whole burst of replacements is allowed again.
+    pub refilled_ms: WallMs,
     /// The deletion that removed all of the epoch.
     pub ended_by: Option<DeletionId>,
 }
@@ -72,10 +108,14 @@ pub struct Successor {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredRow {
     pub policy: PolicyId,
+    /// Who may hold shares from before a move, or from an unfinished one.
+    pub other_holders: Holders,
     /// Empty if the key expired, or the chat ended because its accounts were closed.
     pub causes: Vec<DeletionId>,
-    /// Set once every voter has stored the retirement, or a day has passed.
+    /// Set once every voter and the newest backup have the retirement, or a day has passed.
     pub erasable: bool,
+    /// Only the backup is missing.
+    pub awaits_backup: bool,
     /// Custodians destroy it without a cause, because its expiry has passed.
     pub expired: bool,
     pub retired_ms: WallMs,

@@ -1,7 +1,7 @@
 //! Reports the keys that can still open a deletion's content.
 
 use super::read::{answer, rekey, retired_id};
-use super::rows::{DeletionRow, RetiredRow, epoch_prefix};
+use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow, epoch_prefix};
 use crate::command::RetiredKeyId;
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
@@ -9,7 +9,7 @@ use crate::rows::{self, KvResult, missing, table};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, WallMs};
-use quorate_protocol::api::{KeyStage, OldKey, ShareStatus};
+use quorate_protocol::api::{KeyStage, OldKey, OtherSplit, ShareStatus};
 use quorate_protocol::erasure::{Attestation, EraseOutcome, KeptReason};
 use std::collections::BTreeMap;
 
@@ -34,35 +34,41 @@ pub fn old_keys(
         Ok(policies.entry(id).or_insert(policy).clone())
     };
     let mut keys = Vec::new();
-    for &(epoch, removals) in &deletion.epochs {
-        let Some(current) = read::epoch(kv, chat, epoch)? else { continue };
-        let (state, policy) = (rekey(kv, chat, epoch)?, policy_of(current.policy)?);
+    for (epoch, removals) in deletion.all_epochs() {
+        // After a restore, an epoch may have retired keys but no row.
+        let (current, state) = (read::epoch(kv, chat, epoch)?, rekey(kv, chat, epoch)?);
         let is_replaced = state.covers >= removals;
-        let reduced_fault_tolerance = (is_replaced && current.under_replicated)
-            .then(|| policy.margin_of(&current.acked()).unwrap_or(0) as u32);
+        let mut reduced_fault_tolerance = None;
+        if let Some(row) = current.as_ref().filter(|row| is_replaced && row.under_replicated) {
+            let tolerance = policy_of(row.policy)?.margin_of(&row.acked());
+            reduced_fault_tolerance = Some(tolerance.unwrap_or(0) as u32);
+        }
         let old_key = |key_id, policy, stage| OldKey {
             epoch,
             key_id,
             policy,
             stage,
             shares: BTreeMap::new(),
+            other_splits: Vec::new(),
             reduced_fault_tolerance,
         };
-        if !is_replaced {
+        if let Some(current) = current.filter(|_| !is_replaced) {
             let stage = match &state.pending {
+                _ if removals == ALL_REMOVED => KeyStage::Ending,
+                None => KeyStage::AwaitingStatement,
                 _ if state.successor.is_some() => KeyStage::Splitting,
                 Some(pending) if now_ms < pending.due_ms => KeyStage::Collecting,
-                _ => KeyStage::Opening,
+                Some(_) => KeyStage::Opening,
             };
-            keys.push((old_key(current.key_id, policy, stage), Vec::new()));
+            keys.push((old_key(current.key_id, policy_of(current.policy)?, stage), Vec::new()));
         }
         let from = epoch_prefix(table::RETIRED, chat, epoch);
         let to = [&from[..], &removals.to_be_bytes()].concat();
         for (place, value) in kv.scan(&from, &to, RETIRED_MAX, true)? {
             let row: RetiredRow = rows::decode(&place, &value)?;
-            let stage = if row.erasable { KeyStage::Erasing } else { KeyStage::Replicating };
+            let stage = stage_of(&row);
             let key = old_key(retired_id(&place, 1)?.key_id, policy_of(row.policy)?, stage);
-            keys.push(with_answers(kv, key)?);
+            keys.push(with_answers(kv, &row, key)?);
         }
         if keys.len() > KEYS_MAX {
             keys.sort_by_cached_key(|(key, _)| key.level());
@@ -82,11 +88,20 @@ pub fn old_admin_keys<'a>(
         let Some(row) = super::read::retired(kv, id)? else { continue };
         let (policy, _) =
             read::policy(kv, &row.policy)?.ok_or_else(|| missing("policy", &id.chat))?;
-        let stage = if row.erasable { KeyStage::Erasing } else { KeyStage::Replicating };
+        let stage = stage_of(&row);
         let (RetiredKeyId { epoch, key_id, .. }, shares) = (*id, BTreeMap::new());
         keys.push(with_answers(
             kv,
-            OldKey { epoch, key_id, policy, stage, shares, reduced_fault_tolerance: None },
+            &row,
+            OldKey {
+                epoch,
+                key_id,
+                policy,
+                stage,
+                shares,
+                other_splits: Vec::new(),
+                reduced_fault_tolerance: None,
+            },
         )?);
     }
     keys.sort_by_cached_key(|(key, _)| key.level());
@@ -94,9 +109,25 @@ pub fn old_admin_keys<'a>(
     Ok(keys)
 }
 
-fn with_answers(kv: &dyn KvRead, mut key: OldKey) -> KvResult<(OldKey, Vec<Attestation>)> {
+fn stage_of(row: &RetiredRow) -> KeyStage {
+    match (row.erasable, row.awaits_backup) {
+        (true, _) => KeyStage::Erasing,
+        (false, true) => KeyStage::AwaitingBackup,
+        (false, false) => KeyStage::Replicating,
+    }
+}
+
+fn with_answers(
+    kv: &dyn KvRead,
+    row: &RetiredRow,
+    mut key: OldKey,
+) -> KvResult<(OldKey, Vec<Attestation>)> {
     let mut attestations = Vec::new();
-    for custodian in key.policy.custodians() {
+    for (id, holders) in row.other_holders.clone() {
+        let split = read::policy(kv, &id)?.map(|(policy, _)| OtherSplit { policy, holders });
+        key.other_splits.extend(split);
+    }
+    for custodian in key.custodians() {
         let status = match answer(kv, &key.key_id, &custodian)? {
             None => ShareStatus::Pending,
             Some(EraseOutcome::Kept(KeptReason::Delayed { .. })) => ShareStatus::Deferred,

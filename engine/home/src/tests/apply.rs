@@ -287,21 +287,16 @@ fn an_edit_needs_the_revision_and_is_sealed_under_the_open_key() {
     let (mut shard, key) = ready();
     shard.apply(30, write(key, 1, vec![record(1, "x", 1)]));
     let next = shard.open(40, key.chat, 2);
-    let edit = |key, message, revision, idem: &str, content| {
-        Command::EditMessage(EditMessage {
-            key,
-            message,
-            revision,
-            record: record(message, idem, content),
-        })
+    let mut edit = |now_ms, key, message, idem: &str, content| {
+        let edit =
+            EditMessage { key, message, revision: 0, record: record(message, idem, content) };
+        shard.apply(now_ms, shard.edit_command(edit))
     };
-    assert_eq!(conflict_of(shard.apply(50, edit(key, 1, 0, "e", 5))).0, ConflictReason::NotOpen);
-    assert_eq!(shard.apply(50, edit(next, 9, 0, "e", 5)), Reply::NotFound);
-    let ok = shard.apply(50, edit(next, 1, 0, "e", 5));
-    assert_eq!(written(ok), vec![(1, 1, 50, Repeat::First)]);
-    let again = shard.apply(51, edit(next, 1, 0, "e", 5));
-    assert_eq!(written(again), vec![(1, 1, 50, Repeat::Same)]);
-    let stale = shard.apply(52, edit(next, 1, 0, "f", 6));
+    assert_eq!(conflict_of(edit(50, key, 1, "e", 5)).0, ConflictReason::NotOpen);
+    assert_eq!(edit(50, next, 9, "e", 5), Reply::NotFound);
+    assert_eq!(written(edit(50, next, 1, "e", 5)), vec![(1, 1, 50, Repeat::First)]);
+    assert_eq!(written(edit(51, next, 1, "e", 5)), vec![(1, 1, 50, Repeat::Same)]);
+    let stale = edit(52, next, 1, "f", 6);
     assert_eq!(stale, Reply::RevisionMismatch { current: 1 });
     let row = read::record(&shard.kv, &key.chat, 1).unwrap().unwrap();
     assert_eq!((row.sent_ms, row.edited_ms, row.key_id), (30, Some(50), next.key_id));

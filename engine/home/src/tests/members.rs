@@ -313,7 +313,8 @@ fn a_removal_that_lost_a_race_gets_the_next_number() {
 #[test]
 fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     let (mut shard, chat) = group();
-    let key = shard.open(NOW, chat, 1);
+    // The members join at epoch 3.
+    let [.., key] = [7, 8, 9, 1].map(|key| shard.open(NOW, chat, key));
     let by = |n: u8, id, name| NewRecord {
         account: account(n),
         device: device_id(&public(n)),
@@ -322,7 +323,7 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     shard.apply(NOW, write(key, 0, vec![by(1, 0, "profile"), by(3, 1, "first")]));
     let mut edit = |n, message| {
         let edit = EditMessage { key, message, revision: 0, record: by(n, message, "edit") };
-        shard.apply(NOW, Command::EditMessage(edit))
+        shard.apply(NOW, shard.edit_command(edit))
     };
     assert_eq!(edit(1, 1), Reply::Forbidden(ChatRefusal::NotAuthor));
     assert_eq!(edit(3, 0), Reply::Forbidden(ChatRefusal::NotAdmin));
@@ -343,6 +344,6 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     let row = read::record(&shard.kv, &chat, 0).unwrap().unwrap();
     assert_eq!(
         (row.account, row.device, row.revision, row.epoch),
-        (account(2), device_id(&public(2)), 1, 1)
+        (account(2), device_id(&public(2)), 1, 4)
     );
 }

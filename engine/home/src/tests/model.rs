@@ -261,7 +261,7 @@ impl Run {
         let open = self.model.chats.get(&chat).and_then(|c| c.open);
         let key = open.unwrap_or(0);
         let name = format!("i{idem}");
-        let reply = self.apply(Command::EditMessage(EditMessage {
+        let reply = self.apply(self.shard.edit_command(EditMessage {
             key: self.key(chat, key),
             message,
             revision,

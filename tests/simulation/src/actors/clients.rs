@@ -4,11 +4,15 @@ use crate::PlantedFault;
 use crate::actors::accounts::USERS;
 use crate::checks::facts::Fact;
 use crate::nodes::leader::{Leader, LeaderTicket};
-use crate::world::{DEPLOYMENT, Event, World};
+use crate::world::{DEPLOYMENT, Event, World, home};
+use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, DeviceId, MessageId, Revision};
-use quorate_home::command::{EditMessage, NewRecord, Reply, WriteMessages};
+use quorate_core::types::{ChatId, DeviceId, MessageId, Nonce, Revision};
+use quorate_home::command::{
+    DeletionStep, EditMessage, NewRecord, RecordDeletion, Reply, WriteMessages,
+};
+use quorate_home::deletion::plan::plan;
 use quorate_home::{Command, read};
 use quorate_protocol::peer::KeyRef;
 use rand::Rng;
@@ -195,7 +199,7 @@ impl World {
         };
         let command = match op.want {
             OpKind::Edit(message, revision) => {
-                Command::EditMessage(EditMessage { key, message, revision, record })
+                self.edit_command(l, creator, EditMessage { key, message, revision, record })
             }
             _ => {
                 Command::WriteMessages(WriteMessages { key, first: message, records: vec![record] })
@@ -206,6 +210,38 @@ impl World {
             return self.say(l, id, ClientReply::Written(message, revision));
         }
         self.op_propose(l, id, command);
+    }
+
+    /// Adds the statement that deletes the former content. No simulated leader replaces its key.
+    fn edit_command(&self, l: &Leader, user: usize, edit: EditMessage) -> Command {
+        let (account, device) = (edit.record.account, &self.accounts.users[user].devices[0]);
+        let mut former = Deletion {
+            deployment: DEPLOYMENT,
+            home: home(),
+            chat: edit.key.chat,
+            account,
+            device: device.id,
+            what: DeletionScope::Former,
+            messages: vec![edit.message],
+            range: None,
+            objects: Vec::new(),
+            epochs: Vec::new(),
+            at_ms: self
+                .wall(l.skew_ms)
+                .max(read::meta(self.view(l)).expect("memory does not fail").time_ms),
+            nonce: Nonce(u128::from(edit.revision).to_be_bytes()),
+        };
+        let planned = plan(self.view(l), &(&former).into()).expect("memory does not fail");
+        former.epochs.extend(planned.expect("the message exists").epochs);
+        let former = RecordDeletion {
+            deployment: DEPLOYMENT,
+            home: home(),
+            statement: former.sign(&device.key).expect("well-formed"),
+            account,
+            device: device.public(),
+            now: false,
+        };
+        Command::Deletion(DeletionStep::Edit(Box::new(edit), former))
     }
 
     fn op_propose(&mut self, l: &mut Leader, id: u64, command: Command) {

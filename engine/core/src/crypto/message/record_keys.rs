@@ -30,11 +30,16 @@ pub enum ListItem {
 impl ListItem {
     /// Encodes kind, id and revision. The bytes sort like the items.
     pub fn to_bytes(self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.append_to(&mut bytes);
+        bytes
+    }
+
+    fn append_to(self, out: &mut Vec<u8>) {
+        let mut add = |fields: [&[u8]; 3]| fields.iter().for_each(|f| out.extend_from_slice(f));
         match self {
-            Self::Record(id, revision) => {
-                [&[0][..], &id.to_be_bytes(), &revision.to_be_bytes()].concat()
-            }
-            Self::Object(blob) => [&[1][..], &blob.0, &[0; 4]].concat(),
+            Self::Record(id, revision) => add([&[0], &id.to_be_bytes(), &revision.to_be_bytes()]),
+            Self::Object(blob) => add([&[1], &blob.0, &[0; 4]]),
         }
     }
 
@@ -127,7 +132,7 @@ impl ListKey {
         // A buffer that grows would leave copies of keys behind.
         let mut plain = Zeroizing::new(Vec::with_capacity(keys.len() * ENTRY_BYTES_MAX));
         for (item, key) in keys {
-            plain.extend(item.to_bytes());
+            item.append_to(&mut plain);
             plain.extend_from_slice(key.0.expose());
         }
         aead::seal(self.0.expose(), nonce, &at.associated_data(), &plain)
@@ -140,7 +145,7 @@ impl ListKey {
     ) -> Result<Vec<(ListItem, RecordKey)>, OpenError> {
         let plain =
             aead::open(self.0.expose(), &at.associated_data(), sealed).or(Err(OpenError))?;
-        let (mut keys, mut rest) = (Vec::new(), &plain[..]);
+        let (mut keys, mut rest) = (Vec::with_capacity(PART_KEYS_MAX), &plain[..]);
         while !rest.is_empty() {
             let (item, after) = ListItem::parse(rest).ok_or(OpenError)?;
             let key = after.get(..32).and_then(Secret::from_slice).ok_or(OpenError)?;

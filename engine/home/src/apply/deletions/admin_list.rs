@@ -1,7 +1,8 @@
 //! Adds texts to the admin list, and stores and retires admin keys.
 
-use super::erasure::mark_retired;
+use super::erasure::retire;
 use crate::apply::context::Context;
+use crate::apply::epochs;
 use crate::command::{EpochIntent, Reply, RetiredKeyId, SealedRecordKey};
 use crate::deletion::admin_list::{
     RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys, admin_row_key, text_key,
@@ -11,7 +12,7 @@ use crate::deletion::rows::DeletionId;
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
 use crate::read;
-use crate::rows::{self, KvResult, RecordRow, table};
+use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::{ChatId, EpochNo, MessageId};
 
@@ -59,7 +60,10 @@ pub fn store_key(
         }
     }
     let id = admin_key_id(chat, epoch, split.key_id);
-    rows::put(cx.kv, &admin_row_key(&id), split)?;
+    if admin_key(cx.kv, &id)?.is_none() {
+        let row = epochs::new_split(cx, split.clone(), [0; 32])?;
+        rows::put(cx.kv, &admin_row_key(&id), &EpochRow { opened_ms: Some(cx.now), ..row })?;
+    }
     Timer::AdminKey(id).start(cx.kv, expires_ms)?;
     // The chat was cleared while the key was split. This command's log entry still has the texts' keys.
     if read::is_cleared(cx.kv, &chat, epoch)? {
@@ -71,9 +75,9 @@ pub fn store_key(
 }
 
 pub fn retire_key(cx: &mut Context<'_>, id: RetiredKeyId, causes: &[DeletionId]) -> KvResult<()> {
-    let Some(split) = admin_key(cx.kv, &id)? else { return Ok(()) };
+    let Some(mut split) = admin_key(cx.kv, &id)? else { return Ok(()) };
     cx.kv.delete(&admin_row_key(&id))?;
-    mark_retired(cx, id, (split.policy, split.expires_ms), causes)
+    retire(cx, id, &mut split, causes)
 }
 
 /// Retires the admin keys of an epoch that is cleared.

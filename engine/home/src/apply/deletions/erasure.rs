@@ -1,18 +1,20 @@
 //! Tracks retired keys until every custodian has purged them.
 
 use crate::apply::context::Context;
-use crate::apply::epochs;
+use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
-use crate::deletion::read::{answer, has_waited, retired, unreplicated};
+use crate::deletion::read::{answer, backed_up, has_waited, retired, unreplicated};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
     retired_suffix,
 };
 use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
+use crate::moves::state;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, LeafState, table};
-use quorate_core::types::{CustodianId, PolicyId, WallMs};
+use crate::rows::{self, EpochRow, KvResult, table};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
+use quorate_protocol::backup::RECENT_KEYS_MAX;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
@@ -20,8 +22,8 @@ use std::collections::BTreeSet;
 /// Pause between two looks at a key that is not purged after a year.
 const RECHECK_MS: u64 = 24 * 3600 * 1000;
 
-fn unreplicated_key(index: u64, id: &RetiredKeyId) -> Vec<u8> {
-    rows::key(table::UNREPLICATED, &[&index.to_be_bytes(), &retired_suffix(id)])
+fn waiting_key(queue: u8, index: u64, id: &RetiredKeyId) -> Vec<u8> {
+    rows::key(queue, &[&index.to_be_bytes(), &retired_suffix(id)])
 }
 
 /// Drops a key's list and undelivered shares, and marks it for destruction.
@@ -31,44 +33,40 @@ pub fn retire(
     split: &mut EpochRow,
     causes: &[DeletionId],
 ) -> KvResult<()> {
-    for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
-        leaf.state = LeafState::Expired;
-        if let Some(session) = leaf.session {
-            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &id.key_id))?;
-            cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
-        }
-    }
-    if std::mem::take(&mut split.under_replicated) {
-        epochs::mark_replicated(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch)?;
-    }
+    epochs::stop_delivery(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch, split)?;
     let list = rows::key(table::KEY_LIST, &[&id.key_id.0]);
     for (part, _) in cx.kv.scan(&list, &rows::prefix_end(&list), LIST_PARTS_MAX, false)? {
         cx.kv.delete(&part)?;
     }
-    mark_retired(cx, id, (split.policy, split.expires_ms), causes)
+    moves::release(cx, split)?;
+    let other_holders = state::other_holders(cx.kv, split)?;
+    mark_retired(cx, id, (split.policy, other_holders, split.expires_ms), causes)
 }
 
-pub fn mark_retired(
+fn mark_retired(
     cx: &mut Context<'_>,
     id: RetiredKeyId,
-    (policy, expires_ms): (PolicyId, Option<WallMs>),
+    (policy, other_holders, expires_ms): (PolicyId, state::Holders, Option<WallMs>),
     causes: &[DeletionId],
 ) -> KvResult<()> {
     let expired = expires_ms.is_some_and(|at| at <= cx.meta.sweep_ms);
     let row = RetiredRow {
         policy,
+        other_holders,
         causes: causes.to_vec(),
         erasable: false,
+        awaits_backup: false,
         expired,
         retired_ms: cx.now,
     };
     Timer::Retired(id).start(cx.kv, cx.now.saturating_add(METADATA_MS_MAX))?;
     rows::put(cx.kv, &retired_key(&id), &row)?;
-    rows::put(cx.kv, &unreplicated_key(cx.at.index, &id), &cx.now)
+    rows::put(cx.kv, &waiting_key(table::UNREPLICATED, cx.at.index, &id), &cx.now)
 }
 
 fn custodians(cx: &Context<'_>, row: &RetiredRow) -> KvResult<BTreeSet<CustodianId>> {
-    Ok(read::policy(cx.kv, &row.policy)?.map(|(policy, _)| policy.custodians()).unwrap_or_default())
+    let others = row.other_holders.values().flatten().cloned();
+    Ok(others.chain(state::custodians(cx.kv, &row.policy)?).collect())
 }
 
 pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
@@ -76,15 +74,58 @@ pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
         if retired_at > index && !has_waited(cx.kv, since_ms)? {
             break;
         }
-        cx.kv.delete(&unreplicated_key(retired_at, &id))?;
+        cx.kv.delete(&waiting_key(table::UNREPLICATED, retired_at, &id))?;
         let Some(row) = retired(cx.kv, &id)? else { continue };
-        // Ask those without a share too: it may be in flight, and their tombstone refuses it.
-        for custodian in custodians(cx, &row)? {
-            cx.kv.put(&EraseQueue::Unanswered.key(&custodian, &id), &[])?;
+        // A restore needs the old key only if something in its epoch stays.
+        let is_needed = !row.expired && read::current_key(cx.kv, &id.chat, id.epoch)?.is_some();
+        if is_needed && cx.meta.backup.needs(retired_at) {
+            rows::put(cx.kv, &waiting_key(table::AWAITS_BACKUP, retired_at, &id), &since_ms)?;
+            rows::put(cx.kv, &retired_key(&id), &RetiredRow { awaits_backup: true, ..row })?;
+        } else {
+            mark_erasable(cx, id, row)?;
         }
-        rows::put(cx.kv, &retired_key(&id), &RetiredRow { erasable: true, ..row })?;
     }
     Ok(Reply::Done)
+}
+
+pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
+    for (retired_at, _, id) in backed_up(cx.kv, BATCH_ITEMS_MAX)? {
+        cx.kv.delete(&waiting_key(table::AWAITS_BACKUP, retired_at, &id))?;
+        if let Some(row) = retired(cx.kv, &id)? {
+            mark_erasable(cx, id, row)?;
+        }
+    }
+    Ok(())
+}
+
+/// Retires the keys that a lost home split for an epoch. With that home's disks, they open records.
+pub fn retire_orphans(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    let Some(policy) = cx.meta.policy.filter(|_| !causes.is_empty()) else { return Ok(()) };
+    let prefix = epoch_prefix(table::ORPHAN, chat, epoch);
+    for (key, _) in cx.kv.scan(&prefix, &rows::prefix_end(&prefix), RECENT_KEYS_MAX, false)? {
+        cx.kv.delete(&key)?;
+        let key_id = KeyId(rows::tail(&key, prefix.len())?);
+        mark_retired(
+            cx,
+            RetiredKeyId { chat: *chat, epoch, covers: 0, key_id },
+            (policy, state::Holders::new(), None),
+            causes,
+        )?;
+    }
+    Ok(())
+}
+
+fn mark_erasable(cx: &mut Context<'_>, id: RetiredKeyId, row: RetiredRow) -> KvResult<()> {
+    // Ask those without a share too: it may be in flight, and their tombstone refuses it.
+    for custodian in custodians(cx, &row)? {
+        cx.kv.put(&EraseQueue::Unanswered.key(&custodian, &id), &[])?;
+    }
+    rows::put(cx.kv, &retired_key(&id), &RetiredRow { erasable: true, awaits_backup: false, ..row })
 }
 
 /// Stores answers. The latest one counts, because a restored custodian may hold a share again.

@@ -140,16 +140,21 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
 /// A chat needs no limit on deletions, because each one removes or hides something.
 pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
     let (d, id) = (checked.mandate.deletion(), id_of(&checked.mandate));
+    let last = cx.chat(&d.chat)?.and_then(|chat| chat.last).filter(|_| d.what.ends_epochs());
+    let ends_before = last.map_or(0, |(epoch, _)| epoch + 1);
     let epochs = match d.what {
-        DeletionScope::Chat => end_chat(cx, &d.chat, Some(id))?,
-        DeletionScope::Clear => remove::clear(cx, &d.chat, id)?,
+        DeletionScope::Chat => end_chat(cx, &d.chat, Some(id)).map(|()| Vec::new())?,
+        DeletionScope::Clear => Vec::from_iter(remove::clear(cx, &d.chat, id)?),
         _ => {
             hide(cx, &checked)?;
             let mut epochs = Vec::new();
             for epoch in checked.plan.epochs.union(&checked.plan.out_of_reach) {
-                let count = (*epoch, cx.rekey(&d.chat, *epoch)?.removals);
+                let row = cx.rekey(&d.chat, *epoch)?;
+                let count = (*epoch, row.removals);
                 if d.covers(*epoch) {
                     rekey::schedule(cx, &d.chat, count, id, now)?;
+                } else if row.pending.map_or(row.covers, |pending| pending.removals) < count.1 {
+                    cx.await_statement(&d.chat, *epoch)?;
                 }
                 epochs.push(count);
             }
@@ -158,7 +163,11 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
     };
     let (key, statement) = (deletion_key(&d.chat, &id), checked.mandate.envelope().clone());
     let kept_by_others = checked.plan.kept_by_others;
-    rows::put(cx.kv, &key, &DeletionRow { statement, at_ms: cx.now, epochs, kept_by_others })?;
+    rows::put(
+        cx.kv,
+        &key,
+        &DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others },
+    )?;
     cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
 }

@@ -1,23 +1,28 @@
 //! Replaces an epoch's data key, or retires it without a successor.
 
 use super::admin_list;
-use super::erasure::retire;
+use super::erasure::{retire, retire_orphans};
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{RekeyIntent, Reply, RetiredKeyId};
 use crate::deletion::read::can_switch;
 use crate::deletion::rows::{
-    DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor, due_key, list_key,
+    ALL_REMOVED, DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor, due_key, epoch_prefix,
+    list_key,
 };
-use crate::limits::{COLLECTION_MS_MAX, COLLECTION_MS_MIN, LIST_PARTS_MAX};
+use crate::limits::{
+    COLLECTION_MS_MAX, COLLECTION_MS_MIN, LIST_PARTS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS,
+};
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, OpenEpoch, missing};
+use crate::rows::{self, EpochRow, KvResult, OpenEpoch, missing, table};
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
 use quorate_core::types::{ChatId, EpochNo};
 use quorate_protocol::peer::KeyRef;
 
 /// Statements that are remembered as the causes of one replacement.
 const CAUSES_MAX: usize = 8;
+/// How far ahead [`RekeyRow::refilled_ms`] may be for a replacement to begin at once.
+const BURST_MS: u64 = (REKEY_BURST_MAX - 1) * REKEY_INTERVAL_MS;
 
 /// Ensures that an epoch gets a key that covers `removals`. `now` ends the collection window.
 pub fn schedule(
@@ -30,6 +35,9 @@ pub fn schedule(
     let mut row = cx.rekey(chat, epoch)?;
     if row.covers >= removals {
         return Ok(());
+    }
+    if removals == row.removals {
+        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
     }
     let mut pending = match take_pending(cx, chat, epoch, &mut row)? {
         Some(pending) => pending,
@@ -73,7 +81,8 @@ fn put_pending(
     mut pending: PendingRekey,
 ) -> KvResult<()> {
     if pending.urgent > row.covers {
-        pending.due_ms = pending.due_ms.min(cx.now);
+        let wait_ms = row.refilled_ms.saturating_sub(cx.now).saturating_sub(BURST_MS);
+        pending.due_ms = pending.due_ms.min(cx.now.saturating_add(wait_ms.min(REKEY_INTERVAL_MS)));
         // A window that was skipped does not lengthen the next one.
         row.window_ms = 0;
     }
@@ -157,10 +166,17 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     };
     let id = RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id: old.key_id };
     retire(cx, id, &mut old, &pending.causes)?;
-    let EpochRow { key_id, policy, check, leaves, .. } = split;
-    let new = EpochRow { key_id, policy, check, leaves, term: cx.at.term, ..old };
+    retire_orphans(cx, chat, epoch, &pending.causes)?;
+    let EpochRow { key_id, policy, check, leaves, history, .. } = split;
+    let new = EpochRow { key_id, policy, check, leaves, history, term: cx.at.term, ..old };
     install(cx, chat, epoch, new, row.paused.take())?;
     (row.covers, row.switched_ms) = (covers, cx.now);
+    let refilled_ms = row.refilled_ms.clamp(cx.now, cx.now.saturating_add(BURST_MS));
+    row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
+    if covers == row.removals {
+        row.changed_blocks = 0;
+        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
+    }
     match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
         // These deletions came after the list was made.
         Some(pending) => {
@@ -199,13 +215,14 @@ fn install(
     rows::put(cx.kv, &rows::epoch_key(id, epoch), &row)
 }
 
-/// Retires the keys of an epoch of which nothing stays. Returns it with its number of removals.
+/// Retires the keys of an epoch of which nothing stays.
 pub fn end_epoch(
     cx: &mut Context<'_>,
     chat: &ChatId,
     epoch: EpochNo,
     cause: Option<DeletionId>,
-) -> KvResult<(EpochNo, u64)> {
+) -> KvResult<()> {
+    retire_orphans(cx, chat, epoch, cause.as_slice())?;
     if let Some(key_id) = read::current_key(cx.kv, chat, epoch)? {
         epochs::close(cx, KeyRef { chat: *chat, key_id })?;
         let mut old = read::epoch(cx.kv, chat, epoch)?.ok_or_else(|| missing("epoch", chat))?;
@@ -215,8 +232,9 @@ pub fn end_epoch(
         admin_list::clear(cx, chat, epoch, cause.as_slice())?;
         retire(cx, RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id }, &mut old, &[])?;
         rows::put(cx.kv, &rows::epoch_key(chat, epoch), &EpochRow { ended: true, ..old })?;
-        let (removals, covers) = (row.removals + 1, u64::MAX);
+        let (removals, covers) = (row.removals + 1, ALL_REMOVED);
+        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
         cx.put_rekey(chat, epoch, &RekeyRow { removals, covers, ended_by: cause, ..row })?;
     }
-    Ok((epoch, cx.rekey(chat, epoch)?.removals))
+    Ok(())
 }

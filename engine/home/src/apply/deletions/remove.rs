@@ -1,23 +1,29 @@
 //! Removes messages, objects and whole chats from the visible state.
 //!
 //! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
+//! They also retire the keys of its older epochs.
 
 use super::{admin_list, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
 use crate::deletion::admin_list::text_key;
 use crate::deletion::read::hidden_range;
-use crate::deletion::rows::{DeletionId, epoch_prefix, former_key, hidden_key, item_key};
+use crate::deletion::rows::{
+    DeletionId, EndingEpochs, epoch_prefix, former_key, hidden_key, item_key,
+};
 use crate::events::{self, Removal};
+use crate::limits::IDEMPOTENCY_MS_MAX;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
-use crate::rows::{self, ClearedRow, KvResult, RecordRow, table};
+use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordRow, table};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
 use quorate_protocol::peer::KeyRef;
 
 /// Rows that one command drops.
 const GARBAGE_ROWS_MAX: usize = 1024;
+/// Epochs of a chat that one command ends.
+const ENDED_EPOCHS_MAX: EpochNo = 64;
 /// Rows held in memory at a time.
 const STEP: usize = 64;
 /// Tables whose keys begin with a chat, and whose rows go with it.
@@ -46,7 +52,10 @@ pub fn remove_message(
     cx.kv.delete(&former_key(chat, id))?;
     cx.kv.delete(&item_key(chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
-    cx.count_removal(chat, row.epoch)?;
+    cx.count_removal(chat, row.epoch, Some(id))?;
+    if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
+        cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
+    }
     Ok(Some(row))
 }
 
@@ -58,10 +67,11 @@ pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     cx.kv.delete(&rows::object_key(table::MANIFEST, of))?;
     let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
     if rows::get(cx.kv, &name)? == Some(of.blob) {
-        cx.kv.delete(&name)?;
+        // Until then, a repeated upload cannot bring the object back.
+        cx.forget_at(cx.now.saturating_add(IDEMPOTENCY_MS_MAX), &name)?;
     }
     objects::discard(cx, of, row.head.epoch)?;
-    cx.count_removal(&of.chat, row.head.epoch)
+    cx.count_removal(&of.chat, row.head.epoch, None)
 }
 
 /// Hides messages from one account. Ranges that touch are merged.
@@ -80,37 +90,44 @@ pub fn hide_from(
     rows::put(cx.kv, &hidden_key(chat, account, last), &first)
 }
 
-/// Removes everything but the profile. Returns each epoch with its number of removals.
+/// Removes everything but the profile. Returns the profile's epoch with its number of removals.
 pub fn clear(
     cx: &mut Context<'_>,
     chat: &ChatId,
     cause: DeletionId,
-) -> KvResult<Vec<(EpochNo, u64)>> {
+) -> KvResult<Option<(EpochNo, u64)>> {
     let profile = rows::get::<RecordRow>(cx.kv, &rows::record_key(chat, 0))?.map(|row| row.epoch);
-    let Some(cleared) = hide_all(cx, chat)? else { return Ok(Vec::new()) };
+    let Some(cleared) = hide_all(cx, chat)? else { return Ok(None) };
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
-    let clear_epoch = |epoch| {
-        if Some(epoch) != profile {
-            return rekey::end_epoch(cx, chat, epoch, Some(cause));
-        }
-        admin_list::clear(cx, chat, epoch, &[cause])?;
-        cx.count_removal(chat, epoch)?;
-        let count = (epoch, cx.rekey(chat, epoch)?.removals);
-        rekey::schedule(cx, chat, count, cause, true).map(|()| count)
-    };
-    (0..=cleared.last_epoch).map(clear_epoch).collect()
+    let before = cleared.last_epoch + 1;
+    end_epochs(cx, EndingEpochs { chat: *chat, before, except: profile, cause: Some(cause) })?;
+    let Some(epoch) = profile else { return Ok(None) };
+    admin_list::clear(cx, chat, epoch, &[cause])?;
+    cx.count_removal(chat, epoch, None)?;
+    let count = (epoch, cx.rekey(chat, epoch)?.removals);
+    rekey::schedule(cx, chat, count, cause, true).map(|()| Some(count))
 }
 
-/// Removes a chat, and refuses its id for ever. Returns each epoch with its number of removals.
+/// Ends the newest of these epochs, and queues the others behind those of other chats.
+fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
+    let before = ending.before.saturating_sub(ENDED_EPOCHS_MAX);
+    for epoch in (before..ending.before).filter(|epoch| Some(*epoch) != ending.except) {
+        rekey::end_epoch(cx, &ending.chat, epoch, ending.cause)?;
+    }
+    if before == 0 {
+        return Ok(());
+    }
+    let [time, index] = [cx.now, cx.at.index].map(u64::to_be_bytes);
+    let key = rows::key(table::ENDING, &[&time, &ending.chat.0, &index]);
+    rows::put(cx.kv, &key, &EndingEpochs { before, ..ending })
+}
+
+/// Removes a chat, and refuses its id for ever.
 ///
 /// `cause` is `None` if the chat ends because its accounts were closed.
-pub fn end_chat(
-    cx: &mut Context<'_>,
-    chat: &ChatId,
-    cause: Option<DeletionId>,
-) -> KvResult<Vec<(EpochNo, u64)>> {
-    let Some(row) = cx.chat(chat)? else { return Ok(Vec::new()) };
+pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) -> KvResult<()> {
+    let Some(row) = cx.chat(chat)? else { return Ok(()) };
     if let Some((_, key_id)) = row.intent {
         epochs::abandon(cx, KeyRef { chat: *chat, key_id })?;
     }
@@ -126,13 +143,15 @@ pub fn end_chat(
     }
     cx.kv.delete(&rows::chat_key(chat))?;
     cx.meta.chats = cx.meta.chats.saturating_sub(1);
-    let epochs = row.last.into_iter().flat_map(|(last, _)| 0..=last);
-    epochs.map(|epoch| rekey::end_epoch(cx, chat, epoch, cause)).collect()
+    let before = row.last.map_or(0, |(last, _)| last + 1);
+    end_epochs(cx, EndingEpochs { chat: *chat, before, except: None, cause })
 }
 
 /// Hides all messages and objects, ends the uploads, and closes the last epoch for good.
 fn hide_all(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
-    let Some(row) = cx.chat(chat)? else { return Ok(None) };
+    let Some(mut row) = cx.chat(chat)? else { return Ok(None) };
+    row.deleted = row.next.saturating_sub(1);
+    cx.put_chat(chat, &row)?;
     if let Some((_, key_id)) = row.last {
         epochs::close(cx, KeyRef { chat: *chat, key_id })?;
     }
@@ -154,6 +173,11 @@ fn add_garbage(cx: &mut Context<'_>, from: &[u8], to: &[u8]) -> KvResult<()> {
 }
 
 pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
+    if let Some((key, value)) = cx.kv.scan(&[table::ENDING], &[table::ENDING + 1], 1, false)?.pop()
+    {
+        cx.kv.delete(&key)?;
+        end_epochs(cx, rows::decode(&key, &value)?)?;
+    }
     for _ in 0..GARBAGE_ROWS_MAX / STEP {
         let first = cx.kv.scan(&[table::GARBAGE], &[table::GARBAGE + 1], 1, false)?.pop();
         let Some((range, to)) = first else { break };

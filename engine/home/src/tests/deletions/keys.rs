@@ -4,7 +4,9 @@ use super::scene::Scene;
 use crate::command::{Command, DeletionStep, KeySplitState, Reply};
 use crate::deletion::read as deleted;
 use crate::tests::fixtures::*;
-use crate::{COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_WAIT_MS_MAX, read};
+use crate::{
+    COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS, REKEY_WAIT_MS_MAX, read,
+};
 use proptest::prelude::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Former};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
@@ -146,6 +148,55 @@ fn a_statement_names_no_epoch_whose_old_keys_are_purged_and_forgotten() {
     assert_eq!(s.statement(1, Anyone, &[1]).epochs, [1]);
 }
 
+#[test]
+fn after_a_burst_deletions_without_a_window_share_one_new_key_in_each_interval() {
+    let mut s = Scene::dialogue();
+    let delete_one = |s: &mut Scene| {
+        let message = s.write(1, &s.shard.index.to_string());
+        let id = s.delete(1, Anyone, &[message]);
+        s.finish();
+        id
+    };
+    for _ in 0..REKEY_BURST_MAX {
+        let id = delete_one(&mut s);
+        assert_eq!(s.level(&id), Purged);
+    }
+    for _ in 0..2 {
+        let (keys, first) = (s.holders.len(), delete_one(&mut s));
+        s.now += REKEY_INTERVAL_MS - 1;
+        let second = delete_one(&mut s);
+        assert_eq!(s.level(&first), Hidden);
+        s.now += 1;
+        s.finish();
+        assert_eq!((s.level(&second), s.holders.len()), (Purged, keys + 1));
+    }
+}
+
+#[test]
+fn a_list_that_reuses_the_old_one_opens_exactly_what_stays() {
+    let mut s = Scene::dialogue();
+    let append = |s: &mut Scene, count| {
+        (0..count).for_each(|_| _ = s.write(1, &s.row().next.to_string()));
+    };
+    let check = |s: &mut Scene| {
+        s.finish();
+        assert_eq!(s.exposed(), s.texts(1).into_iter().collect());
+    };
+    append(&mut s, 127);
+    s.delete(1, Anyone, &[63]);
+    // Another block changes after the list was made.
+    assert!(s.work() && s.work());
+    s.delete(1, Anyone, &[64]);
+    check(&mut s);
+    append(&mut s, 1);
+    s.edit(&s.statement(1, Former, &[1]), (1, 0), "in the same epoch").unwrap();
+    check(&mut s);
+    append(&mut s, 1);
+    s.next_epoch();
+    s.edit(&s.statement(1, Former, &[127]), (127, 0), "in the next epoch").unwrap();
+    check(&mut s);
+}
+
 /// The texts that each visible message ever had or nearly got, with the current one last.
 type Versions = BTreeMap<u64, Vec<String>>;
 
@@ -171,6 +222,7 @@ proptest! {
         let (mut s, mut live, mut gone) = (Scene::dialogue(), Versions::new(), Vec::new());
         for (n, (op, pick)) in ops.into_iter().chain([(99, 0)]).enumerate() {
             let text = n.to_string();
+            s.now += REKEY_INTERVAL_MS;
             match (op, live.keys().copied().nth(pick % live.len().max(1))) {
                 (0..4, _) => drop(live.insert(write_after_attempt(&mut s, &text, pick % 6), vec![text])),
                 (4..6, Some(id)) => gone.push((s.delete(2, Anyone, &[id]), live.remove(&id).unwrap())),
@@ -201,5 +253,6 @@ proptest! {
         }
         prop_assert!(gone.iter().all(|(id, _)| s.level(id) == Purged));
         prop_assert_eq!(read::meta(&s.shard.kv).unwrap().records, live.len() as u64 + 1);
+        prop_assert_eq!(s.row().next - s.row().deleted, live.len() as u64 + 1);
     }
 }

@@ -1,6 +1,8 @@
 //! Deletions in a shard's state.
 
+mod backups;
 mod keys;
+mod moves;
 mod scene;
 mod statements;
 mod timers;

@@ -164,29 +164,12 @@ impl Scene {
         }
     }
 
-    /// Builds a statement with the epochs that the home plans.
     pub fn statement(&self, by: u8, what: DeletionScope, messages: &[MessageId]) -> Deletion {
-        self.planned(Deletion {
-            deployment: DEPLOYMENT,
-            home: HomeId::new("ae").unwrap(),
-            chat: self.chat,
-            account: account(by),
-            device: device_id(&public(by)),
-            what,
-            messages: messages.to_vec(),
-            range: None,
-            objects: Vec::new(),
-            epochs: vec![0],
-            at_ms: self.now,
-            nonce: Nonce(u128::from(self.shard.index).to_be_bytes()),
-        })
+        Deletion { at_ms: self.now, ..statement(&self.shard, self.chat, by, what, messages) }
     }
 
     pub fn planned(&self, d: Deletion) -> Deletion {
-        match plan::plan(&self.shard.kv, &(&d).into()).unwrap() {
-            Ok(plan) => Deletion { epochs: Vec::from_iter(plan.epochs), ..d },
-            Err(_) => d,
-        }
+        planned(&self.shard, d)
     }
 
     pub fn submit(&mut self, d: &Deletion, now: bool) -> Result<DeletionId, String> {
@@ -249,6 +232,7 @@ impl Scene {
         let RetiredKeyId { chat, epoch, key_id, .. } = id;
         self.holders.entry(key_id).or_default().remove(&custodian);
         let attested = Attestation {
+            earlier: Vec::new(),
             custodian: custodian.clone(),
             chat,
             epoch,
@@ -364,5 +348,46 @@ pub fn outcome(command: &RecordDeletion, reply: Reply) -> Result<DeletionId, Str
         }),
         Reply::Refused(why) => Err(why.code),
         other => Err(format!("{other:?}")),
+    }
+}
+
+/// Builds a statement with the epochs that the home plans.
+fn statement(
+    shard: &Shard,
+    chat: ChatId,
+    by: u8,
+    what: DeletionScope,
+    messages: &[MessageId],
+) -> Deletion {
+    let d = Deletion {
+        deployment: DEPLOYMENT,
+        home: HomeId::new("ae").unwrap(),
+        chat,
+        account: account(by),
+        device: device_id(&public(by)),
+        what,
+        messages: messages.to_vec(),
+        range: None,
+        objects: Vec::new(),
+        epochs: vec![0],
+        at_ms: read::meta(&shard.kv).unwrap().time_ms,
+        nonce: Nonce(u128::from(shard.index).to_be_bytes()),
+    };
+    planned(shard, d)
+}
+
+fn planned(shard: &Shard, d: Deletion) -> Deletion {
+    match plan::plan(&shard.kv, &(&d).into()).unwrap() {
+        Ok(plan) => Deletion { epochs: Vec::from_iter(plan.epochs), ..d },
+        Err(_) => d,
+    }
+}
+
+impl Shard {
+    /// Adds the statement that deletes an edit's former content.
+    pub fn edit_command(&self, edit: EditMessage) -> Command {
+        let by = edit.record.account.0[0];
+        let former = statement(self, edit.key.chat, by, DeletionScope::Former, &[edit.message]);
+        Command::Deletion(DeletionStep::Edit(Box::new(edit), signed(&former, by, false)))
     }
 }

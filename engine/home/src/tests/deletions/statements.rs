@@ -13,7 +13,8 @@ use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement};
 use quorate_authz::standing::Role;
 use quorate_core::types::{BlobId, ChatId, HomeId};
-use quorate_protocol::api::DeletionLevel::Purged;
+use quorate_protocol::api::DeletionLevel::{Hidden, Purged};
+use quorate_protocol::api::KeyStage;
 
 /// A group with account 1's message "a" in epoch 0, then "b" of member 2 and "c" in epoch 1.
 fn group() -> Scene {
@@ -193,9 +194,63 @@ fn a_deletion_covers_an_edit_that_arrived_after_its_author_was_removed() {
     let (key, record) = (s.next_epoch(), s.seal(2, (2, 1), "late"));
     change_members(&mut s, ChatChange::Remove { account: account(2) });
     let edit = EditMessage { key, message: 2, revision: 0, record };
-    assert!(matches!(s.apply(Command::EditMessage(edit)), Reply::Forbidden(_)));
+    assert!(matches!(s.apply(s.shard.edit_command(edit)), Reply::Forbidden(_)));
     assert!(s.exposed().contains("late"), "the control");
     s.delete(1, Anyone, &[2]);
     s.finish();
     assert!(s.exposed().iter().eq(["a", "c", "profile"]));
+}
+
+#[test]
+fn the_next_statement_covers_an_edit_that_followed_its_messages_deletion() {
+    let mut s = group();
+    let (key, record) = (s.next_epoch(), s.seal(2, (2, 1), "late"));
+    let edit = s.shard.edit_command(EditMessage { key, message: 2, revision: 0, record });
+    s.delete(1, Anyone, &[2]);
+    assert_eq!(s.apply(edit), Reply::NotFound);
+    s.finish();
+    assert!(s.exposed().contains("late"), "the control");
+    s.delete(1, Anyone, &[1]);
+    s.finish();
+    assert!(s.exposed().iter().eq(["c", "profile"]));
+}
+
+#[test]
+fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
+    let mut s = group();
+    let refused = s.edit(&s.statement(1, Former, &[1]), (1, 7), "refused in epoch 1");
+    assert!(refused.is_err());
+    change_members(
+        &mut s,
+        ChatChange::Add { account: account(3), role: Role::Admin, from_epoch: 2 },
+    );
+    s.next_epoch();
+    s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
+    let id = s.delete(3, Anyone, &[1]);
+    s.finish();
+    assert!(s.old_keys(&id).iter().any(|key| key.stage == KeyStage::AwaitingStatement));
+    let other = s.write(2, "d");
+    assert_eq!(s.statement(3, Anyone, &[other]).epochs, [2]);
+    s.delete(2, Own, &[other]);
+    s.finish();
+    assert_eq!((s.level(&id), rows_of(&s, table::UNNAMED_EPOCH)), (Purged, 0));
+    assert!(s.exposed().iter().eq(["b", "c", "profile"]));
+}
+
+#[test]
+fn the_epochs_of_a_long_chat_end_over_several_commands() {
+    let mut long = group();
+    (0..70).for_each(|_| _ = long.next_epoch());
+    for (what, left) in [(Clear, &["profile"][..]), (Chat, &[])] {
+        let mut s = long.clone();
+        let id = s.delete(1, what, &[]);
+        assert_eq!((s.texts(1).len(), rows_of(&s, table::RETIRED)), (left.len(), 64));
+        while s.work_on_keys() {}
+        s.step(DeletionStep::Replicated { index: s.shard.index });
+        while s.erase_one() {}
+        assert!(s.exposed().contains("b") && s.level(&id) == Hidden);
+        s.finish();
+        assert_eq!((s.level(&id), s.old_keys(&id).len()), (Purged, 72));
+        assert_eq!(Vec::from_iter(s.exposed()), left);
+    }
 }
