@@ -3,7 +3,7 @@
 //! An upload sends only chunks that the home lacks. A download goes to a `.partial` file, which is renamed
 //! when it is complete.
 
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::directory::{self, Directory, PartialFile, escape};
 use crate::exit::{Exit, Failure};
 use bytes::Bytes;
@@ -22,6 +22,8 @@ const RANGES_AT_ONCE: usize = 3;
 const RANGE_BYTES_MIN: u64 = 4 << 20;
 /// Length of an idempotency key, in hex characters.
 const KEY_CHARS: usize = 32;
+/// Deleted copies of a file that an upload skips. The home remembers them for 7 days.
+const DELETED_COPIES_MAX: usize = 1024;
 
 /// Is called with the number of bytes that were transferred.
 pub type Progress<'a> = &'a (dyn Fn(u64) + Send + Sync);
@@ -33,6 +35,8 @@ pub struct Source {
     pub path: PathBuf,
     /// Idempotency key: the same key continues the upload, or finds its object.
     pub key: String,
+    /// The key only identifies the file. If its object was deleted, the file is uploaded again.
+    pub is_key_derived: bool,
     /// Name of the object.
     pub name: Option<String>,
     /// Media type of the object.
@@ -47,7 +51,8 @@ impl Source {
         let unreadable = |e| Failure::file("read", path, &e);
         let full = escape(path.canonicalize().map_err(unreadable)?.as_os_str().as_encoded_bytes());
         let version = version(&path.metadata().map_err(unreadable)?);
-        Ok(Self::with_key(path, key(secret, &format!("{version} {full}"))))
+        let key = key(secret, &format!("{version} {full}"));
+        Ok(Self { is_key_derived: true, ..Self::with_key(path, key) })
     }
 
     /// Uploads a file under its own name, with the given idempotency key.
@@ -57,6 +62,7 @@ impl Source {
         Self {
             path: path.to_owned(),
             key,
+            is_key_derived: false,
             name,
             media_type: media_type(path).map(str::to_owned),
             seen_ttl_s: None,
@@ -150,7 +156,7 @@ pub async fn put_open(
         let what = format!("{} is not a regular file", source.path.display());
         return Err(Failure::usage(what, "give a file; a directory or pipe has no length"));
     }
-    let request = BeginUpload {
+    let mut request = BeginUpload {
         idempotency_key: source.key.clone(),
         length: about.len(),
         chunk_bytes: None,
@@ -158,7 +164,15 @@ pub async fn put_open(
         media_type: source.media_type.clone(),
         seen_ttl_s: source.seen_ttl_s,
     };
-    let upload = client.begin_upload(chat, &request).await?;
+    let mut copies = (1..=DELETED_COPIES_MAX).filter(|_| source.is_key_derived);
+    let upload = loop {
+        match (client.begin_upload(chat, &request).await, copies.next()) {
+            (Err(ClientError::Problem(p)), Some(n)) if p.code == "upload_deleted" => {
+                request.idempotency_key = format!("{}-{n}", source.key);
+            }
+            (result, _) => break result?,
+        }
+    };
     if !upload.complete {
         let (file, chunk) = (Arc::new(file), u64::from(upload.chunk_bytes));
         let there = |i: &u32| upload.has(*i);

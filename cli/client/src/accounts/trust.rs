@@ -12,6 +12,7 @@ use quorate_core::policy::{Policy, load};
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::layout::Layout;
+use quorate_net::pki::attest::{Attestation, attested_by};
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::peer::{SignedTip, UNCONFIRMED};
@@ -26,6 +27,7 @@ const SETS_SHOWN_MAX: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub struct TrustedCustodians {
     deployment: DeploymentId,
+    home: Option<Arc<Descriptor>>,
     log_keys: BTreeMap<CustodianId, [u8; 32]>,
     policies: Vec<Policy>,
 }
@@ -99,6 +101,7 @@ impl TrustedCustodians {
         let key = |(id, d): (CustodianId, Arc<Descriptor>)| Some((id, d.log_key?.0));
         Ok(Self {
             deployment: home.deployment,
+            home: Some(home.clone()),
             log_keys: trust.custodians().into_iter().filter_map(key).collect(),
             policies: file.policies.into_values().map(|n| n.policy).collect(),
         })
@@ -149,7 +152,8 @@ impl TrustedCustodians {
 
     /// Verifies a proof offline. Returns the deletion with the level that its attestations support.
     pub fn verify_deletion(&self, proof: &DeletionProof) -> Result<Deletion, Failure> {
-        proof.verify(&self.deployment, &self.log_keys, &self.policies).map_err(|why| {
+        let verified = proof.verify(&self.deployment, &self.log_keys, &self.policies);
+        self.verify_report(proof).and(verified.map_err(|e| e.to_string())).map_err(|why| {
             let next =
                 "check that the descriptors are this deployment's; if so, the proof was modified";
             Failure::new(
@@ -159,6 +163,16 @@ impl TrustedCustodians {
                 next,
             )
         })
+    }
+
+    /// Without the home's signature, anybody could attach real attestations to their own statement.
+    fn verify_report(&self, proof: &DeletionProof) -> Result<(), String> {
+        let home = self.home.as_ref().ok_or("the home's descriptor is missing")?;
+        let (signed, bytes) = (&proof.home_signature, proof.report_bytes(&self.deployment));
+        let [certificate, signature] = [&signed.certificate, &signed.signature]
+            .map(|text| hex::decode(text).unwrap_or_default());
+        let node = attested_by(home, signed.at_ms, &bytes, &Attestation { certificate, signature });
+        node.map(drop).map_err(|e| format!("the home did not sign its report: {e}"))
     }
 
     fn verify(&self, chain: ChainId, ack: &StatementAck) -> Option<CustodianId> {
@@ -201,9 +215,13 @@ impl Acceptance {
         if self.done && (self.sufficient || !gives_access) {
             return Ok(());
         }
+        let state = match self.refused.iter().any(|(_, code, _)| code == UNCONFIRMED) {
+            true => "may be in force already",
+            false => "is not done",
+        };
         let mut what = match self.confirmed.join(", ").as_str() {
-            "" => format!("{name} is not done: no custodian has confirmed it"),
-            some => format!("{name} is not done: only {some} confirmed it"),
+            "" => format!("{name} {state}: no custodian has confirmed it"),
+            some => format!("{name} {state}: only {some} confirmed it"),
         };
         for (custodian, code, reason) in &self.refused {
             what += &match code == UNCONFIRMED {
@@ -257,6 +275,7 @@ mod tests {
         let log_key = |(n, name): (usize, &&str)| (id(name), key(n as u8).public());
         TrustedCustodians {
             deployment: DeploymentId([1; 16]),
+            home: None,
             log_keys: NAMES.iter().enumerate().map(log_key).collect(),
             policies: vec![Policy::new(structure, identities.collect()).unwrap()],
         }

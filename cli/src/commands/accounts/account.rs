@@ -71,6 +71,10 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         }
     };
     let mut session = Session::open(context)?;
+    if change == AccountChange::Close && session.keystore.closed {
+        let value = serde_json::json!({"done": true, "repeated": true});
+        return context.done(&value, || "The account was already closed.".to_owned());
+    }
     let secret = present_secret(&session, secret_fd).await?;
     session.change(change, secret.as_slice(), &text).await
 }

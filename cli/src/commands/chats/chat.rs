@@ -157,8 +157,11 @@ async fn list(
         let rows = all.chats.iter().map(|c| {
             let state = if c.under_replicated { "under-replicated" } else { "" };
             let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
-            let (messages, epochs) = (c.messages.to_string(), c.epochs.to_string());
-            let title = title.unwrap_or_default().to_owned();
+            let (messages, epochs) =
+                (c.messages.saturating_sub(c.deleted).to_string(), c.epochs.to_string());
+            // The table pads every row to the longest title, and a stranger can choose one.
+            let title =
+                title.unwrap_or_default().chars().take(80).collect::<String>().replace('\n', " ");
             [
                 c.id.clone(),
                 c.kind.clone(),
@@ -175,7 +178,8 @@ async fn list(
 }
 
 fn describe(chat: &Chat) -> String {
-    let Chat { id, kind, messages, epochs, .. } = chat;
+    let Chat { id, kind, epochs, .. } = chat;
+    let messages = chat.messages.saturating_sub(chat.deleted);
     let public = if chat.public { ", public" } else { "" };
     let created = time(chat.created_ms);
     let mut out = format!(

@@ -95,6 +95,7 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             source.name = name.or(source.name);
             source.media_type = media_type.or(source.media_type);
             source.seen_ttl_s = seen_ttl;
+            source.is_key_derived = key.is_none();
             source.key = key.unwrap_or(source.key);
             let object = put(&chat.to_string(), &source, quiet, context).await?;
             context.done(&object, || object.id.clone())

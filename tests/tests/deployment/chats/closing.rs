@@ -209,6 +209,7 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     // A dialogue goes when its other side closes, or leaves.
     assert_eq!(world.quorate_as("bo", &["account", "close"]).code, Some(2));
     act(world, "bo", &["account", "close", "--yes"]);
+    assert_eq!(act(world, "bo", &["account", "close", "--yes"])["repeated"], true);
     wait_for_shares(world, &CUSTODIANS, 2);
     act(world, "cem", &["chat", "leave", &with_cem]);
     wait_for_shares(world, &CUSTODIANS, 1);

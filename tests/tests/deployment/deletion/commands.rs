@@ -1,7 +1,12 @@
 //! The commands that delete: their effect, their output and their exit codes.
 
 use crate::world::{Ran, World, eventually, node, run, topology};
+use quorate_authz::deletion::Deletion;
+use quorate_authz::identity::device_id;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::PublicKey;
 use quorate_protocol::api::events::Event;
+use quorate_protocol::api::registry::Statement;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -87,6 +92,7 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     assert_eq!((&again["id"], &again["deleted"]), (&json!(5), &json!(true)));
     anna.destroy("message delete CHAT 4-9");
     assert_eq!(boris.history(2), "b c");
+    assert!(boris.exits(0, "chat show CHAT").out.contains("messages: 3\n"));
 
     let kept = anna.exits(3, &format!("message delete CHAT 1-2 --for-me {UNREADABLE}"));
     assert!(kept.err.contains("their copy") && kept.err.contains("without --for-me"), "{kept:?}");
@@ -130,6 +136,22 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
     assert!(own.err.contains("48 hours") && own.out.contains("admins:"), "{own:?}");
     admin.destroy("message delete CHAT 3");
     assert_eq!([admin.history(9), member.history(9)], ["a", "a"]);
+
+    // A spammer names the admin's file, to have it deleted with the message.
+    let put = format!("object put CHAT {} --quiet", admin.world.scratch().join("x").display());
+    let file = admin.id(&put);
+    member.exits(
+        0,
+        &format!("message send CHAT --content {}", json!({"quorate:files": {"file": file}})),
+    );
+    assert!(admin.exits(0, "message delete CHAT 4 --with-files").err.contains(&file));
+    assert_eq!(admin.exits(0, &format!("object get CHAT {file} --out -")).out, "x");
+
+    // A repeated upload brings nothing back, but the same file can be sent again.
+    let keyed = admin.id(&format!("{put} --key once"));
+    admin.exits(0, &format!("object delete CHAT {file} {keyed}"));
+    assert!(admin.exits(5, &format!("{put} --key once")).err.contains("then deleted"));
+    assert_ne!(admin.id(&put), file);
 }
 
 #[test]
@@ -202,9 +224,17 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     let dir = world.dir().to_str().unwrap();
     let shown = run("quorate", &["--deployment", dir, "deletion", "verify", proof.as_str()]);
     assert!(shown.out.contains(signed["device"].as_str().unwrap()), "{shown:?}");
-    for (field, value, code) in
-        [("/attestations/0/purged", json!(true), 1), ("/attestations", json!([]), 3)]
-    {
+    // A stranger signs that the other message was deleted, and attaches the real attestations.
+    let stranger = SigningKey::generate(&mut rand::rng());
+    let device = device_id(&PublicKey(stranger.public()));
+    let foreign = Deletion { device, messages: vec![2], ..serde_json::from_value(signed).unwrap() };
+    let foreign = Statement::from(&foreign.sign(&stranger).unwrap());
+    for (field, value, code) in [
+        ("/statement", json!(foreign), 1),
+        ("/deletion/recorded_ms", json!(1), 1),
+        ("/attestations/0/purged", json!(true), 1),
+        ("/attestations", json!([]), 3),
+    ] {
         let mut forged = genuine.clone();
         *forged.pointer_mut(field).unwrap() = value;
         std::fs::write(&proof, forged.to_string()).unwrap();

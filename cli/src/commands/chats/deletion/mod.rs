@@ -124,7 +124,9 @@ fn show(
     if returned.is_empty() {
         return context.show(deletion, || text::describe(deletion));
     }
-    let known: BTreeSet<_> = deletion.keys.iter().flat_map(|key| key.policy.custodians()).collect();
+    let others = deletion.keys.iter().flat_map(|key| &key.other_splits).map(|split| &split.policy);
+    let policies = others.chain(deletion.keys.iter().map(|key| &key.policy));
+    let known: BTreeSet<_> = policies.flat_map(|policy| policy.custodians()).collect();
     if let Some(unknown) = returned.difference(&known).next().filter(|_| !known.is_empty()) {
         let what = format!("{unknown} is not a custodian of this deletion's keys");
         return Err(Failure::usage(what, format!("choose among {}", text::join(&known))));
@@ -167,8 +169,7 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     context.show(&value, || {
         format!(
             "Verified the signatures of a deletion in chat {chat}\n{}\n\
-             Signed at {at} by device {device}; check that you know this device.\n\
-             Nobody signed the time at which the content was hidden.",
+             Signed at {at} by device {device}, and accepted by the home.",
             text::describe(&deletion)
         )
     })?;

@@ -34,8 +34,10 @@ pub struct Chat {
     pub public: bool,
     /// Unix milliseconds.
     pub created_ms: u64,
-    /// Number of messages, not counting the profile.
+    /// Messages ever written, not counting the profile. This is also the highest id.
     pub messages: u64,
+    /// How many of them were deleted for everyone, or have expired.
+    pub deleted: u64,
     /// Key epochs opened so far.
     pub epochs: u32,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.

@@ -5,8 +5,8 @@ mod proof;
 #[cfg(test)]
 mod tests;
 
-pub use levels::{DeletionLevel, KeyStage, OldKey, ShareStatus, level_of};
-pub use proof::{DeletionProof, DeletionProofError};
+pub use levels::{DeletionLevel, KeyStage, OldKey, OtherSplit, ShareStatus, level_of};
+pub use proof::{DeletionProof, DeletionProofError, ReportSignature};
 
 use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
 use crate::api::registry;

@@ -35,6 +35,10 @@ impl fmt::Display for DeletionLevel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyStage {
+    /// The epoch is older than the signer's membership, so another member must name it.
+    AwaitingStatement,
+    /// It works through the epochs of a cleared or deleted chat.
+    Ending,
     /// It collects further deletions in this epoch.
     Collecting,
     /// It needs the old key, and the sealing keys of enough custodians.
@@ -43,6 +47,8 @@ pub enum KeyStage {
     Splitting,
     /// It waits until all of its voting nodes have stored the switch to the new key.
     Replicating,
+    /// It waits for a backup that has the switch to the new key.
+    AwaitingBackup,
     /// It has asked the custodians to destroy the old key.
     Erasing,
 }
@@ -95,13 +101,39 @@ pub struct OldKey {
     pub shares: BTreeMap<CustodianId, ShareStatus>,
     /// The fault tolerance of the epoch's new key, if it is below the write margin.
     pub reduced_fault_tolerance: Option<u32>,
+    /// Shares from before a move, or from an unfinished one, that may also exist.
+    #[serde(default)]
+    pub other_splits: Vec<OtherSplit>,
+}
+
+/// The custodians that may hold shares of an old key under another policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OtherSplit {
+    /// Its canonical form, in hex.
+    #[schema(value_type = String)]
+    #[serde(with = "canonical_hex")]
+    pub policy: Policy,
+    #[schema(value_type = Vec<String>)]
+    pub holders: BTreeSet<CustodianId>,
 }
 
 impl OldKey {
-    /// Returns each custodian of the policy with the status of its share.
+    /// Returns the custodians that have to destroy a share.
+    pub fn custodians(&self) -> BTreeSet<CustodianId> {
+        self.statuses().map(|(c, _)| c.clone()).collect()
+    }
+
+    fn opens(&self, set: &BTreeSet<CustodianId>) -> bool {
+        self.policy.satisfied_by(set)
+            || self.other_splits.iter().any(|s| s.policy.satisfied_by(&(set & &s.holders)))
+    }
+
+    /// Returns each of these custodians with the status of its share.
     pub fn statuses(&self) -> impl Iterator<Item = (&CustodianId, ShareStatus)> {
         let status = |c| self.shares.get(c).copied().unwrap_or(ShareStatus::Pending);
-        self.policy.identities().keys().map(move |c| (c, status(c)))
+        let others = self.other_splits.iter().flat_map(|split| &split.holders);
+        let all: BTreeSet<_> = self.policy.identities().keys().chain(others).collect();
+        all.into_iter().map(move |c| (c, status(c)))
     }
 
     /// Returns the custodians that have not attested the destruction.
@@ -118,19 +150,20 @@ impl OldKey {
     ///
     /// A purge does not help here: an old disk has the wrapping keys of its time.
     pub fn opens_with(&self, returned: &BTreeSet<CustodianId>) -> bool {
-        self.policy.satisfied_by(&(&self.remaining() | returned))
+        let set = &self.remaining() | returned;
+        self.opens(&set) || self.other_splits.iter().any(|s| s.policy.satisfied_by(&set))
     }
 
     /// Returns the time of the attestation that left too few shares, Unix milliseconds.
     pub fn unreadable_ms(&self) -> Option<u64> {
         let times = self.statuses().filter_map(|(_, s)| s.destroyed_ms());
-        times.filter(|at| !self.policy.satisfied_by(&self.remaining_at(*at))).min()
+        times.filter(|at| !self.opens(&self.remaining_at(*at))).min()
     }
 
     pub fn level(&self) -> DeletionLevel {
         if self.statuses().all(|(_, s)| matches!(s, ShareStatus::Purged { .. })) {
             DeletionLevel::Purged
-        } else if self.policy.satisfied_by(&self.remaining()) {
+        } else if self.opens(&self.remaining()) {
             DeletionLevel::Hidden
         } else {
             DeletionLevel::Unreadable
@@ -166,12 +199,17 @@ pub(super) fn obstacles(keys: &[OldKey], level: DeletionLevel) -> Vec<String> {
 
 fn step_awaited(stage: KeyStage) -> Option<&'static str> {
     Some(match stage {
+        KeyStage::AwaitingStatement => "any deletion or edit by a member who joined earlier",
+        KeyStage::Ending => "the home to work through the chat's epochs",
         KeyStage::Collecting => "the end of the collection window",
-        KeyStage::Opening => "enough custodians to release the old key and to accept a new one",
+        KeyStage::Opening => {
+            "enough custodians to release the old key and to accept a new one (after a day, a member must open the chat)"
+        }
         KeyStage::Splitting => "enough custodians to store the new key",
         KeyStage::Replicating => {
             "every home node to store the switch to the new key (at most a day)"
         }
+        KeyStage::AwaitingBackup => "the home's next backup (at most a day)",
         KeyStage::Erasing => return None,
     })
 }

@@ -10,7 +10,7 @@ use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
-use quorate_core::crypto::labels::SIGN_DELETION;
+use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_DELETION_REPORT};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, DeploymentId, KeyId, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,19 @@ pub struct DeletionProof {
     /// Each custodian's newest attestation for each key (`docs/format.md`).
     #[schema(value_type = Vec<Object>)]
     pub attestations: Vec<Attestation>,
+    /// Shows that the home accepted the statement from a member, and chose these keys.
+    pub home_signature: ReportSignature,
+}
+
+/// A home node's signature of its report (`docs/format.md`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReportSignature {
+    /// Unix milliseconds.
+    pub at_ms: u64,
+    /// The node's certificate: DER, in hex.
+    pub certificate: String,
+    /// ECDSA P-256 with SHA-256: ASN.1, in hex.
+    pub signature: String,
 }
 
 /// Why a proof is false. A proof that is only incomplete has a lower level instead.
@@ -40,9 +53,19 @@ pub enum DeletionProofError {
 }
 
 impl DeletionProof {
+    /// Returns what the home signs: the facts that custodians do not know.
+    pub fn report_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
+        let Deletion { recorded_ms, kept_by_others, admins_until_ms, keys, .. } = &self.deletion;
+        let keys = Vec::from_iter(keys.iter().map(|k| (k.epoch, k.key_id, &k.other_splits)));
+        let (id, at_ms) = (Envelope::from(&self.statement).hash(), self.home_signature.at_ms);
+        let fields = (deployment, at_ms, id, recorded_ms, kept_by_others, admins_until_ms, keys);
+        crate::peer::signed(SIGN_DELETION_REPORT, &fields)
+    }
+
     /// Returns the deletion with the level that the attestations support.
     ///
     /// `log_keys` and `policies` must come from descriptors and a policy file, not from the home.
+    /// The caller must also check [`Self::home_signature`], which needs X.509.
     pub fn verify(
         &self,
         deployment: &DeploymentId,
@@ -62,12 +85,17 @@ impl DeletionProof {
         let (mut keys, mut missing, mut held) = (Vec::new(), BTreeSet::new(), Vec::new());
         for key in &self.deletion.keys {
             let attestations = by_key.remove(&key.key_id).unwrap_or_default();
+            let reported =
+                |id| key.policy.id() == id || key.other_splits.iter().any(|s| s.policy.id() == id);
             let differs = |a: &&&Attestation| {
                 (a.chat, a.epoch) != (signed.chat, key.epoch)
-                    || a.policy.is_some_and(|id| id != key.policy.id())
+                    || a.policy.is_some_and(|id| !reported(id))
             };
             if let Some(a) = attestations.iter().find(differs) {
                 return Err(DeletionProofError::OtherKey(a.custodian.clone(), key.key_id));
+            }
+            if !attestations.iter().flat_map(|a| &a.earlier).all(|id| reported(*id)) {
+                missing.insert(format!("the custodians of another split of epoch {}", key.epoch));
             }
             // Custodians also attest a key id that they never had, which a home could invent.
             let holders = attestations.iter().copied().filter(|a| a.policy.is_some());

@@ -39,6 +39,7 @@ fn old_key(structure: Structure) -> OldKey {
         stage: KeyStage::Erasing,
         shares: Default::default(),
         reduced_fault_tolerance: None,
+        other_splits: Vec::new(),
     }
 }
 
@@ -101,6 +102,7 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
     key.shares.extend((0..3).map(|n| (custodian(n), ShareStatus::Purged { at_ms: 0 })));
     let attest = |n| {
         let mut attestation = Attestation {
+            earlier: Vec::new(),
             custodian: custodian(n),
             chat: CHAT,
             epoch: key.epoch,
@@ -116,6 +118,7 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
     };
     DeletionProof {
         statement: (&statement).into(),
+        home_signature: ReportSignature::default(),
         attestations: (0..attesting).map(attest).collect(),
         deletion: Deletion::new(&Mandate::read(&statement).unwrap(), SIGNED_MS)
             .with_keys(vec![key]),
@@ -156,6 +159,8 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
     assert_eq!(level(&proof(3, |a| a.policy = None)), hidden, "an invented key");
     assert_eq!(level(&proof(3, |a| a.time_ms -= 86_400_000)), hidden, "an earlier deletion");
     assert_eq!(level(&proof(3, |a| a.key_id = KeyId([0; 16]))), hidden);
+    let unreported = proof(3, |a| a.earlier = vec![quorate_core::types::PolicyId([1; 32])]);
+    assert_eq!(level(&unreported), hidden, "shares from before a move");
     let other_chat = level(&proof(3, |a| a.chat = ChatId([0; 32])));
     assert!(matches!(other_chat, Err(DeletionProofError::OtherKey(..))));
 
