@@ -2,6 +2,7 @@
 //!
 //! Most commands read the same few rows, such as settings and accounts, or find them missing.
 
+use super::filters::hash;
 use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
 
@@ -30,9 +31,7 @@ impl LookupCache {
         key: &[u8],
         read: impl FnOnce() -> Result<Option<Vec<u8>>, KvError>,
     ) -> Result<Option<Vec<u8>>, KvError> {
-        // A collision only costs a read, so the hash need not resist attacks.
-        let hash = key.iter().fold(0usize, |h, b| h.wrapping_mul(31).wrapping_add(usize::from(*b)));
-        let Some(mut slot) = self.0[hash % SLOTS].try_lock() else { return read() };
+        let Some(mut slot) = self.0[hash(key) % SLOTS].try_lock() else { return read() };
         if let Some(exists) = slot.exists
             && slot.key == key
         {

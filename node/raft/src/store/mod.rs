@@ -13,6 +13,7 @@
 
 #[cfg(test)]
 pub mod crash;
+mod filters;
 mod layers;
 mod lookups;
 pub mod memory;

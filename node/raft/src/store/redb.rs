@@ -11,6 +11,7 @@
 //!
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
+use super::filters::{Fence, Fences, KeyFilter, hash};
 use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
 use super::{Changes, RowSource, Store, StoreError, View, backend};
@@ -67,12 +68,14 @@ struct Tree {
     rows: ReadOnlyTable<&'static [u8], &'static [u8]>,
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
     lookups: LookupCache,
+    fences: Fences,
 }
 
 /// Changes that are not in the tree yet.
 #[derive(Clone, Default)]
 struct WriteBuffer {
     rows: Rows,
+    filter: KeyFilter,
     meta: Option<Vec<u8>>,
     bytes: usize,
 }
@@ -81,6 +84,7 @@ impl WriteBuffer {
     fn add(&mut self, changes: Changes) {
         for (k, v) in changes.rows {
             let (key, value) = (k.len(), v.as_ref().map_or(0, Vec::len));
+            self.filter.insert(hash(&k));
             self.bytes += match self.rows.insert(k, v) {
                 // The key was counted before.
                 Some(old) => value.saturating_sub(old.map_or(0, |v| v.len())),
@@ -379,10 +383,35 @@ impl Tree {
             rows: txn.open_table(ROWS).map_err(backend(path, "reading"))?,
             meta: txn.open_table(META).map_err(backend(path, "reading"))?,
             lookups: LookupCache::new(),
+            fences: Fences::new(),
         })
     }
 
+    fn fence(&self, table: u8) -> Result<Fence, KvError> {
+        let next = table.checked_add(1);
+        let to = next.as_ref().map(std::slice::from_ref);
+        let end = |reverse| {
+            let found = self.search(Span { from: &[table], to, limit: 1, reverse });
+            found.map(|mut rows| rows.pop().map(|(key, _)| key))
+        };
+        Ok(end(false)?.zip(end(true)?))
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        if self.fences.exclude_key(key, |table| self.fence(table)) {
+            return Ok(None);
+        }
+        self.lookups.get(key, || Ok(self.rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
+    }
+
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
+        if self.fences.exclude_span(span, |table| self.fence(table)) {
+            return Ok(Vec::new());
+        }
+        self.search(span)
+    }
+
+    fn search(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
         let range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
         match span.reverse {
             true => range.rev().take(span.limit).map(to_row).collect(),
@@ -399,13 +428,15 @@ impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> Layered<T, R> {
 
 impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> KvRead for Layered<T, R> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        let hash = hash(key);
         for changes in [&self.recent, &self.moving] {
-            if let Some(value) = changes.rows.get(key) {
+            if changes.filter.may_contain(hash)
+                && let Some(value) = changes.rows.get(key)
+            {
                 return Ok(value.clone());
             }
         }
-        let Tree { rows, lookups, .. } = &*self.tree;
-        lookups.get(key, || Ok(rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
+        self.tree.get(key)
     }
 
     fn scan(
