@@ -2,11 +2,11 @@
 //!
 //! Callers prefix each statement with one of the [`labels`](super::labels), so that a signature has
 //! only one purpose. Strict verification refuses keys and points of small order; under the RFC's
-//! rule, one signature could be valid for several messages. AWS-LC signs, because it is faster;
-//! `ed25519-dalek` verifies, because AWS-LC has no strict mode.
+//! rule, one signature could be valid for several messages. AWS-LC has no strict mode, so this
+//! module refuses those points itself (Chalkias et al., "Taming the many EdDSAs", 2020).
 
 use crate::types::Secret;
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use rand_core::CryptoRng;
 use std::fmt;
 
@@ -55,9 +55,32 @@ pub fn verify(
     statement: &[u8],
     signature: &[u8],
 ) -> Result<(), SignatureError> {
-    let key = ed25519_dalek::VerifyingKey::from_bytes(public).map_err(|_| SignatureError)?;
-    let signature = ed25519_dalek::Signature::from_slice(signature).map_err(|_| SignatureError)?;
-    key.verify_strict(statement, &signature).map_err(|_| SignatureError)
+    let commitment = signature.first_chunk().filter(|_| signature.len() == SIGNATURE_LEN);
+    if has_small_order(public) || commitment.is_none_or(has_small_order) {
+        return Err(SignatureError);
+    }
+    UnparsedPublicKey::new(&ED25519, public)
+        .verify(statement, signature)
+        .map_err(|_| SignatureError)
+}
+
+/// Whether `point` is any encoding of one of the eight points whose order divides 8.
+fn has_small_order(point: &[u8; 32]) -> bool {
+    const HIGH_MASK: u128 = u128::MAX >> 1;
+    /// The low half of the field's prime, 2^255 - 19.
+    const PRIME_LOW: u128 = u128::MAX - 18;
+    /// The y coordinates, as high and low half. The last two are 0 and 1, not reduced.
+    const SMALL: [(u128, u128); 7] = [
+        (0, 0),
+        (0, 1),
+        (0x05fc536d880238b13933c6d305acdfd5, 0xf098eff289f4c345b027b2c28f95e826),
+        (0x7a03ac9277fdc74ec6cc392cfa53202a, 0x0f67100d760b3cba4fd84d3d706a17c7),
+        (HIGH_MASK, PRIME_LOW - 1),
+        (HIGH_MASK, PRIME_LOW),
+        (HIGH_MASK, PRIME_LOW + 1),
+    ];
+    let [low, high] = [0, 1].map(|half| u128::from_le_bytes(point.as_chunks().0[half]));
+    SMALL.contains(&(high & HIGH_MASK, low))
 }
 
 #[cfg(test)]
@@ -92,6 +115,38 @@ mod tests {
         let mut signature = [0; 64];
         signature[0] = 1;
         assert_eq!(verify(&public, b"anything", &signature), Err(SignatureError));
+    }
+
+    #[test]
+    fn small_orders_agree_with_another_library() {
+        use ed25519_dalek::VerifyingKey;
+        let order_8 = "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a";
+        let first =
+            VerifyingKey::try_from(&hex::decode(order_8).unwrap()[..]).unwrap().to_edwards();
+        let group = std::iter::successors(Some(first), |point| Some(point + first)).take(8);
+        let mut weak = std::collections::BTreeSet::new();
+        for mut bytes in group.map(|point| point.compress().0) {
+            // The neighbours include the encodings that are not canonical.
+            for n in 0..512 {
+                (bytes[0], bytes[31]) = ((n / 2) as u8, bytes[31] ^ 0x80);
+                let is_weak = VerifyingKey::from_bytes(&bytes).is_ok_and(|key| key.is_weak());
+                assert_eq!(has_small_order(&bytes), is_weak, "{}", hex::encode(bytes));
+                weak.extend(is_weak.then_some(bytes));
+            }
+        }
+        assert_eq!(weak.len(), 14);
+    }
+
+    /// Adding the group's order to S keeps the equation true.
+    #[test]
+    fn a_signature_has_one_encoding() {
+        let order = "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
+        let (mut signature, mut sum) = (key(1).sign(b"x"), 0);
+        for (byte, added) in signature[32..].iter_mut().zip(hex::decode(order).unwrap()) {
+            sum = (sum >> 8) + u16::from(*byte) + u16::from(added);
+            *byte = sum as u8;
+        }
+        assert_eq!(verify(&key(1).public(), b"x", &signature), Err(SignatureError));
     }
 
     proptest! {
