@@ -6,13 +6,15 @@
 #
 #   simulation    2,000 seeded deployments, in an optimised build
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
-#   attacks       the long attacks on real processes
+#   attacks       the long tests of real processes, the container image and the systemd units
+#   demo          the demo on real chats, from ../shared/data
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
 #   smoke         six short runs with common faults
-#   chaos         twelve runs of five minutes with mixed faults
+#   chaos         fourteen runs of up to five minutes with mixed faults
+#   upgrade       rolling upgrades from the previous tag (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
 #   package       the release programs and their size limit
 set -euo pipefail
@@ -35,12 +37,30 @@ part_exhaustive() {
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
 part_attacks() { run_tests deployment -- --ignored; }
+part_demo() { cargo run --locked -- demo --import ../shared/data/ubuntu-irc/small.json; }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
 part_smoke() { harness suite smoke; }
 part_chaos() { harness suite nightly; }
+part_upgrade() (
+    previous=${PREVIOUS:-$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || true)}
+    if [ -z "$previous" ]; then
+        echo "There is no earlier tag, so this build is upgraded to a simulated next version."
+        harness suite upgrade
+        return
+    fi
+    old=$PWD/target/previous
+    rm -rf "$old/source"
+    mkdir -p "$old/source"
+    git archive "$previous" | tar -xm -C "$old/source"
+    env -C "$old/source" cargo build --locked --profile nightly --target-dir "$old" -p quorate -p quorate-node -p quorate-jepsen
+    export QUORATE_BIN=$old/nightly QUORATE_NEXT_NODE=$PWD/target/nightly/quorate-node
+    harness suite upgrade
+    # The previous harness contains the previous client library.
+    "$old/nightly/quorate-jepsen" run --workload deletion --topology tiny --nemesis downgrade --time 120
+)
 part_speed() (
     if ! command -v etcd >/dev/null || ! command -v jq >/dev/null || [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
         apt-get update -q
@@ -55,7 +75,7 @@ part_speed() (
 )
 part_package() { .ci/package; }
 
-[ $# -gt 0 ] || set -- simulation exhaustive attacks fuzz power-cuts planted sweep smoke chaos speed package
+[ $# -gt 0 ] || set -- simulation exhaustive attacks demo fuzz power-cuts planted sweep smoke chaos upgrade speed package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
@@ -66,5 +86,5 @@ for part in "$@"; do
 done
 
 trap summary EXIT
-phase "tools" install_tools
+phase "tools" install_tools podman runc
 for part in "$@"; do phase "$part" "part_$part"; done
