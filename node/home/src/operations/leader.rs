@@ -10,6 +10,7 @@ use crate::shard::{Shard, shard_of};
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_http::home_api::{At, Caller, HomeError};
+use quorate_protocol::peer::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Deref;
@@ -22,6 +23,8 @@ pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 
     type Reply: Serialize + DeserializeOwned + Send + 'static;
     /// Whether it can have an effect, so that a lost answer leaves the outcome unknown.
     const WRITES: bool = false;
+    /// Whether it may run while the shard is being restored.
+    const RESTORES: bool = false;
 
     fn shard(&self) -> ShardRef;
     /// Returns the reply and the log index at which it is valid.
@@ -96,12 +99,14 @@ impl Deref for Leader {
 impl Leader {
     /// Admits the caller as a member who may read the chat.
     pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        access::admit(self, &self.caller, GrantAction::Read, Some(chat)).await
+        let who = access::admit(self, &self.caller, GrantAction::Read, Some(chat)).await;
+        who.inspect(|who| self.fetch_for_deletions(chat, who, Reason::Read))
     }
 
     /// Admits the caller as a member who may write to the chat.
     pub async fn writer(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        access::admit(self, &self.caller, GrantAction::Write, Some(chat)).await
+        let who = access::admit(self, &self.caller, GrantAction::Write, Some(chat)).await;
+        who.inspect(|who| self.fetch_for_deletions(chat, who, Reason::Write))
     }
 }
 
@@ -114,6 +119,9 @@ pub async fn perform<O: LeaderOperation>(
     let number = operation.shard().number(parts.shard_count());
     let shard = parts.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
+    if !O::RESTORES && shard.is_restoring() {
+        return Err(not_done("the home is being restored").without_retry());
+    }
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
     if !O::WRITES {
         shard.end_timers(TIMER_LATE_MS_MAX).await?;

@@ -10,6 +10,7 @@ use quorate_home::read;
 use quorate_protocol::api::{
     AppendMessages, Appended, EditMessage, GetMessage, ListMessages, Message, Page, Written,
 };
+use quorate_protocol::peer::Reason;
 use std::sync::Arc;
 
 impl LeaderOperation for AppendMessages {
@@ -59,6 +60,7 @@ impl LeaderOperation for GetMessage {
         let Self { chat, id } = self;
         let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, id, 1);
         let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
+        leader.fetch_for_deletions(chat, &who, Reason::Read);
         Ok((leader.index, open_records::message(leader, &who, chat, id).await?))
     }
 }
@@ -72,6 +74,7 @@ impl LeaderOperation for ListMessages {
         let (chat, from, limit) = (self.chat, self.query.from.unwrap_or(1), self.query.limit.0);
         let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, from, limit);
         let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
+        leader.fetch_for_deletions(chat, &who, Reason::Read);
         Ok((leader.index, open_records::page(leader, &who, chat, from, limit).await?))
     }
 }

@@ -217,7 +217,7 @@ async fn a_request_that_outlives_its_nodes_leadership_leaves_no_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_mandate_any_request_of_a_member_brings_the_old_key() {
+async fn without_a_mandate_any_read_by_a_member_brings_the_old_key() {
     let (w, chat) = written().await;
     let each = |exhausted| {
         for custodian in policy().custodians() {
