@@ -1,5 +1,6 @@
 //! Collects shares from custodians and combines them. The engine's [`Collector`] picks whom to ask.
 
+pub use super::splits::{KeySplit, UnleasedKey};
 use crate::context::{Context, blocking};
 use crate::error::{Result, not_done};
 use crate::shard::sleep_ms;
@@ -10,85 +11,22 @@ use quorate_authz::grant::Grant;
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
-use quorate_core::crypto::subkeys;
-use quorate_core::policy::Policy;
-use quorate_core::sharing;
-use quorate_core::types::{CustodianId, DataKey, EpochNo, KeyId, OrderId, PolicyId, RequestId};
-use quorate_home::command::EpochIntent;
-use quorate_home::quorum::{
-    Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum, WantedKey,
-};
+use quorate_core::types::{CustodianId, KeyId, OrderId, PolicyId, RequestId};
+use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KeyRef, MandateReleaseRequest, OrderReleaseRequest, Reason,
+    CustodianReply, CustodianRequest, MandateReleaseRequest, OrderReleaseRequest, Reason,
     ReleaseReply, ReleaseRequest, ShareResult,
 };
+use quorate_protocol::reshare::Generation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// From this many shares on, they are unsealed outside the async runtime.
 const BLOCKING_SHARES_MIN: usize = 8;
-
-/// A key to collect.
-pub struct KeySplit {
-    pub key: KeyRef,
-    pub epoch: EpochNo,
-    pub policy: Arc<Policy>,
-    /// A custodian without a commitment is never asked.
-    pub commitments: BTreeMap<CustodianId, [u8; 32]>,
-    /// The log entry of each custodian's answer. [`gather`] fills it in.
-    pub entries: BTreeMap<CustodianId, u64>,
-    check: [u8; 32],
-}
-
-/// A data key that is not leased. Dropping it wipes it.
-pub struct UnleasedKey {
-    pub epoch: EpochNo,
-    pub data_key: DataKey,
-    /// Custodian and log entry of each share.
-    pub releases: Vec<(CustodianId, u64)>,
-}
-
-impl KeySplit {
-    pub fn load(cx: &Context, key: KeyRef) -> Result<Self> {
-        let shard = cx.shard(&key.chat);
-        let (epoch, row) = shard.epoch_of(&key)?;
-        let policy = shard.view(|kv| cx.policy(kv, &row.policy))?;
-        let policy = policy.ok_or_else(|| not_done("the key's policy is not known here"))?;
-        let commitments = row.leaves.into_iter().map(|l| (l.custodian, l.commitment)).collect();
-        Ok(Self { key, epoch, policy, commitments, entries: BTreeMap::new(), check: row.check })
-    }
-
-    /// Describes a key that belongs to no epoch's row.
-    pub fn of(cx: &Context, split: EpochIntent) -> Result<Self> {
-        let EpochIntent { chat, epoch, key_id, policy, check, leaves, .. } = split;
-        let policy = cx.shard(&chat).view(|kv| cx.policy(kv, &policy))?;
-        let policy = policy.ok_or_else(|| not_done("the key's policy is not known here"))?;
-        let commitments = leaves.into_iter().map(|l| (l.custodian, l.commitment)).collect();
-        Ok(Self {
-            key: KeyRef { chat, key_id },
-            epoch,
-            policy,
-            commitments,
-            entries: BTreeMap::new(),
-            check,
-        })
-    }
-
-    /// Combines the shares and checks the resulting key.
-    pub async fn combine(&self, cx: &Context, quorum: &Quorum) -> Result<UnleasedKey> {
-        let shares: Vec<_> = quorum.shares.iter().map(|(c, s)| (c.clone(), s)).collect();
-        let data_key = sharing::combine(self.policy.structure(), &shares)
-            .map_err(|e| not_done(format!("the shares do not combine: {e}")))?;
-        if !subkeys::key_check_holds(&data_key, &self.check) {
-            let id = self.key.key_id;
-            return Err(not_done(format!("key {id} fails its check: the home's state is damaged")));
-        }
-        // A freeze that arrived meanwhile overrides any grant, order or mandate.
-        cx.wait_usable(&self.policy, &self.key.chat).await?;
-        let releases = shares.iter().filter_map(|(c, _)| Some((c.clone(), *self.entries.get(c)?)));
-        Ok(UnleasedKey { epoch: self.epoch, data_key, releases: releases.collect() })
-    }
-}
+/// Collections of one key, each with other shares.
+const ROUNDS_MAX: usize = 16;
+/// Keys whose newer generation is searched at once.
+const SEARCHES_MAX: usize = 32;
 
 /// Generates a key pair for custodians to seal shares to. Keys that are not leased get their own.
 pub fn new_lease_key() -> Arc<RecipientKey> {
@@ -119,7 +57,7 @@ struct Collection {
     cx: Arc<Context>,
     lease_key: Arc<RecipientKey>,
     authority: Authority,
-    policies: BTreeMap<KeyId, PolicyId>,
+    policies: BTreeMap<KeyId, (PolicyId, Generation)>,
 }
 
 /// Collects the shares of up to [`KEYS_MAX`](quorate_home::quorum::KEYS_MAX) keys.
@@ -127,19 +65,45 @@ pub async fn gather(
     cx: &Arc<Context>,
     lease_key: Arc<RecipientKey>,
     authority: Authority,
+    splits: Vec<KeySplit>,
+) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
+    let (mut places, mut splits): (Vec<usize>, Vec<_>) = splits.into_iter().enumerate().unzip();
+    let (mut lease_key, mut done) = (Some(lease_key), BTreeMap::new());
+    for round in 1..=ROUNDS_MAX {
+        if splits.is_empty() {
+            break;
+        }
+        // A mandate releases a share only once to the same lease key.
+        let lease_key = lease_key.take().unwrap_or_else(new_lease_key);
+        let results = collect(cx, lease_key, authority.clone(), std::mem::take(&mut splits)).await;
+        let judge = |(mut split, result): (KeySplit, _)| async move {
+            let again =
+                round < ROUNDS_MAX && split.try_other_shares(cx, &result).await.unwrap_or(false);
+            (again, split, result)
+        };
+        let judged: Vec<_> =
+            futures::stream::iter(results).map(judge).buffered(SEARCHES_MAX).collect().await;
+        for (place, (again, split, result)) in std::mem::take(&mut places).into_iter().zip(judged) {
+            if again {
+                places.push(place);
+                splits.push(split);
+            } else {
+                done.insert(place, (split, result));
+            }
+        }
+    }
+    done.into_values().collect()
+}
+
+async fn collect(
+    cx: &Arc<Context>,
+    lease_key: Arc<RecipientKey>,
+    authority: Authority,
     mut splits: Vec<KeySplit>,
 ) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
-    if splits.is_empty() {
-        return Vec::new();
-    }
     let asked = cx.clock.mono();
-    let want = |d: &KeySplit| WantedKey {
-        key: d.key,
-        policy: d.policy.clone(),
-        commitments: d.commitments.clone(),
-    };
-    let wanted = splits.iter().map(want).collect();
-    let policies = splits.iter().map(|d| (d.key.key_id, d.policy.id())).collect();
+    let wanted = splits.iter().map(KeySplit::wanted).collect();
+    let policies = splits.iter().map(|d| (d.key.key_id, (d.policy.id(), d.generation))).collect();
     let collection = Arc::new(Collection { lease_key, cx: cx.clone(), authority, policies });
     let mut collector =
         Collector::new(asked, CollectorConfig::default(), wanted, hints(cx, &splits));
@@ -258,7 +222,7 @@ impl Collection {
     fn open(&self, ask: &Ask, request: RequestId, reply: ReleaseReply) -> Release {
         let config = &self.cx.config;
         let verify = |key| reply.receipt.verify(&config.deployment, &ask.custodian, &request, &key);
-        let released = reply.shares.iter().any(|share| matches!(share, ShareResult::Share { .. }));
+        let released = reply.shares.iter().any(|share| !matches!(share, ShareResult::Refused(_)));
         if released
             && !matches!(self.cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(())))
         {
@@ -276,10 +240,9 @@ impl Collection {
             node: config.node,
             lease_key: self.lease_key.public().hash(),
         };
-        let answers = ask.keys.iter().zip(reply.shares).map(|(key, share)| match share {
-            ShareResult::Refused(why) => Answer::Refused(why),
-            ShareResult::Share { sealed } => {
-                let policy = self.policies.get(&key.key_id).copied().unwrap_or_default();
+        let answers = ask.keys.iter().zip(reply.shares).map(|(key, share)| {
+            let (policy, generation) = self.policies.get(&key.key_id).copied().unwrap_or_default();
+            share.sealed(generation).map_or_else(Answer::Refused, |sealed| {
                 let place = ShareBinding {
                     deployment: config.deployment,
                     custodian: ask.custodian.clone(),
@@ -288,9 +251,9 @@ impl Collection {
                     policy,
                 };
                 let share =
-                    receiver.as_ref().and_then(|r| r.open(&place, Some(&binding), &sealed).ok());
+                    receiver.as_ref().and_then(|r| r.open(&place, Some(&binding), sealed).ok());
                 share.map_or(Answer::Garbled, Answer::Share)
-            }
+            })
         });
         (answers.collect(), released.then_some(reply.receipt.entry))
     }

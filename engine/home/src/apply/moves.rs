@@ -1,0 +1,264 @@
+//! Applies the steps of a move, and changes of the policy.
+
+use crate::apply::context::Context;
+use crate::apply::epochs;
+use crate::command::{MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
+use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
+use crate::moves::state::{self, MoveRow, OldShares, OldSharesRow, batch_key, queue_key};
+use crate::rows::{
+    self, EpochRow, KvResult, LeafRow, LeafState, MoveMark, PolicyRow, SplitRow, table,
+};
+use quorate_core::policy::Policy;
+use quorate_core::types::{CustodianId, PolicyId};
+use quorate_protocol::peer::KeyRef;
+use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
+use std::collections::BTreeSet;
+
+const FINDINGS_MAX: usize = 32;
+/// Receipts that are searched for those of a lost custodian.
+const UNPROVEN_MAX: usize = 65_536;
+
+fn parse(canonical: &[u8]) -> Result<Policy, Reply> {
+    if canonical.len() > POLICY_BYTES_MAX {
+        return Err(Reply::invalid("the policy is too large"));
+    }
+    Policy::from_canonical(canonical)
+        .map_err(|e| Reply::invalid(format!("the policy is refused: {e}")))
+}
+
+fn use_policy(cx: &mut Context<'_>, id: PolicyId, c: SetPolicy) -> KvResult<Reply> {
+    cx.meta.policy = Some(id);
+    let row = PolicyRow { canonical: c.canonical, margins: c.margins };
+    rows::put(cx.kv, &rows::key(table::POLICY, &[&id.0]), &row).map(|()| Reply::Done)
+}
+
+/// Sets the policy from a leader's file. A policy that a move has replaced does not come back.
+pub(super) fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {
+    let id = match parse(&c.canonical) {
+        Ok(policy) => policy.id(),
+        Err(reply) => return Ok(reply),
+    };
+    if state::latest(cx.kv)?.is_some_and(|job| job.replaced.contains(&id)) {
+        return Ok(Reply::Done);
+    }
+    use_policy(cx, id, c)
+}
+
+pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
+    let latest = state::latest(cx.kv)?;
+    let (step, mut job) = match (step, latest) {
+        (MoveStep::Start(c), latest) => return start(cx, c, latest),
+        (_, None) => return Ok(Reply::NotFound),
+        (step, Some(job)) => (step, job),
+    };
+    let number = cx.meta.move_number;
+    match step {
+        MoveStep::Pace(pace) => {
+            job.paused = pace.paused;
+            job.start.keys_per_second = pace.keys_per_second.unwrap_or(job.start.keys_per_second);
+        }
+        MoveStep::Attempt(policy) if policy == job.to => _ = job.attempted.insert(policy),
+        MoveStep::Switch(c) if c.move_number == number && !job.paused => {
+            if !switch(cx, &mut job, *c)? {
+                return Ok(Reply::invalid("the batch does not fit the move"));
+            }
+        }
+        MoveStep::Skip { move_number, keys } if move_number == number => {
+            update_all(cx, &keys, |row| {
+                row.history.mark = MoveMark { move_number, unmovable: true };
+            })?;
+        }
+        MoveStep::Proven(keys) => update_all(cx, &keys, |row| row.history.fallback = None)?,
+        MoveStep::Revert(key) => update_all(cx, &[key], |row| {
+            if let Some(SplitRow { policy, generation, leaves }) = row.history.fallback.take() {
+                (row.policy, row.history.generation, row.leaves) = (policy, generation, leaves);
+                row.history.mark = MoveMark::default();
+            }
+        })?,
+        MoveStep::Retired(answers) => {
+            for (custodian, batch, left) in answers.into_iter().take(BATCH_ITEMS_MAX) {
+                retired(cx, custodian, batch, left.map_or(OldShares::Lost, OldShares::Only))?;
+            }
+        }
+        MoveStep::Finding(text) if job.findings.len() < FINDINGS_MAX => {
+            _ = job.findings.insert(text)
+        }
+        _ => return Ok(Reply::invalid("the move was paused or replaced")),
+    }
+    rows::put(cx.kv, &[table::MOVE], &job).map(|()| Reply::Done)
+}
+
+fn start(cx: &mut Context<'_>, mut start: StartMove, latest: Option<MoveRow>) -> KvResult<Reply> {
+    let policy = match parse(&start.policy.canonical) {
+        Ok(policy) => policy,
+        Err(reply) => return Ok(reply),
+    };
+    let (to, previous, progress) = (policy.id(), cx.meta.policy, state::progress(cx.kv)?);
+    start.lost = &(&start.lost | &progress.lost) - &policy.custodians();
+    let is_complete = progress.remaining == 0;
+    let repeats = is_complete && (start.refresh || progress.unmovable > 0);
+    let job = match latest {
+        Some(job) if job.start.id == start.id => return Ok(Reply::Done),
+        Some(job) if (job.to, previous) == (to, Some(to)) && !repeats => {
+            MoveRow { start, paused: false, ..job }
+        }
+        latest => {
+            cx.meta.move_number += 1;
+            let earlier = latest.iter().flat_map(|job| job.replaced.iter().copied());
+            let replaced = earlier.chain(previous).filter(|id| *id != to).collect();
+            let unfinished = latest.filter(|_| !is_complete || progress.unmovable > 0);
+            let attempted = unfinished.map(|job| job.attempted).unwrap_or_default();
+            let (paused, moved, cursor, findings) = Default::default();
+            MoveRow { start, to, previous, attempted, replaced, paused, moved, cursor, findings }
+        }
+    };
+    // A lost custodian proves no receipt any more. Its receipts stay in the journal.
+    for custodian in &job.start.lost {
+        let name = [custodian.as_str().as_bytes(), &[0]].concat();
+        for (key, _) in cx.older_than(table::UNPROVEN, u64::MAX, UNPROVEN_MAX)? {
+            if key.get(9..).is_some_and(|rest| rest.starts_with(&name)) {
+                cx.kv.delete(&key)?;
+            }
+        }
+    }
+    rows::put(cx.kv, &[table::MOVE], &job)?;
+    use_policy(cx, to, job.start.policy)
+}
+
+/// Changes those of `keys` that are live and still have the named generation.
+fn update_all(
+    cx: &mut Context<'_>,
+    keys: &[MovedKey],
+    change: impl Fn(&mut EpochRow),
+) -> KvResult<()> {
+    for key in keys.iter().take(BATCH_ITEMS_MAX) {
+        let row = state::live_split(cx.kv, key)?;
+        let Some(mut row) = row.filter(|row| row.history.generation == key.generation) else {
+            continue;
+        };
+        release(cx, &row)?;
+        change(&mut row);
+        cx.count_key(&row, 1)?;
+        rows::put(cx.kv, &state::split_key(key), &row)?;
+    }
+    Ok(())
+}
+
+/// Stops counting a key, and has the old shares that were kept for it reconsidered.
+pub(super) fn release(cx: &mut Context<'_>, row: &EpochRow) -> KvResult<()> {
+    for &batch in row.history.batches.iter().filter(|b| row.history.needs_shares_before(**b)) {
+        let old = state::old_shares(cx.kv, batch)?.unwrap_or_default();
+        enqueue(cx, batch, &old)?;
+    }
+    cx.count_key(row, -1)
+}
+
+fn enqueue(cx: &mut Context<'_>, batch: Generation, old: &OldSharesRow) -> KvResult<()> {
+    let mut asked = old.holders.iter().filter(|(_, held)| **held != OldShares::Lost);
+    asked.try_for_each(|(custodian, _)| rows::put(cx.kv, &queue_key(custodian, batch), custodian))
+}
+
+/// Makes readers use a batch's new shares. Returns false, without a change, if it is malformed.
+fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<bool> {
+    let SwitchBatch { move_number, batch, confirmations, commitments, cursor } = c;
+    let (Ok(from), Ok(to)) = (parse(&batch.from), parse(&batch.to)) else { return Ok(false) };
+    let (generation, receivers) = (batch.generation, to.structure().leaves());
+    let fits = to.id() == job.to
+        && batch.keys.len() <= BATCH_ITEMS_MAX
+        && confirmations.iter().map(|c| &c.custodian).eq(receivers.iter().copied())
+        && commitments.len() == receivers.len()
+        && commitments.iter().all(|of_one| of_one.len() == 32 * batch.keys.len())
+        && state::old_shares(cx.kv, generation)?.is_none();
+    if !fits {
+        return Ok(false);
+    }
+    let is_redundant = confirmations.iter().all(|c| c.body.transcript.is_redundant(&from));
+    let (mut policies, mut keep) = (&job.attempted | &[from.id(), job.to].into(), BTreeSet::new());
+    for (n, key) in batch.keys.iter().enumerate() {
+        let Some(mut row) = state::live_split(cx.kv, key)? else { continue };
+        // A restored row is older than what was dealt. A newer one means that the batch is stale.
+        let is_source = (row.history.generation..generation).contains(&key.generation);
+        if is_source && row.is_unmoved(move_number) {
+            let leaf = |(custodian, of_one): (&&CustodianId, &serde_bytes::ByteBuf)| {
+                let (custodian, commitment) = ((*custodian).clone(), rows::field(of_one, 32 * n)?);
+                Ok(LeafRow { custodian, commitment, session: None, state: LeafState::Acked })
+            };
+            let leaves = receivers.iter().zip(&commitments).map(leaf).collect::<KvResult<_>>()?;
+            let former =
+                replace_split(cx, key, &mut row, SplitRow { policy: job.to, generation, leaves })?;
+            policies.insert(former.policy);
+            row.history.former_policies.extend(policies.iter().filter(|id| **id != job.to));
+            if !is_redundant {
+                row.history.fallback.get_or_insert(former);
+            }
+            cx.count_key(&row, 1)?;
+            rows::put(cx.kv, &state::split_key(key), &row)?;
+            job.moved += 1;
+        }
+        keep.extend(row.history.needs_shares_before(generation).then_some(key.key_id));
+    }
+    let mut old = OldSharesRow { policies, ..OldSharesRow::default() };
+    for policy in &old.policies {
+        old.holders
+            .extend(state::custodians(cx.kv, policy)?.into_iter().map(|c| (c, OldShares::All)));
+    }
+    if keep.len() < batch.keys.len() {
+        enqueue(cx, generation, &old)?;
+    }
+    job.cursor = cursor;
+    let request = RetireRequest { batch, confirmations, keep, opened: !is_redundant };
+    rows::put(cx.kv, &batch_key(table::RETIRE_REQUEST, generation), &request)?;
+    rows::put(cx.kv, &batch_key(table::OLD_SHARES, generation), &old).map(|()| true)
+}
+
+/// Puts `new` into the row, and returns what it replaces.
+fn replace_split(
+    cx: &mut Context<'_>,
+    key: &MovedKey,
+    row: &mut EpochRow,
+    new: SplitRow,
+) -> KvResult<SplitRow> {
+    release(cx, row)?;
+    let was_lost = |l: &&LeafRow| matches!(l.state, LeafState::Expired | LeafState::Refused(_));
+    let lost = row.leaves.iter().filter(was_lost).filter(|leaf| leaf.session.is_some()).count();
+    cx.meta.lost = cx.meta.lost.saturating_sub(lost as u64);
+    epochs::stop_delivery(cx, &KeyRef { chat: key.chat, key_id: key.key_id }, key.epoch, row)?;
+    for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
+        row.history.batches.extend(cx.kv.get(&batch_key(table::OLD_SHARES, batch))?.map(|_| batch));
+    }
+    row.history.mark = MoveMark::settled(cx.meta.move_number);
+    Ok(SplitRow {
+        policy: std::mem::replace(&mut row.policy, new.policy),
+        generation: std::mem::replace(&mut row.history.generation, new.generation),
+        leaves: std::mem::replace(&mut row.leaves, new.leaves),
+    })
+}
+
+fn retired(
+    cx: &mut Context<'_>,
+    custodian: CustodianId,
+    batch: Generation,
+    left: OldShares,
+) -> KvResult<()> {
+    let mut old = state::old_shares(cx.kv, batch)?.unwrap_or_default();
+    if old.holders.remove(&custodian).is_none() {
+        return Ok(());
+    }
+    let is_answered = match &left {
+        OldShares::Only(keys) if !keys.is_empty() => {
+            state::retire_request(cx.kv, batch)?.is_none_or(|request| keys.is_subset(&request.keep))
+        }
+        _ => true,
+    };
+    if is_answered {
+        cx.kv.delete(&queue_key(&custodian, batch))?;
+    }
+    if left != OldShares::Only(BTreeSet::new()) {
+        old.holders.insert(custodian, left);
+    }
+    if old.holders.values().all(|held| *held == OldShares::Lost) {
+        cx.kv.delete(&batch_key(table::RETIRE_REQUEST, batch))?;
+    }
+    let key = batch_key(table::OLD_SHARES, batch);
+    if old.holders.is_empty() { cx.kv.delete(&key) } else { rows::put(cx.kv, &key, &old) }
+}

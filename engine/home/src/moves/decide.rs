@@ -1,0 +1,110 @@
+//! Judges a plan, and custodians' answers about single keys.
+
+use crate::quorum::join_names;
+use quorate_core::policy::Policy;
+use quorate_core::types::{CustodianId, PolicyId};
+use quorate_protocol::api::moves::{MovePlan, PlannedPolicy};
+use quorate_protocol::reshare::{Generation, Holding, KeyRefusal, MovedKey};
+use std::collections::{BTreeMap, BTreeSet};
+
+type Set = BTreeSet<CustodianId>;
+
+/// Compares the new policy with those that keys are split under, each with its number of keys.
+pub fn plan(from: &[(Policy, u64)], to: &Policy, lost: &Set, may_lower: bool) -> MovePlan {
+    let planned = |policy: &Policy, keys| PlannedPolicy {
+        id: policy.id(),
+        text: policy.to_string(),
+        keys,
+        fault_tolerance: policy.margin_of(&(&policy.custodians() - lost)),
+        threshold: policy.minimal_authorised_sets().first().map_or(0, BTreeSet::len),
+    };
+    let (mut warnings, mut obstacles) = (Vec::new(), Vec::new());
+    let staying = lost & &to.custodians();
+    if !staying.is_empty() {
+        obstacles.push(format!("the new policy names {}, declared lost", join_names(&staying)));
+    }
+    let to = planned(to, from.iter().map(|(_, keys)| keys).sum());
+    let from: Vec<_> = from.iter().map(|(policy, keys)| planned(policy, *keys)).collect();
+    let after = to.fault_tolerance.unwrap_or(0);
+    match from.iter().filter_map(|old| old.fault_tolerance).max() {
+        None => obstacles.push("the custodians that are not lost cannot open any key".into()),
+        Some(before) if after < before => {
+            let change = format!("the fault tolerance falls from {before} to {after}");
+            match may_lower {
+                true => warnings.push(change),
+                false => obstacles.push(change + "; if that is meant, add --lower-fault-tolerance"),
+            }
+        }
+        Some(_) => {}
+    }
+    for PlannedPolicy { text, keys, fault_tolerance, threshold, .. } in &from {
+        match fault_tolerance {
+            None => warnings.push(format!("too few custodians are left of the {keys} keys under {text}")),
+            Some(0) => warnings.push(format!("no redundancy under {text}: a lying custodian cannot be detected, so each key keeps its old shares until its first read")),
+            Some(_) => {}
+        }
+        if to.threshold < *threshold {
+            warnings.push(format!(
+                "{} custodians will open a key, instead of {threshold}",
+                to.threshold
+            ));
+        }
+    }
+    MovePlan { from, to, policy_file: String::new(), warnings, obstacles }
+}
+
+/// What to do with a key after custodians refused some keys of its batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyVerdict {
+    /// Move it in another batch, without these dealers.
+    Without(Set),
+    /// Try again later. Moving it without this custodian would bypass a freeze or a removal.
+    Wait(CustodianId, KeyRefusal),
+    /// Leave it where it is. Moving it would undo this custodian's shred.
+    Shredded(CustodianId),
+}
+
+pub fn judge_key<'a>(refusals: impl Iterator<Item = (&'a CustodianId, KeyRefusal)>) -> KeyVerdict {
+    let (mut lacking, mut wait) = (Set::new(), None);
+    for (custodian, why) in refusals {
+        match why {
+            KeyRefusal::Destroyed => return KeyVerdict::Shredded(custodian.clone()),
+            KeyRefusal::Frozen | KeyRefusal::Held | KeyRefusal::Behind => {
+                wait = Some(KeyVerdict::Wait(custodian.clone(), why))
+            }
+            _ => _ = lacking.insert(custodian.clone()),
+        }
+    }
+    wait.unwrap_or(KeyVerdict::Without(lacking))
+}
+
+/// One generation of a key, as readers need it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldSplit {
+    pub policy: PolicyId,
+    pub generation: Generation,
+    pub commitments: BTreeMap<CustodianId, [u8; 32]>,
+}
+
+/// Finds the newest generation after that of `key` whose holders satisfy one of `policies`.
+pub fn newer_split<'a>(
+    key: &MovedKey,
+    policies: &[Policy],
+    holdings: impl Iterator<Item = (&'a CustodianId, &'a Holding)>,
+) -> Option<HeldSplit> {
+    let mut splits = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (custodian, holding) in holdings.filter(|(_, holding)| holding.origin == key.origin) {
+        for &(generation, policy, commitment) in &holding.shares {
+            splits.entry((generation, policy)).or_default().insert(custodian.clone(), commitment);
+        }
+    }
+    splits.into_iter().rev().find_map(|((generation, policy), commitments)| {
+        let known = policies.iter().find(|known| known.id() == policy)?;
+        let opens = known.satisfied_by(&commitments.keys().cloned().collect());
+        (opens && generation > key.generation).then_some(HeldSplit {
+            policy,
+            generation,
+            commitments,
+        })
+    })
+}

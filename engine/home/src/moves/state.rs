@@ -1,0 +1,225 @@
+//! The rows of a move, and queries on them.
+
+use crate::command::StartMove;
+use crate::read;
+use crate::rows::{self, EpochRow, KvResult, MoveMark, field, table, tail};
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId};
+use quorate_protocol::api::moves::{MoveProgress, MoveState};
+use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CLASSES_MAX: usize = 4096;
+
+/// A shard's latest move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRow {
+    /// Its `lost` includes the custodians that earlier moves declared lost.
+    pub start: StartMove,
+    pub to: PolicyId,
+    /// The policy for new epochs before the start.
+    pub previous: Option<PolicyId>,
+    /// The policies under which interrupted batches may have left shares of unmoved keys.
+    pub attempted: BTreeSet<PolicyId>,
+    /// All policies that moves have replaced. A policy file cannot bring them back.
+    pub replaced: BTreeSet<PolicyId>,
+    pub paused: bool,
+    pub moved: u64,
+    /// Where a new leader continues to look for unmoved keys.
+    pub cursor: Vec<u8>,
+    pub findings: BTreeSet<String>,
+}
+
+/// The old shares of a batch whose destruction is not attested.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldSharesRow {
+    pub policies: BTreeSet<PolicyId>,
+    pub holders: BTreeMap<CustodianId, OldShares>,
+}
+
+/// The old shares of a batch that one custodian may hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OldShares {
+    All,
+    Only(BTreeSet<KeyId>),
+    /// It was declared lost, and is not asked any more.
+    Lost,
+}
+
+/// Live keys are counted by class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyClass {
+    pub policy: PolicyId,
+    pub mark: MoveMark,
+    pub unproven: bool,
+}
+
+/// For each policy, the custodians that may hold a share of one key under it.
+pub type Holders = BTreeMap<PolicyId, BTreeSet<CustodianId>>;
+
+pub(crate) fn batch_key(table: u8, batch: Generation) -> Vec<u8> {
+    rows::key(table, &[&batch.to_be_bytes()])
+}
+
+fn queue_prefix(custodian: &CustodianId) -> Vec<u8> {
+    rows::key(table::RETIRE_QUEUE, &[custodian.as_str().as_bytes(), &[0]])
+}
+
+pub(crate) fn queue_key(custodian: &CustodianId, batch: Generation) -> Vec<u8> {
+    [&queue_prefix(custodian)[..], &batch.to_be_bytes()].concat()
+}
+
+/// Locates the row of an epoch's key or of an admin key.
+pub(crate) fn split_key(key: &MovedKey) -> Vec<u8> {
+    let MovedKey { chat, epoch, key_id, .. } = key;
+    match epoch & ADMIN_EPOCH {
+        0 => rows::epoch_key(chat, *epoch),
+        _ => rows::key(table::ADMIN_KEY, &[&chat.0, &epoch.to_be_bytes(), &[0; 8], &key_id.0]),
+    }
+}
+
+pub fn describe(chat: ChatId, epoch: EpochNo, row: &EpochRow) -> MovedKey {
+    let (origin, generation) = (row.history.origin, row.history.generation);
+    MovedKey { chat, epoch, key_id: row.key_id, expires_ms: row.expires_ms, origin, generation }
+}
+
+/// Returns the row of a key that is not retired.
+pub fn live_split(kv: &dyn KvRead, key: &MovedKey) -> KvResult<Option<EpochRow>> {
+    let row = rows::get::<EpochRow>(kv, &split_key(key))?;
+    Ok(row.filter(|row| row.key_id == key.key_id && !row.ended))
+}
+
+pub fn latest(kv: &dyn KvRead) -> KvResult<Option<MoveRow>> {
+    rows::get(kv, &[table::MOVE])
+}
+
+pub fn key_counts(kv: &dyn KvRead) -> KvResult<Vec<(KeyClass, u64)>> {
+    rows::scan(kv, &[table::KEY_COUNT], None, CLASSES_MAX, |key, value| {
+        Ok((rows::decode(key, &key[1..])?, rows::decode(key, value)?))
+    })
+}
+
+/// Reads up to `limit` key splits and advances `cursor`, which is empty at the start and the end.
+pub fn next_splits(
+    kv: &dyn KvRead,
+    cursor: &mut Vec<u8>,
+    limit: usize,
+) -> KvResult<Vec<(MovedKey, EpochRow)>> {
+    let mut found = Vec::new();
+    for table in [table::EPOCH, table::ADMIN_KEY] {
+        let from = vec![table].max([&cursor[..], &[0]].concat());
+        if from[0] == table && found.len() < limit {
+            found.extend(kv.scan(&from, &[table + 1], limit - found.len(), false)?);
+        }
+    }
+    let last = found.last().filter(|_| found.len() == limit);
+    *cursor = last.map(|(key, _)| key.clone()).unwrap_or_default();
+    let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let row = rows::decode(key, value)?;
+        Ok((describe(ChatId(field(key, 1)?), u32::from_be_bytes(field(key, 33)?), &row), row))
+    };
+    found.iter().map(parse).collect()
+}
+
+/// Lists the batches whose old shares a custodian must be asked to destroy, after `after`.
+pub fn retire_queue(
+    kv: &dyn KvRead,
+    custodian: &CustodianId,
+    after: Generation,
+    limit: usize,
+) -> KvResult<Vec<Generation>> {
+    let prefix = queue_prefix(custodian);
+    rows::scan(kv, &prefix, Some(&after.to_be_bytes()), limit, |key, _| {
+        Ok(u64::from_be_bytes(tail(key, prefix.len())?))
+    })
+}
+
+/// Lists the custodians whose queue is not empty.
+pub fn retiring(kv: &dyn KvRead) -> KvResult<Vec<CustodianId>> {
+    let (mut from, mut found) = (vec![table::RETIRE_QUEUE], Vec::new());
+    while let Some((key, value)) = kv.scan(&from, &[table::RETIRE_QUEUE + 1], 1, false)?.pop() {
+        let custodian = rows::decode(&key, &value)?;
+        from = rows::prefix_end(&queue_prefix(&custodian));
+        found.push(custodian);
+    }
+    Ok(found)
+}
+
+/// Returns the request to destroy those old shares of a batch that are no longer needed.
+pub fn retire_request(kv: &dyn KvRead, batch: Generation) -> KvResult<Option<RetireRequest>> {
+    let stored = rows::get::<RetireRequest>(kv, &batch_key(table::RETIRE_REQUEST, batch))?;
+    let Some(mut request) = stored else { return Ok(None) };
+    for key in &request.batch.keys {
+        let is_needed = |row: EpochRow| row.history.needs_shares_before(batch);
+        if request.keep.contains(&key.key_id) && !live_split(kv, key)?.is_some_and(is_needed) {
+            request.keep.remove(&key.key_id);
+        }
+    }
+    Ok(Some(request))
+}
+
+pub(crate) fn old_shares(kv: &dyn KvRead, batch: Generation) -> KvResult<Option<OldSharesRow>> {
+    rows::get(kv, &batch_key(table::OLD_SHARES, batch))
+}
+
+pub(crate) fn custodians(kv: &dyn KvRead, policy: &PolicyId) -> KvResult<BTreeSet<CustodianId>> {
+    Ok(read::policy(kv, policy)?.map(|(policy, _)| policy.custodians()).unwrap_or_default())
+}
+
+/// Returns who may hold shares of a key under other policies than that of its row.
+pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
+    let former = row.history.former_policies.iter().map(|id| (*id, BTreeSet::new()));
+    let (meta, mut all) = (read::meta(kv)?, Holders::from_iter(former));
+    for batch in &row.history.batches {
+        let mut old = old_shares(kv, *batch)?.unwrap_or_default();
+        old.holders
+            .retain(|_, held| !matches!(held, OldShares::Only(k) if !k.contains(&row.key_id)));
+        for policy in old.policies {
+            let holders = custodians(kv, &policy)?.into_iter();
+            all.entry(policy).or_default().extend(holders.filter(|c| old.holders.contains_key(c)));
+        }
+    }
+    // After a restore, a key may have moved to the current policy without a trace in this state.
+    let mut targets = BTreeSet::from_iter(meta.policy);
+    if row.history.mark != MoveMark::settled(meta.move_number) {
+        targets.extend(latest(kv)?.into_iter().flat_map(|row| row.attempted));
+    }
+    for policy in targets.into_iter().filter(|policy| *policy != row.policy) {
+        all.insert(policy, custodians(kv, &policy)?);
+    }
+    all.remove(&row.policy);
+    Ok(all)
+}
+
+/// Reports the latest move, without what only the leader knows.
+pub fn progress(kv: &dyn KvRead) -> KvResult<MoveProgress> {
+    let Some(MoveRow { start, paused, moved, findings, .. }) = latest(kv)? else {
+        return Ok(MoveProgress::default());
+    };
+    let (number, counts) = (read::meta(kv)?.move_number, key_counts(kv)?);
+    let count = |which: &dyn Fn(&KeyClass) -> bool| -> u64 {
+        counts.iter().filter(|(class, _)| which(class)).map(|(_, count)| count).sum()
+    };
+    let (remaining, retiring) = (count(&|c| c.mark.move_number < number), retiring(kv)?);
+    let state = match (remaining, retiring.len()) {
+        (0, 0) => MoveState::Finished,
+        _ if paused => MoveState::Paused,
+        (0, _) => MoveState::Retiring,
+        _ => MoveState::Moving,
+    };
+    let awaited = retiring.iter().filter(|_| state == MoveState::Retiring);
+    Ok(MoveProgress {
+        state,
+        policy: start.text,
+        moved,
+        remaining,
+        unproven: count(&|c| c.unproven),
+        unmovable: count(&|c| c.mark == MoveMark { move_number: number, unmovable: true }),
+        seconds_left: None,
+        lost: start.lost,
+        waits_for: awaited.map(|c| format!("{c} has not destroyed all its old shares")).collect(),
+        findings,
+    })
+}

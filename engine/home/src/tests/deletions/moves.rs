@@ -1,0 +1,214 @@
+//! Moves of shares, alone and together with deletions.
+
+use super::scene::Scene;
+use crate::command::{Command, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
+use crate::moves::decide::{KeyVerdict, judge_key, newer_split, plan};
+use crate::moves::state;
+use crate::read;
+use crate::tests::fixtures::*;
+use quorate_authz::deletion::DeletionScope::Chat;
+use quorate_core::policy::Policy;
+use quorate_core::types::HomeId;
+use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
+use quorate_protocol::api::moves::{MovePace, MoveProgress, MoveState};
+use quorate_protocol::reshare::{
+    Batch, Confirmation, Holding, KeyRefusal, MovedKey, Signed, Transcript,
+};
+use std::collections::BTreeSet;
+
+const OLD: [&str; 6] = ["br", "ch", "de", "is", "nl", "sg"];
+const NEW: [&str; 3] = ["ca", "jp", "nz"];
+
+fn new_policy() -> Policy {
+    policy_of(flat(2, &NEW))
+}
+
+fn setting(policy: &Policy) -> SetPolicy {
+    SetPolicy { canonical: policy.canonical(), margins: MARGINS }
+}
+
+/// A chat with two keys whose move has started. One share of the second is still in the outbox.
+fn started() -> Scene {
+    let mut s = Scene::dialogue();
+    s.up.remove(&id("sg"));
+    s.next_epoch();
+    assert_eq!(s.start(1), Reply::Done);
+    s
+}
+
+impl Scene {
+    fn do_move(&mut self, step: MoveStep) -> Reply {
+        self.apply(Command::Move(step))
+    }
+
+    fn start(&mut self, id: u64) -> Reply {
+        let (policy, (text, file, lost)) = (setting(&new_policy()), Default::default());
+        self.do_move(MoveStep::Start(StartMove {
+            id,
+            policy,
+            text,
+            file,
+            refresh: true,
+            lost,
+            keys_per_second: 1,
+        }))
+    }
+
+    fn progress(&self) -> MoveProgress {
+        state::progress(&self.shard.kv).unwrap()
+    }
+
+    fn keys(&self) -> Vec<MovedKey> {
+        let (mut cursor, mut keys) = (Vec::new(), Vec::new());
+        while let Some((key, _)) = state::next_splits(&self.shard.kv, &mut cursor, 1).unwrap().pop()
+        {
+            keys.push(key);
+        }
+        keys
+    }
+
+    fn batch(&self, generation: u64, dealers: &[&str]) -> SwitchBatch {
+        let (from, to, keys) = (policy().canonical(), new_policy().canonical(), self.keys());
+        let body = Confirmation {
+            transcript: Transcript { dealers: set(dealers), hash: [0; 32] },
+            entry: 0,
+        };
+        SwitchBatch {
+            move_number: 1,
+            confirmations: NEW
+                .map(|c| Signed { custodian: id(c), body: body.clone(), signature: Vec::new() })
+                .into(),
+            commitments: vec![vec![7; 32 * keys.len()].into(); 3],
+            batch: Batch {
+                deployment: DEPLOYMENT,
+                home: HomeId::new("ae").unwrap(),
+                from,
+                to,
+                generation,
+                keys,
+            },
+            cursor: Vec::new(),
+        }
+    }
+
+    fn switch(&mut self, batch: SwitchBatch) -> bool {
+        self.do_move(MoveStep::Switch(Box::new(batch))) == Reply::Done
+    }
+
+    /// Has custodians destroy what the home asks them to.
+    fn retire(&mut self, batch: u64, custodians: &[&str]) {
+        let keep = state::retire_request(&self.shard.kv, batch).unwrap().unwrap().keep;
+        self.do_move(MoveStep::Retired(
+            custodians.iter().map(|c| (id(c), batch, Some(keep.clone()))).collect(),
+        ));
+    }
+}
+
+#[test]
+fn a_batch_switches_only_with_all_confirmations_and_the_move_ends_with_all_attestations() {
+    let mut s = started();
+    let (batch, mut unconfirmed) = (s.batch(5, &OLD), s.batch(5, &OLD));
+    unconfirmed.confirmations.pop();
+    assert!(!s.switch(unconfirmed) && !s.switch(SwitchBatch { move_number: 0, ..batch.clone() }));
+    s.do_move(MoveStep::Pace(MovePace { paused: true, keys_per_second: None }));
+    assert!(!s.switch(batch.clone()));
+    assert_eq!((s.progress().remaining, state::retiring(&s.shard.kv).unwrap()), (2, vec![]));
+    assert_eq!(read::meta(&s.shard.kv).unwrap().outbox, 1);
+
+    s.start(2);
+    let of_former_leader = s.batch(9, &OLD);
+    assert!(s.switch(batch) && s.switch(of_former_leader));
+    assert!(s.keys().iter().all(|key| key.generation == 5));
+    assert_eq!(state::retire_request(&s.shard.kv, 9).unwrap().unwrap().keep.len(), 2);
+    assert_eq!(read::meta(&s.shard.kv).unwrap().outbox, 0);
+    s.retire(5, &OLD);
+    assert_eq!(s.progress().state, MoveState::Retiring);
+    s.retire(5, &NEW);
+    s.start(2);
+    assert_eq!((s.progress().state, s.progress().moved), (MoveState::Finished, 2));
+    assert_eq!(state::retire_request(&s.shard.kv, 5).unwrap(), None);
+
+    s.apply(Command::SetPolicy(setting(&policy())));
+    assert_eq!(read::meta(&s.shard.kv).unwrap().policy, Some(new_policy().id()));
+    s.next_epoch();
+    assert_eq!(s.progress().remaining, 1, "a key that was split just before the start");
+}
+
+#[test]
+fn without_redundancy_old_shares_stay_until_a_first_read() {
+    let mut s = started();
+    let before = s.keys();
+    assert!(s.switch(s.batch(5, &["br", "ch", "is"])));
+    assert_eq!((s.progress().state, s.progress().unproven), (MoveState::Finished, 2));
+    s.do_move(MoveStep::Proven(before.clone()));
+    assert_eq!(s.progress().unproven, 2, "reads of the old generation prove nothing");
+
+    s.do_move(MoveStep::Proven(vec![s.keys()[0]]));
+    s.do_move(MoveStep::Revert(s.keys()[1]));
+    assert_eq!((s.keys()[1], s.progress().remaining), (before[1], 1));
+    assert_eq!(
+        state::retire_request(&s.shard.kv, 5).unwrap().unwrap().keep,
+        [before[1].key_id].into()
+    );
+    s.retire(5, &OLD);
+    assert_eq!(state::retiring(&s.shard.kv).unwrap(), NEW.map(id));
+}
+
+#[test]
+fn a_deletion_counts_every_custodian_that_may_hold_any_generation() {
+    let level = |mut s: Scene, erasing: &[&str]| {
+        let deletion = s.delete(1, Chat, &[]);
+        s.up = set(erasing);
+        s.finish();
+        assert_eq!(state::key_counts(&s.shard.kv).unwrap(), []);
+        assert!(s.old_keys(&deletion)[0].opens_with(&set(&OLD)), "old disks still count");
+        s.level(&deletion)
+    };
+    let (mut s, all) = (started(), [&OLD[..], &NEW].concat());
+    assert_eq!((level(s.clone(), &OLD), level(s.clone(), &all)), (Hidden, Purged));
+    assert!(s.switch(s.batch(5, &OLD)));
+    assert_eq!((level(s.clone(), &NEW), level(s.clone(), &all)), (Hidden, Purged));
+    s.retire(5, &OLD[..5]);
+    let mut lost = s.clone();
+    lost.do_move(MoveStep::Retired(vec![(id("sg"), 5, None)]));
+    s.retire(5, &["sg"]);
+    assert_eq!((level(lost, &NEW), level(s, &NEW)), (Unreadable, Purged));
+}
+
+#[test]
+fn a_plan_compares_fault_tolerance_without_the_lost_custodians() {
+    let obstacles = |lost: &[&str], may_lower| {
+        plan(&[(policy(), 1)], &new_policy(), &set(lost), may_lower).obstacles.concat()
+    };
+    assert!(obstacles(&[], false).contains("falls from 2 to 1"));
+    assert_eq!([obstacles(&[], true), obstacles(&["sg"], false)], ["", ""]);
+    assert!(obstacles(&["br", "ch", "is"], true).contains("cannot open any key"));
+    assert!(obstacles(&["nz"], true).contains("names nz, declared lost"));
+}
+
+#[test]
+fn no_single_custodian_is_bypassed_or_believed() {
+    let [ca, jp, _] = NEW.map(id);
+    let verdict = |why| judge_key([(&ca, KeyRefusal::NotHeld), (&jp, why)].into_iter());
+    assert_eq!(
+        verdict(KeyRefusal::Damaged),
+        KeyVerdict::Without(BTreeSet::from([ca.clone(), jp.clone()]))
+    );
+    assert_eq!(verdict(KeyRefusal::Frozen), KeyVerdict::Wait(jp.clone(), KeyRefusal::Frozen));
+    assert_eq!(verdict(KeyRefusal::Destroyed), KeyVerdict::Shredded(jp.clone()));
+
+    let key = started().keys()[0];
+    let holding = |all: &[u64]| Holding {
+        origin: key.origin,
+        shares: all.iter().map(|g| (*g, new_policy().id(), [0; 32])).collect(),
+    };
+    let newest = |known: Policy| {
+        newer_split(
+            &key,
+            &[known],
+            [(&ca, &holding(&[3, 5, 9])), (&jp, &holding(&[3, 5]))].into_iter(),
+        )
+        .map(|s| s.generation)
+    };
+    assert_eq!((newest(new_policy()), newest(policy())), (Some(5), None));
+}

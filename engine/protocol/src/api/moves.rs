@@ -1,0 +1,124 @@
+//! Moving shares to other custodians, on a home's operator plane.
+
+use quorate_core::types::{CustodianId, PolicyId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Most bytes of a [`MoveRequest`].
+pub const MOVE_BODY_BYTES_MAX: usize = 64 << 10;
+/// The default limit for a whole home: a million keys in less than nine minutes.
+pub const KEYS_PER_SECOND_DEFAULT: u32 = 2_000;
+
+/// The policy that all keys move to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum MoveTarget {
+    /// The current policy with one custodian exchanged.
+    Replace { old: CustodianId, new: CustodianId },
+    /// `[policy.default]` of this TOML text.
+    Policy(String),
+    /// The current policy.
+    Refresh,
+}
+
+/// `POST /v1/move/plan` and `POST /v1/move`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MoveRequest {
+    /// A random number. A repeated request starts no second move.
+    pub id: u64,
+    pub target: MoveTarget,
+    /// Custodians that take no part, and that the move does not wait for.
+    #[serde(default)]
+    pub lost: BTreeSet<CustodianId>,
+    #[serde(default)]
+    pub lower_fault_tolerance: bool,
+    pub keys_per_second: u32,
+}
+
+/// `POST /v1/move/pace`
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MovePace {
+    pub paused: bool,
+    /// Unchanged if absent.
+    pub keys_per_second: Option<u32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedPolicy {
+    pub id: PolicyId,
+    pub text: String,
+    pub keys: u64,
+    /// Without the lost custodians. Absent if the others cannot open a key.
+    pub fault_tolerance: Option<usize>,
+    /// The size of the smallest set of custodians that opens a key.
+    pub threshold: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovePlan {
+    /// The policies that keys are split under now.
+    pub from: Vec<PlannedPolicy>,
+    pub to: PlannedPolicy,
+    /// The new `policy.toml`.
+    pub policy_file: String,
+    pub warnings: Vec<String>,
+    /// Why the move cannot start. Empty if it can.
+    pub obstacles: Vec<String>,
+}
+
+/// A home is in the greatest state of its shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveState {
+    /// No move was ever started.
+    #[default]
+    None,
+    Finished,
+    /// All keys have moved. Some custodians have not attested the destruction of old shares.
+    Retiring,
+    Paused,
+    Moving,
+}
+
+/// `GET /v1/move`: the progress of the latest move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveProgress {
+    pub state: MoveState,
+    /// The new policy in words.
+    pub policy: String,
+    pub moved: u64,
+    pub remaining: u64,
+    /// Keys that moved without redundancy. Their old shares stay until their first read.
+    pub unproven: u64,
+    /// Keys that stay where they are, because shares of them were shredded or lost.
+    pub unmovable: u64,
+    /// Absent while no keys are moving.
+    pub seconds_left: Option<u64>,
+    pub lost: BTreeSet<CustodianId>,
+    pub waits_for: BTreeSet<String>,
+    /// Custodians that lied, or lack shares.
+    pub findings: BTreeSet<String>,
+}
+
+impl MoveProgress {
+    /// Adds the progress of another shard.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        if self.policy != other.policy {
+            self.state = MoveState::Moving;
+            self.waits_for.insert("the move began in only some shards; repeat its command".into());
+        }
+        self.state = self.state.max(other.state);
+        self.moved += other.moved;
+        self.remaining += other.remaining;
+        self.unproven += other.unproven;
+        self.unmovable += other.unmovable;
+        self.seconds_left = self.seconds_left.max(other.seconds_left);
+        self.lost.extend(other.lost);
+        self.waits_for.extend(other.waits_for);
+        self.findings.extend(other.findings);
+        self
+    }
+}

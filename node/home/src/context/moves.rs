@@ -1,0 +1,182 @@
+//! The policies in force, and what the parts of a node tell each other about a move.
+
+use crate::context::{Context, HomeConfig};
+use crate::error::{Result, not_done};
+use crate::shard::{Shard, sleep_ms};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use quorate_core::policy::{Margins, Policy};
+use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
+use quorate_home::moves::decide::{HeldSplit, newer_split};
+use quorate_home::moves::state;
+use quorate_home::read;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest, KeyRef, ReshareRequest};
+use quorate_protocol::reshare::{MovedKey, ReshareReply};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Keys of each kind that wait in [`MoveNotes`]. Others are noted at their next read.
+const NOTED_KEYS_MAX: usize = 1_024;
+const HOLDINGS_MS_MAX: u64 = 2_000;
+/// Pause between two looks for newly trusted custodians.
+const NEW_CUSTODIANS_MS: u64 = 500;
+
+/// The policy for new epochs: that of the latest move, or else that of the node's file.
+pub struct ActivePolicy {
+    pub policy: Arc<Policy>,
+    /// The previous policy, until a first batch shows that the new custodians know all accounts.
+    consulted: Option<Arc<Policy>>,
+    pub margins: Margins,
+    pub text: String,
+    /// Other policies that a move has not yet emptied. Their custodians still get statements.
+    pub former: Vec<Arc<Policy>>,
+    pub lost: BTreeSet<CustodianId>,
+}
+
+impl ActivePolicy {
+    pub(super) fn of_file(config: &HomeConfig) -> Self {
+        let (policy, text) = (Arc::new(config.policy.clone()), config.policy_text.clone());
+        Self {
+            policy,
+            consulted: None,
+            margins: config.margins,
+            text,
+            former: Vec::new(),
+            lost: BTreeSet::new(),
+        }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Policy>> {
+        self.former.iter().chain([&self.policy])
+    }
+}
+
+#[derive(Default)]
+pub struct NotedKeys(BTreeMap<KeyId, MovedKey>);
+
+impl NotedKeys {
+    pub fn add(&mut self, key: MovedKey) {
+        if self.0.len() < NOTED_KEYS_MAX {
+            self.0.insert(key.key_id, key);
+        }
+    }
+
+    pub fn take(&mut self, limit: usize) -> Vec<MovedKey> {
+        std::iter::from_fn(|| self.0.pop_first()).take(limit).map(|(_, key)| key).collect()
+    }
+}
+
+/// What a shard's leader knows about a move beyond the replicated state.
+#[derive(Default)]
+pub struct MoveNotes {
+    /// When this leader began to move keys, and how many had moved before. `None` while it does not.
+    pub since: Option<(Mono, u64)>,
+    pub waits_for: Option<String>,
+    /// Keys that were opened, and therefore move first.
+    pub in_use: NotedKeys,
+    /// Keys that moved without redundancy, and opened with their new shares.
+    pub proven: NotedKeys,
+    /// Those that opened only with their old shares.
+    pub disproven: NotedKeys,
+}
+
+impl Context {
+    pub fn active_policy(&self) -> Arc<ActivePolicy> {
+        self.active_policy.read().clone()
+    }
+
+    /// Returns the policy whose custodians are asked about accounts, chats and the time.
+    pub fn current_policy(&self) -> Arc<Policy> {
+        let active = self.active_policy.read();
+        active.consulted.as_ref().unwrap_or(&active.policy).clone()
+    }
+
+    pub fn known_policy(&self, shard: &Shard, id: &PolicyId) -> Result<Arc<Policy>> {
+        let policy = shard.view(|kv| self.policy(kv, id))?;
+        policy.ok_or_else(|| not_done("the key's policy is not known here"))
+    }
+
+    /// Takes the policies in force from this node's applied state.
+    pub fn update_active_policy(&self) -> Result<()> {
+        let (mut active, mut in_use) = (ActivePolicy::of_file(&self.config), BTreeMap::new());
+        let (mut previous, mut moved) = (None, 0);
+        // A move starts in shard 0, so that shard has the last word.
+        for shard in self.shards.iter().rev() {
+            let Some(job) = shard.view(state::latest)? else { continue };
+            let Some((policy, margins)) = shard.view(read::current_policy)? else { continue };
+            (previous, moved) = (job.previous, moved + job.moved);
+            active.text = if policy.id() == job.to { job.start.text } else { policy.to_string() };
+            active.lost = &job.start.lost - &policy.custodians();
+            (active.policy, active.margins) = (Arc::new(policy), margins);
+            for (class, _) in shard.view(state::key_counts)? {
+                if !class.mark.unmovable {
+                    in_use.insert(class.policy, self.known_policy(shard, &class.policy)?);
+                }
+            }
+        }
+        in_use.remove(&active.policy.id());
+        let previous = previous.filter(|_| moved == 0).and_then(|id| in_use.get(&id).cloned());
+        active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
+        active.former = in_use.into_values().collect();
+        *self.active_policy.write() = Arc::new(active);
+        Ok(())
+    }
+
+    /// Runs `task` for each trusted custodian, also for those added later, until it is cancelled.
+    pub async fn for_each_custodian<F: Future>(&self, task: impl Fn(CustodianId) -> F) {
+        let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            let trusted = self.transport.custodians().into_keys();
+            tasks.extend(trusted.filter(|id| known.insert(id.clone())).map(&task));
+            tokio::select! {
+                Some(_) = tasks.next() => {}
+                () = sleep_ms(NEW_CUSTODIANS_MS) => {}
+            }
+        }
+    }
+
+    pub async fn ask_reshare(
+        &self,
+        id: &CustodianId,
+        request: ReshareRequest,
+        wait_ms: u64,
+    ) -> Result<ReshareReply> {
+        let request = CustodianRequest::Reshare(Box::new(request));
+        match self.custodians.ask(id, &request, wait_ms).await.map_err(not_done)? {
+            CustodianReply::Reshare(reply) => Ok(*reply),
+            _ => Err(not_done(format!("{id} sent an unexpected reply"))),
+        }
+    }
+
+    /// Asks for generations that this home does not know, because it was restored from before a move.
+    pub async fn newer_splits(
+        &self,
+        shard: &Shard,
+        keys: &[MovedKey],
+    ) -> Result<Vec<Option<HeldSplit>>> {
+        let job =
+            shard.view(state::latest)?.into_iter().flat_map(|job| [job.previous, Some(job.to)]);
+        let ids = Vec::from_iter(job.chain([shard.view(read::meta)?.policy]).flatten());
+        let policies = ids.iter().map(|id| Ok(Policy::clone(&*self.known_policy(shard, id)?)));
+        let policies = policies.collect::<Result<Vec<_>>>()?;
+        let mut asked = BTreeSet::from_iter(policies.iter().flat_map(Policy::custodians));
+        asked.retain(|id| self.custodians.answers(id));
+        let refs = &Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }));
+        let ask = |id: CustodianId| async move {
+            match self
+                .ask_reshare(&id, ReshareRequest::Holdings(refs.clone()), HOLDINGS_MS_MAX)
+                .await
+            {
+                Ok(ReshareReply::Holdings { keys, .. }) => (id, keys),
+                _ => (id, Vec::new()),
+            }
+        };
+        let answers = join_all(asked.into_iter().map(ask)).await;
+        let find = |(n, key): (usize, &MovedKey)| {
+            let held = answers.iter().filter_map(|(id, keys)| Some((id, keys.get(n)?.as_ref()?)));
+            newer_split(key, &policies, held)
+        };
+        Ok(keys.iter().enumerate().map(find).collect())
+    }
+}

@@ -1,0 +1,197 @@
+//! A key's split as a reader needs it, and what to try next if its shares have moved.
+
+use crate::context::Context;
+use crate::error::{Result, not_done};
+use quorate_core::crypto::subkeys;
+use quorate_core::policy::Policy;
+use quorate_core::sharing;
+use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo};
+use quorate_home::moves::decide::HeldSplit;
+use quorate_home::moves::state::{describe, live_split};
+use quorate_home::quorum::{NoQuorum, Quorum, WantedKey};
+use quorate_home::rows::{EpochRow, LeafRow, SplitRow};
+use quorate_protocol::peer::{KeyRef, Refusal};
+use quorate_protocol::reshare::{Generation, MovedKey};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Sets of custodians that are tried when shares fit their commitments, but not the key.
+const QUORUMS_MAX: usize = 8;
+
+type Set = BTreeSet<CustodianId>;
+
+/// A key to collect.
+pub struct KeySplit {
+    pub key: KeyRef,
+    pub epoch: EpochNo,
+    pub policy: Arc<Policy>,
+    pub generation: Generation,
+    /// The custodians that may be asked. Empty means all.
+    pub only: Set,
+    /// The log entry of each custodian's answer.
+    pub entries: BTreeMap<CustodianId, u64>,
+    commitments: BTreeMap<CustodianId, [u8; 32]>,
+    check: [u8; 32],
+    /// The key as the shard's row described it.
+    stored: MovedKey,
+    fallback: Option<SplitRow>,
+    /// Sets whose shares combined to a wrong key.
+    wrong: Vec<Set>,
+    /// Custodians that gave no share while another set was tried.
+    failed: Set,
+}
+
+/// A data key that is not leased. Dropping it wipes it.
+pub struct UnleasedKey {
+    pub epoch: EpochNo,
+    pub data_key: DataKey,
+    /// Custodian and log entry of each share.
+    pub releases: Vec<(CustodianId, u64)>,
+}
+
+fn commitments(leaves: Vec<LeafRow>) -> BTreeMap<CustodianId, [u8; 32]> {
+    leaves.into_iter().map(|leaf| (leaf.custodian, leaf.commitment)).collect()
+}
+
+impl KeySplit {
+    pub fn load(cx: &Context, key: KeyRef) -> Result<Self> {
+        let (epoch, row) = cx.shard(&key.chat).epoch_of(&key)?;
+        Self::of(cx, key.chat, epoch, row)
+    }
+
+    pub fn of(cx: &Context, chat: ChatId, epoch: EpochNo, row: EpochRow) -> Result<Self> {
+        let (only, entries, wrong, failed) = Default::default();
+        Ok(Self {
+            key: KeyRef { chat, key_id: row.key_id },
+            epoch,
+            policy: cx.known_policy(cx.shard(&chat), &row.policy)?,
+            generation: row.history.generation,
+            stored: describe(chat, epoch, &row),
+            commitments: commitments(row.leaves),
+            check: row.check,
+            fallback: row.history.fallback,
+            only,
+            entries,
+            wrong,
+            failed,
+        })
+    }
+
+    pub(super) fn wanted(&self) -> WantedKey {
+        let asked = if self.wrong.is_empty() { None } else { self.next_quorum() };
+        let (asked, mut commitments) =
+            (asked.as_ref().unwrap_or(&self.only), self.commitments.clone());
+        commitments.retain(|custodian, _| asked.is_empty() || asked.contains(custodian));
+        WantedKey { key: self.key, policy: self.policy.clone(), commitments }
+    }
+
+    /// Picks the untried set that overlaps least with the wrong ones.
+    fn next_quorum(&self) -> Option<Set> {
+        let mut sets = self.policy.what_would_suffice(&Set::new(), &self.failed);
+        sets.retain(|set| {
+            set.iter().all(|c| self.commitments.contains_key(c))
+                && (self.only.is_empty() || set.is_subset(&self.only))
+                && !self.wrong.contains(set)
+        });
+        let overlap =
+            |set: &Set| self.wrong.iter().map(|w| w.intersection(set).count()).sum::<usize>();
+        sets.into_iter().min_by_key(overlap).filter(|_| self.wrong.len() < QUORUMS_MAX)
+    }
+
+    fn data_key(&self, quorum: &Quorum) -> Result<DataKey> {
+        let shares: Vec<_> = quorum.shares.iter().map(|(c, s)| (c.clone(), s)).collect();
+        let data_key = sharing::combine(self.policy.structure(), &shares)
+            .map_err(|e| not_done(format!("the shares do not combine: {e}")))?;
+        if !subkeys::key_check_holds(&data_key, &self.check) {
+            let why = if self.generation == 0 {
+                "the home's state is damaged"
+            } else {
+                "a custodian lied about a moved share"
+            };
+            return Err(
+                not_done(format!("key {} fails its check: {why}", self.key.key_id)).without_retry()
+            );
+        }
+        Ok(data_key)
+    }
+
+    /// Combines the shares and checks the resulting key.
+    pub async fn combine(&self, cx: &Context, quorum: &Quorum) -> Result<UnleasedKey> {
+        let data_key = self.data_key(quorum)?;
+        // A freeze that arrived meanwhile overrides any grant, order or mandate.
+        cx.wait_usable(&self.policy, &self.key.chat).await?;
+        let releases =
+            quorum.shares.iter().filter_map(|(c, _)| Some((c.clone(), *self.entries.get(c)?)));
+        Ok(UnleasedKey { epoch: self.epoch, data_key, releases: releases.collect() })
+    }
+
+    /// Changes to other shares if `result` does not open the key and they might. Returns whether it did.
+    pub(super) async fn try_other_shares(
+        &mut self,
+        cx: &Context,
+        result: &Result<Quorum, NoQuorum>,
+    ) -> Result<bool> {
+        match result {
+            Ok(quorum) => {
+                let set = quorum.shares.iter().map(|(custodian, _)| custodian.clone()).collect();
+                // Only after a move are the commitments the custodians' own claims.
+                if self.generation == 0 || self.data_key(quorum).is_ok() {
+                    self.note_opened(cx, &set);
+                    return Ok(false);
+                }
+                self.wrong.push(set);
+            }
+            Err(e) if self.wrong.is_empty() => return self.follow_move(cx, e).await,
+            Err(e) => {
+                let refusers = e.refused.iter().map(|(custodian, _)| custodian);
+                self.failed.extend(refusers.chain(&e.lied).chain(&e.unreachable).cloned());
+            }
+        }
+        if self.next_quorum().is_some() {
+            return Ok(true);
+        }
+        let Some(SplitRow { policy, generation, leaves }) = self.fallback.take() else {
+            return Ok(false);
+        };
+        self.change_to(cx, HeldSplit { policy, generation, commitments: commitments(leaves) })
+    }
+
+    /// Finds the generation that replaced this one: in the shard's row, or else at the custodians.
+    async fn follow_move(&mut self, cx: &Context, e: &NoQuorum) -> Result<bool> {
+        let shard = cx.shard(&self.key.chat);
+        let Some(row) = shard.view(|kv| live_split(kv, &self.stored))? else { return Ok(false) };
+        if row.history.generation != self.stored.generation {
+            *self =
+                Self { only: self.only.clone(), ..Self::of(cx, self.key.chat, self.epoch, row)? };
+            return Ok(true);
+        }
+        let is_gone = e.refused.iter().any(|(_, why)| *why == Refusal::NotHeld)
+            || !self.policy.satisfied_by(&cx.transport.custodians().into_keys().collect());
+        if !is_gone || self.generation != self.stored.generation {
+            return Ok(false);
+        }
+        let newer = cx.newer_splits(shard, &[self.stored]).await?.pop().flatten();
+        newer.map_or(Ok(false), |split| self.change_to(cx, split))
+    }
+
+    fn change_to(&mut self, cx: &Context, split: HeldSplit) -> Result<bool> {
+        self.policy = cx.known_policy(cx.shard(&self.key.chat), &split.policy)?;
+        (self.generation, self.commitments) = (split.generation, split.commitments);
+        (self.wrong, self.failed) = Default::default();
+        Ok(true)
+    }
+
+    fn note_opened(&self, cx: &Context, honest: &Set) {
+        let suspects = self.wrong.iter().map(|set| set - honest).filter(|set| set.len() == 1);
+        Set::from_iter(suspects.flatten()).iter().for_each(|liar| cx.custodians.blame(liar));
+        let mut notes = cx.move_notes[cx.shard(&self.key.chat).number as usize].lock();
+        if self.generation < self.stored.generation {
+            notes.disproven.add(self.stored);
+        } else if self.fallback.is_some() && self.generation == self.stored.generation {
+            notes.proven.add(self.stored);
+        }
+        if notes.since.is_some() {
+            notes.in_use.add(self.stored);
+        }
+    }
+}

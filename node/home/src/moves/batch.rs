@@ -1,0 +1,462 @@
+//! Carries one batch from the old custodians to the new ones, and verifies what they sign.
+
+use crate::context::Context;
+use crate::data_keys::DataKeys;
+use crate::error::{OperationError, Result, not_done, rejected};
+use crate::shard::Shard;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use quorate_core::policy::Policy;
+use quorate_core::types::{CustodianId, KeyId, PolicyId};
+use quorate_home::Command;
+use quorate_home::command::{MoveStep, Reply, SwitchBatch};
+use quorate_home::moves::decide::{KeyVerdict, judge_key};
+use quorate_home::moves::state::{self, MoveRow};
+use quorate_home::quorum::join_names;
+use quorate_home::rows::EpochRow;
+use quorate_protocol::peer::{DealRequest, KeyRef, ReshareRequest};
+use quorate_protocol::reshare::{
+    self, Batch, BatchStatement, Check, Dealt, Delivery, Generation, KeyRefusal, Lie, MoveRefusal,
+    MovedKey, ReshareReply, Signed, Transcript,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Timeout for dealing and for checking.
+const STEP_MS_MAX: u64 = 15_000;
+/// Timeout for storing. It is long, because each abandoned attempt leaves shares behind.
+const STORE_MS_MAX: u64 = 120_000;
+/// Batches into which refusals may divide one. The rest of its keys wait for the next pass.
+const ATTEMPTS_MAX: usize = 16;
+
+type Set = BTreeSet<CustodianId>;
+type KeyRefusals = BTreeMap<CustodianId, BTreeMap<KeyId, KeyRefusal>>;
+/// Keys by their policy, and by the custodians that lack their shares.
+type Groups = BTreeMap<(PolicyId, Set), Vec<Candidate>>;
+
+/// A key that has to move.
+pub struct Candidate {
+    pub key: MovedKey,
+    policy: PolicyId,
+    /// Only for generation 0.
+    commitments: Vec<[u8; 32]>,
+}
+
+impl Candidate {
+    pub fn new(key: MovedKey, row: &EpochRow) -> Self {
+        let leaves = row.leaves.iter().filter(|_| key.generation == 0);
+        Self { key, policy: row.policy, commitments: leaves.map(|leaf| leaf.commitment).collect() }
+    }
+}
+
+/// Why a batch did not move.
+enum BatchError {
+    Keys(KeyRefusals),
+    Other(OperationError),
+}
+
+impl From<OperationError> for BatchError {
+    fn from(e: OperationError) -> Self {
+        Self::Other(e)
+    }
+}
+
+pub struct Mover<'a> {
+    pub cx: &'a DataKeys,
+    pub shard: &'a Shard,
+    pub number: u32,
+    to: Arc<Policy>,
+    receivers: Vec<CustodianId>,
+    lost: Set,
+    generation: Mutex<Generation>,
+}
+
+fn refusal(id: &CustodianId, reply: &ReshareReply) -> BatchError {
+    BatchError::Other(not_done(match reply {
+        ReshareReply::Refused(why) => format!("{id} refuses: {why}"),
+        _ => format!("{id} sent an invalid reply"),
+    }))
+}
+
+fn frozen_at(id: &CustodianId) -> OperationError {
+    not_done(format!("{id} refuses some keys: {}", KeyRefusal::Frozen))
+}
+
+impl<'a> Mover<'a> {
+    pub fn new(cx: &'a DataKeys, shard: &'a Shard, job: &MoveRow, number: u32) -> Result<Self> {
+        let to = cx.known_policy(shard, &job.to)?;
+        let receivers = to.structure().leaves().into_iter().cloned().collect();
+        Ok(Self {
+            cx,
+            shard,
+            number,
+            to,
+            receivers,
+            lost: job.start.lost.clone(),
+            generation: 0.into(),
+        })
+    }
+
+    /// Shows in the progress why keys do not move.
+    pub fn wait_for(&self, why: &OperationError) {
+        let text = Some(why.to_string());
+        let mut notes = self.cx.move_notes[self.shard.number as usize].lock();
+        if notes.waits_for != text {
+            tracing::warn!(shard = self.shard.number, "the move waits: {why}");
+        }
+        notes.waits_for = text;
+    }
+
+    /// Moves as many of the keys as it can now. Returns whether there was any progress.
+    pub async fn move_keys(&self, keys: Vec<Candidate>, cursor: &[u8]) -> bool {
+        let (mut groups, mut progressed) = (Groups::new(), false);
+        for one in keys {
+            groups.entry((one.policy, Set::new())).or_default().push(one);
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(((from, lacking), keys)) = groups.pop_first() else { break };
+            match self.move_group(from, &lacking, keys, cursor, &mut groups).await {
+                Ok(done) => progressed |= done,
+                Err(e) => self.wait_for(&e),
+            }
+        }
+        progressed
+    }
+
+    /// Makes one attempt. Keys that need another one are added to `groups`.
+    async fn move_group(
+        &self,
+        from: PolicyId,
+        lacking: &Set,
+        mut keys: Vec<Candidate>,
+        cursor: &[u8],
+        groups: &mut Groups,
+    ) -> Result<bool> {
+        let (cx, from) = (self.cx, self.cx.known_policy(self.shard, &from)?);
+        let mut holders = &(&from.custodians() - &self.lost) - lacking;
+        holders.retain(|id| cx.custodians.descriptor(id).is_ok());
+        let freezers = self.freezers(&from);
+        keys.retain(|one| {
+            let freezer = freezers.iter().find(|id| cx.leases.frozen(id, &one.key.chat));
+            freezer.inspect(|id| self.wait_for(&frozen_at(id))).is_none()
+        });
+        if keys.is_empty() {
+            return Ok(false);
+        }
+        let silent = |id: &CustodianId| !cx.custodians.answers(id);
+        let absent =
+            Set::from_iter(holders.iter().chain(&self.receivers).filter(|id| silent(id)).cloned());
+        let (dealers, suffice) = (&holders - &absent, from.satisfied_by(&holders));
+        // Redundancy is worth waiting for.
+        let lacks_redundancy = suffice && dealers != holders && from.margin_of(&dealers) < Some(1);
+        if lacks_redundancy || self.receivers.iter().any(|id| absent.contains(id)) {
+            return Err(not_done(format!("no answer from {}", join_names(&absent))));
+        }
+        if !suffice {
+            return self.find_elsewhere(keys, &(&from.custodians() - &holders), groups).await;
+        }
+        let refusals = match self.attempt(&from, &Vec::from_iter(dealers), &keys, cursor).await {
+            Ok(()) => return Ok(true),
+            Err(BatchError::Other(e)) => return Err(e),
+            Err(BatchError::Keys(refusals)) => refusals,
+        };
+        let mut shredded = BTreeMap::<_, Vec<_>>::new();
+        for one in keys {
+            let of_key =
+                refusals.iter().filter_map(|(id, all)| Some((id, *all.get(&one.key.key_id)?)));
+            match judge_key(of_key) {
+                KeyVerdict::Without(more) if more.is_subset(&holders) => {
+                    groups.entry((from.id(), lacking | &more)).or_default().push(one);
+                }
+                KeyVerdict::Without(more) => self.wait_for(&not_done(format!(
+                    "{} cannot store key {}",
+                    join_names(&more),
+                    one.key.key_id
+                ))),
+                KeyVerdict::Wait(id, why) => {
+                    self.wait_for(&not_done(format!("{id} refuses some keys: {why}")))
+                }
+                KeyVerdict::Shredded(id) => shredded.entry(id).or_default().push(one.key),
+            }
+        }
+        let mut skipped = false;
+        for (id, keys) in shredded {
+            skipped |= self
+                .skip(keys, format!("{id} has shredded shares of keys that are in use"))
+                .await?;
+        }
+        Ok(skipped)
+    }
+
+    /// Lists the custodians of the move that have any freeze.
+    fn freezers(&self, from: &Policy) -> Set {
+        let mut all = &(&from.custodians() | &self.to.custodians()) - &self.lost;
+        all.retain(|id| {
+            self.cx.custodians.descriptor(id).is_ok() && !self.cx.leases.freezes(id).is_empty()
+        });
+        all
+    }
+
+    /// Handles keys whose known generation too few custodians hold.
+    async fn find_elsewhere(
+        &self,
+        keys: Vec<Candidate>,
+        lacking: &Set,
+        groups: &mut Groups,
+    ) -> Result<bool> {
+        let (keys, mut missing) = (Vec::from_iter(keys.iter().map(|one| one.key)), Vec::new());
+        let found = self.cx.newer_splits(self.shard, &keys).await?;
+        for (key, split) in keys.into_iter().zip(found) {
+            let Some(split) = split else {
+                missing.push(key);
+                continue;
+            };
+            let key = MovedKey { generation: split.generation, ..key };
+            let one = Candidate { key, policy: split.policy, commitments: Vec::new() };
+            groups.entry((split.policy, Set::new())).or_default().push(one);
+        }
+        self.skip(
+            missing,
+            format!("some keys have too few shares: {} cannot give theirs", join_names(lacking)),
+        )
+        .await
+    }
+
+    /// Gives up keys, except those that a deletion or their expiry has just ended.
+    async fn skip(&self, mut keys: Vec<MovedKey>, finding: String) -> Result<bool> {
+        keys.retain_mut(|key| {
+            let row = self.shard.view(|kv| state::live_split(kv, key)).ok().flatten();
+            let Some(row) = row.filter(|row| row.is_unmoved(self.number)) else { return false };
+            key.generation = row.history.generation;
+            key.expires_ms.is_none_or(|at| at > self.cx.clock.wall() + STEP_MS_MAX)
+        });
+        if keys.is_empty() {
+            return Ok(false);
+        }
+        self.report(finding).await?;
+        self.propose(MoveStep::Skip { move_number: self.number, keys }).await.map(|()| true)
+    }
+
+    async fn propose(&self, step: MoveStep) -> Result<()> {
+        match self.shard.propose(Command::Move(step)).await?.1 {
+            Reply::Done => Ok(()),
+            other => Err(rejected("step of the move", other)),
+        }
+    }
+
+    async fn report(&self, finding: String) -> Result<()> {
+        if self.shard.view(state::latest)?.is_some_and(|job| !job.findings.contains(&finding)) {
+            tracing::error!("moving shares: {finding}");
+            self.shard.propose(Command::Move(MoveStep::Finding(finding))).await?;
+        }
+        Ok(())
+    }
+
+    fn is_signed<T: BatchStatement>(
+        &self,
+        signed: &Signed<T>,
+        batch: &[u8; 32],
+        by: &CustodianId,
+    ) -> bool {
+        let key = self.cx.custodians.log_key(by);
+        signed.custodian == *by && key.is_some_and(|key| signed.is_valid(batch, &key))
+    }
+
+    /// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
+    async fn ask_each(
+        &self,
+        ids: &[CustodianId],
+        batch: &Batch,
+        wait_ms: u64,
+        request: &(dyn Fn(&CustodianId) -> ReshareRequest + Sync),
+    ) -> Result<Vec<(CustodianId, Result<ReshareReply>)>, BatchError> {
+        let asked =
+            Vec::from_iter(ids.iter().map(|id| self.cx.ask_reshare(id, request(id), wait_ms)));
+        let replies = join_all(asked).await;
+        let (replies, mut refusals) =
+            (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
+        for (id, reply) in &replies {
+            if let Ok(ReshareReply::Refused(MoveRefusal::Keys(keys))) = reply
+                && batch.keys.iter().any(|key| keys.contains_key(&key.key_id))
+            {
+                refusals.insert(id.clone(), keys.clone());
+            }
+        }
+        if refusals.is_empty() { Ok(replies) } else { Err(BatchError::Keys(refusals)) }
+    }
+
+    /// Numbers follow the clock, so that they also grow across leaders and restores.
+    fn next_generation(&self, keys: &[Candidate]) -> Generation {
+        let mut last = self.generation.lock();
+        let newest = keys.iter().map(|one| one.key.generation).fold(*last, u64::max);
+        *last = self.cx.clock.wall().max(newest.saturating_add(1));
+        *last
+    }
+
+    async fn attempt(
+        &self,
+        from: &Policy,
+        dealers: &[CustodianId],
+        keys: &[Candidate],
+        cursor: &[u8],
+    ) -> Result<(), BatchError> {
+        let cx = self.cx;
+        cx.require_checked_clock().await?;
+        let batch = Batch {
+            deployment: cx.config.deployment,
+            home: cx.config.home.clone(),
+            from: from.canonical(),
+            to: self.to.canonical(),
+            generation: self.next_generation(keys),
+            keys: keys.iter().map(|one| one.key).collect(),
+        };
+        let mut dealt = self.deal(from, dealers, &batch, keys).await?;
+        quorate_net::failpoint!("home::move_dealt");
+        let checks = self.check(from, &batch, &mut dealt).await?;
+        if self.shard.view(state::latest)?.is_none_or(|job| !job.attempted.contains(&self.to.id()))
+        {
+            self.propose(MoveStep::Attempt(self.to.id())).await?;
+        }
+        let stored = self.store(batch, &dealt, &checks, cursor).await?;
+        quorate_net::failpoint!("home::move_stored");
+        for id in self.freezers(from) {
+            if keys.iter().any(|one| cx.leases.frozen(&id, &one.key.chat)) {
+                return Err(frozen_at(&id).into());
+            }
+        }
+        // A task of its own, because a pause must not end this between the switch and the leases.
+        let (context, shard) = (Arc::<Context>::clone(cx), self.shard.clone());
+        let refs =
+            Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.key.chat, key_id: k.key.key_id }));
+        let switch = tokio::spawn(async move {
+            let reply = shard.propose(Command::Move(MoveStep::Switch(Box::new(stored)))).await;
+            quorate_net::failpoint!("home::move_switched");
+            refs.iter()
+                .filter(|key| context.leases.get(key).is_some())
+                .for_each(|key| _ = context.check_lease(key, None));
+            reply
+        });
+        match switch.await.map_err(not_done)??.1 {
+            Reply::Done => {
+                metrics::counter!("quorate_home_keys_moved_total").increment(keys.len() as u64)
+            }
+            other => return Err(rejected("switch to the new shares", other).into()),
+        }
+        cx.move_notes[self.shard.number as usize].lock().waits_for = None;
+        Ok(())
+    }
+
+    async fn deal(
+        &self,
+        from: &Policy,
+        dealers: &[CustodianId],
+        batch: &Batch,
+        keys: &[Candidate],
+    ) -> Result<Vec<Dealt>, BatchError> {
+        let mut sealing_keys = Vec::new();
+        for id in &self.receivers {
+            sealing_keys.push(self.cx.custodians.sealing_key(id).await.map_err(not_done)?);
+        }
+        let commitments = keys.iter().map(|one| one.commitments.clone()).collect();
+        let request =
+            ReshareRequest::Deal(DealRequest { batch: batch.clone(), sealing_keys, commitments });
+        let (hash, mut dealt, mut failure) = (batch.hash(), Vec::new(), None);
+        for (id, reply) in self.ask_each(dealers, batch, STEP_MS_MAX, &|_| request.clone()).await? {
+            match reply {
+                Ok(ReshareReply::Dealt(one)) if self.is_signed(&one.dealing, &hash, &id) => {
+                    dealt.push(one)
+                }
+                Ok(other) => failure = Some(refusal(&id, &other)),
+                Err(e) => failure = Some(e.into()),
+            }
+        }
+        match failure {
+            Some(e) if !transcript(&dealt).is_redundant(from) => Err(e),
+            _ => Ok(dealt),
+        }
+    }
+
+    /// Has the new custodians check the parts, and removes lying dealers until the checks pass.
+    async fn check(
+        &self,
+        from: &Policy,
+        batch: &Batch,
+        dealt: &mut Vec<Dealt>,
+    ) -> Result<Vec<Signed<Check>>, BatchError> {
+        let hash = batch.hash();
+        loop {
+            let request = |id: &CustodianId| ReshareRequest::Check(Delivery::new(batch, dealt, id));
+            let (mut checks, mut accused) = (Vec::new(), None);
+            for (id, reply) in self.ask_each(&self.receivers, batch, STEP_MS_MAX, &request).await? {
+                match reply? {
+                    ReshareReply::Checked(check) if self.is_signed(&check, &hash, &id) => {
+                        checks.push(check)
+                    }
+                    ReshareReply::Refused(ref why @ MoveRefusal::BadParts(ref dealer)) => {
+                        accused =
+                            Some((Set::from([dealer.clone()]), format!("{id} reports: {why}")));
+                    }
+                    other => {
+                        // It may have replaced its sealing key.
+                        self.cx.custodians.forget_sealing_key(&id);
+                        return Err(refusal(&id, &other));
+                    }
+                }
+            }
+            let before = transcript(dealt);
+            let (liars, finding) =
+                match (accused, reshare::verify(from, &self.to, &before, &checks)) {
+                    (Some(accused), _) => accused,
+                    (None, Ok(())) => return Ok(checks),
+                    (None, Err(ref lie @ Lie::Dealer(ref liars))) => {
+                        (liars.clone(), lie.to_string())
+                    }
+                    (None, Err(lie)) => (Set::new(), lie.to_string()),
+                };
+            self.report(finding.clone()).await?;
+            if liars.is_disjoint(&before.dealers) || !from.satisfied_by(&(&before.dealers - &liars))
+            {
+                return Err(not_done(finding).into());
+            }
+            dealt.retain(|one| !liars.contains(&one.dealing.custodian));
+        }
+    }
+
+    async fn store(
+        &self,
+        batch: Batch,
+        dealt: &[Dealt],
+        checks: &[Signed<Check>],
+        cursor: &[u8],
+    ) -> Result<SwitchBatch, BatchError> {
+        let request = |id: &CustodianId| {
+            ReshareRequest::Store(Delivery::new(&batch, dealt, id), checks.to_vec())
+        };
+        let (hash, transcript) = (batch.hash(), transcript(dealt));
+        let (mut confirmations, mut commitments) = (Vec::new(), Vec::new());
+        for (id, reply) in self.ask_each(&self.receivers, &batch, STORE_MS_MAX, &request).await? {
+            match reply? {
+                ReshareReply::Stored { confirmation, commitments: own }
+                    if self.is_signed(&confirmation, &hash, &id)
+                        && confirmation.body.transcript == transcript
+                        && own.len() == batch.keys.len() =>
+                {
+                    confirmations.push(confirmation);
+                    commitments.push(own.into_flattened().into());
+                }
+                other => return Err(refusal(&id, &other)),
+            }
+        }
+        Ok(SwitchBatch {
+            move_number: self.number,
+            batch,
+            confirmations,
+            commitments,
+            cursor: cursor.to_vec(),
+        })
+    }
+}
+
+fn transcript(dealt: &[Dealt]) -> Transcript {
+    Transcript::of(dealt.iter().map(|one| &one.dealing))
+}
