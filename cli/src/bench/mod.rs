@@ -6,6 +6,8 @@
 #[cfg(feature = "embedded")]
 pub mod custodian;
 pub mod deletions;
+#[cfg(feature = "embedded")]
+pub mod keys;
 pub mod messages;
 pub mod objects;
 #[cfg(feature = "embedded")]

@@ -56,6 +56,9 @@ pub struct BenchArgs {
     /// Messages in one chat for `scale`; it adds N/10 chats, N/100 accounts and 10 N keys
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = up_to(1 << 30))]
     messages: usize,
+    /// Keys that `fill-keys` adds to `--chats` new chats
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = up_to(1 << 30))]
+    keys: usize,
     /// Second running deployment, which `scale` fills to a thousandth and measures in turns
     #[arg(long, value_name = "DIR")]
     baseline: Option<std::path::PathBuf>,
@@ -87,6 +90,8 @@ pub enum BenchCase {
     Releases,
     /// Latency as the data grows; fills the deployment, and continues where the last run stopped
     Scale,
+    /// Adds epochs without messages, to measure a move of shares; the home must be stopped
+    FillKeys,
     /// Writes, then reads of large objects; items are bytes
     Objects,
 }
@@ -177,8 +182,14 @@ async fn measure(
             context.show(&steps, || bench::scale::growth_table(&steps))?;
             return Ok(Vec::new());
         }
+        #[cfg(feature = "embedded")]
+        BenchCase::FillKeys => {
+            bench::keys::fill(&context.deployment()?.dir, context.client()?, load, args.keys)
+                .await?;
+            return Ok(Vec::new());
+        }
         #[cfg(not(feature = "embedded"))]
-        BenchCase::ShareStores | BenchCase::Releases | BenchCase::Scale => {
+        BenchCase::ShareStores | BenchCase::Releases | BenchCase::Scale | BenchCase::FillKeys => {
             return Err(super::local::unavailable());
         }
     };

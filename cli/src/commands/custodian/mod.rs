@@ -3,6 +3,7 @@
 pub(crate) mod keys;
 pub(crate) mod status;
 
+use super::admin::moves::{self, MoveArgs};
 use super::args::At;
 use super::entity::{self, EntityCommand};
 use super::officers::{propose::Proposer, statements::submit_and_show};
@@ -11,9 +12,10 @@ use crate::commands::Context;
 use keys::KeysCommand;
 use quorate_authz::officers::Action;
 use quorate_client::exit::CommandResult;
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, CustodianId};
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
+use quorate_protocol::api::moves::MoveTarget;
 use quorate_protocol::api::operator::FreezeRequest;
 
 #[derive(Debug, clap::Subcommand)]
@@ -51,6 +53,23 @@ pub enum CustodianCommand {
         #[command(flatten)]
         by: Proposer,
     },
+    /// Move the shares of all keys from one custodian to another, as the home's operator
+    ///
+    /// No key is opened, and everything stays readable. The officers of each custodian must approve the move first.
+    Replace {
+        /// The custodian that leaves the policy
+        old: CustodianId,
+        /// The custodian that takes its place, also in failure domains
+        #[arg(long = "with", value_name = "NEW")]
+        new: CustodianId,
+        /// Declare the old custodian lost for good, and go on without it
+        #[arg(long)]
+        lost: bool,
+        #[command(flatten)]
+        args: MoveArgs,
+    },
+    /// Replace all shares with new ones, so that stolen shares become useless, as the home's operator
+    Refresh(MoveArgs),
     /// Unlock nodes: with a passphrase, holders' shares, or the nodes' own provider
     Unlock(keys::UnlockArgs),
     /// Lock nodes: they drop their keys and serve nothing until they are unlocked
@@ -63,6 +82,13 @@ pub enum CustodianCommand {
 pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult {
     match command {
         CustodianCommand::Entity(command) => entity::run(ClusterRole::Custodian, command, context),
+        CustodianCommand::Replace { old, new, lost, args } => {
+            let lost = lost.then(|| old.clone());
+            moves::start(MoveTarget::Replace { old, new }, lost.as_slice(), &args, context).await
+        }
+        CustodianCommand::Refresh(args) => {
+            moves::start(MoveTarget::Refresh, &[], &args, context).await
+        }
         CustodianCommand::Unlock(args) => keys::open(args, Purpose::Unlock, context).await,
         CustodianCommand::Lock(args) => keys::lock(args, context).await,
         CustodianCommand::Keys(command) => keys::run(command, context).await,

@@ -1,0 +1,187 @@
+//! `quorate move`, and the commands that start a move of shares.
+
+use crate::commands::Context;
+use crate::output::{list, remark};
+use quorate_client::client::Client;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::types::CustodianId;
+use quorate_protocol::api::moves::{
+    KEYS_PER_SECOND_DEFAULT, MovePace, MovePlan, MoveProgress, MoveRequest, MoveState, MoveTarget,
+    PlannedPolicy,
+};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+const POLL: Duration = Duration::from_millis(250);
+/// Least time between two lines of progress.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+
+/// Options of every command that starts a move.
+#[derive(Clone, Debug, clap::Args)]
+pub struct MoveArgs {
+    /// Start the move. Without this, only its plan is shown
+    #[arg(long)]
+    yes: bool,
+    /// Write the new policy file here, for the custodians' officers and for clients
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Return once the move has started. The home continues it in any case
+    #[arg(long, requires = "yes")]
+    no_wait: bool,
+    /// Most keys to move in a second
+    #[arg(long, value_name = "KEYS", default_value_t = KEYS_PER_SECOND_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Accept that fewer custodians may be lost afterwards
+    #[arg(long)]
+    lower_fault_tolerance: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum MoveCommand {
+    /// Show how far the latest move has come, and what it waits for
+    Status {
+        /// Show progress until the move has finished or is paused
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Stop moving keys and destroying old shares. All keys stay readable
+    Pause,
+    /// Continue a paused move, or change its rate
+    Resume {
+        /// Most keys to move in a second [default: as before]
+        #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u32).range(1..))]
+        rate: Option<u32>,
+    },
+}
+
+fn home(context: &Context) -> Result<Client, Failure> {
+    let deployment = context.deployment()?;
+    deployment.operator(&deployment.file.home)
+}
+
+pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {
+    let home = home(context)?;
+    let pace = match command {
+        MoveCommand::Status { wait } => {
+            return follow(&home, home.get("/v1/move").await?, wait, context).await;
+        }
+        MoveCommand::Pause => MovePace { paused: true, keys_per_second: None },
+        MoveCommand::Resume { rate } => MovePace { paused: false, keys_per_second: rate },
+    };
+    follow(&home, home.post("/v1/move/pace", &pace).await?, false, context).await
+}
+
+/// Shows the plan and, with `--yes`, starts the move and follows it.
+pub async fn start(
+    target: MoveTarget,
+    lost: &[CustodianId],
+    args: &MoveArgs,
+    context: &Context,
+) -> CommandResult {
+    let request = MoveRequest {
+        id: rand::random(),
+        target,
+        lost: lost.iter().cloned().collect(),
+        lower_fault_tolerance: args.lower_fault_tolerance,
+        keys_per_second: args.rate,
+    };
+    let home = home(context)?;
+    let plan: MovePlan = home.post("/v1/move/plan", &request).await?;
+    context.show(&plan, || describe_plan(&plan, args.rate))?;
+    if let Some(path) = &args.out {
+        std::fs::write(path, &plan.policy_file).map_err(|e| Failure::file("write", path, &e))?;
+    }
+    if !args.yes {
+        remark("Nothing was changed. To start the move, run the command again with --yes.");
+        return Ok(Exit::Ok);
+    }
+    if !plan.obstacles.is_empty() {
+        let what = format!("the move cannot start:\n  {}", plan.obstacles.join("\n  "));
+        return Err(Failure::new(
+            Exit::Conflict,
+            "move_refused",
+            what,
+            "remove these obstacles, then repeat the command",
+        ));
+    }
+    follow(&home, home.post("/v1/move", &request).await?, !args.no_wait, context).await
+}
+
+async fn follow(
+    home: &Client,
+    mut progress: MoveProgress,
+    wait: bool,
+    context: &Context,
+) -> CommandResult {
+    let mut shown = (Instant::now(), None);
+    while wait && matches!(progress.state, MoveState::Moving | MoveState::Retiring) {
+        let text = describe(&progress);
+        if shown.0.elapsed() >= REPORT_EVERY && shown.1.as_ref() != Some(&text) {
+            context.show(&progress, || text.clone())?;
+            shown = (Instant::now(), Some(text));
+        }
+        tokio::time::sleep(POLL).await;
+        progress = home.get("/v1/move").await.map_err(|e| Failure {
+            next:
+                "the home continues the move by itself; follow it with `quorate move status --wait`"
+                    .into(),
+            ..Failure::from(e)
+        })?;
+    }
+    context.show(&progress, || describe(&progress))?;
+    Ok(match progress.state {
+        MoveState::Paused if wait => Exit::Conflict,
+        _ if wait && progress.unmovable > 0 => Exit::Partial,
+        _ => Exit::Ok,
+    })
+}
+
+fn duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3_600),
+    }
+}
+
+fn describe_plan(plan: &MovePlan, rate: u32) -> String {
+    let line = |label, PlannedPolicy { id, text, keys, fault_tolerance, .. }: &PlannedPolicy| {
+        let tolerance = fault_tolerance.map_or("none".into(), |n| n.to_string());
+        format!("{label:<5} {text}: {keys} keys, fault tolerance {tolerance}\n      policy {id}\n")
+    };
+    let mut text: String = plan.from.iter().map(|from| line("from", from)).collect();
+    let time = duration(plan.to.keys.div_ceil(rate.into()));
+    text += &format!("{}time  at least {time}, at {rate} keys a second", line("to", &plan.to));
+    text + &list("warnings", plan.warnings.iter()) + &list("obstacles", plan.obstacles.iter())
+}
+
+fn describe(progress: &MoveProgress) -> String {
+    let MoveProgress { policy, moved, remaining, unproven, unmovable, .. } = progress;
+    let left = progress.seconds_left.filter(|_| progress.waits_for.is_empty());
+    let left = left.map_or_else(String::new, |seconds| format!(", {} left", duration(seconds)));
+    let mut text = match progress.state {
+        MoveState::None => "No move was started.".to_owned(),
+        MoveState::Moving => {
+            format!("Moving to {policy}: {moved} keys moved, {remaining} remaining{left}.")
+        }
+        MoveState::Paused => {
+            format!("Paused the move to {policy}: {moved} keys moved, {remaining} remaining.")
+        }
+        MoveState::Retiring => {
+            format!("Moved {moved} keys to {policy}. Old shares are being destroyed.")
+        }
+        MoveState::Finished => format!("Finished: moved {moved} keys to {policy}."),
+    };
+    if *unproven > 0 {
+        text += &format!(
+            "\n{unproven} keys moved without redundancy, and keep their old shares until their first read."
+        );
+    }
+    if *unmovable > 0 {
+        text += &format!("\n{unmovable} keys could not move, and still need their old custodians.");
+    }
+    if progress.state == MoveState::Finished {
+        text += &list("declared lost, so their old shares may still exist", progress.lost.iter());
+    }
+    text + &list("waiting", progress.waits_for.iter()) + &list("findings", progress.findings.iter())
+}

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Moves keys from 3 of 5 custodians to 3 of 5 with one new custodian, and measures reads before and meanwhile.
+#   move.sh DIR [KEYS]     DIR must be new; default 1000000
+# NODES is the size of each cluster (default 1), RATE the move's --rate, SAMPLE the seconds of one measurement (default 10).
+# Before: cargo build --release -p quorate -p quorate-node
+source "$(dirname "$0")/common.sh"
+begin "${1:?usage: move.sh DIR [KEYS]}"
+keys=${2:-1000000} old="br ch de is sg"
+quorate() { "$bin/quorate" "$@" 2>>"$dir/logs/bench"; }
+cluster() { printf '%s\n' "$1" {name,jurisdiction,entity,provider,network}" = \"$2\"" "nodes = ${NODES:-1}"; }
+
+{
+    cluster '[home]' ae
+    for name in $old nz; do cluster '[[custodian]]' "$name"; done
+    printf '%s\n' '[policy.default]' 'threshold = 3' 'members = ["br", "ch", "de", "is", "sg"]' \
+        '[policy.next]' 'threshold = 3' 'members = ["br", "ch", "de", "is", "nz"]' '[options]' 'base_port = 14000'
+} >"$dir/topology.toml"
+quorate deploy init "$dir/q" --topology "$dir/topology.toml" >/dev/null
+quorate_up q 14000 $old nz
+await quorate login --name bench
+started=$SECONDS
+quorate bench fill-keys --keys "$keys" --chats $((keys < 100000 ? 10 : 1000))
+echo "Filled $keys keys in $((SECONDS - started)) s." >&2
+quorate_up q 14000 ae
+
+replace=(--json custodian replace sg --with nz ${RATE:+--rate "$RATE"})
+from=$(quorate "${replace[@]}" --out "$dir/new.toml" | jq -r '.from[0].id')
+for name in $old nz; do
+    quorate officer propose "$name" --reason benchmark approve-move --from "$from" "$dir/new.toml" --descriptors "$dir/q/ae/trust" >/dev/null
+done
+
+p99() { quorate --json bench reads --clients 4 --chats 4 --time "${SAMPLE:-10}" | jq .p99_ms; }
+idle=$(for _ in 1 2 3; do p99; done | sort -n | sed -n 2p)
+await quorate "${replace[@]}" --yes --no-wait
+started=$EPOCHREALTIME
+follow() {
+    quorate --json move status --wait >"$dir/progress.json"
+    jq -n "now - $started" >"$dir/seconds"
+}
+spawn move follow
+# The readers take all the processor time that they can get, so they pause between two measurements.
+while kill -0 "$(<"$dir/pids/move")" 2>/dev/null; do
+    during=$(p99)
+    [ ! -e "$dir/seconds" ] || break
+    record moving echo "$during"
+    record "before the move" echo "$idle"
+    sleep $((2 * ${SAMPLE:-10}))
+done
+moved=$(tail -1 "$dir/progress.json" | jq 'select(.state == "finished") | .moved')
+((${moved:-0} >= keys)) || fail "Not all keys have moved. See $dir/progress.json."
+record seconds jq ". * 1000000 / $moved" "$dir/seconds"
+
+table
+compare "seconds for a million keys ($moved moved, ${NODES:-1} nodes a cluster)" seconds "" ≤ 600
+compare "p99 of reads during a move, ms" moving "before the move" ≤ 1.5
