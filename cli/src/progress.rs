@@ -107,6 +107,10 @@ impl Progress {
         self.bar.reset_eta();
     }
 
+    pub fn set_total(&self, items: u64) {
+        self.bar.set_length(items);
+    }
+
     pub fn advance(&self, items: u64, bytes: u64) {
         self.bytes.fetch_add(bytes, Relaxed);
         self.bar.inc(if self.unit == "bytes" { bytes } else { items });

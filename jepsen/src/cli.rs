@@ -92,7 +92,7 @@ struct Run {
 #[derive(Debug, Args)]
 struct Suite {
     /// Which suite
-    #[arg(value_parser = ["smoke", "nightly", "sweep"])]
+    #[arg(value_parser = ["smoke", "nightly", "sweep", "upgrade"])]
     name: String,
     /// Seed of the first run; each later run has the next
     #[arg(long, default_value_t = 1)]

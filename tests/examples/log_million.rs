@@ -245,6 +245,7 @@ fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
                 ca: [0; 32],
                 version: version.unwrap(),
                 items: vec![StoreItem {
+                    origin: [0; 16],
                     chat: ChatId(chat),
                     epoch: 0,
                     key_id: KeyId(key_id),

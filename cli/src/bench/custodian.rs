@@ -49,7 +49,7 @@ pub struct CustodianBench {
     releases: AtomicUsize,
 }
 
-fn failed(what: impl std::fmt::Display) -> Failure {
+pub(super) fn failed(what: impl std::fmt::Display) -> Failure {
     let next = "use a running deployment that `quorate dev` or `quorate deploy init` created";
     Failure::new(Exit::Failed, "bench_peer_plane", what, next)
 }
@@ -136,7 +136,16 @@ impl CustodianBench {
             let binding = self.home.binding(&self.custodian, key, policy);
             let sealed = self.sender.seal(&binding, None, rand::random(), &share);
             let commitment = commitment(&key_id, &self.custodian, &share);
-            let item = SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms };
+            let item = SealedItem {
+                chat,
+                epoch,
+                key_id,
+                policy,
+                commitment,
+                origin: [0; 16],
+                sealed,
+                expires_ms,
+            };
             ((key, commitment), item)
         };
         let (keys, items) = (0..).take(count).map(seal).unzip();

@@ -28,7 +28,7 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 
 use accounts::{account, device, login, recover, secrets};
-use admin::{cluster, identity, policy, status, trust};
+use admin::{cluster, identity, moves, policy, status, trust};
 use audit::{log, receipt};
 use chats::{chat, deletion, message};
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -151,9 +151,12 @@ pub enum Command {
     /// Manage a cluster's nodes and leaders
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Explain and check policies
+    /// Explain and check policies, and move keys to another one
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Follow, pause and resume a move of shares to other custodians
+    #[command(subcommand)]
+    Move(moves::MoveCommand),
     /// Measure a deployment's speed
     ///
     /// It creates chats and leaves them there. Every client waits for an answer before it asks again. `cold` reads one
@@ -193,9 +196,10 @@ impl Command {
             Self::Receipt(command) => receipt::run(command, context).await,
             Self::Home(command) => home::run(command, context).await,
             Self::Identity(command) => identity::run(command, context).await,
-            Self::Trust(command) => trust::run(&command, context),
+            Self::Trust(command) => trust::run(&command, context).await,
             Self::Cluster(command) => cluster::run(command, context).await,
-            Self::Policy(command) => policy::run(&command, context),
+            Self::Policy(command) => policy::run(&command, context).await,
+            Self::Move(command) => moves::run(command, context).await,
             Self::Bench(args) => bench::run(args, context).await,
             Self::Completions { shell } => {
                 let mut text = Vec::new();

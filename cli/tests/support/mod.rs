@@ -379,6 +379,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         id: id.to_owned(),
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
+        deleted: 0,
         kind: "group".into(),
         public: false,
         epochs: 1,
@@ -543,6 +544,7 @@ fn status() -> Status {
         available,
         freezes: Vec::new(),
         nodes: vec![node(1, &[0, 1]), node(2, &[2]), node(3, &[])],
+        feature_level: Some(1),
         latency_ms: Some(1.25),
         log: None,
     };
@@ -571,6 +573,7 @@ fn status() -> Status {
             memory_locked: false,
         },
         under_replicated_epochs: 2,
+        backup_age_ms: None,
         outbox: 5,
         warnings: vec!["custodian is does not answer".into()],
     }

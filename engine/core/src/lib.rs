@@ -11,3 +11,4 @@ pub mod policy;
 pub mod refusal;
 pub mod sharing;
 pub mod types;
+pub mod version;

@@ -10,19 +10,24 @@ use quorate_authz::service::ServiceKey;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::policy::Margins;
+use quorate_core::sharing::reshare::{Origin, origin};
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, MessageId,
-    PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId,
+    MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
+use quorate_protocol::api::moves::MovePace;
 use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::backup::Binary;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
     DisclosureSeen, KeyRef, Receipt, SealSession, StatementRefused, StoreOutcome,
 };
+use quorate_protocol::reshare::{Batch, Confirmation, Generation, MovedKey, Signed};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
+use std::collections::BTreeSet;
 
 /// Format version of commands and replies.
 pub const COMMAND_VERSION: u8 = 1;
@@ -68,8 +73,6 @@ pub enum Command {
     CloseEpoch(KeyRef),
     /// Appends records atomically.
     WriteMessages(WriteMessages),
-    /// An edit whose former content stays decryptable until the message is deleted.
-    EditMessage(EditMessage),
     ResealProfile(ResealProfile),
     Deletion(DeletionStep),
     /// Adds custodians' receipts to the journal.
@@ -92,6 +95,61 @@ pub enum Command {
     /// Ends a dialogue whose last open account has left. Custodians must know of that first.
     EndIfOrphaned(ChatId),
     Timer(TimerStep),
+    Move(MoveStep),
+    Backup(BackupStep),
+}
+
+/// A step of [`crate::moves`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveStep {
+    /// Sets the policy, and starts or resumes the move of all keys to it.
+    Start(StartMove),
+    Pace(MovePace),
+    /// Must commit before custodians store moved shares under this policy.
+    Attempt(PolicyId),
+    Switch(Box<SwitchBatch>),
+    /// Leaves keys where they are, because shares of them were shredded or lost.
+    Skip {
+        move_number: u32,
+        keys: Vec<MovedKey>,
+    },
+    /// These keys were opened with their new shares.
+    Proven(Vec<MovedKey>),
+    /// The key opened only with its old shares, so it has to move again.
+    Revert(MovedKey),
+    Retired(Vec<RetireAnswer>),
+    Finding(String),
+}
+
+/// A custodian, a batch, and the keys of which it attests to keep old shares. `None` if it is lost.
+pub type RetireAnswer = (CustodianId, Generation, Option<BTreeSet<KeyId>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartMove {
+    /// Identifies a repeated request.
+    pub id: u64,
+    pub policy: SetPolicy,
+    /// The policy in words.
+    pub text: String,
+    /// The policy file, from which a later replacement is derived.
+    pub file: String,
+    /// Moves all keys again, even if a move to this policy has finished.
+    pub refresh: bool,
+    pub lost: BTreeSet<CustodianId>,
+    /// The limit for all shards together.
+    pub keys_per_second: u32,
+}
+
+/// A batch that all new custodians have stored. The leader has verified their confirmations.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchBatch {
+    pub move_number: u32,
+    pub batch: Batch,
+    /// One for each new custodian, in canonical order.
+    pub confirmations: Vec<Signed<Confirmation>>,
+    /// For each of them, the commitments to its shares, concatenated.
+    pub commitments: Vec<ByteBuf>,
+    pub cursor: Vec<u8>,
 }
 
 /// An account statement that the custodians have checked.
@@ -168,7 +226,7 @@ pub enum DeletionStep {
     Replicated { index: u64 },
     /// Records a custodian's answers. The leader has verified the attestations.
     Erased { custodian: CustodianId, answers: Vec<(RetiredKeyId, EraseOutcome)> },
-    /// Drops some rows of cleared and deleted chats.
+    /// Ends some epochs, and drops some rows, of cleared and deleted chats.
     DropGarbage,
 }
 
@@ -247,6 +305,12 @@ pub struct EpochIntent {
     pub leaves: Vec<SplitLeaf>,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
+}
+
+impl EpochIntent {
+    pub fn origin(&self) -> Origin {
+        origin(&self.policy, self.leaves.iter().map(|leaf| leaf.commitment))
+    }
 }
 
 /// One leaf's part of a key split.
@@ -494,4 +558,46 @@ pub enum RegisterStep {
     Enter(SignedDisclosure),
     /// Records the newest entry that a custodian has logged.
     Witnessed(CustodianId, DisclosureSeen),
+}
+
+/// A command about backups. Repeating one is harmless.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupStep {
+    Begun {
+        at_ms: WallMs,
+    },
+    Completed {
+        at_ms: WallMs,
+        index: u64,
+    },
+    Disable,
+    /// Makes the keys erasable that no longer wait for a backup.
+    EndWaits,
+    /// A step of restoring the backup of this time.
+    Restore(WallMs, RestoreStep),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    Begin,
+    /// Loads a part, or counts each chat's records in a lost one.
+    Part {
+        number: u64,
+        rows: Result<Binary, Vec<(ChatId, u64)>>,
+    },
+    /// Marks an object that lacks a chunk. `Settle` removes it.
+    Damaged(ChatId, BlobId),
+    /// Applies later statements that the custodians have.
+    Statements(ChatId, DeploymentId, Vec<Envelope>),
+    /// Removes the content of an epoch whose key is destroyed.
+    DropEpoch(ChatId, EpochNo),
+    /// Ends a chat all of whose keys are destroyed.
+    DropChat(ChatId),
+    /// Prepares a chat for new writes. `orphans` are the keys that were split after the backup.
+    Settle {
+        chat: ChatId,
+        orphans: Vec<(EpochNo, KeyId)>,
+        unconfirmed_epochs: u64,
+    },
+    Finish,
 }

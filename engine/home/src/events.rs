@@ -258,6 +258,7 @@ mod tests {
                 head: ChatHead { head, ..chat_head() },
                 created_ms: 0,
                 next: self.written + 1,
+                deleted: 0,
                 open: None,
                 last: None,
                 intent: None,

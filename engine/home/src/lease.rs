@@ -194,6 +194,13 @@ impl<K> LeaseTable<K> {
         [age, silence].into_iter().flatten().min()
     }
 
+    /// Judges a lease by the policy that its key has moved to. Returns the key if that ends the lease.
+    pub fn set_policy(&mut self, now: Mono, key: &KeyRef, policy: Arc<Policy>) -> Option<K> {
+        let is_usable = policy.satisfied_by(&self.view.usable(now, &key.chat));
+        self.leases.get_mut(&key.key_id)?.policy = policy;
+        if is_usable { None } else { self.remove(&key.key_id) }
+    }
+
     pub fn remove(&mut self, key_id: &KeyId) -> Option<K> {
         let lease = self.leases.remove(key_id)?;
         self.order.remove(&lease.used);

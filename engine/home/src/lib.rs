@@ -11,12 +11,14 @@
 //! custodians to ask for shares. Consensus, sockets, clocks and locked memory are in the node crates.
 #![forbid(unsafe_code)]
 pub mod apply;
+pub mod backup;
 pub mod command;
 pub mod deletion;
 pub mod events;
 pub mod feed;
 pub mod lease;
 mod limits;
+pub mod moves;
 pub mod objects;
 pub mod opening;
 pub mod proofs;

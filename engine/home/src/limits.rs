@@ -35,6 +35,10 @@ pub const PRECEDENCE_MS: u64 = 10_000;
 pub const COLLECTION_MS_MIN: u64 = 30_000;
 /// The collection window doubles up to this while deletions go on.
 pub const COLLECTION_MS_MAX: u64 = 600_000;
+/// How often in a row an epoch's key is replaced at once. Each replacement pauses its writers.
+pub const REKEY_BURST_MAX: u64 = 8;
+/// The interval between further replacements that skip the collection window.
+pub const REKEY_INTERVAL_MS: u64 = 5_000;
 /// How long the replacement of a key waits for the write margin, and again for all voters.
 pub const REKEY_WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 /// Messages that one statement removes one by one.

@@ -217,14 +217,23 @@ impl PreparedIntent {
             Reply::Conflict(c) => return Err(IntentError::Conflict(*c)),
             other => return Err(IntentError::Refused(other.clone())),
         }
-        let key = self.key();
+        let (key, origin) = (self.key(), self.intent.origin());
         let EpochIntent { chat, epoch, key_id, expires_ms, .. } = self.intent;
         let pending = self.intent.leaves.into_iter().map(|leaf| {
             let share = leaf.sealed.map(|s| {
                 let (policy, commitment, sealed) = (policy.id(), leaf.commitment, s.bytes);
                 (
                     s.session,
-                    SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms },
+                    SealedItem {
+                        chat,
+                        epoch,
+                        key_id,
+                        policy,
+                        commitment,
+                        origin,
+                        sealed,
+                        expires_ms,
+                    },
                 )
             });
             (leaf.custodian, Leaf::new(share, LeafState::Expired, now))

@@ -347,8 +347,8 @@ pub fn policies(kv: &dyn KvRead) -> KvResult<Vec<(PolicyId, PolicyRow)>> {
 }
 
 fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
-    let OutboxRow { chat, epoch, policy, commitment, sealed, expires_ms } = row;
-    SealedItem { chat, epoch, key_id, policy, commitment, sealed, expires_ms }
+    let OutboxRow { chat, epoch, policy, commitment, origin, sealed, expires_ms } = row;
+    SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms }
 }
 
 /// Returns an upload, which may have expired.
@@ -375,6 +375,18 @@ pub fn upload_id(
     idempotency: &str,
 ) -> KvResult<Option<BlobId>> {
     rows::get(kv, &rows::upload_key(chat, device, idempotency))
+}
+
+/// Whether an idempotency key belongs to an object that was deleted.
+pub fn is_deleted_upload(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    device: &DeviceId,
+    idempotency: &str,
+) -> KvResult<bool> {
+    let Some(blob) = upload_id(kv, chat, device, idempotency)? else { return Ok(false) };
+    let of = ObjectRef { chat: *chat, blob };
+    Ok(upload(kv, &of)?.is_none() && object(kv, &of)?.is_none())
 }
 
 /// Objects of a chat in order of id, after `after`.
@@ -418,7 +430,7 @@ pub fn chunks_after(
     rows::scan(kv, &[table::CHUNK], after.as_ref().map(|key| &key[1..]), limit, chunk_ref)
 }
 
-fn chunk_ref(key: &[u8], value: &[u8]) -> KvResult<ChunkRef> {
+pub(crate) fn chunk_ref(key: &[u8], value: &[u8]) -> KvResult<ChunkRef> {
     let index = u32::from_be_bytes(tail(key, 49)?);
     Ok(ChunkRef { of: object_ref(key, 1)?, index, tag: tail(value, 0)? })
 }

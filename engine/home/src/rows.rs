@@ -10,12 +10,14 @@ use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
+use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
     PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
 };
 use quorate_protocol::peer::StoreOutcome;
+use quorate_protocol::reshare::Generation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -94,16 +96,22 @@ pub mod table {
     pub const ERASE_QUEUE: u8 = 0x6a;
     /// key id, custodian → its latest `EraseOutcome`.
     pub const ERASE_ANSWER: u8 = 0x6b;
+    /// chat, epoch (4) that needs a new key, and that no statement could name yet → nothing.
+    pub const UNNAMED_EPOCH: u8 = 0x6c;
+    /// entry time (8), chat, log index (8) → `EndingEpochs` of a cleared or deleted chat.
+    pub const ENDING: u8 = 0x6d;
     /// service → [`ServiceRow`](super::ServiceRow).
     pub const SERVICE: u8 = 0x17;
     /// chat, blob → [`UploadRow`](crate::objects::UploadRow).
     pub const UPLOAD: u8 = 0x18;
-    /// chat, device, idempotency key → blob of an upload or object.
+    /// chat, device, idempotency key → blob of an upload, an object, or a recently deleted one.
     pub const UPLOAD_KEY: u8 = 0x19;
     /// expiry (8), chat, blob → nothing. Expiry 0 marks an ended upload whose chunk rows remain.
     pub const UPLOAD_TIME: u8 = 0x1a;
     /// chat, blob, index (4) → the chunk's raw tag (16).
     pub const CHUNK: u8 = 0x1b;
+    /// One row: [`Placement`](crate::objects::placement::Placement). Not part of backups.
+    pub const PLACEMENT: u8 = 0x1e;
     /// chat, blob → [`ObjectRow`](crate::objects::ObjectRow).
     pub const OBJECT: u8 = 0x1c;
     /// chat, blob → the object's encrypted manifest, raw.
@@ -138,8 +146,26 @@ pub mod table {
     pub const REMOVED_TEXT: u8 = 0x84;
     /// chat, epoch (4), message id (8), revision (4) of a text without an admin key → nothing.
     pub const UNSEALED: u8 = 0x85;
-    /// `RetiredKeyId` of a live admin key → its `EpochIntent`, without shares.
+    /// `RetiredKeyId` of a live admin key → [`EpochRow`](super::EpochRow).
     pub const ADMIN_KEY: u8 = 0x86;
+    /// One row: `MoveRow`.
+    pub const MOVE: u8 = 0x90;
+    /// `KeyClass` → number of live keys.
+    pub const KEY_COUNT: u8 = 0x91;
+    /// generation (8) of a batch → `OldSharesRow`.
+    pub const OLD_SHARES: u8 = 0x92;
+    /// generation (8) of a batch → `RetireRequest`.
+    pub const RETIRE_REQUEST: u8 = 0x93;
+    /// custodian, 0, generation (8) of a batch → the custodian.
+    pub const RETIRE_QUEUE: u8 = 0x94;
+    /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
+    pub const AWAITS_BACKUP: u8 = 0xb0;
+    /// Nothing → `RestoreRow`; chat, blob of an object that the backup lacks → nothing.
+    pub const RESTORE: u8 = 0xb1;
+    /// chat → `ChatLoss`.
+    pub const LOSS: u8 = 0xb2;
+    /// chat, epoch (4), id of a key that was split after the restored backup → nothing.
+    pub const ORPHAN: u8 = 0xb3;
 }
 
 pub const CLOSURES: ClosureTables = ClosureTables {
@@ -168,6 +194,33 @@ pub struct Meta {
     pub outbox: u64,
     /// Shares that were refused permanently or expired before delivery.
     pub lost: u64,
+    /// Moves started so far.
+    pub move_number: u32,
+    pub backup: BackupState,
+}
+
+impl Meta {
+    /// Whether the shard never stored a chat.
+    pub fn is_unused(&self) -> bool {
+        self.chats == 0 && self.epochs == 0
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupState {
+    /// When the latest backup began. If set, deletions wait for backups.
+    pub begun_ms: Option<WallMs>,
+    /// Time and log index of the newest complete backup.
+    pub newest: Option<(WallMs, u64)>,
+    /// While set, the shard is incomplete and accepts only the steps of the restore.
+    pub restoring: bool,
+}
+
+impl BackupState {
+    /// Whether a restore could need a key that was retired at log index `index`.
+    pub fn needs(&self, index: u64) -> bool {
+        self.begun_ms.is_some() && self.newest.is_none_or(|(_, newest)| newest < index)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,6 +237,8 @@ pub struct ChatRow {
     pub created_ms: WallMs,
     /// Id of its next record; 0 until the profile is written.
     pub next: MessageId,
+    /// Messages that were deleted for everyone, or have expired.
+    pub deleted: u64,
     /// The epoch that accepts writes.
     pub open: Option<OpenEpoch>,
     /// The last epoch that was opened.
@@ -286,9 +341,58 @@ pub struct EpochRow {
     /// All of it was deleted, and its key is retired.
     pub ended: bool,
     pub under_replicated: bool,
+    pub history: SplitHistory,
+}
+
+/// How a key's shares have moved.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitHistory {
+    pub origin: Origin,
+    /// The generation that readers use.
+    pub generation: Generation,
+    pub mark: MoveMark,
+    /// The batches that moved the key, and that may have left old shares.
+    pub batches: Vec<Generation>,
+    /// Old disks of their custodians may hold shares, even after an attested destruction.
+    pub former_policies: std::collections::BTreeSet<PolicyId>,
+    /// The split before a move without redundancy. It stays until the new one has been opened.
+    pub fallback: Option<SplitRow>,
+}
+
+impl SplitHistory {
+    pub fn needs_shares_before(&self, batch: Generation) -> bool {
+        self.fallback.as_ref().map_or(self.generation, |split| split.generation) < batch
+    }
+}
+
+/// The latest move that has no more work with a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveMark {
+    pub move_number: u32,
+    /// That move had to leave the key where it was.
+    pub unmovable: bool,
+}
+
+impl MoveMark {
+    pub fn settled(move_number: u32) -> Self {
+        Self { move_number, unmovable: false }
+    }
+}
+
+/// One generation of a key's shares.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitRow {
+    pub policy: PolicyId,
+    pub generation: Generation,
+    pub leaves: Vec<LeafRow>,
 }
 
 impl EpochRow {
+    /// Whether the key is in use, and the move with this number still has to move it.
+    pub fn is_unmoved(&self, move_number: u32) -> bool {
+        self.opened_ms.is_some() && !self.ended && self.history.mark.move_number < move_number
+    }
+
     /// The custodians that have their share durably.
     pub fn acked(&self) -> std::collections::BTreeSet<CustodianId> {
         let acked = self.leaves.iter().filter(|l| l.state == LeafState::Acked);
@@ -344,6 +448,7 @@ pub struct OutboxRow {
     pub epoch: EpochNo,
     pub policy: PolicyId,
     pub commitment: [u8; 32],
+    pub origin: Origin,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
     pub expires_ms: Option<WallMs>,

@@ -7,8 +7,10 @@
 #[macro_use]
 pub mod operation;
 pub mod api;
+pub mod backup;
 pub mod erasure;
 pub mod peer;
 pub mod program;
 pub mod releases;
+pub mod reshare;
 pub mod statement;

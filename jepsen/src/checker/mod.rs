@@ -117,6 +117,7 @@ pub(crate) fn for_workload(name: &str) -> Vec<Checker> {
         "members" => &[linearizable::MEMBERS],
         "custody" => &[linearizable::CUSTODY],
         "deletion" => &[consistency::deletions::CHECKER],
+        "moves" => &[consistency::deletions::CHECKER, keys::grants::CHECKER, keys::moves::CHECKER],
         "import" => &[imports::CHECKER],
         "grants" => &[keys::grants::CHECKER],
         "orders" => &[keys::disclosures::CHECKER],

@@ -52,6 +52,9 @@ const PLANTED: &[Planted] = &[
     planted("lease-survives-switch", "deletion", "none", (20, 20)),
     planted("edit-keeps-former", "deletion", "none", (30, 30)),
     planted("timer-by-one-clock", "deletion", "clock-month", (40, 20)),
+    planted("old-share-kept", "moves", "none", (20, 20)),
+    planted("part-not-verified", "moves", "none", (20, 20)),
+    planted("destroyed-too-early", "moves", "none", (20, 20)),
 ];
 /// How many of them `--fast` takes.
 const FAST: usize = 3;
@@ -114,8 +117,8 @@ mod tests {
 
     #[test]
     fn every_planted_fault_has_a_run_that_finds_it() {
-        // The fault `liar` plants the first one, and possession checks of audits look for the second.
-        let elsewhere = ["share-altered", "possession-from-notes"];
+        // The fault `liar` plants the first one, and deployment tests plant the others in one custodian.
+        let elsewhere = ["share-altered", "possession-from-notes", "dealer-lies", "receiver-lies"];
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere);
         let named: std::collections::BTreeSet<&str> = named.collect();
         assert_eq!(named, PLANTED_FAULTS.iter().copied().collect());

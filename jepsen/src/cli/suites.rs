@@ -41,6 +41,15 @@ const NIGHTLY: &[Line] = &[
         "clustered",
         300,
     ),
+    ("moves", &["custodian-lost", "kill", "partition", "power"], "tiny", 180),
+    ("moves", &["freeze", "liar", "rotate", "power-all", "kill"], "clustered", 180),
+];
+
+const UPGRADE: &[Line] = &[
+    ("append", &["downgrade", "kill", "partition"], "clustered", 180),
+    ("deletion", &["downgrade", "power"], "tiny", 150),
+    ("register", &["upgrade", "kill", "partition"], "clustered", 150),
+    ("set", &["upgrade", "power-all", "replace"], "tiny", 150),
 ];
 
 /// A run at each durable step of a workload's path: workload, prefixes of its failpoints, topology.
@@ -61,6 +70,7 @@ const SWEEP: &[(&str, &[&str], &str)] = &[
         &["home::switch_", "home::before_erase", "home::after_erase", "custodian-erase-"],
         "tiny",
     ),
+    ("moves", &["home::move_", "custodian-move-"], "tiny"),
 ];
 
 /// Operations per second and process count of a sweep, chosen to hit each failpoint within seconds.
@@ -72,6 +82,7 @@ fn lines(name: &str, seed: u64) -> Vec<(&'static str, Vec<String>, &'static str,
     let fixed = match name {
         "smoke" => SMOKE,
         "nightly" => NIGHTLY,
+        "upgrade" => UPGRADE,
         _ => {
             let one = |(n, (workload, begin, topology)): (usize, &(_, &[&str], _))| {
                 let points = POINTS.iter().map(|(name, _)| *name);
@@ -134,7 +145,7 @@ mod tests {
 
     #[test]
     fn suites_name_what_exists_and_the_sweep_has_time_for_every_point() {
-        for name in ["smoke", "nightly", "sweep"] {
+        for name in ["smoke", "nightly", "sweep", "upgrade"] {
             for (n, (workload, nemeses, topology, time)) in lines(name, 7).into_iter().enumerate() {
                 assert!(workload::WORKLOADS.iter().any(|(n, _)| *n == workload));
                 assert!(nemeses.iter().all(|n| nemesis::find(n).is_ok()));

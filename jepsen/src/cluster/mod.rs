@@ -4,6 +4,7 @@ pub mod attach;
 pub mod fork;
 pub mod health;
 pub mod layout;
+pub mod moves;
 pub mod notes;
 pub mod officers;
 pub mod quorate;
@@ -24,6 +25,7 @@ use quorate::Quorate;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use stolen::StolenFiles;
 
@@ -73,6 +75,8 @@ pub struct Node {
     pub outdated: bool,
     /// Its custodian permanently lost log entries, and the loss was accepted.
     pub lost_entries: bool,
+    /// It runs the next version.
+    pub upgraded: bool,
     pub netns: String,
     clock: Option<PathBuf>,
 }
@@ -91,9 +95,27 @@ impl Node {
             damaged: false,
             outdated: false,
             lost_entries: false,
+            upgraded: false,
             netns: String::new(),
             clock: None,
         }
+    }
+
+    /// Prepares a run of this node's version of `quorate-node`, in its network namespace.
+    ///
+    /// The next version is `QUORATE_NEXT_NODE`. It is simulated if its number is the same.
+    pub fn command(&self) -> anyhow::Result<Command> {
+        let first = binary("quorate-node")?;
+        if !self.upgraded {
+            return Ok(command_in(&self.netns, &first));
+        }
+        let next = std::env::var_os("QUORATE_NEXT_NODE").map_or(first.clone(), PathBuf::from);
+        let version = |program: &Path| done(Command::new(program).arg("--version"));
+        let mut command = command_in(&self.netns, &next);
+        if version(&first)?.stdout == version(&next)?.stdout {
+            command.env("QUORATE_VERSIONS_AHEAD", "1");
+        }
+        Ok(command)
     }
 
     /// Waits until the node is ready or has exited, for at most `limit`.
@@ -142,6 +164,9 @@ pub struct Cluster {
     /// Observations of faults, for `records/`.
     pub notes: Notes,
     pub taken: Vec<StolenFiles>,
+    pub mover: Option<moves::Mover>,
+    /// The stopped nodes of a custodian that is lost for ever.
+    pub lost: Vec<Node>,
     options: Options,
 }
 
@@ -164,7 +189,7 @@ impl Cluster {
         let topology = dir.join("topology.toml");
         std::fs::write(&topology, topology::with_addresses(&options.topology)?)?;
         let deployment = dir.join("deployment");
-        let mut init = std::process::Command::new(binary("quorate")?);
+        let mut init = Command::new(binary("quorate")?);
         done(init.args(["deploy", "init", "--topology"]).arg(&topology).arg(&deployment))?;
         let layout = Layout::load(&deployment)?;
         let (ports, files) = ports(&layout, options.fork)?;
@@ -193,7 +218,19 @@ impl Cluster {
     ) -> anyhow::Result<Self> {
         let (quorate, keystores) = (Quorate::of(&dir)?, dir.join("keystores"));
         let (taken, notes) = (Vec::new(), Notes::since(Instant::now()));
-        Ok(Self { dir, layout, nodes, switch, keystores, quorate, notes, taken, options })
+        Ok(Self {
+            dir,
+            layout,
+            nodes,
+            switch,
+            keystores,
+            quorate,
+            notes,
+            taken,
+            mover: None,
+            lost: Vec::new(),
+            options,
+        })
     }
 
     pub fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
@@ -204,7 +241,7 @@ impl Cluster {
     pub fn start_node_with(&mut self, at: usize, env: &[(&str, &str)]) -> anyhow::Result<()> {
         let node = &mut self.nodes[at];
         ensure!(!node.running(), "{} is already running", node.name);
-        let mut command = command_in(&node.netns, &binary("quorate-node")?);
+        let mut command = node.command()?;
         command.arg("--config").arg(&node.place.config);
         command.envs(self.options.env.iter().map(|(k, v)| (k, v)));
         command.envs(env.iter().copied());

@@ -56,6 +56,8 @@ nemeses! {
         "one home node may allocate only a few hundred KiB more, and is killed beyond that";
     "liar" [] custodians::Liar::default(),
         "a custodian gives altered shares; debug builds only";
+    "custodian-lost" ["tun"] custodians::Lost,
+        "a custodian is lost for ever, and replaced by a spare; once a run of the workload moves";
     "freeze" [] operators::Freeze::default(),
         "a custodian's operator freezes everything, and thaws it";
     "freeze-all" [] operators::Freeze::all(),
@@ -68,6 +70,10 @@ nemeses! {
         "a custodian rotates its wrapping key and destroys the old one";
     "rolling" [] operators::Rolling::default(),
         "the nodes of a cluster are restarted in turn with another configuration";
+    "upgrade" [] operators::Upgrade { finalize: true },
+        "all nodes get the next version in turn, and the upgrade is finalized; once a run";
+    "downgrade" [] operators::Upgrade { finalize: false },
+        "all nodes get the next version in turn, then all but one go back";
     "replace" ["loop"] operators::Replace,
         "a home node is lost with its disk and removed, another joins";
     "partition" ["tun"] links::Partition::default(),

@@ -1,8 +1,9 @@
-//! Custodian faults: an isolated minority, and altered shares.
+//! Custodian faults: an isolated minority, altered shares, and a permanent loss.
 
 use super::{Expect, Injection, Nemesis, Random, expectation, one_cluster, one_custodian};
 use crate::cluster::{Cluster, health};
 use crate::machine::Ticker;
+use anyhow::Context;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::json;
@@ -147,5 +148,34 @@ impl Nemesis for Liar {
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
         nodes.iter().for_each(|at| cluster.kill_node(*at));
         cluster.start_ended(nodes)
+    }
+}
+
+/// A custodian disappears for ever, possibly during a move. Recovery replaces it by the spare.
+pub struct Lost;
+
+impl Nemesis for Lost {
+    fn choose(&mut self, cluster: &Cluster, _: &mut Random) -> Result<Vec<usize>, String> {
+        let name = cluster.mover.as_ref().and_then(|mover| mover.next_to_leave());
+        Ok(cluster.members(&name.ok_or("there is no spare custodian")?))
+    }
+
+    fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
+        // To the others this is abrupt. The clean stop only keeps its log complete for the checkers.
+        cluster
+            .cut(nodes, &Vec::from_iter((0..cluster.nodes.len()).filter(|at| !nodes.contains(at))));
+        nodes.iter().try_for_each(|at| cluster.stop_node(*at, Duration::from_secs(40)))?;
+        Ok("lost for ever".into())
+    }
+
+    fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
+        expectation(nodes, cluster)
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
+        let name = cluster.nodes[nodes[0]].cluster.clone();
+        cluster.lost.extend(cluster.nodes.extract_if(.., |node| node.cluster == name));
+        cluster.layout.clusters.retain(|place| place.name != name);
+        cluster.mover.as_ref().context("nobody moves shares")?.replace_lost(&name)
     }
 }

@@ -184,6 +184,7 @@ const WITH_EXPECTATION: &[&str] = &[
     "power-home",
     "power-all",
     "minority",
+    "custodian-lost",
     "freeze-all",
 ];
 pub const GAP_MS: std::ops::Range<u64> = 2_000..6_000;

@@ -1,11 +1,11 @@
-//! Administrative actions under load: restarts, policy changes, rotation, replacement, freezes.
+//! Administrative actions under load: restarts, upgrades, policy changes, rotation, replacement, freezes.
 
 use super::{Expect, Injection, Nemesis, Random, one_cluster, one_custodian};
 use crate::cluster::quorate::retry;
 use crate::cluster::{Cluster, health};
 use anyhow::{Context, ensure};
 use rand::RngExt;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -138,6 +138,63 @@ impl Nemesis for Rolling {
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
         cluster.start_ended(nodes)
+    }
+}
+
+/// Upgrades all nodes in turn. Then it either finalizes, or takes all but one node back.
+pub struct Upgrade {
+    pub finalize: bool,
+}
+
+/// Finalizes every cluster, and returns what `quorate` printed.
+fn finalize_all(cluster: &Cluster) -> anyhow::Result<String> {
+    let finalize =
+        |name: &str| retry(|| cluster.quorate.run(&["cluster", "finalize-upgrade", name]));
+    cluster.layout.clusters.iter().map(|c| finalize(&c.name)).collect()
+}
+
+fn install(cluster: &mut Cluster, nodes: &[usize], upgraded: bool) -> anyhow::Result<()> {
+    for at in nodes {
+        if std::mem::replace(&mut cluster.nodes[*at].upgraded, upgraded) != upgraded {
+            restart(cluster, *at)?;
+        }
+    }
+    Ok(())
+}
+
+impl Nemesis for Upgrade {
+    fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
+        if cluster.nodes.iter().all(|node| node.upgraded) {
+            return Err("the upgrade is finalized".into());
+        }
+        let mut nodes = Vec::from_iter(0..cluster.nodes.len());
+        nodes.shuffle(rng);
+        Ok(nodes)
+    }
+
+    fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
+        if cluster.nodes.iter().all(|node| !node.upgraded) {
+            // New clusters start at their lowest level, which the next version may not support.
+            finalize_all(cluster)?;
+        }
+        install(cluster, nodes, true)?;
+        Ok("upgraded in turn".into())
+    }
+
+    fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
+        match self.finalize {
+            true => finalize_all(cluster)
+                .map(|text| text.replace('\n', " "))
+                .map_err(|e| format!("{e:#}")),
+            false => Ok("all nodes ran the next version".into()),
+        }
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
+        // Fails the run if the next version has ended on any node.
+        cluster.wait_ready(TURN_MAX)?;
+        // The first node stays upgraded, so that later faults meet both versions.
+        install(cluster, &nodes[1..], self.finalize)
     }
 }
 

@@ -35,6 +35,12 @@ pub const POINTS: &[(&str, u32)] = &[
     ("home::after_erase", 2),
     ("custodian-erase-before-propose", 0),
     ("custodian-erase-after-commit", 0),
+    ("home::move_dealt", 0),
+    ("home::move_stored", 0),
+    ("home::move_switched", 0),
+    ("home::move_retired", 0),
+    ("custodian-move-before-propose", 5),
+    ("custodian-move-after-commit", 5),
 ];
 const EXIT_FAILPOINT: i32 = 77;
 const READY_MAX: Duration = Duration::from_secs(20);
@@ -60,7 +66,7 @@ impl Crash {
 
 impl Nemesis for Crash {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        // Most workloads never shred or delete. Those points come last.
+        // Most workloads never shred, delete or move. Those points come last.
         let often: Vec<_> = POINTS.iter().take_while(|(n, _)| !n.contains("shred")).collect();
         let (point, _) = self.point.get_or_insert(*often[rng.random_range(0..often.len())]);
         let nodes = match point.starts_with("home::") {

@@ -1,21 +1,19 @@
 //! Extracts records from the nodes' disks at the end of a run.
 //!
 //! ```text
-//!  stop ─▶ quorate-node dump --names ─▶ records/{log,entries,releases,counts,epochs,shares,keys}
+//!  stop ─▶ quorate-node dump --names ─▶ records/{log,entries,releases,counts,epochs,shares,keys,…}
 //!     └──▶ images ─▶ stolen/ ─▶ attack.json
 //! ```
 
 use super::records::Records;
 use crate::cluster::stolen::{self, StolenFiles};
-use crate::cluster::{Cluster, Node, WIRE};
-use crate::machine::process::binary;
+use crate::cluster::{Cluster, Node, WIRE, moves};
 use crate::machine::{done, poll};
 use crate::workload::{CANARY, LEASES_OVER};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 /// Time for the home to deliver its remaining shares after the load ends.
@@ -37,7 +35,7 @@ impl Dump {
     fn of(node: &Node) -> anyhow::Result<Self> {
         let data = node.dir().join("data");
         let dump = ["dump", "--names", "--json"];
-        let out = done(Command::new(binary("quorate-node")?).args(dump).arg(&data))?;
+        let out = done(node.command()?.args(dump).arg(&data))?;
         let lines = out.stdout.split(|b| *b == b'\n').filter(|l| !l.is_empty());
         let lines = lines.map(serde_json::from_slice::<Value>);
         let lines = lines.collect::<Result<Vec<_>, _>>()?;
@@ -75,6 +73,7 @@ fn about_freezes(entry: &Value) -> Option<&'static str> {
     let thaw = |act: &Value| act == "thaw";
     match kind {
         "freeze" if entry["scope"] == "all" => Some("freeze"),
+        "move_deal" if entry["batch"].is_object() => Some("release"),
         _ if acts.is_some_and(|acts| acts.iter().any(thaw)) => Some("thaw"),
         _ if kind.ends_with("release") && entry["released"] != 0 => Some("release"),
         _ => None,
@@ -106,17 +105,23 @@ pub fn read(
     records: &mut Records,
     destroyed: Option<&Deletion>,
 ) -> anyhow::Result<()> {
-    let delivered = wait_delivered(cluster);
+    // A first read of a moved key lets custodians destroy its old shares.
+    let delivered = wait_delivered(cluster).and(moves::wait_idle(&cluster.quorate));
     let idle = if cluster.taken.is_empty() { BTreeMap::new() } else { home_memory(cluster)? };
     let late = cluster.stop(STOP_MAX);
     ensure!(late.is_empty(), "did not stop in time: {}", late.join(", "));
     let sound = cluster.nodes.iter().filter(|n| !n.damaged);
-    let dumps = sound.map(Dump::of).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut dumps = sound.chain(&cluster.lost).map(Dump::of).collect::<anyhow::Result<Vec<_>>>()?;
     logs(&dumps, at_ms, records)?;
+    move_steps(&dumps, records)?;
+    // A lost custodian's shares are of no use to the home, but an attacker may have them.
+    dumps.truncate(dumps.len() - cluster.lost.len());
+    cluster.nodes.append(&mut cluster.lost);
     let splits = splits(&dumps);
     let gone = shares(&dumps, &splits, records)?;
     epochs(&splits, &gone, records)?;
     keys(&dumps, &splits, records)?;
+    placements(&dumps, &splits, &gone, records)?;
     let targets = |which: &dyn Fn(&String, &Value) -> bool| -> Vec<Value> {
         let opened = |d: &Value| d["state"] == "opened" && d["structure"].is_object();
         let all = splits.iter().filter(|(key, d)| opened(d) && which(key, d));
@@ -314,6 +319,52 @@ fn keys(
             "retired_ms": retired.get(key), "erased_ms": erased.get(key).and_then(BTreeSet::first),
         });
         records.line("keys", &line)
+    })
+}
+
+/// Records when each custodian stored the shares of a move, and when it destroyed old ones.
+fn move_steps(dumps: &[Dump], records: &mut Records) -> anyhow::Result<()> {
+    for dump in dumps {
+        // Tombstones also show destructions that the log does not admit.
+        let destroying = BTreeSet::from_iter(dump.with("by_entry").map(|t| t["by_entry"].as_u64()));
+        for entry in dump.with("batch") {
+            let destroys =
+                entry["kind"] == "move_retire" || destroying.contains(&entry["entry"].as_u64());
+            if destroys || entry["kind"] == "move_store" {
+                let line = json!({
+                    "custodian": dump.cluster, "at_ms": entry["at_ms"], "destroys": destroys,
+                    "generation": entry["batch"]["generation"], "structure": entry["batch"]["structure"],
+                });
+                records.line("move-steps", &line)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Records which generations of each key the custodians hold, and which one the home reads.
+fn placements(
+    dumps: &[Dump],
+    splits: &BTreeMap<String, Value>,
+    gone: &BTreeSet<String>,
+    records: &mut Records,
+) -> anyhow::Result<()> {
+    let mut held = BTreeMap::<_, (Vec<_>, bool)>::new();
+    for (dump, line) in dumps.iter().flat_map(|d| d.with("key").map(move |line| (d, line))) {
+        let (shares, erased) = held.entry(text(&line["key"])).or_default();
+        shares.extend(
+            line["generations"].as_array().into_iter().flatten().map(|g| (&dump.cluster, g)),
+        );
+        *erased |= line["cause"] == "erased";
+    }
+    held.iter().filter(|(key, _)| !gone.contains(*key)).try_for_each(|(key, (shares, erased))| {
+        let split =
+            splits.get(key).filter(|split| split["state"] == "opened").unwrap_or(&Value::Null);
+        let line = json!({
+            "key": key, "current": split["generation"], "unproven": split["unproven"] == true,
+            "erased": erased, "shares": shares,
+        });
+        records.line("placements", &line)
     })
 }
 

@@ -17,6 +17,7 @@ mod stalls;
 
 use crate::analyze::{Analysis, Summary, analyze};
 use crate::cluster::attach::NEMESES;
+use crate::cluster::moves::{Mover, SPARE};
 use crate::cluster::notes::Notes;
 use crate::cluster::quorum::Quorum;
 use crate::cluster::stolen::STOLEN;
@@ -197,6 +198,14 @@ impl Spec {
 
 /// Lists the reasons why this run is not possible.
 fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
+    if spec.workload != "moves" && spec.injects("custodian-lost") {
+        return vec!["the fault custodian-lost needs the workload moves".into()];
+    }
+    if spec.workload == "moves" && (spec.attach.is_some() || spec.injects("rollback-custodian")) {
+        return vec![
+            "the workload moves works neither with --attach nor with rollback-custodian".into(),
+        ];
+    }
     if spec.attach.is_some() {
         let works = |n: &String| NEMESES.contains(&n.as_str()) || n.starts_with("script:");
         let none = spec.nemesis.iter().filter(|n| !works(n));
@@ -206,7 +215,8 @@ fn missing(spec: &Spec, doctor: &doctor::Report) -> Vec<String> {
             .collect();
     }
     let workload = &spec.workload;
-    if ["custody", "deletion", "members", "orders"].contains(&&**workload) && spec.injects("policy")
+    if ["custody", "deletion", "members", "moves", "orders"].contains(&&**workload)
+        && spec.injects("policy")
     {
         return vec![format!(
             "the fault policy cannot be used with {workload}, which assumes a fixed policy"
@@ -289,6 +299,9 @@ async fn in_cluster(
         // A lease that survives its key must not simply expire before the memory is searched.
         topology = topology.replace(topology::SHORT_LEASES, "");
     }
+    if spec.workload == "moves" {
+        topology += SPARE;
+    }
     let options = Options {
         topology,
         seed: spec.seed,
@@ -318,6 +331,9 @@ async fn in_cluster(
         }
         // A custodian's nodes accept the jump at their next comparison of clocks.
         tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    if spec.workload == "moves" {
+        cluster.mover = Some(tokio::task::block_in_place(|| Mover::start(&cluster))?);
     }
     let start = Instant::now();
     cluster.notes = Notes::since(start);
@@ -395,9 +411,16 @@ async fn settle(
         return Ok((vec![format!("{e:#}")], None));
     }
     let ready_ms = Some(recovered.elapsed().as_millis() as u64);
+    let (cluster, moved) =
+        blocking(cluster, |cluster| cluster.mover.take().map(Mover::finish)).await?;
+    if moved.is_some() {
+        // The final reads must use the new shares.
+        tokio::time::sleep(workload::LEASES_OVER).await;
+    }
     let missing = clients.clone().read_all(LAST_READS_MAX).await.into_iter();
     let missing = missing.map(|m| format!("a final read never succeeded: {m}"));
     let mut recovery: Vec<String> = missing.collect();
+    recovery.extend(moved.and_then(Result::err).map(|e| format!("{e:#}")));
     let (cluster, destroyed) = match spec.workload.as_str() {
         "custody" if spec.attach.is_none() => {
             say("shredding keys");

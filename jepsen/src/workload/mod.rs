@@ -11,6 +11,7 @@ mod import;
 mod keys;
 mod log;
 mod members;
+mod moves;
 mod orders;
 mod register;
 mod set;
@@ -132,6 +133,10 @@ pub const WORKLOADS: &[(&str, &str)] = &[
     ("members", "add and remove members, who try to read: must be linearizable"),
     ("custody", "write messages, shred their keys, and read: shredded keys must stay gone"),
     ("deletion", "write, edit and delete, with timers: removed texts must become unreadable"),
+    (
+        "moves",
+        "deletion and grants at once, while shares keep moving to a spare custodian and back",
+    ),
     ("import", "kill and resume imports: the export must equal the imported file"),
     ("grants", "read with valid, expired, altered and misdirected grants, and revoked devices"),
     ("orders", "execute disclosure orders that have enough approvals, or one too few"),
@@ -146,6 +151,7 @@ pub fn find(name: &str, env: Environment) -> anyhow::Result<Box<dyn Workload>> {
         "members" => Box::new(members::Members::new(env)),
         "custody" => Box::new(custody::Custody::new(env)?),
         "deletion" => Box::new(deletion::Deletions::new(env.accounts)),
+        "moves" => Box::new(moves::Moves::new(env)),
         "import" => Box::new(import::Import::new(env)),
         "grants" => Box::new(grants::Grants::new(env)),
         "orders" => Box::new(orders::Orders::new(env)),

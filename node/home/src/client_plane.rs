@@ -159,7 +159,7 @@ impl Perform<ListKeyReleases> for Home {
     async fn perform(&self, caller: Caller, operation: ListKeyReleases) -> HomeResult<KeyReleases> {
         let ListKeyReleases { account, query } = operation;
         self.admit_owner(&caller, account).await?;
-        let mut all = self.parts.config.policy.custodians().into_iter();
+        let mut all = self.parts.current_policy().custodians().into_iter();
         let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
         let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
         let request = CustodianRequest::KeyReleases { account, from: query.from.unwrap_or(0) };

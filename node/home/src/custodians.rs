@@ -11,6 +11,7 @@ use quorate_home::quorum::Hint;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, ServiceId, services};
 use quorate_net::pki::Descriptor;
+use quorate_net::pki::attest::{AttestError, Attestation};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement,
 };
@@ -57,6 +58,10 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the descriptors of the trusted custodians.
     fn custodians(&self) -> BTreeMap<CustodianId, Arc<Descriptor>>;
     fn own_descriptor(&self) -> Option<Arc<Descriptor>>;
+    /// Signs with this node's certificate.
+    fn attest(&self, _bytes: &[u8]) -> Result<Attestation, AttestError> {
+        Err(AttestError("this transport has no certificate".into()))
+    }
     /// See [`PeerClient::learn_address`].
     fn learn_address(&self, _to: &PeerTarget, _address: &str) -> bool {
         false
@@ -82,6 +87,9 @@ impl Transport for PeerClient {
     }
     fn own_descriptor(&self) -> Option<Arc<Descriptor>> {
         Some(self.trust().own().clone())
+    }
+    fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
+        self.certs().attest(bytes)
     }
     fn learn_address(&self, to: &PeerTarget, address: &str) -> bool {
         PeerClient::learn_address(self, to, address)
@@ -123,6 +131,8 @@ pub(crate) struct CustodianState {
     pub up: BTreeMap<NodeId, bool>,
     /// The program that each node claims to run.
     pub programs: BTreeMap<NodeId, StartedRow>,
+    /// All its nodes know the requests of this level.
+    pub feature_level: Option<u32>,
     statement: Option<(SealingKeyStatement, u64)>,
     statement_retry: u64,
     successor_search: Arc<tokio::sync::Mutex<()>>,
@@ -172,7 +182,7 @@ impl Custodians {
         (hint, state.latency_ms.map(|ms| ms.ceil() as u64))
     }
 
-    /// Checks which followers are up, and asks the leader which programs the nodes run.
+    /// Checks which followers are up, and asks the leader for programs and feature level.
     pub async fn probe(&self, id: &CustodianId, wait_ms: u64) {
         let Ok(descriptor) = self.descriptor(id) else { return };
         let leader = self.state(id).leader;
@@ -183,6 +193,12 @@ impl Custodians {
         let reply = self.attempt(id, leader, &CustodianRequest::Programs, wait_ms).await;
         if let Ok(CustodianReply::Programs(all)) = reply {
             self.state(id).programs = all.into_iter().collect();
+            let (leader, wait) = (custodian_node(id, leader), Duration::from_millis(wait_ms));
+            let reply =
+                self.transport.call(&leader, services::FEATURE_LEVEL, Vec::new(), wait).await;
+            if let Ok(bytes) = reply {
+                self.state(id).feature_level = bytes.try_into().ok().map(u32::from_be_bytes);
+            }
         }
     }
 
@@ -222,11 +238,14 @@ impl Custodians {
         let deadline = self.clock.mono() + wait_ms;
         let nodes: Vec<NodeId> = descriptor.endpoints.keys().copied().collect();
         let mut last = "it has no endpoints".to_owned();
-        // A long poll says nothing about latency.
+        // A long poll or a batch of a move says nothing about latency.
+        let is_batch = matches!(request, CustodianRequest::Reshare(_));
         let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
         let attempt_ms = match request {
             // A custodian holds its answer for up to 3 s while it waits for cosignatures.
             CustodianRequest::ChatStatement(_) | CustodianRequest::AccountStatement(_) => wait_ms,
+            // A batch is much work, which a repetition would double.
+            CustodianRequest::Reshare(_) => 5 * ATTEMPT_MS_MAX,
             _ => ATTEMPT_MS_MAX,
         };
         // The loop cannot spin: each turn returns, sleeps or takes a round trip.
@@ -267,7 +286,7 @@ impl Custodians {
                     return Err(AskError::Invalid { custodian: id.clone(), reason });
                 }
                 Ok(reply) => {
-                    self.answered(id, node, (!held).then_some(sent));
+                    self.answered(id, node, (!held && !is_batch).then_some(sent));
                     return Ok(reply);
                 }
                 Err(reason) => {

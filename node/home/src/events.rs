@@ -217,9 +217,9 @@ fn poll_shard(cx: &Events, shard: u32, check_freezes: bool) {
 
 /// Whether a blocking set of custodians has frozen the chat.
 fn is_frozen(cx: &Events, chat: &ChatId) -> bool {
-    let mut open = cx.config.policy.custodians();
+    let mut open = cx.current_policy().custodians();
     open.retain(|c| !cx.leases.frozen(c, chat));
-    !cx.config.policy.satisfied_by(&open)
+    !cx.current_policy().satisfied_by(&open)
 }
 
 /// Closes streams that nobody reads, to free their slots.

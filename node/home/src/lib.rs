@@ -10,6 +10,7 @@
 //!                                     └─ shard (raft group of `quorate_home`)
 //!  admin::maintenance: lease sweep, outbox delivery, intents left by other leaders
 //!  deletion: replaces keys after deletions, and has custodians destroy the old ones
+//!  moves: has custodians move the shares of all keys to another policy
 //! ```
 //!
 //! The module `context` describes the layers. The deterministic logic (state machine, choice of
@@ -24,6 +25,7 @@ mod deletion;
 mod error;
 mod events;
 mod forward;
+mod moves;
 mod objects;
 mod operations;
 pub mod shard;
@@ -31,9 +33,11 @@ mod start;
 #[cfg(test)]
 mod tests;
 
+pub use admin::backup::Backups;
 pub use context::HomeConfig;
 pub use error::OperationError;
-pub use forward::{Home, OPERATION_MS_MAX};
+pub use forward::{Home, OPERATION_MS_MAX, Request as HomeRequest};
 pub use objects::CHUNKS_IN_FLIGHT_MAX;
 pub use objects::service::Chunks;
+pub use objects::wire::{ChunkReply, ChunkRequest};
 pub use operations::client_plane;

@@ -96,6 +96,8 @@ pub enum UploadRefusal {
     Incomplete,
     /// The upload is already an object, and objects are immutable.
     Complete,
+    /// The idempotency key belongs to an object that was deleted.
+    Deleted,
     TooMany,
 }
 

@@ -17,6 +17,7 @@ use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome,
 use quorate_net::pki::CertRole;
 use quorate_protocol::api;
 use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX, Statement};
+use quorate_protocol::peer::UNCONFIRMED;
 use std::sync::Arc;
 use utoipa::OpenApi;
 
@@ -92,6 +93,10 @@ impl From<RegistryError> for Failure {
         match error {
             RegistryError::Refused { code, reason } => match code.as_str() {
                 "fork" | "behind" => problem::STATEMENT_CONFLICT.because(reason).code(code),
+                // Without `retry_ms`, so that a client reports it instead of retrying silently.
+                UNCONFIRMED => {
+                    problem::UNAVAILABLE.because(reason).code(code).outcome(Outcome::Unknown)
+                }
                 _ => problem::STATEMENT_INVALID.because(reason).code(code),
             },
             RegistryError::NotFound(_) => problem::ACCOUNT_UNKNOWN.because(error),

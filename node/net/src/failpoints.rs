@@ -2,6 +2,7 @@
 //!
 //! `FAILPOINTS='home::before_write=2*off->panic'` ends the process at that point, as `kill -9`
 //! would. `QUORATE_PLANTED=stale-read` activates a fault of [`quorate_core::planted`].
+//! `QUORATE_VERSIONS_AHEAD=1` simulates the next [version](quorate_core::version).
 
 #[doc(hidden)]
 pub use fail;
@@ -21,7 +22,7 @@ macro_rules! failpoint {
     };
 }
 
-/// Reads `FAILPOINTS` and `QUORATE_PLANTED` from the environment. Call once, when the process starts.
+/// Reads these variables from the environment. Call once, when the process starts.
 ///
 /// With any failpoint set, every panic ends the process at once: a task that unwinds while the
 /// others continue would not be a crash. Does nothing in release builds.
@@ -40,6 +41,9 @@ pub fn set_up() {
             std::process::exit(2);
         }
     }
+    if let Some(steps) = std::env::var("QUORATE_VERSIONS_AHEAD").ok().and_then(|n| n.parse().ok()) {
+        quorate_core::version::simulate_later(steps);
+    }
     if std::env::var_os("FAILPOINTS").is_none() {
         return;
     }
@@ -49,6 +53,16 @@ pub fn set_up() {
     }));
     // Must stay active until the process ends.
     std::mem::forget(fail::FailScenario::setup());
+}
+
+/// With the failpoint `peer::record=return(FILE)`, appends a request and its reply to that file.
+#[cfg(debug_assertions)]
+pub(crate) fn record_exchange(service: u16, request: &[u8], reply: &[u8]) {
+    fail::eval("peer::record", |path| {
+        let line = format!("{service} {} {}\n", hex::encode(request), hex::encode(reply));
+        let mut file = std::fs::File::options().create(true).append(true).open(path?).ok()?;
+        file.write_all(line.as_bytes()).ok()
+    });
 }
 
 /// True once in `one_in` calls on average, for planted faults that show only sometimes.

@@ -13,13 +13,15 @@ use super::network::service::{Groups, Member, RAFT_IN_FLIGHT_MAX, RaftService, l
 use super::network::{partition, presence, rejoin};
 use super::recover::{self, Recovered};
 use crate::group::reads::ReadRounds;
+use crate::processes::level::NodeLevel;
 use crate::processes::{NoSpace, Processes};
-use crate::storage::OpenGroup;
+use crate::storage::{OpenGroup, StorageError};
 use crate::wal::Fatal;
 use async_trait::async_trait;
 use openraft::{BasicNode, Raft, SnapshotPolicy};
 use parking_lot::RwLock;
 use quorate_core::types::NodeId;
+use quorate_core::version::Build;
 use quorate_net::config::{Config, RaftOptions, StoreKind};
 use quorate_net::peer::{Allow, CallError, PeerClient, PeerServer, ServiceError, services};
 use quorate_net::pki::Descriptor;
@@ -37,6 +39,7 @@ const APPEND_ENTRIES_MAX: u64 = 512;
 const KEPT_LOG_BYTES_MAX: u64 = 128 << 20;
 /// How long a node waits for the designated node to bootstrap a group.
 const INITIALISE_WAIT: Duration = Duration::from_secs(4);
+const LEVEL_IN_FLIGHT_MAX: usize = 16;
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 /// Minimum time as leader before a node gives a group away for balance.
 const SPREAD_AFTER: Duration = Duration::from_secs(8);
@@ -50,6 +53,8 @@ const HAND_OVER_WAIT_MAX: Duration = Duration::from_millis(1_500);
 pub enum ClusterError {
     #[error(transparent)]
     KnownNodes(#[from] KnownNodesError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     #[error("raft options: {0}")]
     Options(String),
     #[error("cannot start raft group {group}: {reason}")]
@@ -195,8 +200,21 @@ impl Cluster {
         let (node, data_dir) = (options.node, options.data_dir.clone());
         let lists = [options.nodes.clone(), options.endpoints.clone()];
         let address = lists.iter().find_map(|list| list.get(&node)).cloned();
-        let processes =
-            Arc::new(Processes::new(node, options.listen, address.clone(), data_dir, acknowledged));
+        let level = Arc::new(NodeLevel::open(data_dir.clone())?);
+        server.register(
+            services::FEATURE_LEVEL,
+            Allow::AnyPeer,
+            LEVEL_IN_FLIGHT_MAX,
+            level.clone(),
+        );
+        let processes = Arc::new(Processes::new(
+            node,
+            options.listen,
+            address.clone(),
+            data_dir,
+            acknowledged,
+            level,
+        ));
         let router = Router::new(client, known, processes.clone());
         router.set_address(node, &address.unwrap_or_default());
         for (id, address) in &options.nodes {
@@ -304,6 +322,19 @@ impl Cluster {
         self.groups().first().is_some_and(|group| group.check_space() == Err(NoSpace::Here))
     }
 
+    /// See [`Group::feature_level`].
+    pub fn feature_level(&self) -> u32 {
+        self.0.router.processes.level.get().number
+    }
+
+    /// Returns the build that `node` runs, if it was heard in the last seconds.
+    pub fn build_of(&self, node: NodeId) -> Option<Build> {
+        if node == self.node() {
+            return Some(Build::current());
+        }
+        self.0.router.processes.current(node).map(|process| process.build)
+    }
+
     pub fn standing(&self) -> Standing {
         self.0.router.acknowledged.standing()
     }
@@ -368,6 +399,8 @@ impl Cluster {
                     tracing::error!("{warning}");
                 }
                 warned = warnings;
+                metrics::gauge!("quorate_feature_level").set(cluster.feature_level());
+                metrics::gauge!("quorate_feature_level_max").set(Build::current().level_max);
                 cluster.maintain_disk().await;
                 for group in cluster.groups() {
                     rejoin::broadcast_acknowledged(&group, &cluster.0.router);

@@ -21,6 +21,8 @@ pub mod store;
 mod tests;
 pub mod wal;
 
+pub use network::protocol;
+
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

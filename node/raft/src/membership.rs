@@ -1,11 +1,16 @@
-//! Adds and removes nodes in all groups of a running cluster. Ids are never reused.
+//! Adds and removes nodes in all groups of a running cluster, and finalizes its upgrades.
+//!
+//! Node ids are never reused.
 
 use super::GroupId;
 use super::cluster::{Cluster, caught_up};
 use super::group::{Change, Group, GroupStatus};
 use super::network::protocol::{Message, RequestError};
 use super::network::router::ASK_WAIT_MAX;
+use super::network::service::other_members;
+use futures::future::{join_all, try_join_all};
 use quorate_core::types::NodeId;
+use quorate_core::version::{Build, FeatureLevel, Version};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,11 +36,63 @@ pub enum MembershipError {
     NoMember(NodeId),
     #[error("node {0} is the only voter left; add another one first")]
     LastVoter(NodeId),
+    #[error(
+        "removing node {node} would leave no majority, because node {silent} does not answer; start or remove that one first"
+    )]
+    NoMajority { node: NodeId, silent: NodeId },
     #[error("group {group}: {reason}; repeat the command to resume")]
     Step { group: GroupId, reason: String },
 }
 
+/// Why an upgrade was not finalized.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FinalizeError {
+    #[error("this node is not an active member of its cluster; ask another one")]
+    NoMember,
+    #[error(
+        "node {node} does not answer: {reason}; start it or remove it, then repeat the command"
+    )]
+    Unreachable { node: NodeId, reason: String },
+    #[error("node {node} still runs version {version}; upgrade it to {newest} first")]
+    Outdated { node: NodeId, version: Version, newest: Version },
+    #[error("node {node} has not stored the new feature level: {reason}; repeat the command")]
+    Unconfirmed { node: NodeId, reason: String },
+}
+
 impl Cluster {
+    /// Raises the feature level to the highest that the nodes support, if all support the same.
+    ///
+    /// Returns the level once all nodes have stored it. Safe to repeat.
+    pub async fn finalize_upgrade(&self) -> Result<FeatureLevel, FinalizeError> {
+        let (router, own) = (&self.0.router, (self.node(), Build::current()));
+        if !self.groups().iter().all(|group| group.status().has_member(own.0)) {
+            return Err(FinalizeError::NoMember);
+        }
+        let others = other_members(&self.0.groups);
+        let builds = try_join_all(others.keys().map(|&node| async move {
+            match router.identify(node).await {
+                Ok((_, process)) => Ok((node, process.build)),
+                Err(e) => Err(FinalizeError::Unreachable { node, reason: e.to_string() }),
+            }
+        }));
+        let mut builds = builds.await?;
+        builds.push(own);
+        builds.sort_by_key(|(node, build)| (build.level_max, *node));
+        let ((node, oldest), (_, newest)) = (builds[0], builds[builds.len() - 1]);
+        if oldest.level_max < newest.level_max {
+            let (version, newest) = (oldest.version, newest.version);
+            return Err(FinalizeError::Outdated { node, version, newest });
+        }
+        let level = FeatureLevel::new(oldest.level_max);
+        let unconfirmed = |node, reason| FinalizeError::Unconfirmed { node, reason };
+        router.processes.level.raise(level).map_err(|reason| unconfirmed(own.0, reason))?;
+        for node in others.into_keys() {
+            let stored = router.exchange_presence(node, CHANGE_WAIT_MAX).await;
+            stored.map_err(|e| unconfirmed(node, e.to_string()))?;
+        }
+        Ok(level)
+    }
+
     /// Adds `node` to every group as a learner, and promotes it once it has caught up.
     ///
     /// Takes as long as copying the state. Calling it again resumes.
@@ -54,10 +111,15 @@ impl Cluster {
             }
         }
         router.set_address(node, address);
-        let incarnation = router.incarnation(node).await.map_err(|e| {
+        let (incarnation, process) = router.identify(node).await.map_err(|e| {
             MembershipError::Unreachable { node, address: address.into(), reason: e.to_string() }
         })?;
         router.known.may_join(node, incarnation).map_err(|e| refused(e.to_string()))?;
+        let level = router.processes.level.get();
+        process.build.check(level).map_err(|e| refused(e.to_string()))?;
+        if process.level.number > level.number {
+            return Err(refused("a later version created its data directory; empty it".into()));
+        }
         let members: BTreeSet<NodeId> =
             statuses.iter().flat_map(|s| s.voters.keys().copied()).collect();
         for member in members.into_iter().filter(|m| *m != self.node() && *m != node) {
@@ -89,11 +151,31 @@ impl Cluster {
         if statuses.iter().any(|s| s.voters.len() == 1 && s.voters.contains_key(&node)) {
             return Err(MembershipError::LastVoter(node));
         }
+        self.check_majority_without(node, &statuses).await?;
         for group in self.groups() {
             self.step(&group, Change::Remove(node)).await?;
         }
         if node != self.node() {
             self.0.router.known.mark_removed(&BTreeSet::from([node]));
+        }
+        Ok(())
+    }
+
+    /// Raft cannot cancel a change of voters, and commits nothing until most new voters answer.
+    async fn check_majority_without(
+        &self,
+        node: NodeId,
+        groups: &[GroupStatus],
+    ) -> Result<(), MembershipError> {
+        let others = other_members(&self.0.groups).into_keys().filter(|id| *id != node);
+        let probes =
+            others.map(|id| async move { self.0.router.identify(id).await.err().map(|_| id) });
+        let down: Vec<NodeId> = join_all(probes).await.into_iter().flatten().collect();
+        for voters in groups.iter().map(|s| &s.voters).filter(|v| v.contains_key(&node)) {
+            let down: Vec<_> = down.iter().filter(|id| voters.contains_key(id)).collect();
+            if let Some(&&silent) = down.first().filter(|_| 2 * down.len() + 1 >= voters.len()) {
+                return Err(MembershipError::NoMajority { node, silent });
+            }
         }
         Ok(())
     }

@@ -5,7 +5,8 @@ use quorate_net::config::Config;
 use quorate_net::{logging, tasks};
 use quorate_node::server::{self, Node, StartError};
 use quorate_raft::dump;
-use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
+use quorate_raft::storage::StorageError;
+use quorate_raft::wal::fatal::{EXIT_DISK_FAILED, EXIT_WRONG_VERSION};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,7 +22,8 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     2   wrong usage or configuration\n  \
     70  the disk is full, inaccessible or damaged; the last line says what to do\n  \
     71  a raft group or a background task stopped unexpectedly; start the node again\n  \
-    72  another process runs under this node id; do not start this copy again\n\n\
+    72  another process runs under this node id; do not start this copy again\n  \
+    73  this version is too old or too new for its data or cluster; the message names the right one\n\n\
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
     Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
 
@@ -32,7 +34,7 @@ struct Cli {
     /// The node's configuration
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Check the configuration and exit
+    /// List every file that is missing or wrong, and exit. This is safe while the node runs
     #[arg(long, requires = "config")]
     check: bool,
     #[command(subcommand)]
@@ -138,10 +140,24 @@ async fn run(cli: Cli) -> Result<(), Exit> {
         (Some(Command::Recover { config, i_accept_losing_acknowledged_writes: accepted }), _) => {
             recover(&load(&config)?, accepted).await
         }
-        (None, Some(config)) if cli.check => load(&config).map(drop),
+        (None, Some(config)) if cli.check => check(&load(&config)?),
         (None, Some(config)) => serve(load(&config)?).await,
         (None, None) => Err(misconfigured("no configuration; pass --config FILE, or see --help")),
     }
+}
+
+fn check(config: &Config) -> Result<(), Exit> {
+    let problems = server::check_files(config);
+    if !problems.is_empty() {
+        let next = "docs/operations/reference.md says where each file comes from";
+        return Err(misconfigured(format!(
+            "the check failed:\n  {}\n{next}",
+            problems.join("\n  ")
+        )));
+    }
+    let Config { cluster, node, .. } = config;
+    let _ = writeln!(std::io::stdout(), "Checked the files of {cluster} node {node}: no problems.");
+    Ok(())
 }
 
 async fn serve(config: Config) -> Result<(), Exit> {
@@ -150,6 +166,9 @@ async fn serve(config: Config) -> Result<(), Exit> {
     // With a handler, a write beyond `ulimit -f` fails with an error instead of killing the process.
     let _file_too_large = listen(SignalKind::from_raw(libc::SIGXFSZ))?;
     let node = Node::start(config).await.map_err(|e| match e {
+        StartError::Storage(StorageError::Version { .. }) => {
+            Exit(EXIT_WRONG_VERSION as u8, e.to_string())
+        }
         StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),
         _ => failed(e),
     })?;
@@ -180,6 +199,9 @@ async fn recover(config: &Config, accepted: bool) -> Result<(), Exit> {
     let recovery = server::recover_alone(config).await.map_err(failed)?;
     let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
     let text = format!("Recovered node {} without nodes {}.", config.node, lost.join(", "));
-    let _ = writeln!(std::io::stdout(), "{text} Start it, then add new nodes under new ids.");
+    let _ = writeln!(
+        std::io::stdout(),
+        "{text} Start it, then add new nodes under new ids. A custodian stays closed until its officers accept the loss."
+    );
     Ok(())
 }

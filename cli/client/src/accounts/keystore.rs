@@ -62,6 +62,9 @@ pub struct Keystore {
     pub account: AccountId,
     /// The custodians have accepted the account and this device.
     pub enrolled: bool,
+    /// The custodians have accepted the closing of the account.
+    #[serde(default)]
+    pub closed: bool,
     /// The account's identity authorities.
     pub authorities: BTreeSet<AuthorityId>,
     /// The account's newest statement that this device knows.
@@ -139,6 +142,7 @@ impl Keystore {
             deployment: card.deployment,
             account: card.account,
             enrolled: false,
+            closed: false,
             authorities: card.authorities.clone(),
             tip: card.tip(),
             awaited: None,
@@ -279,6 +283,8 @@ impl Keystore {
             return;
         }
         self.tip = (number, StatementHash(statement.hash()));
+        self.closed |= matches!(statement.read("account statement"), Ok(AccountPayload::Statement(s))
+            if s.change == AccountChange::Close);
         if self.statements.is_empty() {
             return;
         }

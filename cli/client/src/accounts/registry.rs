@@ -16,6 +16,7 @@ use quorate_net::layout::Layout;
 use quorate_net::pki::{CertSource, TrustStore, tls};
 use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::api::{StatementAck, StatementAcks};
+use quorate_protocol::peer::UNCONFIRMED;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 const ATTEMPTS_MAX: u32 = 12;
 /// A custodian that has just started may not have registered its authorities yet.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(20);
-const UNKNOWN_POLL: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Timeout for the custodians' answers to a revocation or veto.
 const RESTRICTION_WAIT: Duration = Duration::from_secs(10);
 /// Extra wait for the other custodians after the first has shown an account.
@@ -130,19 +131,29 @@ impl RegistryClient {
         until: Option<Instant>,
         enough: impl Fn(&StatementAcks) -> bool,
     ) -> StatementAcks {
+        let ask = |id: CustodianId, pause| async move {
+            tokio::time::sleep(pause).await;
+            let answer = submit_to(&self.custodians[&id], path, statement).await;
+            (id, answer)
+        };
         let mut asked = FuturesUnordered::new();
-        for (id, client) in &self.custodians {
-            asked.push(async move { (id.to_string(), submit_to(client, path, statement).await) });
+        for id in self.custodians.keys() {
+            asked.push(ask(id.clone(), Duration::ZERO));
         }
         let unreachable = self.custodians.keys().map(ToString::to_string).collect();
         let mut out = StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable };
         while !enough(&out)
-            && let Some((custodian, answer)) = next_before(until, &mut asked).await
+            && let Some((id, answer)) = next_before(until, &mut asked).await
         {
+            let custodian = id.to_string();
+            out.refused.retain(|(other, ..)| *other != custodian);
             out.unreachable.retain(|other| *other != custodian);
             match answer {
                 Ok(AccountTip { tip, .. }) => out.acks.push(StatementAck { custodian, ..tip }),
-                Err(ClientError::Problem(p)) if p.status < 500 => {
+                Err(ClientError::Problem(p)) if p.status < 500 || p.code == UNCONFIRMED => {
+                    if p.code == UNCONFIRMED && until.is_some() {
+                        asked.push(ask(id, RETRY_PAUSE));
+                    }
                     out.refused.push((custodian, p.code, p.detail));
                 }
                 Err(e) => {
@@ -216,7 +227,7 @@ async fn submit_to(to: &Client, path: &str, body: &Envelope) -> Result<AccountTi
             Err(ClientError::Problem(p))
                 if p.code == "unknown_authority" && Instant::now() < until =>
             {
-                tokio::time::sleep(UNKNOWN_POLL).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
             other => return other,
         }

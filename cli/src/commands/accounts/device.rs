@@ -58,6 +58,9 @@ pub enum DeviceCommand {
     Revoke {
         /// The device
         device: DeviceId,
+        /// Confirm that this device revokes itself
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -95,11 +98,16 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let text = format!("Renewed device {device} for 30 days");
             session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
         }
-        DeviceCommand::Revoke { device } => {
+        DeviceCommand::Revoke { device, yes } => {
+            let mut session = open()?;
+            if !yes && session.keystore.device()? == device {
+                let what = "that is this device; without another one, you would have to recover the account";
+                return Err(Failure::usage(what, "check `quorate device list`, or add --yes"));
+            }
             let text = format!(
                 "Revoked device {device}. Its invites have ended, but members that it added remain; check `quorate chat members`"
             );
-            open()?.change(AccountChange::Revoke { device }, &[], &text).await
+            session.change(AccountChange::Revoke { device }, &[], &text).await
         }
     }
 }

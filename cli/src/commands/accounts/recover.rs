@@ -82,7 +82,9 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
                 session.keystore.enrolled = true;
                 session.keystore.save()?;
             }
-            show(&sent, "Recovered the account: this device has access", context)
+            let text = "Recovered the account: this device has access\n\
+                        Lost devices keep theirs until you revoke them; see `quorate device list`.";
+            show(&sent, text, context)
         }
         RecoverCommand::SetSecret { remove, secret_fd, old_secret_fd } => {
             let mut session = Session::open(context)?;

@@ -242,7 +242,9 @@ impl<'a> Session<'a> {
                 false => Some(self.refresh().await?),
             };
             let tip = tip.unwrap_or(self.keystore.tip);
-            if races == 0 && !self.context.global.json && forks::is_disputed(&self.views) {
+            // A revocation may be about to settle the fork.
+            let stays_disputed = !change.restricts() && forks::is_disputed(&self.views);
+            if races == 0 && !self.context.global.json && stays_disputed {
                 remark("This account has a fork that is not settled; see `quorate device list`.");
             }
             let can_veto = self.keystore.enrolled && change != AccountChange::Veto;

@@ -6,13 +6,13 @@ use crate::commands::operator::operate;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::operator::{
-    AddNode, ClusterView, OperatorReply, RemoveNode, TransferLeader,
+    AddNode, ClusterView, FinalizeUpgrade, OperatorReply, RemoveNode, TransferLeader,
 };
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// Show nodes and raft groups
+    /// Show nodes, their versions, and raft groups
     Show {
         /// The cluster: a custodian's name, or the home's
         cluster: String,
@@ -62,6 +62,13 @@ pub enum ClusterCommand {
         #[arg(long)]
         i_accept_losing_acknowledged_writes: bool,
     },
+    /// Allow the formats of the version that all nodes now run; this cannot be undone
+    ///
+    /// Until then, every node can go back to the previous version.
+    FinalizeUpgrade {
+        /// The cluster
+        cluster: String,
+    },
     /// Transfer a raft group's leadership to another voter
     TransferLeader {
         /// The cluster
@@ -103,6 +110,9 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
         ClusterCommand::Recover { config, i_accept_losing_acknowledged_writes: accepted } => {
             recover(&config, accepted, context).await
         }
+        ClusterCommand::FinalizeUpgrade { cluster } => {
+            operate(&cluster, "/v1/cluster/finalize-upgrade", &FinalizeUpgrade {}, context).await
+        }
         ClusterCommand::TransferLeader { cluster, group, to } => {
             let request = TransferLeader { group, to };
             operate(&cluster, "/v1/cluster/transfer-leader", &request, context).await
@@ -141,10 +151,15 @@ async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResul
 
 fn text(view: &ClusterView) -> String {
     let cluster = &view.cluster;
-    let mut out = format!("cluster {cluster}");
+    let mut out = format!("cluster {cluster}, feature level {}", view.feature_level);
+    let supported = view.members.iter().map(|m| m.feature_level_max).min().flatten();
+    if let Some(level) = supported.filter(|level| *level > view.feature_level) {
+        out += &format!("; `quorate cluster finalize-upgrade {cluster}` raises it to {level}");
+    }
     for m in &view.members {
         let (node, kind) = (m.node, if m.voter { "voter" } else { "learner" });
         out += &format!("\n  node {node} at {}: {kind}", m.address);
+        out += &format!(", version {}", m.version.as_deref().unwrap_or("unknown"));
         if let Some(why) = &m.rolled_back {
             out += &format!(
                 "\n    OUT: {why}; put back the disk that it had last, or replace it: start a new node and run \

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod identity;
+pub mod moves;
 pub mod policy;
 pub mod status;
 pub mod trust;

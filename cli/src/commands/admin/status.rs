@@ -144,6 +144,10 @@ fn text(s: &Status, now: u64) -> String {
     lines.push(format!(
         "under-replicated epochs: {epochs}   shares to deliver: {outbox}   keys in memory: {live} of {max} (oldest {oldest}, at most {age}{unlocked})"
     ));
+    let levels = s.clusters.iter().filter_map(|c| Some(format!("{} {}", c.name, c.feature_level?)));
+    lines.push(format!("feature levels: {}", Vec::from_iter(levels).join(", ")));
+    let backup = s.backup_age_ms.map_or_else(|| "none".into(), |ms| format!("{} old", span(ms)));
+    lines.push(format!("newest backup: {backup}"));
     lines.extend(s.clusters.iter().filter(|c| c.role == "custodian").flat_map(programs));
     lines.extend(s.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")

@@ -21,7 +21,10 @@ pub(crate) async fn show(cluster: &str, context: &Context) -> CommandResult {
 
 fn node(s: &OperatorStatus) -> String {
     let state = if s.unlocked { "unlocked" } else { "LOCKED" };
-    let mut lines = vec![format!("{} node {}: {state}, version {}", s.cluster, s.node, s.version)];
+    let mut lines = vec![format!(
+        "{} node {}: {state}, version {}, feature level {}",
+        s.cluster, s.node, s.version, s.feature_level
+    )];
     lines.extend(s.groups.iter().map(group));
     lines.extend(s.versions.as_ref().map(versions));
     // Print whole hashes, so that operators can compare them.

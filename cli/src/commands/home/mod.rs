@@ -1,6 +1,8 @@
 //! `quorate home`: set up and operate a home.
 
+pub(crate) mod backup;
 pub(crate) mod disclosures;
+pub(crate) mod objects;
 pub(crate) mod services;
 
 use super::entity::{self, EntityCommand};
@@ -14,18 +16,28 @@ use services::ServiceCommand;
 pub enum HomeCommand {
     #[command(flatten)]
     Entity(EntityCommand),
+    /// Store large objects in an S3 bucket or on the nodes' disks
+    #[command(subcommand)]
+    Objects(objects::ObjectsCommand),
     /// Manage service credentials: keys of programs that write messages for accounts and cannot read
     #[command(subcommand)]
     ServiceCredential(ServiceCommand),
     /// Register disclosures of metadata (who wrote when), for which no key is needed
     #[command(subcommand)]
     Disclosure(DisclosureCommand),
+    /// Back up the running home. From then on, deletions wait up to a day for the next backup
+    Backup(backup::create::BackupArgs),
+    /// Load a backup into new, empty nodes of a lost home, and list the losses by chat
+    Restore(backup::restore::RestoreArgs),
 }
 
 pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
     match command {
         HomeCommand::Entity(command) => entity::run(ClusterRole::Home, command, context),
+        HomeCommand::Objects(command) => objects::run(command, context).await,
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
+        HomeCommand::Backup(args) => backup::create::run(args, context).await,
+        HomeCommand::Restore(args) => backup::restore::run(args, context).await,
         HomeCommand::Disclosure(command) => disclosures::run(command, context).await,
     }
 }

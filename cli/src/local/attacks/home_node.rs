@@ -87,7 +87,7 @@ impl HomeNode {
         };
         let refused = reply.shares.iter().find_map(|share| match share {
             ShareResult::Refused(why) => Some(why.to_string()),
-            ShareResult::Share { .. } => None,
+            ShareResult::Share { .. } | ShareResult::Generations(_) => None,
         });
         refused.map_or(Ok((request, reply)), Err)
     }

@@ -192,7 +192,9 @@ impl MediaUploader {
         let put = objects::put_open(&self.client, chat, &source, file, &|_| {});
         match Handle::current().block_on(put) {
             Ok(object) => Ok(Ok(object.id)),
-            Err(e) if e.code == "file" || e.exit == Exit::Usage => Ok(Err(e.what)),
+            Err(e) if e.code == "file" || e.code == "upload_deleted" || e.exit == Exit::Usage => {
+                Ok(Err(e.what))
+            }
             Err(e) => Err(Failure { what: format!("{path}: {}", e.what), ..e }),
         }
     }

@@ -146,6 +146,22 @@ impl AccountHistory {
         self.links.iter().filter(move |link| link.tip.at_ms > after_ms).map(|link| &link.change)
     }
 
+    /// Counts the revocations and vetoes beyond one for each revoked device and each recovery.
+    pub(super) fn repeated_restrictions(&self) -> usize {
+        let changes = || self.links.iter().map(|link| &link.change);
+        let recoveries = changes().filter(|c| matches!(c, AccountChange::RecoverBegin { .. }));
+        let needed = self.revoked.len() + recoveries.count();
+        changes().filter(|change| change.restricts()).count().saturating_sub(needed)
+    }
+
+    /// Whether `next` has the same devices and recovery, and ends no dispute.
+    pub(super) fn is_unaffected_in(&self, next: &Self) -> bool {
+        let disputed: BTreeSet<_> = next.disputed().map(|s| s.hash).collect();
+        (&self.devices, self.recovery) == (&next.devices, next.recovery)
+            && self.revoked.keys().eq(next.revoked.keys())
+            && self.disputed().all(|s| disputed.contains(&s.hash))
+    }
+
     pub(super) fn with(&self, link: Link) -> Self {
         self.with_links(self.links.iter().cloned().chain([link]).collect())
     }

@@ -55,6 +55,8 @@ const RESERVED_STATEMENTS: usize = 4_096;
 pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
 /// With this many statements on other branches, a statement must follow the tip.
 pub const FORKED_STATEMENTS_MAX: usize = 64;
+/// Limit for repeated restrictions from peers, each of which accepts some from clients.
+const PEER_REPETITIONS_MAX: usize = 16 * FORKED_STATEMENTS_MAX;
 /// Maximum number of authorities per account.
 pub const AUTHORITIES_MAX: usize = 8;
 /// Default waiting period of a recovery.
@@ -125,7 +127,7 @@ pub enum IdentityRefusal {
     HomeUnknown,
     #[error("no recovery is pending for this device")]
     NoRecovery,
-    #[error("the waiting period is not over; try again in {retry_ms} ms")]
+    #[error("the waiting period is not over; try again in {} h", .retry_ms.div_ceil(3_600_000))]
     TooEarly { retry_ms: u64 },
     #[error("the recovery expired 30 days after its waiting period; start a new one")]
     TooLate,
@@ -219,6 +221,9 @@ pub fn genesis(
 ///
 /// The signers need their rights in the present state, whichever predecessor they name. So a
 /// revoked device cannot start a branch before its revocation.
+///
+/// The exception is a peer's revocation or veto that changes nothing here. A device can give each
+/// custodian another one. If they refused each other's, they would never agree on a tip again.
 pub fn advance(
     history: &AccountHistory,
     envelope: &Envelope,
@@ -238,8 +243,22 @@ pub fn advance(
     require(vouched || by_authority || !devices.is_empty(), IdentityRefusal::Stranger)?;
 
     let hash = StatementHash(envelope.hash());
-    let branch = find_predecessor(history, &s, hash, vouched)?;
     let restricts = s.change.restricts();
+    let may_be_redundant = restricts
+        && ctx.source == Source::Peer
+        && history.repeated_restrictions() < PEER_REPETITIONS_MAX;
+    // A refusal that applies only if the statement turns out to have an effect.
+    let mut deferred = None;
+    let mut defer = |refusal: IdentityRefusal| {
+        require(may_be_redundant, deferred.get_or_insert(refusal).clone())
+    };
+    let branch = find_predecessor(history, &s, hash, vouched).or_else(|refusal| {
+        defer(refusal)?;
+        find_predecessor(history, &s, hash, true)
+    })?;
+    // A veto beyond the tip, on another branch, would also cancel future recoveries.
+    let vetoes_ahead = s.change == AccountChange::Veto && s.number > history.head.number + 1;
+    require(vouched || !vetoes_ahead, IdentityRefusal::Outdated)?;
     if !restricts && !vouched {
         // This custodian may have told its peers that the account is due to close.
         require(ctx.now_ms < history.closes_ms(), IdentityRefusal::Closed)?;
@@ -259,7 +278,7 @@ pub fn advance(
         let valid_then = vouched
             && (branch.as_deref().is_some_and(valid_in)
                 || valid_in(&history.without_revocations()));
-        require(valid_then, refusal)?;
+        require(valid_then, refusal).or_else(&mut defer)?;
     }
     let needs_device = !restricts || step.by_authorities().is_empty();
     // Anybody can add a signature, so that of a revoked device must not taint the statement.
@@ -279,7 +298,10 @@ pub fn advance(
         AccountChange::RecoverBegin { public } => next.recovery.is_some_and(|r| r.public == public),
         _ => true,
     };
-    require(takes_effect || vouched, IdentityRefusal::Outdated)?;
+    require(takes_effect || vouched, IdentityRefusal::Outdated).or_else(defer)?;
+    if let Some(refusal) = deferred {
+        require(history.is_unaffected_in(&next), refusal)?;
+    }
     // Only statements that a peer has accepted can start a dispute. Clients merely race.
     if ctx.source == Source::Client && !restricts && next.disputed().any(|d| d.hash == hash) {
         let forked = history.disputed().any(|d| !d.change.restricts());
@@ -346,7 +368,10 @@ fn find_predecessor(
     }
     if !vouched {
         let follows_tip = branch.is_some() && s.previous == history.head.hash;
-        let may_fork = history.fork.len() < FORKED_STATEMENTS_MAX;
+        // Repetitions leave the list of forks when their predecessors arrive.
+        let is_repeated = matches!(s.change, AccountChange::Revoke { .. });
+        let repeated = if is_repeated { history.repeated_restrictions() } else { 0 };
+        let may_fork = history.fork.len().max(repeated) < FORKED_STATEMENTS_MAX;
         require(follows_tip || may_fork, IdentityRefusal::Outdated)?;
     }
     Ok(branch)

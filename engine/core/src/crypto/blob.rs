@@ -120,7 +120,7 @@ pub fn chunk_tag(sealed: &[u8]) -> Option<[u8; 16]> {
     sealed.last_chunk().copied()
 }
 
-pub fn sealed_chunk_len(plaintext: usize) -> usize {
+pub const fn sealed_chunk_len(plaintext: usize) -> usize {
     plaintext + aead::OVERHEAD
 }
 

@@ -115,7 +115,7 @@ byte_ids! {
 
 /// Returns 6 bytes of milliseconds, big-endian, and 10 random bytes.
 ///
-/// New ids are neighbours in a store, so writing them touches few pages. Nothing reads the time.
+/// New ids are neighbours in a store, so writing them touches few pages.
 fn time_ordered<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> [u8; 16] {
     let mut id = [0; 16];
     rng.fill_bytes(&mut id);
@@ -124,6 +124,11 @@ fn time_ordered<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> [u8; 16] {
 }
 
 impl KeyId {
+    /// Returns when the key was made, by its home's clock.
+    pub fn made_ms(&self) -> u64 {
+        (u128::from_be_bytes(self.0) >> 80) as u64
+    }
+
     /// Creates an unpredictable id that sorts after those of earlier times.
     pub fn generate<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> Self {
         Self(time_ordered(now_ms, rng))

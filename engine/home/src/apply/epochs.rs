@@ -10,7 +10,8 @@ use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
 use crate::read;
 use crate::rows::{
-    self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, OpenEpoch, OutboxRow, missing, table,
+    self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
+    SplitHistory, missing, table,
 };
 use quorate_core::crypto::labels;
 use quorate_core::planted::planted;
@@ -56,7 +57,21 @@ pub(super) fn store_split(
     intent: EpochIntent,
     hash: [u8; 32],
 ) -> KvResult<EpochRow> {
-    let mut leaves = Vec::with_capacity(intent.leaves.len());
+    let key_split = KeySplitRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
+    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
+    new_split(cx, intent, hash)
+}
+
+/// Counts a new key, puts its shares into the outbox, and returns its row.
+pub(super) fn new_split(
+    cx: &mut Context<'_>,
+    intent: EpochIntent,
+    hash: [u8; 32],
+) -> KvResult<EpochRow> {
+    // A move may have changed the policy since the key was split.
+    let is_current = cx.meta.policy == Some(intent.policy);
+    let mark = MoveMark::settled(if is_current { cx.meta.move_number } else { 0 });
+    let (origin, mut leaves) = (intent.origin(), Vec::with_capacity(intent.leaves.len()));
     for leaf in intent.leaves {
         let session = leaf.sealed.as_ref().map(|s| s.session);
         if let Some(sealed) = leaf.sealed {
@@ -65,6 +80,7 @@ pub(super) fn store_split(
                 epoch: intent.epoch,
                 policy: intent.policy,
                 commitment: leaf.commitment,
+                origin,
                 sealed: sealed.bytes,
                 expires_ms: intent.expires_ms,
             };
@@ -90,9 +106,9 @@ pub(super) fn store_split(
         term: 0,
         ended: false,
         under_replicated: false,
+        history: SplitHistory { origin, mark, ..SplitHistory::default() },
     };
-    let key_split = KeySplitRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
-    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
+    cx.count_key(&row, 1)?;
     Ok(row)
 }
 
@@ -271,6 +287,26 @@ pub(super) fn expire_leaf(
     rows::put(cx.kv, &rows::epoch_key(&key.chat, epoch), &row)
 }
 
+/// Drops the undelivered shares of a split that is no longer used.
+pub(super) fn stop_delivery(
+    cx: &mut Context<'_>,
+    key: &KeyRef,
+    epoch: EpochNo,
+    split: &mut EpochRow,
+) -> KvResult<()> {
+    for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
+        leaf.state = LeafState::Expired;
+        if let Some(session) = leaf.session {
+            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &key.key_id))?;
+            cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
+        }
+    }
+    if std::mem::take(&mut split.under_replicated) {
+        mark_replicated(cx, key, epoch)?;
+    }
+    Ok(())
+}
+
 pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
     let Some(mut chat) = cx.chat(&key.chat)? else {
         return Ok(Reply::NotFound);
@@ -292,6 +328,7 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
         // Notify custodians that have not acknowledged too: their share may be in flight.
         cx.kv.put(&rows::abandoned_key(&leaf.custodian, &key.key_id), &key.chat.0)?;
     }
+    cx.count_key(&row, -1)?;
     cx.kv.delete(&rows::epoch_key(&key.chat, epoch))?;
     cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
     let tombstone = KeySplitRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
@@ -361,7 +398,7 @@ pub(super) fn mark_under_replicated(
     cx.kv.put(&under_replicated_key(key, epoch), &[])
 }
 
-pub(super) fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
+fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
     cx.meta.under_replicated = cx.meta.under_replicated.saturating_sub(1);
     cx.kv.delete(&under_replicated_key(key, epoch))?;
     let Some(mut chat) = cx.chat(&key.chat)? else { return Ok(()) };

@@ -16,8 +16,11 @@ use quorate_authz::membership::{
     MembershipReads, MembershipRefusal, Succession,
 };
 use quorate_authz::standing::{DeviceStanding, Role};
+use quorate_core::crypto::labels;
 use quorate_core::types::kv::Kv;
-use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
+};
 
 /// Reads members and invites from the store, and the signing device from the command.
 struct MemberReader<'a> {
@@ -85,6 +88,7 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         head,
         created_ms: cx.now,
         next: 0,
+        deleted: 0,
         open: None,
         last: None,
         intent: None,
@@ -141,6 +145,42 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     row.head = delta.head;
     cx.put_chat(&chat, &row)?;
     Ok(Reply::Chained { number, hash, repeated: false })
+}
+
+/// Appends a statement that a blocking set of custodians has. Returns whether it is in the chain.
+pub(super) fn adopt(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    deployment: DeploymentId,
+    statement: Envelope,
+) -> KvResult<bool> {
+    let Ok(ChatPayload::Statement(s)) = statement.read("chat statement") else { return Ok(false) };
+    let Some(tip) = cx.chat(chat)?.map(|row| row.head.head) else { return Ok(false) };
+    // The backup's newest statement was refused and undone later.
+    if tip.number == s.number && tip.hash.0 != statement.hash() {
+        undo(cx, &UndoStatement { chat: *chat, number: tip.number, hash: tip.hash })?;
+    }
+    let signers = statement.signers(labels::SIGN_MEMBERSHIP, &deployment).unwrap_or_default();
+    let device = signers.into_iter().map(PublicKey).find(|key| device_id(key) == s.device);
+    let (Some(device), Some(row)) = (device, cx.chat(chat)?) else { return Ok(false) };
+    let c = ChatStatement { deployment, statement, account: s.account, device };
+    let reads = MemberReader { kv: cx.kv, chat: *chat, by: &c };
+    let delta = match membership::advance(
+        &row.head,
+        &c.statement,
+        &reads.context(cx.now, Source::Vouched),
+    )? {
+        Ok(delta) => delta,
+        Err(e) => {
+            return Ok(matches!(
+                e,
+                MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })
+            ));
+        }
+    };
+    cx.kv.delete(&rows::undo_key(chat))?;
+    store_statement(cx, chat, &c.statement, &delta)?;
+    cx.put_chat(chat, &ChatRow { head: delta.head, ..row }).map(|()| true)
 }
 
 fn precedence_key(chat: &ChatId) -> Vec<u8> {

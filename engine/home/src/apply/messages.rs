@@ -92,10 +92,6 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     Ok(Reply::Written(results))
 }
 
-pub(super) fn edit(cx: &mut Context<'_>, c: EditMessage) -> KvResult<Reply> {
-    edit_after(cx, c, |_| Ok(None))
-}
-
 /// Runs `first` once the edit has passed all checks. If that returns a refusal, the edit fails.
 pub(super) fn edit_after(
     cx: &mut Context<'_>,
@@ -116,6 +112,11 @@ pub(super) fn edit_after(
     }
     let record_key = rows::record_key(&c.key.chat, c.message);
     let Some(old) = read::record(cx.kv, &c.key.chat, c.message)? else {
+        // The message's deletion came first, so it does not cover this version.
+        if let Some((epoch, _)) = read::epoch_of(cx.kv, &c.key)? {
+            cx.count_removal(&c.key.chat, epoch, None)?;
+            cx.await_statement(&c.key.chat, epoch)?;
+        }
         return Ok(Reply::NotFound);
     };
     let action = rights::record_action(c.message, Some(old.account), &c.record.account);

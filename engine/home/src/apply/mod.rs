@@ -8,11 +8,13 @@
 //! never runs backwards when the leader changes. Only [`Command::SetTimeBack`] lowers it.
 
 mod accounts;
+mod backup;
 mod context;
 mod deletions;
 mod epochs;
 mod members;
 mod messages;
+mod moves;
 mod objects;
 mod receipts;
 mod register;
@@ -21,13 +23,12 @@ mod services;
 mod sweep;
 mod timers;
 
-use crate::command::{Command, DeletionStep, Proposal, Reply, SetPolicy};
-use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
+use crate::command::{BackupStep, Command, DeletionStep, Proposal, Reply};
+use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::UploadStep;
 use crate::read;
-use crate::rows::{self, KvResult, Meta, PolicyRow, table};
+use crate::rows::{self, KvResult, Meta, table};
 use context::Context;
-use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, Machine, Position};
 use quorate_protocol::peer::{KeyRef, SealSession};
 
@@ -57,11 +58,17 @@ impl Machine for HomeMachine {
 /// Applies one decoded proposal.
 pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Reply> {
     let before = read::meta(kv)?;
+    if before.backup.restoring
+        && !matches!(proposal.command, Command::Backup(BackupStep::Restore(..)))
+    {
+        return Ok(Reply::invalid("the home is being restored"));
+    }
     let now = before.time_ms.max(proposal.now_ms);
     let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
     let sealed_under = sealed_under(&proposal.command);
     let reply = match proposal.command {
-        Command::SetPolicy(c) => set_policy(&mut cx, c)?,
+        Command::SetPolicy(c) => moves::set_policy(&mut cx, c)?,
+        Command::Move(c) => moves::step(&mut cx, c)?,
         Command::CreateChat(c) => members::create_chat(&mut cx, &c)?,
         Command::ChatStatement(c) => members::advance(&mut cx, &c)?,
         Command::UndoStatement(c) => members::undo(&mut cx, &c)?,
@@ -73,8 +80,8 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::CloseEpoch(c) => epochs::close(&mut cx, c)?,
         Command::WriteMessages(c) => messages::write(&mut cx, c)?,
         Command::ResealProfile(c) => messages::reseal_profile(&mut cx, c)?,
-        Command::EditMessage(c) => messages::edit(&mut cx, c)?,
         Command::Deletion(c) => deletions::step(&mut cx, c)?,
+        Command::Backup(c) => backup::step(&mut cx, c)?,
         Command::Timer(c) => timers::step(&mut cx, c)?,
         Command::Journal(c) => receipts::journal(&mut cx, &c)?,
         Command::Sweep => {
@@ -98,7 +105,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
     if let (Some(key), Reply::Conflict(_) | Reply::Forbidden(_)) = (sealed_under, &reply) {
         cx.note_refused(&key, None)?;
     }
-    if at.index.is_multiple_of(SWEEP_EVERY) {
+    if at.index.is_multiple_of(SWEEP_EVERY) && !cx.meta.backup.restoring {
         sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;
     }
     if cx.meta != before {
@@ -111,27 +118,11 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
 fn sealed_under(command: &Command) -> Option<KeyRef> {
     match command {
         Command::WriteMessages(c) => Some(c.key),
-        Command::EditMessage(c) => Some(c.key),
         Command::Deletion(DeletionStep::Edit(c, _)) => Some(c.key),
         Command::ResealProfile(c) => Some(c.key),
         Command::Upload(UploadStep::Begin(c)) => Some(c.key),
         _ => None,
     }
-}
-
-fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {
-    if c.canonical.len() > POLICY_BYTES_MAX {
-        return Ok(Reply::invalid("the policy is too large"));
-    }
-    let policy = match Policy::from_canonical(&c.canonical) {
-        Ok(policy) => policy,
-        Err(e) => return Ok(Reply::invalid(format!("the policy is refused: {e}"))),
-    };
-    let id = policy.id();
-    let row = PolicyRow { canonical: c.canonical, margins: c.margins };
-    rows::put(cx.kv, &rows::key(table::POLICY, &[&id.0]), &row)?;
-    cx.meta.policy = Some(id);
-    Ok(Reply::Done)
 }
 
 fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<Reply> {

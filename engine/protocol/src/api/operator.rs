@@ -18,6 +18,7 @@ pub struct OperatorStatus {
     pub cluster: String,
     pub node: u64,
     pub version: String,
+    pub feature_level: u32,
     pub unlocked: bool,
     pub groups: Vec<GroupStatus>,
     pub freezes: Vec<FreezeStatus>,
@@ -196,6 +197,11 @@ pub struct RemoveNode {
     pub node: u64,
 }
 
+/// `POST /v1/cluster/finalize-upgrade`: it cannot be undone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FinalizeUpgrade {}
+
 /// `POST /v1/cluster/transfer-leader`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -209,6 +215,8 @@ pub struct TransferLeader {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
     pub cluster: String,
+    /// Determines which formats the cluster writes.
+    pub feature_level: u32,
     pub members: Vec<ClusterMember>,
     /// Its raft groups, as the node that answers sees them.
     pub groups: Vec<GroupStatus>,
@@ -221,7 +229,54 @@ pub struct ClusterMember {
     pub address: String,
     /// Whether it votes in every group.
     pub voter: bool,
+    /// The version that it runs. Absent if it does not answer.
+    pub version: Option<String>,
+    /// The highest feature level that this version supports.
+    pub feature_level_max: Option<u32>,
     /// For a rolled-back node: how the rollback was detected. The node must be replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<String>,
+}
+
+/// Where a shard keeps the chunks of large objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlacementPhase {
+    #[default]
+    Disks,
+    ToBucket,
+    Bucket,
+    ToDisks,
+    /// All chunks are on the disks, and the bucket's copies are being deleted.
+    Emptying,
+}
+
+impl PlacementPhase {
+    pub fn is_moving(self) -> bool {
+        !matches!(self, Self::Disks | Self::Bucket)
+    }
+}
+
+/// The body of `POST /v1/objects/move`, which does a few seconds of a move's work.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MoveObjects {
+    /// `s3://BUCKET/PREFIX`, or `null` for the nodes' disks.
+    pub bucket: Option<String>,
+    /// Whether to set the target. Otherwise the request continues a move to that target.
+    pub start: bool,
+    /// Whether to leave chunks behind that have no intact copy.
+    pub skip_lost: bool,
+}
+
+/// One shard in the replies of `/v1/objects`. The numbers count chunks of the latest move.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PlacementView {
+    pub phase: PlacementPhase,
+    pub bucket: Option<String>,
+    pub copied: u64,
+    pub lost: u64,
+    pub total: u64,
+    /// Why nodes cannot use the bucket. Only `GET` checks that.
+    pub problems: Vec<String>,
 }

@@ -8,6 +8,7 @@ pub(crate) mod frozen_releases;
 pub(crate) mod grants;
 pub(crate) mod late_nodes;
 pub(crate) mod liars_caught;
+pub(crate) mod moves;
 pub(crate) mod no_release_below_quorum;
 pub(crate) mod theft;
 pub(crate) mod unreadable;

@@ -12,6 +12,10 @@ pub const CHECKER: Checker = Checker::new("unreadable", judge);
 /// How far the corrected clocks of home and custodian may differ in a run with clock faults.
 const SKEW_MS: u64 = 3_000;
 
+pub(super) fn skew_ms(test: &TestRecord) -> u64 {
+    SKEW_MS * u64::from(test.history.faults().iter().any(|fault| fault.begun.f.contains("clock")))
+}
+
 fn judge(test: &TestRecord) -> Judgement {
     let (keys, cores) = (records::read::<KeyRecord>(test, "keys")?, records::read(test, "memory")?);
     let (_, loot) = attack_or_load(test, "attack.json", "texts.json", |attack| {
@@ -30,10 +34,10 @@ fn judge(test: &TestRecord) -> Judgement {
                 .extend(opened.contains(&v).then(|| Evidence::new(what, [begun.index, end.index])));
         }
     }
-    let skewed = test.history.faults().iter().any(|fault| fault.begun.f.contains("clock"));
+    let skew_ms = skew_ms(test);
     let erased = Vec::from_iter(keys.iter().filter_map(|record| Some((record, record.erased_ms?))));
     for (record, erased_ms) in &erased {
-        if record.retired_ms.is_none_or(|at| at > erased_ms + u64::from(skewed) * SKEW_MS) {
+        if record.retired_ms.is_none_or(|at| at > erased_ms + skew_ms) {
             found.push(format!("key {} was destroyed while its epoch used it", record.key).into());
         }
     }

@@ -247,7 +247,7 @@ impl Directory {
         let others = extra_chats.iter().map(|(chat, _)| *chat);
         let chats: Vec<ChatId> = who.chat.into_iter().chain(others).collect();
         // The extra chats must not delay the caller.
-        let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
+        let enough = |replies: &LookupReplies| is_decided(&cx.current_policy(), replies, 0);
         let replies = look_up(cx, who.account, who.device, &chats, None, wait_ms, enough).await;
         let result = CachedStanding::of(cx, who, &replies, 0, now);
         let silence = matches!(result, Err(HomeError::Quorum { .. }));
@@ -274,7 +274,7 @@ impl Directory {
             let slots: Vec<_> = chats.iter().map(slot).collect();
             let now = cx.clock.mono();
             let replies = look_up(cx, account, device, chats, None, LOOKUP_MS_MAX, |replies| {
-                (0..chats.len()).all(|n| is_decided(&cx.config.policy, replies, n))
+                (0..chats.len()).all(|n| is_decided(&cx.current_policy(), replies, n))
             });
             let replies = replies.await;
             for (n, slot) in slots.iter().enumerate() {
@@ -297,7 +297,7 @@ pub async fn reserve_signer(
     device: DeviceId,
     statement: StatementHash,
 ) -> Result<Standing> {
-    let enough = |replies: &LookupReplies| is_decided(&cx.config.policy, replies, 0);
+    let enough = |replies: &LookupReplies| is_decided(&cx.current_policy(), replies, 0);
     // After a slow lookup, the first reservations could end too early.
     for _ in 0..3 {
         let asked = cx.clock.mono();
@@ -355,7 +355,7 @@ fn is_decided(policy: &Policy, replies: &LookupReplies, nth: usize) -> bool {
 
 /// Evaluates the answers for the `nth` chat, or for the device if the lookup named no chat.
 fn evaluate(cx: &Context, replies: &LookupReplies, nth: usize) -> Result<Standing, HomeError> {
-    let policy = &cx.config.policy;
+    let policy = &cx.current_policy();
     agreed_standing(policy, replies, nth).ok_or_else(|| {
         refusal(policy, replies, nth).unwrap_or_else(|| undecided(policy, replies).into())
     })

@@ -5,14 +5,20 @@ use crate::forward::{Home, internal_caller};
 use crate::operations::admin::{ChangeService, ListServices, ReadJournal};
 use crate::operations::disclosure::DiscloseRecords;
 use crate::operations::disclosure::register::{EnterDisclosure, ListDisclosures};
+use crate::operations::objects::PlaceObjects;
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt};
 use quorate_core::types::CustodianId;
 use quorate_home::command::ServiceChange;
 use quorate_home::rows::ServiceRow;
 use quorate_http::home_api::{HomeError, HomeResult};
 use quorate_protocol::api::disclosure::{ExecuteOrder, Part};
+use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_review::JournalPage;
+
+/// Shards that move large objects at the same time.
+const SHARDS_AT_ONCE: usize = 2;
 
 impl Home {
     /// Builds one unsigned part of a disclosure order's result, completely or not at all.
@@ -30,6 +36,16 @@ impl Home {
         // An unreachable shard must not keep the others from revoking the credential.
         let done = join_all(done).await;
         done.into_iter().try_for_each(|done| done.map(drop))
+    }
+
+    /// Optionally does a step of a move of large objects, then returns each shard's placement.
+    pub async fn place_objects(
+        &self,
+        step: Option<MoveObjects>,
+    ) -> Result<Vec<PlacementView>, HomeError> {
+        let run = |shard| self.run(internal_caller(), PlaceObjects { shard, step: step.clone() });
+        let shards = futures::stream::iter(0..self.parts.shard_count());
+        shards.map(run).buffered(SHARDS_AT_ONCE).map_ok(|at| at.value).try_collect().await
     }
 
     /// Lists the service credentials, including revoked ones.

@@ -7,6 +7,7 @@ use crate::forward::Home;
 use futures::future::join_all;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
+use quorate_home::objects::placement::Placement;
 use quorate_home::rows::Meta;
 use quorate_protocol::api::{ClusterStatus, LeaseStatus, NodeStatus, PolicyStatus, Status};
 use quorate_protocol::peer::FreezeScope;
@@ -26,8 +27,9 @@ pub enum Audience {
 
 /// Whether the service works. Asks no other node, because anybody can call it.
 pub fn is_available(cx: &Context) -> bool {
-    cx.shards.iter().all(|shard| shard.leading().leader.is_some() && !shard.is_cut_off())
-        && cx.config.policy.satisfied_by(&available_custodians(cx))
+    cx.shards.iter().all(|shard| {
+        shard.leading().leader.is_some() && !shard.is_cut_off() && !shard.is_restoring()
+    }) && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
 }
 
 pub async fn status(home: &Home, audience: Audience) -> Status {
@@ -46,7 +48,14 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
     if lost > 0 {
         warnings.push(format!("{lost} shares were never delivered, which lowers fault tolerance"));
     }
+    if cx.shards.iter().any(|s| s.view(Placement::read).is_ok_and(|p| p.phase.is_moving())) {
+        warnings.push(
+            "a move of large objects is unfinished: see `quorate home objects status`".into(),
+        );
+    }
     warnings.extend(proofs::warnings(cx));
+    warnings.extend(super::moves::warnings(cx));
+    warnings.extend(backup_warning(cx).map(str::to_owned));
     let (live, oldest_ms, limits) = cx.leases.metrics();
     if !cx.leases.is_locked() {
         warnings.push("key memory is not locked: raise RLIMIT_MEMLOCK".into());
@@ -65,9 +74,21 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
             memory_locked: cx.leases.is_locked(),
         },
         under_replicated_epochs: under_replicated,
+        backup_age_ms: cx.backup_age_ms(),
         outbox,
         warnings,
     }
+}
+
+fn backup_warning(cx: &Context) -> Option<&'static str> {
+    if cx.shards.iter().any(|shard| shard.is_restoring()) {
+        return Some("the home is being restored; if `quorate home restore` has ended, repeat it");
+    }
+    cx.shards.first()?.view(quorate_home::read::meta).ok()?.backup.begun_ms?;
+    let is_overdue = cx.backup_age_ms().is_none_or(|ms| ms > quorate_home::REKEY_WAIT_MS_MAX);
+    is_overdue.then_some(
+        "no backup has completed within a day, so deletions are delayed; run `quorate home backup`",
+    )
 }
 
 async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus {
@@ -120,6 +141,7 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         available: leaderless.is_empty(),
         freezes: Vec::new(),
         nodes: out,
+        feature_level: cx.shards.first().map(|s| s.feature_level()),
         latency_ms: None,
         log: None,
     }
@@ -166,6 +188,7 @@ fn custodian_cluster(
         available,
         freezes: freezes.collect(),
         nodes: nodes.collect(),
+        feature_level: standing.feature_level,
         latency_ms: standing.latency_ms,
         log: proofs::log_status(cx, id),
     })
@@ -173,20 +196,21 @@ fn custodian_cluster(
 
 fn available_custodians(cx: &Context) -> BTreeSet<CustodianId> {
     let frozen_all = |c: &CustodianId| cx.leases.freezes(c).contains(&FreezeScope::All);
-    let mut available = cx.config.policy.custodians();
+    let mut available = cx.active_policy().policy.custodians();
     available.retain(|c| cx.custodians.answers(c) && !frozen_all(c));
     available
 }
 
 fn policy(cx: &Context) -> PolicyStatus {
-    let (policy, available) = (&cx.config.policy, available_custodians(cx));
+    let (policy, available) = (&cx.active_policy().policy, available_custodians(cx));
     let margin = policy.margin_of(&available);
     let sets = policy.what_would_suffice(&available, &BTreeSet::new());
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
     PolicyStatus {
         id: policy.id(),
-        text: cx.config.policy_text.clone(),
-        under_replicated: margin.is_none_or(|m| m < usize::from(cx.config.margins.write_margin)),
+        text: cx.active_policy().text.clone(),
+        under_replicated: margin
+            .is_none_or(|m| m < usize::from(cx.active_policy().margins.write_margin)),
         would_suffice: if margin.is_none() { sets.iter().map(names).collect() } else { Vec::new() },
         margin: margin.map(|m| m as u64),
         available: available.iter().map(ToString::to_string).collect(),

@@ -47,7 +47,7 @@ impl Context {
         let waiting = async { Ok(self.clock.wait_checked().await) };
         let checked = Box::pin(self.unless_cut_off(waiting)).await?;
         checked.map(drop).ok_or_else(|| {
-            let policy = &self.config.policy;
+            let policy = &self.current_policy();
             let (answered, silent): (BTreeSet<_>, _) =
                 policy.custodians().into_iter().partition(|id| self.custodians.answers(id));
             if policy.satisfied_by(&answered) {

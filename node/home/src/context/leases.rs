@@ -5,6 +5,7 @@ use crate::shard::Clock;
 use parking_lot::Mutex;
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
+use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, KeyId};
 use quorate_home::deletion::Opener;
 use quorate_home::lease::{LeaseLimits, LeaseRefusal, LeaseTable, NewLease};
@@ -96,6 +97,11 @@ impl Leases {
         }
         let removed = self.table.lock().remove(key_id);
         count_dropped("deletion", removed.iter().len());
+    }
+
+    pub fn set_policy(&self, key: &KeyRef, policy: Arc<Policy>) {
+        let removed = self.table.lock().set_policy(self.clock.mono(), key, policy);
+        count_dropped("freeze", removed.iter().len());
     }
 
     pub fn remove_if(&self, which: impl FnMut(&KeyRef) -> bool) {

@@ -50,7 +50,7 @@ impl NumberAccountStatement {
     /// Relays the statement if it follows the custodians' tip and its number is free.
     async fn append(&self, leader: &Leader) -> Result<StatementAcks> {
         let AccountStatement { account, number, previous, .. } = self.payload;
-        let (chain, policy) = (ChainId::Account(account), &leader.config.policy);
+        let (chain, policy) = (ChainId::Account(account), &leader.current_policy());
         let _turn = leader.accounts.get(account).lock_owned().await;
         let newest = leader.shard.view(|kv| read::account_statement(kv, &account))?;
         // The statement before this one may have reached only some custodians. If it is not their
@@ -108,7 +108,7 @@ impl LeaderOperation for NumberAccountStatement {
 /// Reports a check that too few custodians passed. Their tips acknowledge nothing.
 fn refusals(leader: &Leader, checked: StatementReplies) -> Result<StatementAcks> {
     if checked.refused.is_empty() {
-        return Err(no_quorum(&leader.config.policy, checked.accepted(), checked.silent).into());
+        return Err(no_quorum(&leader.current_policy(), checked.accepted(), checked.silent).into());
     }
     Ok(StatementAcks { acks: Vec::new(), ..checked.to_api() })
 }

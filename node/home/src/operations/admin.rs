@@ -1,12 +1,16 @@
-//! Operations for operators and auditors: service credentials and the receipt journal.
+//! Operations for operators and auditors: service credentials, backups, and the receipt journal.
 
 use crate::context::Context;
 use crate::error::{Result, invalid, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::Shard;
-use quorate_home::command::{Reply, ServiceChange};
+use quorate_core::types::codec;
+use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
+use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, read};
+use quorate_protocol::api::moves::{MoveProgress, MoveState};
+use quorate_protocol::backup::Binary;
 use quorate_review::{HomePolicies, JournalPage, PolicyLine, RECEIPTS_PER_FILE, ReceiptLine};
 use serde::{Deserialize, Serialize};
 
@@ -84,4 +88,108 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
         receipts: receipts.iter().map(ReceiptLine::from).collect(),
         next: last.filter(|_| full).map(hex::encode),
     })
+}
+
+/// The leader's part in a backup or restore.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ShardCommand {
+    pub shard: u32,
+    pub action: ShardAction,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ShardAction {
+    /// Commits an encoded `BackupStep`.
+    Commit(Binary),
+    ReadIndex {
+        hold_ms: u64,
+    },
+}
+
+impl LeaderOperation for ShardCommand {
+    type Reply = ();
+    const WRITES: bool = true;
+    const RESTORES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let step = match self.action {
+            ShardAction::Commit(step) => codec::decode("backup step", COMMAND_VERSION, &step.0),
+            ShardAction::ReadIndex { hold_ms } => {
+                leader.shard.hold_writes(hold_ms);
+                return Ok((leader.shard.read_index().await?, ()));
+            }
+        };
+        match leader.shard.propose(Command::Backup(step.map_err(invalid)?)).await? {
+            (_, Reply::Invalid { reason }) => Err(invalid(reason)),
+            (index, _) => Ok((index, ())),
+        }
+    }
+}
+
+/// Starts, pauses or resumes a move in one shard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangeMove {
+    pub shard: u32,
+    pub step: MoveStep,
+}
+
+impl LeaderOperation for ChangeMove {
+    type Reply = ();
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        match leader.shard.propose(Command::Move(self.step)).await? {
+            (index, Reply::Done) => leader.update_active_policy().map(|()| (index, ())),
+            (_, Reply::NotFound) => Err(invalid("no move of shares was started")),
+            (_, other) => Err(rejected("move", other)),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReadMove {
+    pub shard: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ShardMove {
+    pub progress: MoveProgress,
+    /// Canonical policies with numbers of keys. The first is the policy for new epochs.
+    pub keys: Vec<(Vec<u8>, u64)>,
+    /// The file of that policy, if a move has set it.
+    pub file: Option<String>,
+}
+
+impl LeaderOperation for ReadMove {
+    type Reply = ShardMove;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (shard, mut keys) = (&leader.shard, Vec::new());
+        let (mut progress, job, counts, current) = shard.view(|kv| {
+            Ok((
+                state::progress(kv)?,
+                state::latest(kv)?,
+                state::key_counts(kv)?,
+                read::meta(kv)?.policy,
+            ))
+        })?;
+        let counts = counts.into_iter().map(|(class, count)| (class.policy, count));
+        for (policy, count) in current.map(|id| (id, 0)).into_iter().chain(counts) {
+            keys.push((leader.known_policy(shard, &policy)?.canonical(), count));
+        }
+        let notes = leader.move_notes[shard.number as usize].lock();
+        if let Some((since, before)) = notes.since.filter(|_| progress.state == MoveState::Moving) {
+            let work = progress.remaining.saturating_mul(leader.clock.mono().saturating_sub(since));
+            progress.seconds_left = work.checked_div(1_000 * progress.moved.saturating_sub(before));
+            progress.waits_for.extend(notes.waits_for.clone());
+        }
+        let file = job.filter(|job| Some(job.to) == current).map(|job| job.start.file);
+        Ok((leader.index, ShardMove { progress, keys, file }))
+    }
 }

@@ -25,6 +25,8 @@ use serde::{Deserialize, Serialize};
 
 /// Prefix of internal idempotency keys. It cannot collide, because clients' keys are printable.
 const PROFILE_KEY: &str = "\u{1}profile/";
+/// Lists leave larger profiles out, because anybody can put a chat into another account's list.
+const LISTED_PROFILE_BYTES_MAX: usize = 64 << 10;
 
 impl LeaderOperation for AddChat {
     type Reply = Chat;
@@ -56,7 +58,10 @@ impl LeaderOperation for GetChat {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
         let mut chat = show(&leader.shard, &self.chat)?;
-        if self.query.profile && !who.joined_after(profile_epoch(&leader.shard, &self.chat)?) {
+        if self.query.profile
+            && profile_epoch(&leader.shard, &self.chat)?
+                .is_some_and(|epoch| !who.joined_after(epoch))
+        {
             let profile = open_records::message(leader, &who, self.chat, 0).await?;
             chat.profile = Some(profile.content);
         }
@@ -75,7 +80,8 @@ impl LeaderOperation for ResealProfile {
         let who = leader.writer(chat).await?;
         let index = shard.read_index().await?;
         access::require_right(shard, &chat, who.account(), ChatAction::Administer).await?;
-        if Some(profile_epoch(shard, &chat)?) == shard.chat(&chat)?.last.map(|(epoch, _)| epoch) {
+        let last = shard.chat(&chat)?.last.ok_or_else(|| no_chat(&chat))?.0;
+        if profile_epoch(shard, &chat)?.is_none_or(|epoch| epoch == last) {
             return Ok((index, Nothing));
         }
         let profile = open_records::message(leader, &who, chat, 0).await?;
@@ -84,9 +90,10 @@ impl LeaderOperation for ResealProfile {
     }
 }
 
-fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<EpochNo> {
+/// Returns `None` if a restore has lost the profile.
+fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
     let profile = shard.view(|kv| read::record(kv, chat, 0))?;
-    Ok(profile.ok_or_else(|| no_chat(chat))?.epoch)
+    Ok(profile.map(|row| row.epoch))
 }
 
 impl LeaderOperation for GetChatHead {
@@ -172,10 +179,10 @@ async fn create(
 ) -> Result<bool> {
     let replies = statements::submit_to_all(leader, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
-    if !leader.config.policy.satisfied_by(&accepted) {
+    if !leader.current_policy().satisfied_by(&accepted) {
         return Err(match replies.refused.values().next() {
             Some(why) => why.clone().into(),
-            None => no_quorum(&leader.config.policy, accepted, replies.silent).into(),
+            None => no_quorum(&leader.current_policy(), accepted, replies.silent).into(),
         });
     }
     let created = Command::CreateChat(ChatStatement {
@@ -205,6 +212,7 @@ fn to_api(id: &ChatId, row: &ChatRow) -> Chat {
         public: row.head.public_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
+        deleted: row.deleted,
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
@@ -246,7 +254,9 @@ async fn with_profiles(
     let device = *who.grant.device();
     leader.directory.warm(leader, who.account(), device, &granted).await;
     let opened = chats.into_iter().map(|(id, mut chat)| async move {
-        if let Ok(who) = leader.reader(id).await
+        let bytes = leader.shard.view(|kv| Ok(read::record(kv, &id, 0)?.map(|r| r.sealed.len())));
+        if matches!(bytes, Ok(Some(..=LISTED_PROFILE_BYTES_MAX)))
+            && let Ok(who) = leader.reader(id).await
             && let Ok(message) = open_records::message(leader, &who, id, 0).await
         {
             chat.profile = Some(message.content);

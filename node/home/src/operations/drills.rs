@@ -59,7 +59,7 @@ impl LeaderOperation for DrillChat {
             }
             who.may(&chat, epoch)?;
             let mut split = KeySplit::load(leader, KeyRef { chat, key_id })?;
-            split.commitments.retain(|c, _| only.is_empty() || only.contains(c));
+            split.only.clone_from(&only);
             found.push(split);
         }
         if found.is_empty() {

@@ -74,7 +74,7 @@ impl LeaderOperation for ListInvites {
     }
 }
 
-/// Refuses a new join with the invite of a revoked device, and reserves any other device.
+/// Refuses a new join with an expired invite or one of a revoked device. Reserves any other device.
 pub async fn reserve_inviter(
     leader: &Leader,
     statement: &ChatStatement,
@@ -84,9 +84,15 @@ pub async fn reserve_inviter(
     if let ChatChange::Join { invite: Some(key), .. } = statement.change
         && statement.number > tip
         && let Some(invite) = leader.shard.view(|kv| read::invite(kv, &statement.chat, &key))?
-        && is_revoked(reserve_signer(leader, invite.issuer, invite.device, hash).await)?
     {
-        let why = MembershipRefusal::INVITE_OF_REVOKED_DEVICE;
+        // Custodians go by the statement's date, which the joining device chooses.
+        let why = if leader.clock.wall() >= invite.limits.expires_ms {
+            MembershipRefusal::Invite("has expired")
+        } else if is_revoked(reserve_signer(leader, invite.issuer, invite.device, hash).await)? {
+            MembershipRefusal::INVITE_OF_REVOKED_DEVICE
+        } else {
+            return Ok(());
+        };
         let (code, reason) = (why.code().into(), why.to_string());
         return Err(StatementRefused { code, reason, have: None }.into());
     }

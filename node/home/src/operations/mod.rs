@@ -19,12 +19,13 @@ pub mod statements;
 pub mod write_records;
 
 use accounts::{ForgetChain, NumberAccountStatement};
-use admin::{ChangeService, ListServices, ReadJournal};
+use admin::{ChangeMove, ChangeService, ListServices, ReadJournal, ReadMove, ShardCommand};
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
 use disclosure::register::{EnterDisclosure, ListDisclosures};
 use identify::Identify;
 use leader::{LeaderOperation, Parts, perform};
+use objects::PlaceObjects;
 use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{Caller, HomeApi, Perform};
 use quorate_protocol::api::drills::DrillChat;
@@ -96,8 +97,9 @@ operations! {
         ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
     // Operations without a client route.
     internal:
-        ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal,
-        EnterDisclosure, ListDisclosures, Identify, NumberAccountStatement;
+        ChangeMove, ReadMove,
+        ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
+        EnterDisclosure, ListDisclosures, Identify, PlaceObjects, NumberAccountStatement;
 }
 
 async fn answer<O: LeaderOperation>(

@@ -5,6 +5,7 @@
 
 use crate::access::directory::reserve_signer;
 use crate::access::{self, Access};
+use crate::context::moves::ActivePolicy;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::reserve_inviter;
@@ -127,7 +128,7 @@ async fn settle(leader: &Leader, chat: &ChatId, settled: &mut Option<u64>) -> Re
     if *settled == Some(head.number) || replies.refused_by_all().is_some() {
         return Ok(());
     }
-    Err(no_quorum(&leader.config.policy, replies.accepted(), replies.silent).into())
+    Err(no_quorum(&leader.current_policy(), replies.accepted(), replies.silent).into())
 }
 
 /// Marks a chat's newest statement as settled, or undoes it if every custodian refused it.
@@ -216,7 +217,7 @@ pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> Sta
 /// Like [`broadcast`], but keeps the cache. Only for a genesis, which takes no right away.
 pub async fn submit_to_all(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
     let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
-    collect(&cx.config.policy, submit).await
+    collect(&cx.active_policy(), submit).await
 }
 
 /// Asks every custodian whether it would accept a statement. `acks` has the tips of those that would.
@@ -228,17 +229,17 @@ pub async fn check_account_statement(
     let request = &CustodianRequest::CheckAccountStatement(request_for(cx, statement));
     let chain = &ChainId::Account(account);
     let check = |id| async move { (ask(cx, &id, chain, request, STATEMENT_MS_MAX).await, id) };
-    collect(&cx.config.policy, check).await
+    collect(&cx.active_policy(), check).await
 }
 
 /// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
-async fn collect<F>(policy: &Policy, ask: impl Fn(CustodianId) -> F) -> StatementReplies
+async fn collect<F>(active: &ActivePolicy, ask: impl Fn(CustodianId) -> F) -> StatementReplies
 where
     F: Future<Output = (Option<StatementReply>, CustodianId)>,
 {
-    let mut replies =
-        StatementReplies { silent: policy.custodians(), ..StatementReplies::default() };
-    let mut asked: FuturesUnordered<_> = policy.custodians().into_iter().map(ask).collect();
+    let all = &BTreeSet::from_iter(active.all().flat_map(|p| p.custodians())) - &active.lost;
+    let mut replies = StatementReplies { silent: all.clone(), ..StatementReplies::default() };
+    let mut asked: FuturesUnordered<_> = all.into_iter().map(ask).collect();
     let mut late: Option<Instant> = None;
     while let Some((reply, custodian)) = next_before(late, &mut asked).await {
         if let Some(reply) = reply {
@@ -248,7 +249,7 @@ where
                 Err(why) => drop(replies.refused.insert(custodian, why)),
             }
         }
-        if late.is_none() && replies.is_effective(policy) {
+        if late.is_none() && active.all().all(|policy| replies.is_effective(policy)) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
@@ -274,7 +275,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
         account,
         from,
     });
-    let mut silent = cx.config.policy.custodians();
+    let mut silent = cx.current_policy().custodians();
     let (mut replies, mut chains) = (StatementReplies::default(), BTreeMap::new());
     let mut custodians = BTreeMap::new();
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, STATEMENT_MS_MAX));
@@ -292,7 +293,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
         custodians.insert(custodian.to_string(), Account::from(&*reply.state));
         chains.insert((reply.head.number, reply.head.hash), reply.statements);
         replies.acks.insert(custodian, reply.head);
-        if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.config.policy) {
+        if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.current_policy()) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
@@ -300,7 +301,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
     let Some(tip) = most_reported(replies.acks.values().map(|tip| (tip.number, tip.hash))) else {
         return Err(match replies.silent.is_empty() {
             true => not_found(format!("account {account}")),
-            false => no_quorum(&cx.config.policy, replies.accepted(), replies.silent).into(),
+            false => no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into(),
         });
     };
     let shown = replies.to_api();

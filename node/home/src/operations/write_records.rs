@@ -513,7 +513,6 @@ pub async fn edit(
         let author = shard.view(|kv| read::record(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
-        // Keep new versions of a deleted message out of the raft log.
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
         let (key, lease) =
             create_epoch::writable_key(cx, shard, &chat, Writing::Again(id), who).await?;
@@ -521,6 +520,11 @@ pub async fn edit(
         let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
         let edit = Box::new(EditMessage { key, message: id, revision, record });
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
+        // A deletion does not cover a version that follows it in the raft log.
+        let _deletions = cx.deleters.chats.get(chat).lock_owned().await;
+        if shard.view(|kv| read::record(kv, &chat, id))?.is_none() {
+            continue;
+        }
         let (index, reply) = shard.propose(command).await?;
         match reply {
             Reply::Written(results) => match results.first() {

@@ -13,15 +13,17 @@ use proposals::ProposalQueue;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
-use quorate_home::command::{DeletionStep, Reply};
+use quorate_home::command::{BackupStep, DeletionStep, Reply};
 use quorate_home::deletion::timers::any_due;
 use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_protocol::peer::KeyRef;
+use quorate_raft::store::View;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leading {
@@ -46,6 +48,10 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn read_index(&self) -> BoxFuture<'_, Result<u64>>;
     /// Reads this node's applied state.
     fn view(&self, read: &mut dyn FnMut(&dyn KvRead)) -> Result<(), KvError>;
+    /// Returns a view that later commands do not change.
+    fn snapshot(&self) -> Result<Arc<dyn View>> {
+        Err(not_done("this store has no snapshots"))
+    }
     /// Returns this node's view of the leadership.
     fn leading(&self) -> Leading;
     /// Waits until [`ShardGroup::leading`] differs from `seen`.
@@ -62,6 +68,9 @@ pub trait ShardGroup: Send + Sync + 'static {
     /// Checks that the nodes' disks have space for new data.
     fn check_space(&self) -> Result<()> {
         Ok(())
+    }
+    fn feature_level(&self) -> u32 {
+        quorate_core::version::NEWEST_LEVEL
     }
     /// Lists the nodes that were started twice, or whose disk is nearly full.
     fn warnings(&self) -> Vec<String> {
@@ -81,6 +90,8 @@ pub struct Shard {
     pub number: u32,
     group: Arc<dyn ShardGroup>,
     proposals: ProposalQueue,
+    /// The monotonic time until which new commands wait.
+    held_until: Arc<AtomicU64>,
     clock: Clock,
 }
 
@@ -93,7 +104,13 @@ impl Deref for Shard {
 
 impl Shard {
     pub fn new(number: u32, group: Arc<dyn ShardGroup>, clock: Clock) -> Self {
-        Self { number, proposals: ProposalQueue::start(group.clone()), group, clock }
+        Self {
+            number,
+            proposals: ProposalQueue::start(group.clone()),
+            group,
+            clock,
+            held_until: Arc::default(),
+        }
     }
 
     /// Commits a command with the current time. Returns its log index and the reply.
@@ -104,12 +121,24 @@ impl Shard {
     }
 
     pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
+        while self.clock.mono() < self.held_until.load(Ordering::Relaxed) {
+            sleep_ms(1).await;
+        }
         let needs_space = adds_data(&command);
         let bytes = Proposal { now_ms, command }.encode();
         let (index, reply) = self.proposals.propose(bytes, needs_space).await?;
         let reply = Reply::decode(&reply)
             .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
         Ok((index, reply))
+    }
+
+    /// Delays new commands until `ms` from now. Replaces an earlier delay.
+    pub fn hold_writes(&self, ms: u64) {
+        self.held_until.store(self.clock.mono() + ms, Ordering::Relaxed);
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.view(read::meta).is_ok_and(|meta| meta.backup.restoring)
     }
 
     /// Ends the timers that are at least `overdue_ms` late. Does nothing while the time is disputed.
@@ -163,6 +192,7 @@ fn adds_data(command: &Command) -> bool {
     matches!(
         command,
         Command::CreateChat(_)
+            | Command::Backup(BackupStep::Restore(..))
             | Command::WriteMessages(_)
             | Command::Deletion(DeletionStep::Edit(..))
             | Command::Upload(UploadStep::Begin(_))

@@ -8,7 +8,9 @@ use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_http::home_api::HomeError;
 use quorate_raft::group::{Group, Leadership, NoSpace, ProposeError, ReadError};
+use quorate_raft::store::View;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 fn seen(l: Leadership) -> Leading {
     Leading { leader: l.leader, term: l.term, here: l.is_leader }
@@ -45,6 +47,10 @@ impl ShardGroup for Group {
         Group::view(self, |kv| read(kv))
     }
 
+    fn snapshot(&self) -> Result<Arc<dyn View>> {
+        self.fixed_view().map_err(not_done)
+    }
+
     fn leading(&self) -> Leading {
         seen(*self.leadership().borrow())
     }
@@ -78,6 +84,10 @@ impl ShardGroup for Group {
             NoSpace::Here => not_done(e),
             NoSpace::Cluster(_) => HomeError::DiskFull { detail: e.to_string() }.into(),
         })
+    }
+
+    fn feature_level(&self) -> u32 {
+        Group::feature_level(self)
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -222,6 +222,7 @@ impl FakeCustodian {
         self.tombstones.insert(key_id);
         let (custodian, signature) = (self.id.clone(), HexBytes([0; 64]));
         let unsigned = Attestation {
+            earlier: Vec::new(),
             custodian,
             chat,
             epoch,
@@ -413,6 +414,9 @@ impl Transport for Link {
                 tokio::time::sleep(timeout.min(Duration::from_millis(20))).await;
                 return Err(CallError::NotSent("connection refused".into()));
             }
+            if service == services::FEATURE_LEVEL {
+                return Ok(1u32.to_be_bytes().to_vec());
+            }
             if service == services::CLOCK {
                 return Ok((wall() + self.0.get(&custodian).clock_ahead_ms).to_be_bytes().to_vec());
             }
@@ -582,6 +586,7 @@ impl World {
                 margins: Margins { write_margin: 1, require_margin: false },
                 leases: LeaseLimits::default(),
                 margin_wait_ms: 200,
+                bucket_credentials: dir.path().join("bucket.env"),
                 objects_dir: dir.path().join(node.to_string()),
             };
             let shards =

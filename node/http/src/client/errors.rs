@@ -62,6 +62,7 @@ impl From<HomeError> for Failure {
             HomeError::Upload { why, .. } => match why {
                 UploadRefusal::Incomplete => problem::UPLOAD_INCOMPLETE.because(detail),
                 UploadRefusal::Complete => problem::UPLOAD_COMPLETE.because(detail),
+                UploadRefusal::Deleted => problem::UPLOAD_DELETED.because(detail),
                 UploadRefusal::TooMany => problem::TOO_MANY_UPLOADS.because(detail),
             },
             HomeError::Damaged { .. } | HomeError::Corrupt { .. } => {

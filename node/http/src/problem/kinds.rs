@@ -78,6 +78,8 @@ kinds! {
         "get the upload, send the chunks that are not in `stored`, and complete it again";
     UPLOAD_COMPLETE = 409, "upload_complete", "The upload is complete",
         "read the object, or start another upload for other content";
+    UPLOAD_DELETED = 409, "upload_deleted", "The object was deleted",
+        "to upload it again, use a new idempotency key";
     REVISION_MISMATCH = 412, "revision_mismatch", "The message has another revision",
         "read the message again, and repeat the edit with a new idempotency key";
     CONTENT_TOO_LARGE = 413, "content_too_large", "A message is too large", CORRECT;

@@ -86,6 +86,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         id: id.to_string(),
         created_ms: 1,
         messages: messages.len() as u64 - 1,
+        deleted: 0,
         kind: "group".into(),
         public: false,
         epochs: 1,
@@ -362,6 +363,7 @@ impl Perform<GetDeployment> for FakeHome {
             },
             leases: LeaseStatus::default(),
             under_replicated_epochs: 0,
+            backup_age_ms: None,
             outbox: 0,
             warnings: Vec::new(),
         };

@@ -362,11 +362,19 @@ pub struct HomeOptions {
     /// How long to wait for all custodians before an epoch opens under-replicated.
     #[serde(alias = "thin_wait_ms")]
     pub margin_wait_ms: u64,
+    /// The file with S3 credentials. It is needed only while large objects are in a bucket.
+    pub bucket_credentials: PathBuf,
 }
 
 impl Default for HomeOptions {
     fn default() -> Self {
-        Self { shards: 1, lease_age_s_max: 600, lease_count_max: 16_384, margin_wait_ms: 3_000 }
+        Self {
+            shards: 1,
+            lease_age_s_max: 600,
+            lease_count_max: 16_384,
+            margin_wait_ms: 3_000,
+            bucket_credentials: "bucket.env".into(),
+        }
     }
 }
 
@@ -454,6 +462,9 @@ impl Config {
         if let Some(p) = &mut self.keys.pkcs11 {
             abs(&mut p.module);
             abs(&mut p.pin_file);
+        }
+        if let Some(home) = &mut self.home {
+            abs(&mut home.bucket_credentials);
         }
         if let Some(w) = &mut self.webhook {
             abs(&mut w.ca);

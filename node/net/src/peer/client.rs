@@ -63,6 +63,10 @@ impl PeerClient {
         &self.0.trust
     }
 
+    pub fn certs(&self) -> &CertSource {
+        &self.0.certs
+    }
+
     pub fn own(&self) -> PeerIdentity {
         let own = self.0.trust.own();
         PeerIdentity { role: own.role, cluster: own.id.clone(), node: self.0.certs.identity().node }

@@ -40,14 +40,16 @@ pub mod services {
     pub const HOME: ServiceId = 3;
     /// Between the nodes of one custodian: wrapping keys for a new node.
     pub const CUSTODIAN_INTERNAL: ServiceId = 4;
-    /// Health and status of a node for its own cluster and for homes.
-    pub const STATUS: ServiceId = 5;
+    /// A node's feature level, for other clusters.
+    pub const FEATURE_LEVEL: ServiceId = 5;
     /// Between custodians: tips of chains and missing statements.
     pub const CUSTODIAN_EXCHANGE: ServiceId = 6;
     /// Between the nodes of one home: chunks of large objects.
     pub const HOME_CHUNKS: ServiceId = 7;
     /// A node's time, for homes.
     pub const CLOCK: ServiceId = 9;
+    /// Between the nodes of one cluster: the accepted trust bundle.
+    pub const TRUST: ServiceId = 12;
 }
 
 /// A peer's identity, taken from its certificate.

@@ -261,6 +261,8 @@ impl PeerServer {
         };
         let (replies, from, source) = (replies.clone(), peer.who.clone(), peer.address.ip());
         tokio::spawn(async move {
+            #[cfg(debug_assertions)]
+            let request = frame.body.clone();
             let answer = AssertUnwindSafe(registered.service.answer_from(from, source, frame.body))
                 .catch_unwind();
             let result = match answer.await {
@@ -272,6 +274,10 @@ impl PeerServer {
                     Err(ServiceError::Failed("the service panicked; see this node's log".into()))
                 }
             };
+            #[cfg(debug_assertions)]
+            if let Ok(answer) = &result {
+                crate::failpoints::record_exchange(frame.service, &request, &answer.body);
+            }
             let _ = replies.send(QueuedFrame::Reply(id, result)).await;
             drop(permit);
         });

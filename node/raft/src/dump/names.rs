@@ -3,8 +3,9 @@
 //! Never prints a share, a key or content, not even in encrypted form.
 
 use crate::store::{View, walk};
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{ChatId, KeyId, PolicyId};
 use quorate_custody::Held;
 use quorate_home::deletion::read::{retired, retired_ids};
 use quorate_home::read;
@@ -39,6 +40,8 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
             "released": entry.keys.iter().filter(|k| released(k)).count(),
             "scope": entry.scope,
             "acts": entry.acts,
+            "at_ms": entry.time_ms,
+            "batch": describe_batch(view, &entry)?,
         }))?;
     }
     let tables = || quorate_custody::TABLES.iter();
@@ -47,17 +50,42 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
     for id in ids(view, |first| keys.contains(&Some(first)))? {
         match quorate_custody::share(view, &id)? {
             Held::Share(row) => {
-                print(json!({"key": id, "state": "share", "chat": row.chat, "epoch": row.epoch}))?;
+                let generations =
+                    row.generations().map(|r| describe_generation(view, r.generation, &r.policy));
+                let generations = generations.collect::<Result<Vec<_>, _>>()?;
+                print(json!({
+                    "key": id, "state": "share", "chat": row.chat, "epoch": row.epoch, "generations": generations,
+                }))?;
             }
             Held::Tombstone(t) => {
                 print(
-                    json!({"key": id, "state": "tombstone", "cause": t.cause, "at_ms": t.time_ms, "held": t.held}),
+                    json!({"key": id, "state": "tombstone", "cause": t.cause, "at_ms": t.time_ms, "by_entry": t.entry, "held": t.held}),
                 )?;
             }
             Held::Nothing => {}
         }
     }
     Ok(())
+}
+
+fn describe_generation(
+    view: &dyn View,
+    generation: u64,
+    policy: &PolicyId,
+) -> Result<Value, KvError> {
+    let row = quorate_custody::approved_policy(view, policy)?;
+    let policy = row.and_then(|row| Policy::from_canonical(&row.canonical).ok());
+    Ok(json!({"generation": generation, "structure": policy.as_ref().map(Policy::structure)}))
+}
+
+/// Describes the new generation, if the entry is a step of a move that affected a key.
+fn describe_batch(view: &dyn View, entry: &Entry) -> Result<Value, KvError> {
+    match (entry.from_policy, entry.policy, entry.number) {
+        (Some(_), Some(to), Some(generation)) if !entry.keys.is_empty() => {
+            describe_generation(view, generation, &to)
+        }
+        _ => Ok(Value::Null),
+    }
 }
 
 /// Collects the key ids in the tables selected by `which`.
@@ -131,6 +159,8 @@ fn describe_key_split(
     });
     line["policy"] = json!(row.policy);
     line["structure"] = json!(policy.map(|(policy, _)| policy.structure().clone()));
+    line["generation"] = json!(row.history.generation);
+    line["unproven"] = json!(row.history.fallback.is_some());
     line["check"] = json!(hex::encode(row.check));
     Ok(line)
 }

@@ -230,6 +230,15 @@ impl Group {
         self.0.processes.warnings(&self.voters())
     }
 
+    /// Returns the feature level. Check it before proposing a command that a later level added.
+    pub fn feature_level(&self) -> u32 {
+        self.0.processes.level.get().number
+    }
+
+    fn encode(&self, command: Vec<u8>) -> Command {
+        Command(self.0.processes.level.encode_command(command))
+    }
+
     /// Commits a command and returns its position and the state machine's reply.
     ///
     /// # Errors
@@ -239,7 +248,7 @@ impl Group {
             return Err(ProposeError::TooLarge(command.len()));
         }
         let _permit = self.0.proposals.try_acquire().map_err(|_| ProposeError::Busy)?;
-        let write = self.raft().client_write(Command(command));
+        let write = self.raft().client_write(self.encode(command));
         match tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.map_err(|_| timed_out())? {
             Ok(r) => Ok((position(&r.log_id), r.data.0)),
             Err(RaftError::APIError(e)) => Err(write_error(e)),
@@ -258,7 +267,7 @@ impl Group {
         let Ok(_permits) = self.0.proposals.try_acquire_many(permits) else {
             return every(ProposeError::Busy);
         };
-        let write = write_many(self.raft(), commands.into_iter().map(Command).collect());
+        let write = write_many(self.raft(), commands.into_iter().map(|c| self.encode(c)).collect());
         tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.unwrap_or_else(|_| every(timed_out()))
     }
 
@@ -284,6 +293,11 @@ impl Group {
     /// Reads this node's applied state; call [`Self::read_index`] before for a linearizable read.
     pub fn view<T>(&self, read: impl FnOnce(&dyn KvRead) -> T) -> Result<T, KvError> {
         self.0.reader.view(read)
+    }
+
+    /// See [`StateReader::fixed_view`].
+    pub fn fixed_view(&self) -> Result<Arc<dyn crate::store::View>, KvError> {
+        self.0.reader.fixed_view()
     }
 
     /// See [`StateReader::state_hash`].

@@ -162,6 +162,7 @@ impl Router {
             tracing::error!("{e}");
             RequestError::Answer(e.to_string())
         })?;
+        self.processes.level.raise(reply.process.level)?;
         self.processes.meet(Process { node, ..reply.process })?;
         match reply.body {
             Answer::Failed(why) => Err(RequestError::Answer(why)),
@@ -181,9 +182,10 @@ impl Router {
         }
     }
 
-    /// Returns the incarnation of a node that wants to join, without storing it.
-    pub async fn incarnation(&self, node: NodeId) -> Result<u64, RequestError> {
-        Ok(self.call(node, Message::Hello, ASK_WAIT_MAX).await?.incarnation)
+    /// Returns a node's incarnation and process, without storing them: it may not be a member.
+    pub async fn identify(&self, node: NodeId) -> Result<(u64, Process), RequestError> {
+        let reply = self.call(node, Message::Hello, ASK_WAIT_MAX).await?;
+        Ok((reply.incarnation, reply.process))
     }
 
     /// Asks `node` whether this process, whose logs end at `has`, may take part.

@@ -106,6 +106,9 @@ impl RaftService {
             tracing::error!("refused a raft message: {e}");
             ServiceError::Forbidden(e.to_string())
         })?;
+        if !hello {
+            self.router.processes.level.raise(request.process.level).map_err(failed)?;
+        }
         let mut process = Process { node: from.node, ..request.process };
         if let Some(source) = source.filter(|_| process.listen.ip().is_unspecified()) {
             process.listen.set_ip(source.to_canonical());

@@ -9,18 +9,20 @@
 //! therefore records a starting process and then asks the other peers before it answers, so at
 //! least one of two copies learns of the other. This needs some network path between them.
 //!
-//! Processes also report their address, and whether their disk is nearly full.
+//! Processes also report their address, their version, and whether their disk is nearly full.
 
+pub mod level;
 mod table;
 
 pub use table::{Conflict, Phase, Process, Sighting};
 
 use crate::acknowledged::{Acknowledged, Standing};
 use crate::space::Space;
+use level::NodeLevel;
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
+use quorate_core::version::Build;
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -53,6 +55,7 @@ pub struct Processes {
     own: Mutex<Process>,
     table: Mutex<Table>,
     pub acknowledged: Arc<Acknowledged>,
+    pub level: Arc<NodeLevel>,
     data_dir: Option<PathBuf>,
     started: Instant,
     measured_ms: AtomicI64,
@@ -61,9 +64,10 @@ pub struct Processes {
 fn lock_id(data_dir: &Path) -> Option<u64> {
     let boot = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
     let dir = std::fs::metadata(data_dir).ok()?;
-    let mut hasher = DefaultHasher::new();
-    (boot, dir.dev(), dir.ino()).hash(&mut hasher);
-    Some(hasher.finish())
+    // Every version must compute the same id, or an upgraded node would wait for its predecessor.
+    let hash =
+        blake3::hash(&[&boot[..], &dir.dev().to_le_bytes(), &dir.ino().to_le_bytes()].concat());
+    Some(u64::from_le_bytes(*hash.as_bytes().first_chunk()?))
 }
 
 impl Processes {
@@ -73,6 +77,7 @@ impl Processes {
         address: Option<String>,
         data_dir: Option<PathBuf>,
         acknowledged: Arc<Acknowledged>,
+        level: Arc<NodeLevel>,
     ) -> Self {
         let start = rand::random();
         let own = Mutex::new(Process {
@@ -86,6 +91,8 @@ impl Processes {
             listen,
             address,
             disk_low: false,
+            build: Build::current(),
+            level: level.get(),
         });
         let (table, started) = (Mutex::default(), Instant::now());
         Self {
@@ -94,6 +101,7 @@ impl Processes {
             own,
             table,
             acknowledged,
+            level,
             data_dir,
             started,
             measured_ms: i64::MIN.into(),
@@ -113,6 +121,7 @@ impl Processes {
 
     fn refresh(&self, own: &mut Process) {
         own.sequence += 1;
+        own.level = self.level.get();
         own.phase = match self.acknowledged.standing() {
             Standing::RolledBack(_) => Phase::RolledBack,
             Standing::Duplicate => Phase::Waiting,

@@ -1,6 +1,7 @@
 //! The rules that choose between processes with one node id. Time is an argument.
 
 use quorate_core::types::NodeId;
+use quorate_core::version::{Build, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
@@ -41,6 +42,8 @@ pub struct Process {
     /// Its address according to its own configuration or descriptor.
     pub address: Option<String>,
     pub disk_low: bool,
+    pub build: Build,
+    pub level: FeatureLevel,
 }
 
 impl Process {
@@ -196,6 +199,8 @@ mod tests {
             listen: ([10, 0, 0, start], 7001).into(),
             address: None,
             disk_low: false,
+            build: Build::current(),
+            level: FeatureLevel::new(1),
         }
     }
 

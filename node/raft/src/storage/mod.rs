@@ -1,7 +1,7 @@
 //! A node's data directory, and openraft's storage traits on top of it.
 //!
 //! ```text
-//! DATA/FORMAT              format version and kind of store
+//! DATA/FORMAT              feature level and kind of store
 //! DATA/OWNER               the node that it belongs to
 //! DATA/LOCK                held while a process uses it
 //! DATA/wal/                the log of all groups
@@ -19,20 +19,20 @@ use self::log_store::LogStore;
 use self::snapshot::SnapshotError;
 use self::state_machine::{StateError, StateMachine, StateReader};
 use crate::GroupId;
+use crate::processes::level::initial_level;
 use crate::store::{self, StoreError, StoreKind};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::recovery::LEDGER_FILE;
 use crate::wal::{Wal, WalError, WalOptions};
 use parking_lot::Mutex;
 use quorate_core::types::kv::Machine;
+use quorate_core::version::{Build, FeatureLevel, VersionMismatch};
 use quorate_net::pki::files;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Version of the directory's layout that this build writes and the newest it reads.
-pub const FORMAT_VERSION: u32 = 1;
 /// A home's chunks of large objects, which are not in any log or snapshot.
 pub const OBJECTS_DIR: &str = "objects";
 pub const VAULT_FILE: &str = "keys.vault";
@@ -52,10 +52,8 @@ pub enum StorageError {
          data, otherwise correct data_dir"
     )]
     Foreign { dir: PathBuf },
-    #[error(
-        "data directory {dir} has format {version}, this build reads up to {FORMAT_VERSION}; start the newer build again"
-    )]
-    Newer { dir: PathBuf, version: u32 },
+    #[error("data directory {dir}: {mismatch}")]
+    Version { dir: PathBuf, mismatch: VersionMismatch },
     #[error(
         "data directory {dir} uses store {was:?}, but {now:?} is configured; change the setting \
          back"
@@ -89,7 +87,7 @@ impl StorageError {
             Self::State(e) => !matches!(e, StateError::Snapshot(SnapshotError::Newer { .. })),
             Self::InUse { .. }
             | Self::Foreign { .. }
-            | Self::Newer { .. }
+            | Self::Version { .. }
             | Self::OtherOwner { .. }
             | Self::OtherStore { .. } => false,
         }
@@ -152,19 +150,13 @@ impl Storage {
     /// Records `owner` in the directory, or fails if it already has another one.
     pub fn claim(&self, owner: &str) -> Result<(), StorageError> {
         let (dir, path) = (self.dir.clone(), self.dir.join(OWNER_FILE));
-        match std::fs::read_to_string(&path) {
-            Ok(was) if was.trim_end() == owner => Ok(()),
-            Ok(was) => {
-                Err(StorageError::OtherOwner { dir, was: was.trim_end().into(), now: owner.into() })
-            }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                let tmp = path.with_extension("tmp");
-                std::fs::write(&tmp, format!("{owner}\n"))
-                    .and_then(|()| files::rename_durably(&tmp, &path))
-                    .map_err(|source| StorageError::Io { dir, what: "write OWNER", source })
-            }
-            Err(source) => Err(StorageError::Io { dir, what: "read OWNER", source }),
+        if has_owner(&dir, owner)? {
+            return Ok(());
         }
+        let tmp = path.with_extension("tmp");
+        std::fs::write(&tmp, format!("{owner}\n"))
+            .and_then(|()| files::rename_durably(&tmp, &path))
+            .map_err(|source| StorageError::Io { dir, what: "write OWNER", source })
     }
 
     pub fn group(&self, id: GroupId, machine: Arc<dyn Machine>) -> Result<OpenGroup, StorageError> {
@@ -213,6 +205,25 @@ pub fn groups_in(data: &Path) -> io::Result<Vec<GroupId>> {
     Ok(out)
 }
 
+/// Checks format and owner of a data directory without changing it. It need not exist yet.
+pub fn check_directory(dir: &Path, kind: StoreKind, owner: &str) -> Result<(), StorageError> {
+    has_format(dir, kind)?;
+    has_owner(dir, owner).map(drop)
+}
+
+/// Returns false if the directory has no owner yet, and an error if it has another one.
+fn has_owner(dir: &Path, owner: &str) -> Result<bool, StorageError> {
+    let dir = dir.to_owned();
+    match std::fs::read_to_string(dir.join(OWNER_FILE)) {
+        Ok(was) if was.trim_end() == owner => Ok(true),
+        Ok(was) => {
+            Err(StorageError::OtherOwner { dir, was: was.trim_end().into(), now: owner.into() })
+        }
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(source) => Err(StorageError::Io { dir, what: "read OWNER", source }),
+    }
+}
+
 /// Takes the directory's lock, held until the file is dropped.
 pub fn lock(dir: &Path) -> Result<File, StorageError> {
     let io = |source| StorageError::Io { dir: dir.to_owned(), what: "take its lock", source };
@@ -229,8 +240,11 @@ pub fn lock(dir: &Path) -> Result<File, StorageError> {
     }
 }
 
-/// Returns the format version and the store kind, or `None` if the file is missing.
-pub fn read_format(dir: &Path) -> Result<Option<(u32, String)>, StorageError> {
+/// Returns the feature level and the store kind, or `None` if the file is missing.
+///
+/// # Errors
+/// [`StorageError::Version`] if this build does not support the level.
+pub fn read_format(dir: &Path) -> Result<Option<(FeatureLevel, String)>, StorageError> {
     let text = match std::fs::read_to_string(dir.join(FORMAT_FILE)) {
         Ok(t) => t,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -246,17 +260,40 @@ pub fn read_format(dir: &Path) -> Result<Option<(u32, String)>, StorageError> {
     let field = |line: Option<&str>, name: &str| {
         line.and_then(|l| l.strip_prefix(name)).map(str::to_owned).ok_or_else(foreign)
     };
-    let version = field(lines.next(), "format ")?.parse().map_err(|_| foreign())?;
-    if version > FORMAT_VERSION {
-        return Err(StorageError::Newer { dir: dir.to_owned(), version });
-    }
-    Ok(Some((version, field(lines.next(), "store ")?)))
+    let level = FeatureLevel {
+        number: field(lines.next(), "level ")?.parse().map_err(|_| foreign())?,
+        since: field(lines.next(), "since ")?.parse().map_err(|_| foreign())?,
+    };
+    let supported = Build::current().check(level);
+    supported.map_err(|mismatch| StorageError::Version { dir: dir.to_owned(), mismatch })?;
+    Ok(Some((level, field(lines.next(), "store ")?)))
+}
+
+pub(crate) fn write_format(
+    dir: &Path,
+    level: FeatureLevel,
+    store: &str,
+) -> Result<(), StorageError> {
+    let (FeatureLevel { number, since }, tmp) = (level, dir.join("FORMAT.tmp"));
+    std::fs::write(&tmp, format!("{FORMAT_TITLE}\nlevel {number}\nsince {since}\nstore {store}\n"))
+        .and_then(|()| files::rename_durably(&tmp, &dir.join(FORMAT_FILE)))
+        .map_err(|source| StorageError::Io {
+            dir: dir.to_owned(),
+            what: "write its format",
+            source,
+        })
 }
 
 fn check_format(dir: &Path, kind: StoreKind) -> Result<(), StorageError> {
+    if has_format(dir, kind)? { Ok(()) } else { write_format(dir, initial_level(), kind.as_str()) }
+}
+
+/// Returns false for a new directory, and an error for one that this node cannot use.
+fn has_format(dir: &Path, kind: StoreKind) -> Result<bool, StorageError> {
     let io = |what| move |source| StorageError::Io { dir: dir.to_owned(), what, source };
     match read_format(dir)? {
-        Some((_, was)) if was == kind.as_str() => Ok(()),
+        Some((_, was)) if was == kind.as_str() => Ok(true),
+        None if !dir.exists() => Ok(false),
         Some((_, was)) => {
             Err(StorageError::OtherStore { dir: dir.to_owned(), was, now: kind.as_str() })
         }
@@ -265,12 +302,7 @@ fn check_format(dir: &Path, kind: StoreKind) -> Result<(), StorageError> {
             if dir.join("wal").exists() || !groups_in(dir).map_err(io("list it"))?.is_empty() {
                 return Err(StorageError::Foreign { dir: dir.to_owned() });
             }
-            let text =
-                format!("{FORMAT_TITLE}\nformat {FORMAT_VERSION}\nstore {}\n", kind.as_str());
-            let tmp = dir.join("FORMAT.tmp");
-            let written = std::fs::write(&tmp, text)
-                .and_then(|()| files::rename_durably(&tmp, &dir.join(FORMAT_FILE)));
-            written.map_err(io("write its format"))
+            Ok(false)
         }
     }
 }
@@ -317,9 +349,10 @@ mod tests {
         assert!(matches!(open(dir.path(), StoreKind::Sled), Err(StorageError::OtherStore { .. })));
         assert_eq!(groups_in(dir.path()).unwrap(), [0]);
         let mark = dir.path().join(FORMAT_FILE);
-        std::fs::write(&mark, "quorate data directory\nformat 9\nstore redb\n").unwrap();
+        std::fs::write(&mark, "quorate data directory\nlevel 99\nsince 7.1.0\nother lines\n")
+            .unwrap();
         let e = open(dir.path(), StoreKind::Redb).err().unwrap();
-        assert!(matches!(e, StorageError::Newer { version: 9, .. }), "{e}");
+        assert!(e.to_string().ends_with("too old for feature level 99; use version 7.1.0"), "{e}");
         std::fs::write(&mark, "something else\n").unwrap();
         assert!(matches!(open(dir.path(), StoreKind::Redb), Err(StorageError::Foreign { .. })));
         std::fs::remove_file(&mark).unwrap();

@@ -7,6 +7,7 @@
 //! does not survive crashes. The file is written from a consistent view while applying continues.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
+use crate::processes::level::decode_command;
 use crate::space::{Reservation, Space};
 use crate::store::{Changes, Store, StoreError, Txn, View, walk};
 use crate::wal::disk::create_dir_durably;
@@ -218,6 +219,11 @@ impl StateReader {
         read(&*self.0.store, |view| f(view))
     }
 
+    /// Returns a view that later entries do not change, and that does not delay them.
+    pub fn fixed_view(&self) -> Result<Arc<dyn View>, KvError> {
+        Ok(self.0.store.view()?)
+    }
+
     pub fn applied(&self) -> Option<LogId> {
         self.0.state.lock().applied
     }
@@ -387,7 +393,7 @@ impl MachineState {
                 }
                 EntryPayload::Normal(c) => {
                     let at = Position { term: id.leader_id.term, index: id.index };
-                    Reply(self.machine.apply(&mut txn, at, &c.0)?)
+                    Reply(self.machine.apply(&mut txn, at, &decode_command(&c.0))?)
                 }
                 EntryPayload::Membership(m) => {
                     state.members = StoredMembership::new(Some(id), m.clone());

@@ -288,6 +288,21 @@ async fn eight_groups_elect_commit_lose_a_node_and_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_removal_that_would_leave_no_majority_is_refused() {
+    let mut w = World::new(3, 1, StoreKind::Memory).await;
+    let mut nodes = w.start_all().await;
+    propose(&nodes, 0, b"x").await;
+    until("all have applied it", || nodes.iter().all(|n| count(&n.group(0)) > 0)).await;
+    nodes.remove(2).kill().await;
+    let refused = nodes[0].cluster.remove_node(2).await;
+    assert_eq!(refused, Err(MembershipError::NoMajority { node: 2, silent: 3 }));
+    nodes[0].cluster.remove_node(3).await.unwrap();
+    for n in nodes {
+        n.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     let mut w = World::new(3, 2, StoreKind::Memory).await;
     w.raft = RaftOptions { snapshot_entries: 50, keep_entries: 10, ..w.raft.clone() };

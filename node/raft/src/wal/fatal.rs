@@ -13,6 +13,8 @@ pub const EXIT_DISK_FAILED: i32 = 70;
 pub const EXIT_CONSENSUS_ENDED: i32 = 71;
 /// Another process runs under this node id.
 pub const EXIT_STARTED_TWICE: i32 = 72;
+/// The program is too old or too new for its data or its cluster.
+pub const EXIT_WRONG_VERSION: i32 = 73;
 
 /// The handler for errors that a node cannot survive.
 #[derive(Clone)]
@@ -58,6 +60,13 @@ impl Fatal {
             "the cluster continues with the other process; do not start this copy again. To add a \
              node, create one with `new-node` (docs/operations/nodes.md, a node was started twice)"
                 .into()
+        })
+    }
+
+    /// Exits with [`EXIT_WRONG_VERSION`].
+    pub fn wrong_version() -> Self {
+        Self::exit(EXIT_WRONG_VERSION, "this version is too old", |_, _| {
+            "keep the data directory, and install that version (docs/operations/upgrade.md)".into()
         })
     }
 

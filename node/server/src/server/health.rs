@@ -46,7 +46,7 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
         match custodian.status() {
             Err(e) => reasons.push(format!("the state cannot be read: {e}")),
             Ok(s) if s.closed.is_some() => reasons.push(
-                "closed: it lost a part of its log that others cosigned; its officers must accept the loss (docs/operations/incidents.md)".into(),
+                "closed: it lost a part of its log that others cosigned, or its majority; its officers must accept the loss (docs/operations/incidents.md)".into(),
             ),
             Ok(s) if s.overview.policies.is_empty() => {
                 reasons.push("no policy is approved yet".into())

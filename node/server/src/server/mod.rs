@@ -5,12 +5,15 @@
 //!  stop:   planes drain ─▶ home drops its leases ─▶ leaders handed over ─▶ peer plane ─▶ storage closed
 //! ```
 
+mod check;
 mod health;
 mod officers;
 mod operator;
 mod policies;
 mod state;
+mod trust;
 
+pub use check::check_files;
 pub use policies::PoliciesError;
 
 use quorate_core::types::HomeId;
@@ -121,7 +124,8 @@ impl Node {
         let connections = ConnectionLimits::for_open_files(raise_open_files())?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
-        check_names(&config, &trust, &certs)?;
+        check_descriptor(&config, trust.own())?;
+        check_certificate(&config, &certs)?;
         let storage = open_storage(&config)?;
         let options = ServerOptions { connections_max: connections.peer };
         let server = PeerServer::new(trust.clone(), certs.clone(), options);
@@ -167,9 +171,28 @@ impl Node {
             CLOCK_IN_FLIGHT_MAX,
             Arc::new(clock.clone()),
         );
+        let trust_sync =
+            trust::TrustSync::new(config.trust.dir.clone(), client.clone(), cluster.downgrade());
+        server.register(
+            services::TRUST,
+            Allow::SameCluster,
+            trust::IN_FLIGHT_MAX,
+            trust_sync.clone(),
+        );
+        let until = stop.clone();
+        quorate_net::tasks::supervise("fetch-trust", &stop, &trust_sync, move |sync| {
+            until.clone().run_until_cancelled_owned(sync.run())
+        });
         let peer_task = server.serve(listener, stop.clone());
         let mut tasks = vec![certs.watch(config.limits.cert_warn_days), trust.watch()];
-        let state = Arc::new(NodeState { config, cluster, certs, role });
+        let state = Arc::new(NodeState {
+            backups: Default::default(),
+            config,
+            cluster,
+            certs,
+            trust_sync,
+            role,
+        });
         let planes = start_planes(&state, &trust, connections, &mut tasks).await?;
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
@@ -275,8 +298,7 @@ pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
     Ok(done)
 }
 
-fn check_names(config: &Config, trust: &TrustStore, certs: &CertSource) -> Result<(), StartError> {
-    let (own, who) = (trust.own(), certs.identity());
+fn check_descriptor(config: &Config, own: &Descriptor) -> Result<(), StartError> {
     let expected = (config.deployment, config.cluster.as_str(), config.role);
     if (own.deployment, own.id.as_str(), own.role) != expected {
         return Err(StartError::Mismatch(format!(
@@ -284,6 +306,11 @@ fn check_names(config: &Config, trust: &TrustStore, certs: &CertSource) -> Resul
             config.role, config.cluster, config.deployment, own.role, own.id, own.deployment
         )));
     }
+    Ok(())
+}
+
+fn check_certificate(config: &Config, certs: &CertSource) -> Result<(), StartError> {
+    let who = certs.identity();
     let expected =
         (config.deployment, CertRole::from(config.role), config.cluster.as_str(), config.node);
     if (who.deployment, who.role, who.cluster.as_str(), who.node) != expected {
@@ -321,6 +348,7 @@ fn start_home(
                 age_ms_max: u64::try_from(options.lease_age_max().as_millis()).unwrap_or(u64::MAX),
             },
             margin_wait_ms: options.margin_wait_ms,
+            bucket_credentials: options.bucket_credentials.clone(),
             objects_dir: config.data_dir.join(OBJECTS_DIR),
         },
         cluster.groups().into_iter().map(|g| Arc::new(g) as _).collect(),

@@ -1,7 +1,7 @@
 //! The parts of a running node that the operator and health planes use.
 
 use quorate_custodian_node::Custodian;
-use quorate_home_node::Home;
+use quorate_home_node::{Backups, Home};
 use quorate_net::config::Config;
 use quorate_net::pki::CertSource;
 use quorate_raft::cluster::Cluster;
@@ -16,7 +16,9 @@ pub(super) struct NodeState {
     pub config: Config,
     pub cluster: Cluster,
     pub certs: Arc<CertSource>,
+    pub trust_sync: Arc<super::trust::TrustSync>,
     pub role: Role,
+    pub backups: Backups,
 }
 
 impl NodeState {

@@ -177,6 +177,7 @@ impl World {
             collect.entries.insert((ask.custodian.clone(), key.key_id), reply.receipt.entry);
             answers.push(match share {
                 ShareResult::Refused(why) => Answer::Refused(why),
+                ShareResult::Generations(_) => panic!("no key has moved"),
                 ShareResult::Share { sealed } => {
                     let binding = ShareBinding {
                         deployment: DEPLOYMENT,

@@ -334,6 +334,9 @@ impl World {
             | CustodianRequest::Programs
             | CustodianRequest::ClosedAccounts { .. }
             | CustodianRequest::KeyReleases { .. }
+            | CustodianRequest::Inventory(_)
+            | CustodianRequest::HeldChats { .. }
+            | CustodianRequest::Reshare(_)
             | CustodianRequest::Erase(_)
             | CustodianRequest::Disclosure(_)
             | CustodianRequest::AccountChain(_) => unreachable!("no leader sends it"),

@@ -253,6 +253,10 @@ impl World {
                     key_id: intent.key_id,
                     policy: intent.policy,
                     commitment: leaf.commitment,
+                    origin: quorate_core::sharing::reshare::origin(
+                        &intent.policy,
+                        intent.leaves.iter().map(|l| l.commitment),
+                    ),
                     sealed: sealed.bytes.clone(),
                     expires_ms: None,
                 };

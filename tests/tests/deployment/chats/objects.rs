@@ -69,6 +69,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     let source = Source {
         path: path.clone(),
         key: "the film".into(),
+        is_key_derived: false,
         name: Some("film.mp4".into()),
         media_type: Some("video/mp4".into()),
         seen_ttl_s: None,

@@ -93,13 +93,14 @@ fn a_node_that_is_set_up_wrongly_says_why_and_does_not_start() {
     refused(&run_node(&home.config), FAILED, &["belongs to custodian ch node 1"]);
 
     let mark = here.join("data/FORMAT");
-    std::fs::write(&mark, "quorate data directory\nformat 9\nstore redb\n").unwrap();
-    refused(&run_node(&ch.config), FAILED, &["format 9", "newer build"]);
-    std::fs::write(&mark, "quorate data directory\nformat 1\nstore sled\n").unwrap();
+    let format = std::fs::read_to_string(&mark).unwrap();
+    std::fs::write(&mark, "quorate data directory\nlevel 99\nsince 7.1.0\n").unwrap();
+    refused(&run_node(&ch.config), Some(73), &["level 99", "use version 7.1.0"]);
+    std::fs::write(&mark, format.replace("redb", "sled")).unwrap();
     refused(&run_node(&ch.config), FAILED, &["store"]);
 
     // An operator's certificate, of the right cluster and with the number of this node.
-    std::fs::write(&mark, "quorate data directory\nformat 1\nstore redb\n").unwrap();
+    std::fs::write(&mark, format).unwrap();
     change(&ch.config, "node.crt", "../operator.crt");
     change(&ch.config, "node.key", "../operator.key");
     refused(&run_node(&ch.config), FAILED, &["operator"]);

@@ -192,6 +192,8 @@ fn retries_races_and_stolen_phones_do_not_lock_an_account() {
 
     // Without `sg`, the others apply a revocation but cannot confirm it. The command says so.
     drop(h);
+    // Custodians wait for cosignatures only once they store a share.
+    world.chat("title");
     world.d.kill(&node(HOME, 1));
     world.d.kill(&node("sg", 1));
     let revoke = ["device", "revoke", &laptop.id.to_string(), "--yes"];

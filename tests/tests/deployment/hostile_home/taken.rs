@@ -366,6 +366,7 @@ impl Dealt {
         items: &[(KeyId, u32, Share)],
     ) -> Vec<StoreOutcome> {
         let seal = |(key_id, epoch, share): &(KeyId, u32, Share)| SealedItem {
+            origin: [0; 16],
             chat,
             epoch: *epoch,
             key_id: *key_id,
@@ -456,6 +457,7 @@ impl Dealt {
         let entry = reply.receipt.entry;
         let (told, outcome) = match &reply.shares[0] {
             ShareResult::Refused(why) => (Err(*why), outcome(why)),
+            ShareResult::Generations(_) => panic!("no key has moved"),
             ShareResult::Share { sealed } => {
                 let info = release_info(&h.deployment, &self.custodian);
                 let opener = Receiver::new(lease, &reply.encapsulated, &info).unwrap();

@@ -20,6 +20,20 @@ impl World {
         let change = AccountChange::AddDevice { public: public(n), expires_ms: T0 + DAY_MS };
         self.envelope(change, &[by, n, 100])
     }
+    /// Signs changes that follow each other with the phone, without submitting them.
+    fn chain(&self, changes: Vec<AccountChange>) -> Vec<Envelope> {
+        let (account, at_ms) = (self.state.account, self.now);
+        let Tip { mut number, hash: mut previous, .. } = self.state.head;
+        let sign = |change| {
+            number += 1;
+            let s = AccountStatement { account, number, previous, at_ms, change };
+            let payload = AccountPayload::Statement(s);
+            let signed = Envelope::sign(SIGN_ACCOUNT, self.ctx().deployment, &payload, &[&key(2)]);
+            previous = StatementHash(signed.hash());
+            signed
+        };
+        changes.into_iter().map(sign).collect()
+    }
     fn accept(&mut self, statements: &[Envelope]) {
         for statement in statements {
             self.state = self.offer(statement).unwrap();
@@ -172,6 +186,64 @@ fn branches_are_limited_but_a_first_revocation_always_has_room() {
     assert_eq!(w.offer(&many[0]).unwrap_err().code(), "fork");
     w.accept(&[revocation]);
     w.accept(&[w.renews(1, 5)]);
+}
+
+#[test]
+fn custodians_agree_on_a_tip_after_each_got_another_restriction() {
+    let revoke = |n| AccountChange::Revoke { device: id(n) };
+    for (change, forks) in
+        [(revoke(2), 0), (AccountChange::Veto, 0), (revoke(1), FORKED_STATEMENTS_MAX)]
+    {
+        let mut w = two_devices(Source::Client);
+        assert_eq!(w.begin(7, &[100, 101, 7]), "ok");
+        w.accept(&w.chain(vec![revoke(1); forks + 1])[1..]);
+        let before = w.state.clone();
+        let mut split = [1, 2, 3].map(|n| {
+            w.now = T0 + n;
+            w.envelope(change.clone(), &[2])
+        });
+        let [a, b, c] = [(); 3].map(|()| {
+            split.rotate_left(1);
+            (w.state, w.source) = (before.clone(), Source::Client);
+            w.accept(&split[..1]);
+            assert!(w.offer(&split[1]).is_err());
+            w.source = Source::Peer;
+            w.accept(&split[1..]);
+            w.state.head
+        });
+        assert!(a == b && b == c);
+    }
+}
+
+#[test]
+fn a_revoked_device_cannot_veto_or_end_a_dispute_through_a_peer() {
+    let mut w = two_devices(Source::Vouched);
+    w.accept(&[w.revokes(2, 1), w.revokes(1, 2)]);
+    w.accept(&[w.revokes(100, 2)]);
+    assert_eq!(w.begin(7, &[100, 101, 7]), "ok");
+    w.source = Source::Peer;
+    assert!(w.offer(&w.revokes(2, 2)).is_ok());
+    assert!(w.offer(&w.revokes(2, 1)).is_err());
+    assert!(w.offer(&w.envelope(AccountChange::Veto, &[2])).is_err());
+}
+
+#[test]
+fn repeated_revocations_are_limited_and_carry_no_veto_past_the_tip() {
+    let mut w = two_devices(Source::Client);
+    let mut changes = vec![AccountChange::Revoke { device: id(1) }; FORKED_STATEMENTS_MAX + 1];
+    changes.push(AccountChange::Veto);
+    let mut backwards = w.chain(changes.clone());
+    backwards.reverse();
+    let before = w.state.clone();
+    w.accept(&backwards[1..]);
+    assert!(w.state.fork.is_empty());
+    assert_eq!(w.offer(&w.chain(changes)[1]).unwrap_err().code(), "fork");
+
+    w.state = before;
+    assert_eq!(w.begin(7, &[100, 101, 7]), "ok");
+    w.source = Source::Peer;
+    w.accept(&backwards[1..]);
+    assert_eq!(w.offer(&backwards[0]).unwrap_err().code(), "fork");
 }
 
 proptest! {

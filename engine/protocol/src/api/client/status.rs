@@ -24,6 +24,8 @@ pub struct Status {
     pub under_replicated_epochs: u64,
     /// Sealed shares waiting to be delivered.
     pub outbox: u64,
+    /// Age of the home's newest complete backup.
+    pub backup_age_ms: Option<u64>,
     /// Problems that need an operator.
     pub warnings: Vec<String>,
 }
@@ -42,6 +44,8 @@ pub struct ClusterStatus {
     /// Descriptions of the active freezes.
     pub freezes: Vec<String>,
     pub nodes: Vec<NodeStatus>,
+    /// Determines which formats the cluster writes. Absent until it has answered.
+    pub feature_level: Option<u32>,
     /// Round trip from here, in milliseconds, when known.
     pub latency_ms: Option<f64>,
     /// Only for custodians.

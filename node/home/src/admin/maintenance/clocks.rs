@@ -39,7 +39,7 @@ pub async fn run(cx: Arc<Context>) {
 }
 
 async fn compare(cx: &Context) {
-    let (clock, policy) = (&cx.clock.node, &cx.config.policy);
+    let (clock, policy) = (&cx.clock.node, &cx.current_policy());
     let reading = Reading::new(clock.system_ms());
     let mut answers: FuturesUnordered<_> =
         policy.custodians().into_iter().map(|id| ask_custodian(cx, id, reading)).collect();

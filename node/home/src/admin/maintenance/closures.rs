@@ -31,7 +31,7 @@ pub async fn apply(cx: &Context, shard: &Shard) {
     let mut reports = Reports::new();
     loop {
         sleep_ms(POLL_MS).await;
-        for custodian in cx.config.policy.custodians() {
+        for custodian in cx.current_policy().custodians() {
             if let Err(e) = catch_up(cx, shard, &custodian, &mut reports).await {
                 tracing::debug!(%custodian, "could not apply closed accounts: {e}");
             }
@@ -63,7 +63,7 @@ async fn catch_up(
             let others = reports.iter().filter(|(_, other)| other.pending.contains(&account));
             let agreed = others.map(|(id, _)| id).chain([custodian]).cloned().collect();
             let mut done = is_done(&account)?;
-            while !done && agree_to_close(&cx.config.policy, &agreed) {
+            while !done && agree_to_close(&cx.current_policy(), &agreed) {
                 // Time 0 leaves the entry time unchanged.
                 let now = cx.clock.undisputed().unwrap_or(0);
                 shard.propose_at(now, Command::CloseAccount(account)).await?;

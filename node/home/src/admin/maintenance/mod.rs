@@ -43,9 +43,15 @@ const TAKE_OVER_MS: u64 = 200;
 pub async fn sweep_leases(cx: Arc<Context>) {
     loop {
         cx.leases.sweep();
+        if let Err(e) = cx.update_active_policy() {
+            tracing::debug!("could not read the policy in force: {e}");
+        }
+        super::moves::update_gauges(&cx);
         let totals = cx.totals(&mut Vec::new());
         metrics::gauge!("quorate_home_epochs_under_replicated").set(totals.under_replicated as f64);
         metrics::gauge!("quorate_home_outbox").set(totals.outbox as f64);
+        metrics::gauge!("quorate_home_backup_age_seconds")
+            .set(cx.backup_age_ms().map_or(-1.0, |ms| ms as f64 / 1e3));
         if !cx.pause(SWEEP_MS).await {
             return;
         }
@@ -55,7 +61,12 @@ pub async fn sweep_leases(cx: Arc<Context>) {
 /// Runs a shard's background tasks whenever this node leads it.
 pub async fn lead(cx: Arc<Parts>, shard: Shard) {
     loop {
-        let leading = shard.leading();
+        let (leading, restoring) = (shard.leading(), shard.is_restoring());
+        let restore_begins_or_ends = async {
+            while shard.is_restoring() == restoring {
+                sleep_ms(TAKE_OVER_MS).await;
+            }
+        };
         if leading.here {
             // Statements may have been added or undone under another leader.
             cx.directory.clear();
@@ -64,13 +75,14 @@ pub async fn lead(cx: Arc<Parts>, shard: Shard) {
         tokio::select! {
             () = cx.stop.cancelled() => return,
             () = shard.changed(leading) => {}
-            () = lead_term(&cx, &shard), if leading.here => {}
+            () = lead_term(&cx, &shard), if leading.here && !restoring => {}
+            () = restore_begins_or_ends, if leading.here => {}
+        }
+        if !shard.leading().here {
+            cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
         }
         if leading.here {
             cx.sessions.clear(shard.number).await;
-            if !shard.leading().here {
-                cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
-            }
         }
     }
 }
@@ -94,11 +106,11 @@ async fn lead_term(cx: &Arc<Parts>, shard: &Shard) {
             }
         }
     };
-    let custodians = cx.transport.custodians().into_keys();
-    let outboxes = join_all(custodians.map(|c| outbox(cx, shard, c)));
+    let outboxes = cx.for_each_custodian(|c| outbox(cx, shard, c));
     let proofs = proofs::prove(cx, shard);
     tokio::join!(
         crate::deletion::run(cx, shard),
+        Box::pin(crate::moves::run(cx, shard)),
         closures::apply(cx, shard),
         tidy,
         outboxes,
@@ -117,6 +129,9 @@ async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
     let command = Command::SetPolicy(SetPolicy { canonical: policy.canonical(), margins });
     // The clock may be unchecked. Time 0 leaves the entry time unchanged.
     match shard.propose_at(0, command).await?.1 {
+        Reply::Done if shard.view(read::meta)?.policy != Some(policy.id()) => {
+            tracing::warn!("a move has replaced the policy in policy.toml; install the new file");
+        }
         Reply::Done => tracing::info!(shard = shard.number, policy = %policy.id(), "policy set"),
         other => return Err(rejected("policy", other)),
     }

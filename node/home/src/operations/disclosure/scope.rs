@@ -39,7 +39,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
         deployment: cx.config.deployment,
         order: *id,
     });
-    let policy = &cx.config.policy;
+    let policy = &cx.current_policy();
     let (mut told, mut refused) = (BTreeMap::<CustodianId, OrderAccountsReply>::new(), Vec::new());
     let mut unreachable = BTreeSet::new();
     for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {

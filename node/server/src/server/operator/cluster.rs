@@ -1,11 +1,15 @@
-//! Changes the members and leaders of the node's own cluster.
+//! Changes the members, leaders and feature level of the node's own cluster.
 
 use super::handler::{Body, Caller, Reply, ThisNode, confirm};
 use quorate_core::types::Outcome;
+use quorate_http::input::JsonBody;
 use quorate_http::operator::OperatorError;
 use quorate_http::problem::{self, Failure};
-use quorate_protocol::api::operator::{AddNode, RemoveNode, TransferLeader};
-use quorate_raft::membership::MembershipError;
+use quorate_net::pki::TrustError;
+use quorate_net::pki::bundle::Bundle;
+use quorate_net::pki::files::FILE_BYTES_MAX;
+use quorate_protocol::api::operator::{AddNode, FinalizeUpgrade, RemoveNode, TransferLeader};
+use quorate_raft::membership::{FinalizeError, MembershipError};
 use std::time::Duration;
 
 /// Longest wait for another node to become leader.
@@ -23,6 +27,27 @@ pub async fn remove_node(node: ThisNode, by: Caller, body: Body<RemoveNode>) -> 
     tracing::warn!(operator = by.name, node = id, "removing a node");
     node.cluster.remove_node(id).await.map_err(membership_failure)?;
     confirm(format!("Removed node {id}. Its id cannot be used again."))
+}
+
+pub async fn finalize_upgrade(node: ThisNode, by: Caller, _: Body<FinalizeUpgrade>) -> Reply {
+    tracing::warn!(operator = by.name, "finalizing an upgrade");
+    let (name, before) = (&node.config.cluster, node.cluster.feature_level());
+    let level = node.cluster.finalize_upgrade().await.map_err(|error| match error {
+        FinalizeError::Outdated { .. } | FinalizeError::Unreachable { .. } => {
+            problem::REFUSED.because(error)
+        }
+        FinalizeError::NoMember => Failure::unavailable(error),
+        FinalizeError::Unconfirmed { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
+    })?;
+    let (level, since) = (level.number, level.since);
+    confirm(match level > before {
+        true => format!(
+            "Raised the feature level of {name} to {level}. Versions before {since} no longer start."
+        ),
+        false => format!(
+            "{name} is already at feature level {level}, the highest that its nodes support."
+        ),
+    })
 }
 
 pub async fn transfer_leader(node: ThisNode, body: Body<TransferLeader>) -> Reply {
@@ -48,10 +73,26 @@ pub async fn transfer_leader(node: ThisNode, body: Body<TransferLeader>) -> Repl
     confirm(format!("Made node {to} the leader of group {id}."))
 }
 
+pub async fn install_trust(
+    node: ThisNode,
+    by: Caller,
+    body: JsonBody<Bundle, { FILE_BYTES_MAX as usize }>,
+) -> Reply {
+    let names = body.0.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+    tracing::warn!(operator = by.name, names, "installing a trust bundle");
+    node.trust_sync.install(body.0).await.map_err(|e| match e {
+        TrustError::Bundle(_) => problem::REFUSED
+            .because(e)
+            .next_step("push from the newest copy of this entity's own directory"),
+        _ => Failure::unavailable(e).outcome(Outcome::Unknown),
+    })?;
+    confirm(format!("Node {} trusts {names}.", node.config.node))
+}
+
 fn membership_failure(error: MembershipError) -> Failure {
     use MembershipError::*;
     match error {
-        Refused { .. } | LastVoter(_) => problem::REFUSED.because(error),
+        Refused { .. } | LastVoter(_) | NoMajority { .. } => problem::REFUSED.because(error),
         NoMember(_) => problem::INVALID.because(error),
         Unreachable { .. } | Step { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
     }

@@ -1,6 +1,6 @@
 //! Operator routes of a home: service credentials, receipts, and disclosures.
 
-use super::handler::{Caller, Reply, ThisNode, confirm, parse, to_failure};
+use super::handler::{Body, Caller, Reply, ThisNode, confirm, parse, to_failure};
 use crate::server::state::NodeState;
 use axum::extract::Path;
 use axum::routing::{get, post};
@@ -18,9 +18,12 @@ use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_protocol::api::Status;
 use quorate_protocol::api::disclosure::objects::ObjectsOf;
 use quorate_protocol::api::disclosure::{ExecuteOrder, SignedPart, signed_bytes};
+use quorate_protocol::api::moves::*;
 use quorate_protocol::api::officers::STATEMENT_BODY_BYTES_MAX;
+use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::api::register::*;
 use quorate_protocol::api::services::*;
+use quorate_protocol::backup::{BACKUP_FILE_BYTES_MAX, BackupRequest, RestoreRequest};
 use quorate_review::{JournalPage, ReceiptView};
 use std::sync::Arc;
 
@@ -32,8 +35,14 @@ const ATTEMPTS_MAX: usize = 8;
 pub fn routes() -> Router<Arc<NodeState>> {
     Router::new()
         .route("/v1/deployment", get(show_deployment))
+        .route("/v1/backup", post(backup))
+        .route("/v1/move", get(show_move).post(start_move))
+        .route("/v1/move/plan", post(plan_move))
+        .route("/v1/move/pace", post(pace_move))
         .route("/v1/service-credentials", get(list_services).post(enrol_service))
         .route("/v1/service-credentials/{service}/revoke", post(revoke_service))
+        .route("/v1/objects", get(show_objects))
+        .route("/v1/objects/move", post(move_objects))
         .route("/v1/journal/{shard}/{after}", get(read_journal))
         .route("/v1/receipts/{custodian}/{entry}", get(prove_receipt))
         .route("/v1/orders/{order}/execute", post(execute_order))
@@ -47,6 +56,62 @@ fn home(node: &NodeState) -> HttpResult<&Arc<Home>> {
 
 async fn show_deployment(node: ThisNode) -> Reply<Status> {
     Ok(Json(home(&node)?.status().await))
+}
+
+async fn backup(
+    node: ThisNode,
+    by: Caller,
+    JsonBody(request): JsonBody<BackupRequest, BACKUP_FILE_BYTES_MAX>,
+) -> Reply<serde_json::Value> {
+    match request {
+        BackupRequest::Begin => tracing::info!(operator = by.name, "beginning a backup"),
+        BackupRequest::Disable => tracing::warn!(operator = by.name, "disabling backups"),
+        BackupRequest::Restore(backup, RestoreRequest::Begin { .. }) => {
+            tracing::warn!(operator = by.name, backup, "beginning a restore")
+        }
+        _ => {}
+    }
+    Ok(Json(node.backups.answer(home(&node)?, request).await.map_err(to_failure)?))
+}
+
+async fn show_move(node: ThisNode) -> Reply<MoveProgress> {
+    Ok(Json(home(&node)?.move_progress().await.map_err(to_failure)?))
+}
+
+fn policy_file(node: &NodeState) -> HttpResult<String> {
+    let path = node.config.trust.policy.clone().unwrap_or_default();
+    std::fs::read_to_string(&path)
+        .map_err(|e| Failure::unavailable(format!("cannot read {}: {e}", path.display())))
+}
+
+type MoveBody = JsonBody<MoveRequest, MOVE_BODY_BYTES_MAX>;
+
+async fn plan_move(node: ThisNode, JsonBody(request): MoveBody) -> Reply<MovePlan> {
+    Ok(Json(home(&node)?.plan_move(request, policy_file(&node)?).await.map_err(to_failure)?.0))
+}
+
+async fn start_move(
+    node: ThisNode,
+    by: Caller,
+    JsonBody(request): MoveBody,
+) -> Reply<MoveProgress> {
+    let progress =
+        home(&node)?.start_move(request, policy_file(&node)?).await.map_err(to_failure)?;
+    tracing::warn!(operator = by.name, policy = progress.policy, "started a move of shares");
+    Ok(Json(progress))
+}
+
+async fn pace_move(
+    node: ThisNode,
+    by: Caller,
+    JsonBody(pace): Body<MovePace>,
+) -> Reply<MoveProgress> {
+    tracing::warn!(
+        operator = by.name,
+        paused = pace.paused,
+        "pausing or resuming a move of shares"
+    );
+    Ok(Json(home(&node)?.pace_move(pace).await.map_err(to_failure)?))
 }
 
 async fn list_services(node: ThisNode) -> Reply<ServicesView> {
@@ -72,6 +137,26 @@ async fn revoke_service(node: ThisNode, by: Caller, Path(id): Path<String>) -> R
     tracing::warn!(operator = by.name, %service, "revoking a service credential");
     home.change_service(ServiceChange::End { service }).await.map_err(to_failure)?;
     confirm(format!("Revoked service credential {service}."))
+}
+
+async fn show_objects(node: ThisNode) -> Reply<Vec<PlacementView>> {
+    Ok(Json(home(&node)?.place_objects(None).await.map_err(to_failure)?))
+}
+
+async fn move_objects(
+    node: ThisNode,
+    by: Caller,
+    JsonBody(step): Body<MoveObjects>,
+) -> Reply<Vec<PlacementView>> {
+    // A path would let an operator's certificate write to the node's file system.
+    if step.bucket.as_ref().is_some_and(|url| !url.starts_with("s3://")) {
+        return Err(problem::INVALID.because("the target must be s3://BUCKET/PREFIX or `disks`"));
+    }
+    let shards = home(&node)?.place_objects(Some(step.clone())).await.map_err(to_failure)?;
+    if step.start {
+        tracing::warn!(operator = by.name, bucket = step.bucket, "moving large objects");
+    }
+    Ok(Json(shards))
 }
 
 async fn read_journal(node: ThisNode, path: Segments<(u32, String)>) -> Reply<JournalPage> {

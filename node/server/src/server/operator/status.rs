@@ -4,6 +4,7 @@ use super::handler::ThisNode;
 use crate::server::state::NodeState;
 use axum::Json;
 use quorate_authz::RELEASE_AUTHORITY;
+use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
 use quorate_protocol::api::operator::*;
 use quorate_protocol::program::program_status;
@@ -18,7 +19,8 @@ pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
         role: node.config.role.to_string(),
         cluster: node.config.cluster.clone(),
         node: node.config.node,
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: Build::current().version.to_string(),
+        feature_level: node.cluster.feature_level(),
         unlocked: node.custodian().is_none_or(|custodian| custodian.unlocked()),
         groups: node.cluster.status().groups.iter().map(group_status).collect(),
         certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
@@ -34,17 +36,25 @@ pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
 }
 
 pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
-    let status = node.cluster.status();
+    let cluster = &node.cluster;
+    let (status, feature_level) = (cluster.status(), cluster.feature_level());
     let addresses: BTreeMap<_, _> =
         status.groups.iter().flat_map(|g| g.voters.iter().chain(&g.learners)).collect();
     let members = addresses.into_iter().map(|(node, address)| ClusterMember {
         node: *node,
         address: address.clone(),
         voter: status.groups.iter().all(|g| g.voters.contains_key(node)),
+        version: cluster.build_of(*node).map(|build| build.version.to_string()),
+        feature_level_max: cluster.build_of(*node).map(|build| build.level_max),
         rolled_back: status.rolled_back.get(node).map(ToString::to_string),
     });
     let groups = status.groups.iter().map(group_status).collect();
-    Json(ClusterView { cluster: status.cluster.clone(), groups, members: members.collect() })
+    Json(ClusterView {
+        cluster: status.cluster.clone(),
+        feature_level,
+        groups,
+        members: members.collect(),
+    })
 }
 
 fn group_status(group: &quorate_raft::group::GroupStatus) -> GroupStatus {

@@ -68,6 +68,7 @@ async fn operators_reach_every_route() {
     }
     for (path, body, status) in [
         ("/v1/freeze", r#"{"scope":"all","reason":"seized"}"#, 200),
+        ("/v1/cluster/finalize-upgrade", "{}", 200),
         ("/v1/cluster/transfer-leader", r#"{"group":0,"to":1}"#, 200),
         // Node 1 is the only member, so raft refuses both changes.
         ("/v1/cluster/add-node", r#"{"node":1,"address":"h:1"}"#, 409),

@@ -4,10 +4,11 @@ use super::person::{OK, Person};
 use crate::custody::orders::fill;
 use crate::world::{TESTER, World, eventually, topology};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatChange, ChatPayload};
+use quorate_authz::membership::{ChatChange, ChatPayload, Invite};
 use quorate_authz::standing::Role;
+use quorate_client::accounts::now_ms;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, PublicKey};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -96,6 +97,38 @@ impl Scene {
         assert_attributed(ANNA);
     }
 
+    fn backdates_no_join(&self) {
+        let Self { world, mallory, eve, .. } = self;
+        let created = self.json(MALLORY, "chat create other");
+        let chat = created["id"].as_str().unwrap().parse().unwrap();
+        let keys = [mallory, eve].map(|person| person.keystore.key().unwrap());
+        let (key, at_ms) = (PublicKey(keys[0].public()), now_ms());
+        let invite = Invite { from_epoch: 0, expires_ms: at_ms + 1_000, uses: 1 };
+        let expires_ms = invite.expires_ms;
+        for (person, change, expected) in [
+            (mallory, ChatChange::Invite { key, invite }, OK),
+            (eve, ChatChange::Join { invite: Some(key), from_epoch: 0 }, "statement_invite"),
+        ] {
+            let honest =
+                person.signer.chat_statement(chat, world.wait(mallory.tip(chat)), change, None);
+            let Ok(ChatPayload::Statement(mut dated)) = honest.read("statement") else { panic!() };
+            dated.at_ms = at_ms;
+            let (deployment, dated) = (eve.signer.deployment(), ChatPayload::Statement(dated));
+            let signed = Envelope::sign(SIGN_MEMBERSHIP, deployment, &dated, &keys.each_ref());
+            assert_eq!(world.wait(person.submit(chat, &signed)), expected);
+            std::thread::sleep(Duration::from_millis(expires_ms.saturating_sub(now_ms())));
+        }
+    }
+
+    fn floods_no_list(&self) {
+        for length in [10_000, 100_000] {
+            self.json(MALLORY, &format!("chat create {} --with {ANNA}", "x".repeat(length)));
+        }
+        let length = |line| self.run(ANNA, line).unwrap().len();
+        assert!((10_000..100_000).contains(&length("--json chat list --profile")));
+        assert!(length("chat list --profile") < 10_000);
+    }
+
     fn is_removed_and_stays_out(&self) {
         let Self { world, chat, mallory, .. } = self;
         let [own, annas] = [MALLORY, ANNA].map(|who| self.json(who, "chat invite CHAT --uses 5"));
@@ -144,6 +177,8 @@ fn an_admin_cannot_open_older_history_forge_a_sender_or_evade_removal() {
     scene.opens_no_older_history();
     scene.writes_in_no_other_name();
     scene.is_removed_and_stays_out();
+    scene.backdates_no_join();
+    scene.floods_no_list();
 
     let dialogue = scene.json(MALLORY, &format!("chat create two --with {ANNA}"));
     let add = format!("chat add {} eve", dialogue["id"].as_str().unwrap());

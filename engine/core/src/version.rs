@@ -1,0 +1,138 @@
+//! Versions of the program, and the feature levels that each one supports.
+//!
+//! A feature level names the formats that a cluster may write. A version supports its own level and
+//! the one before. `RELEASING.md` explains how to add one.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// The first version of each feature level, from level 1 on.
+const FIRST_VERSIONS: &[Version] = &[Version(0, 1, 0)];
+
+/// The highest real feature level. Higher ones exist only in [simulated](simulate_later) versions.
+pub const NEWEST_LEVEL: u32 = FIRST_VERSIONS.len() as u32;
+
+/// Major, minor and patch number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version(pub u32, pub u32, pub u32);
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.0, self.1, self.2)
+    }
+}
+
+impl FromStr for Version {
+    type Err = std::num::ParseIntError;
+
+    /// Ignores a suffix such as `-rc.1`.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut parts = text.split(['.', '-', '+']);
+        let mut number = || parts.next().unwrap_or_default().parse::<u32>();
+        Ok(Self(number()?, number()?, number()?))
+    }
+}
+
+/// A feature level with its first version, so that older programs can name that version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureLevel {
+    pub number: u32,
+    pub since: Version,
+}
+
+impl FeatureLevel {
+    /// Looks a level up. A simulated one belongs to the version that simulates it.
+    pub fn new(number: u32) -> Self {
+        let known = FIRST_VERSIONS.get(number.saturating_sub(1) as usize).copied();
+        Self { number, since: known.unwrap_or_else(|| Build::later(number - NEWEST_LEVEL).version) }
+    }
+}
+
+/// A program's version, and the range of feature levels that it supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    pub version: Version,
+    pub level_min: u32,
+    pub level_max: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VersionMismatch {
+    #[error("version {version} is too old for feature level {level}; use version {needed}")]
+    TooOld { version: Version, level: u32, needed: Version },
+    #[error(
+        "version {version} is too new for feature level {level}; use version {needed}, and run \
+         `quorate cluster finalize-upgrade` before each further upgrade"
+    )]
+    TooNew { version: Version, level: u32, needed: Version },
+}
+
+impl Build {
+    /// Returns the build of this process.
+    pub fn current() -> Self {
+        #[cfg(debug_assertions)]
+        if let Some(steps) = SIMULATED_STEPS.get() {
+            return Self::later(*steps);
+        }
+        Self::later(0)
+    }
+
+    /// Returns the build that is `steps` minor versions and feature levels after the real one.
+    pub fn later(steps: u32) -> Self {
+        let real: Version = env!("CARGO_PKG_VERSION").parse().expect("cargo checks versions");
+        let version = if steps == 0 { real } else { Version(real.0, real.1 + steps, 0) };
+        let level_max = NEWEST_LEVEL + steps;
+        Self { version, level_min: (level_max - 1).max(1), level_max }
+    }
+
+    /// Checks that this build can work with data or peers at `level`.
+    pub fn check(self, level: FeatureLevel) -> Result<(), VersionMismatch> {
+        let (version, FeatureLevel { number: level, since }) = (self.version, level);
+        if level > self.level_max {
+            return Err(VersionMismatch::TooOld { version, level, needed: since });
+        }
+        if level < self.level_min {
+            // A process that checks another node's build may not know the next level.
+            let next_is_known = level < Self::current().level_max;
+            let needed = if next_is_known { FeatureLevel::new(level + 1).since } else { since };
+            return Err(VersionMismatch::TooNew { version, level, needed });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(debug_assertions)]
+static SIMULATED_STEPS: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
+
+/// Makes this process act as [`Build::later`], so that tests of upgrades need no second build.
+///
+/// Only the first call has an effect, and none has one in release builds.
+pub fn simulate_later(steps: u8) {
+    #[cfg(debug_assertions)]
+    SIMULATED_STEPS.get_or_init(|| steps.into());
+    #[cfg(not(debug_assertions))]
+    let _ = steps;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_supports_its_own_level_and_the_one_before() {
+        let check = |steps| Build::later(steps).check(FeatureLevel::new(NEWEST_LEVEL + 1));
+        let next = Build::later(1).version;
+        assert!(matches!(check(0), Err(VersionMismatch::TooOld { needed, .. }) if needed == next));
+        assert_eq!((check(1), check(2)), (Ok(()), Ok(())));
+        assert!(matches!(check(3), Err(VersionMismatch::TooNew { needed, .. }) if needed == next));
+    }
+
+    #[test]
+    fn each_level_has_its_own_version_and_none_is_later_than_this_build() {
+        assert!(FIRST_VERSIONS.is_sorted_by(|a, b| a < b));
+        assert!(FeatureLevel::new(NEWEST_LEVEL).since <= Build::current().version);
+        assert_eq!("1.20.3-rc.1".parse(), Ok(Version(1, 20, 3)));
+        assert!("1.2".parse::<Version>().is_err());
+    }
+}

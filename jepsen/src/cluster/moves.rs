@@ -1,0 +1,146 @@
+//! An operator who keeps moving shares: a custodian is replaced by a spare, refreshed, and put back.
+
+use super::Cluster;
+use super::quorate::{Quorate, retry};
+use crate::machine::{Ticker, poll, say, text};
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use quorate_protocol::api::moves::{MovePlan, MoveProgress, MoveState};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Added to the topology. The unused policy exists because a custodian without any is not ready.
+pub const SPARE: &str = r#"
+[[custodian]]
+name = "nl"
+jurisdiction = "nl"
+entity = "Sleutels BV"
+nodes = 1
+
+[policy.spare]
+threshold = 2
+members = ["ch", "is", "nl"]
+"#;
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+const MOVE_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Loss {
+    #[default]
+    None,
+    Noticed,
+    Replacing,
+    Replaced,
+}
+
+#[derive(Default)]
+struct Schedule {
+    /// The custodian of the newest policy that is replaced next, and its replacement.
+    pair: [String; 2],
+    started: u64,
+    loss: Loss,
+}
+
+fn progress(quorate: &Quorate) -> anyhow::Result<MoveProgress> {
+    Ok(serde_json::from_value(quorate.json(&["move", "status"])?)?)
+}
+
+impl Schedule {
+    /// Starts the next move if one is due. After an error, the next call repeats the same command.
+    fn advance(&mut self, quorate: &Quorate) -> anyhow::Result<()> {
+        let [old, new] = &self.pair.clone();
+        let start = |words: &[&str]| {
+            quorate.run(&[&["custodian"], words, &["--yes", "--no-wait"]].concat())?;
+            say(&format!("started: custodian {}", words.join(" ")));
+            anyhow::Ok(())
+        };
+        if self.loss == Loss::Noticed {
+            start(&["replace", old, "--with", new, "--lost"])?;
+            self.loss = Loss::Replacing;
+            return Ok(());
+        }
+        let now = progress(quorate)?;
+        let is_partial = now.waits_for.iter().any(|what| what.contains("repeat its command"));
+        if now.state == MoveState::Moving && !is_partial {
+            return Ok(());
+        }
+        if self.loss == Loss::Replacing {
+            self.loss = Loss::Replaced;
+        } else if self.loss == Loss::None && self.started.is_multiple_of(2) {
+            start(&["replace", old, "--with", new])?;
+            self.pair.reverse();
+        } else {
+            start(&["refresh"])?;
+        }
+        self.started += 1;
+        Ok(())
+    }
+}
+
+pub struct Mover {
+    schedule: Arc<Mutex<Schedule>>,
+    quorate: Quorate,
+    ticker: Ticker<()>,
+}
+
+impl Mover {
+    /// Has all officers approve moves between the last two custodians, and starts moving.
+    pub fn start(cluster: &Cluster) -> anyhow::Result<Self> {
+        let (quorate, custodians) = (cluster.quorate.clone(), &cluster.layout.clusters[1..]);
+        let pair = custodians.last_chunk::<2>().context("moves need two custodians")?;
+        let pair = pair.clone().map(|custodian| custodian.name);
+        let (first, second) =
+            (cluster.nodes[0].dir().join("policy.toml"), cluster.dir.join("next-policy.toml"));
+        let plan = retry(|| quorate.json(&["custodian", "replace", &pair[0], "--with", &pair[1]]))?;
+        let plan: MovePlan = serde_json::from_value(plan)?;
+        std::fs::write(&second, &plan.policy_file)?;
+        let current = plan.from.first().context("the plan names no current policy")?;
+        for (from, to) in [(current.id.to_string(), &second), (plan.to.id.to_string(), &first)] {
+            let approve =
+                ["approve-move", "--from", &from, text(to)?, "--descriptors", text(&cluster.dir)?];
+            custodians.iter().try_for_each(|c| retry(|| quorate.decide(&c.name, &approve)))?;
+        }
+        let schedule = Arc::new(Mutex::new(Schedule { pair, ..Schedule::default() }));
+        let (shared, operator) = (schedule.clone(), quorate.clone());
+        let ticker = Ticker::start(CHECK_EVERY, move |_: &mut ()| {
+            if let Err(e) = shared.lock().advance(&operator) {
+                let why = format!("{e:#}");
+                say(&format!("no move started: {}", why.trim().lines().last().unwrap_or_default()));
+            }
+        });
+        Ok(Self { schedule, quorate, ticker })
+    }
+
+    /// Returns the custodian that would be replaced next, unless one is lost already.
+    pub fn next_to_leave(&self) -> Option<String> {
+        let schedule = self.schedule.lock();
+        (schedule.loss == Loss::None).then(|| schedule.pair[0].clone())
+    }
+
+    /// Replaces a lost custodian, and waits until no key depends on it.
+    pub fn replace_lost(&self, name: &str) -> anyhow::Result<()> {
+        let mut schedule = self.schedule.lock();
+        schedule.pair.sort_by_key(|custodian| custodian != name);
+        schedule.loss = Loss::Noticed;
+        drop(schedule);
+        let replaced = poll(MOVE_MAX, 200, || self.schedule.lock().loss == Loss::Replaced);
+        ensure!(replaced, "{name} was not replaced: {}", self.quorate.run(&["move", "status"])?);
+        Ok(())
+    }
+
+    /// Starts one more move, which completes any partly started one, and waits until it has ended.
+    pub fn finish(self) -> anyhow::Result<()> {
+        let before = self.schedule.lock().started;
+        poll(MOVE_MAX, 200, || self.schedule.lock().started > before);
+        self.ticker.stop();
+        wait_idle(&self.quorate)
+    }
+}
+
+/// Waits until no keys are moving, and all due destructions of old shares are attested.
+pub fn wait_idle(quorate: &Quorate) -> anyhow::Result<()> {
+    let is_idle = |now: MoveProgress| now.state <= MoveState::Finished && now.unmovable == 0;
+    let idle = poll(MOVE_MAX, 500, || progress(quorate).is_ok_and(is_idle));
+    ensure!(idle, "the last move did not finish: {}", quorate.run(&["move", "status"])?);
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! Runs `docs/operations/upgrade.md`. Debug builds simulate the later versions.
+
+use super::guide::Shell;
+use crate::world::{HOME, World, eventually, node, topology};
+use anyhow::ensure;
+use quorate_core::version::{Build, NEWEST_LEVEL};
+use quorate_net::config::Config;
+use quorate_net::layout::NodeLayout;
+use quorate_net::peer::{
+    CallError, PeerClient, PeerClientOptions, PeerIdentity, ServiceError, services,
+};
+use quorate_net::pki::{CertSource, TrustStore};
+use quorate_protocol::peer::PROTOCOL_VERSION;
+use quorate_tests::deployment::{NodeName, tail};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(90);
+const AHEAD: &str = "QUORATE_VERSIONS_AHEAD";
+
+/// Unpacks three releases. `systemctl` only stops a node, and [`install`] starts it again.
+const SET_UP: &str = r#"
+for n in 0 1 2; do
+    mkdir release-$n
+    printf '#!/bin/sh\nQUORATE_VERSIONS_AHEAD=%s exec quorate-node "$@"\n' $n >release-$n/quorate-node
+    chmod +x release-$n/quorate-node
+done
+mkdir bin
+BIN=bin
+systemctl() { cmp "$RELEASE/quorate-node" bin/quorate-node && kill "$PID"; }
+"#;
+
+fn select(world: &World, shell: &Shell, name: &NodeName, release: u32) {
+    let NodeLayout { config, health, .. } = world.d.node(name);
+    shell.set("CONFIG", config.display()).set("HEALTH", health).set("CLUSTER", &name.0);
+    shell.set("RELEASE", format!("release-{release}")).set("PID", world.d.running[name].pid());
+}
+
+fn start(world: &mut World, name: &NodeName, release: u32) {
+    world.d.start_node_with(name, &[(AHEAD, &release.to_string())]).unwrap();
+}
+
+fn exit_code(world: &mut World, name: &NodeName) -> Option<i32> {
+    world.d.running.remove(name).unwrap().wait(WAIT).unwrap()
+}
+
+fn install(world: &mut World, shell: &Shell, name: &NodeName, release: u32) {
+    select(world, shell, name, release);
+    shell.run("upgrade#upgrade-one-node-at-a-time/1");
+    assert_eq!(exit_code(world, name), Some(0));
+    start(world, name, release);
+    shell.run("upgrade#upgrade-one-node-at-a-time/2");
+}
+
+/// Checks that a stopped node refuses to run `release`, and names the next version.
+fn assert_refuses(world: &mut World, name: &NodeName, release: u32, reason: &str) {
+    std::fs::write(world.d.log_of(name), "").unwrap();
+    start(world, name, release);
+    let (code, log) = (exit_code(world, name), tail(&world.d.log_of(name)));
+    let advice = format!("use version {}", Build::later(1).version);
+    assert!(code == Some(73) && log.contains(reason) && log.contains(&advice), "{code:?}\n{log}");
+}
+
+fn wait_for_error(world: &World, args: &[&str], error: &str) {
+    let failed = eventually(WAIT, || {
+        let ran = world.quorate(args);
+        assert_ne!(ran.code, Some(0), "{ran:?}");
+        ensure!(ran.err.contains(error), "{ran:?}");
+        Ok(())
+    });
+    failed.unwrap();
+}
+
+/// Checks that a custodian refuses a later version's requests as not done, and answers the next one.
+async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
+    let trust = TrustStore::load(&home.trust.own, &home.trust.dir)?;
+    let certs = CertSource::load("peer", &home.tls.cert, &home.tls.key)?;
+    let client = PeerClient::new(trust, certs, PeerClientOptions { in_flight_max: 8 });
+    let role = quorate_net::config::ClusterRole::Custodian;
+    let to = PeerIdentity { role, cluster: "sg".into(), node: 1 };
+    let call = |service, variant| client.call(&to, service, vec![PROTOCOL_VERSION, variant], WAIT);
+    let refused = [call(services::CUSTODIAN, 250).await, call(999, 0).await];
+    use ServiceError::{Invalid, NoService};
+    let expected = matches!(
+        refused,
+        [Err(CallError::Refused(Invalid(_))), Err(CallError::Refused(NoService(_)))]
+    );
+    ensure!(expected, "{refused:?}");
+    call(services::CUSTODIAN, 0).await?;
+    Ok(())
+}
+
+#[test]
+fn nodes_can_go_back_until_the_upgrade_is_finalized() {
+    let world = &mut World::start(&topology(3, [1, 1, 1], ""));
+    let (chat, mut texts) = (world.chat("upgrade"), Vec::new());
+    let mut write_and_read = |world: &World| {
+        texts.push(format!("message {}", texts.len()));
+        let (client, message) = (world.client(), crate::world::message(&texts[texts.len() - 1]));
+        let read = eventually(WAIT, || {
+            world.wait(client.append(&chat, vec![message.clone()]))?;
+            world.wait(crate::world::all(&client, &chat))
+        });
+        assert_eq!(read.unwrap(), texts);
+    };
+    let shell = &Shell::of(world);
+    assert_eq!(shell.execute(SET_UP).code, Some(0));
+    let has_new_format =
+        || shell.execute("grep -rq 'simulated format' ae/node-2/data/wal").code == Some(0);
+    let (old, new, third) = (NEWEST_LEVEL, NEWEST_LEVEL + 1, node(HOME, 3));
+    let finalize = ["cluster", "finalize-upgrade", HOME];
+    for cluster in ["ch", "is", "sg", HOME] {
+        shell.set("CLUSTER", cluster).run_until("upgrade#finalize", "feature level");
+    }
+
+    // One custodian and the whole home run the next version, and write only old formats.
+    for name in [node("ch", 1), node(HOME, 1), node(HOME, 2), third.clone()] {
+        install(world, shell, &name, 1);
+        write_and_read(world);
+    }
+    shell.run_until("upgrade#before-you-begin", &format!("raises it to {new}"));
+    install(world, shell, &third, 0);
+    write_and_read(world);
+    world.wait_equal_states(HOME, WAIT);
+    wait_for_error(world, &finalize, "node 3 still runs version");
+
+    // Skipping a version fails before anything is installed, and at the start.
+    select(world, shell, &third, 2);
+    let checked = shell.try_run("upgrade#upgrade-one-node-at-a-time/1");
+    assert!(checked.code == Some(2) && format!("{checked:?}").contains("too new"), "{checked:?}");
+    world.d.stop(&third).unwrap();
+    assert_refuses(world, &third, 2, "too new");
+    wait_for_error(world, &finalize, "node 3 does not answer");
+    assert!(!has_new_format());
+
+    assert_eq!(shell.execute("cp -a --sparse=always ae/node-3/data old-data").code, Some(0));
+    start(world, &third, 1);
+    for cluster in ["ch", HOME] {
+        shell.set("CLUSTER", cluster).run_until("upgrade#finalize", "feature level");
+    }
+    write_and_read(world);
+    world.wait_equal_states(HOME, WAIT);
+    assert!(has_new_format());
+    shell.run_until("upgrade#before-you-begin", &format!("ae {new}, ch {new}, is {old}, sg {old}"));
+    let config = Config::load(&world.d.node(&third).config).unwrap();
+    eventually(WAIT, || world.wait(send_unknown_requests(&config))).unwrap();
+
+    // The old version is refused on upgraded data, on an older disk, and as a new node.
+    world.d.kill(&third);
+    assert_refuses(world, &third, 0, "/data: version");
+    assert_eq!(shell.execute("rm -r ae/node-3/data; mv old-data ae/node-3/data").code, Some(0));
+    assert_refuses(world, &third, 0, "upgrade was finalized");
+    let address = format!("127.0.0.1:{}", config.listen.peer.port() + 100);
+    let created = shell.execute(&format!("quorate home new-node ae --node 4={address}"));
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let config = world.dir().join("ae/node-4/config.toml");
+    let fourth = NodeLayout { id: 4, config, ..world.d.node(&third).clone() };
+    world.d.layout.clusters[0].nodes.push(fourth);
+    start(world, &node(HOME, 4), 0);
+    wait_for_error(
+        world,
+        &["cluster", "add-node", HOME, "--node", "4", "--address", &address],
+        "too old",
+    );
+    write_and_read(world);
+}
