@@ -404,6 +404,8 @@ impl<'a> Mover<'a> {
                 }
             }
             let before = transcript(dealt);
+            // With false complaints, a liar could remove the spare dealers that would expose it.
+            let spare_min = if accused.is_some() { 1 } else { 0 };
             let (liars, finding) =
                 match (accused, reshare::verify(from, &self.to, &before, &checks)) {
                     (Some(accused), _) => accused,
@@ -414,8 +416,8 @@ impl<'a> Mover<'a> {
                     (None, Err(lie)) => (Set::new(), lie.to_string()),
                 };
             self.report(finding.clone()).await?;
-            if liars.is_disjoint(&before.dealers) || !from.satisfied_by(&(&before.dealers - &liars))
-            {
+            let spare = from.margin_of(&(&before.dealers - &liars));
+            if liars.is_disjoint(&before.dealers) || spare < Some(spare_min) {
                 return Err(not_done(finding).into());
             }
             dealt.retain(|one| !liars.contains(&one.dealing.custodian));
