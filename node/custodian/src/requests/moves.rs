@@ -145,6 +145,8 @@ impl Custodian {
     }
 
     async fn check_parts(&self, call: &MoveCall, delivery: &Delivery) -> StepResult<ReshareReply> {
+        // A refusal only at the store would leave a useless generation at all other custodians.
+        self.0.consensus.check_space()?;
         let own = delivery.clone();
         let check = self.compute(call, move |this, mover, _| {
             this.decide_move(|kv| mover.route.received(kv, &own.batch, mover.now_ms))?;

@@ -7,7 +7,7 @@ use crate::shard::Shard;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, KeyId, PolicyId};
+use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::Command;
 use quorate_home::command::{MoveStep, Reply, SwitchBatch};
 use quorate_home::moves::decide::{KeyVerdict, judge_key};
@@ -26,6 +26,8 @@ use std::sync::Arc;
 const STEP_MS_MAX: u64 = 15_000;
 /// Timeout for storing. It is long, because each abandoned attempt leaves shares behind.
 const STORE_MS_MAX: u64 = 120_000;
+/// Pause after a key's first unfinished store. Each further one makes it four times as long.
+const STORE_PAUSE_MS: u64 = 250;
 /// Batches into which refusals may divide one. The rest of its keys wait for the next pass.
 const ATTEMPTS_MAX: usize = 16;
 
@@ -69,6 +71,8 @@ pub struct Mover<'a> {
     receivers: Vec<CustodianId>,
     lost: Set,
     generation: Mutex<Generation>,
+    /// For each key with unfinished stores: when the last one began, and the pause in milliseconds.
+    unfinished: Mutex<BTreeMap<KeyId, (Mono, u64)>>,
 }
 
 fn refusal(id: &CustodianId, reply: &ReshareReply) -> BatchError {
@@ -94,6 +98,7 @@ impl<'a> Mover<'a> {
             receivers,
             lost: job.start.lost.clone(),
             generation: 0.into(),
+            unfinished: Mutex::default(),
         })
     }
 
@@ -135,6 +140,7 @@ impl<'a> Mover<'a> {
         let (cx, from) = (self.cx, self.cx.known_policy(self.shard, &from)?);
         let mut holders = &(&from.custodians() - &self.lost) - lacking;
         holders.retain(|id| cx.custodians.descriptor(id).is_ok());
+        keys.retain(|one| self.may_store(&one.key.key_id));
         let freezers = self.freezers(&from);
         keys.retain(|one| {
             let freezer = freezers.iter().find(|id| cx.leases.frozen(id, &one.key.chat));
@@ -186,6 +192,22 @@ impl<'a> Mover<'a> {
                 .await?;
         }
         Ok(skipped)
+    }
+
+    /// Delays the next attempt to store these keys.
+    ///
+    /// The pause has no limit, because a key with [`reshare::GENERATIONS_MAX`] generations cannot move.
+    fn note_store(&self, keys: &[Candidate]) {
+        let (now, mut unfinished) = (self.cx.clock.mono(), self.unfinished.lock());
+        for one in keys {
+            let last = unfinished.entry(one.key.key_id).or_insert((now, 0));
+            *last = (now, last.1.saturating_mul(4).max(STORE_PAUSE_MS));
+        }
+    }
+
+    fn may_store(&self, key: &KeyId) -> bool {
+        let last = self.unfinished.lock().get(key).copied();
+        last.is_none_or(|(began, pause_ms)| self.cx.clock.mono().saturating_sub(began) >= pause_ms)
     }
 
     /// Lists the custodians of the move that have any freeze.
@@ -317,6 +339,7 @@ impl<'a> Mover<'a> {
         {
             self.propose(MoveStep::Attempt(self.to.id())).await?;
         }
+        self.note_store(keys);
         let stored = self.store(batch, &dealt, &checks, cursor).await?;
         quorate_net::failpoint!("home::move_stored");
         for id in self.freezers(from) {
@@ -342,6 +365,7 @@ impl<'a> Mover<'a> {
             }
             other => return Err(rejected("switch to the new shares", other).into()),
         }
+        keys.iter().for_each(|one| _ = self.unfinished.lock().remove(&one.key.key_id));
         cx.move_notes[self.shard.number as usize].lock().waits_for = None;
         Ok(())
     }
