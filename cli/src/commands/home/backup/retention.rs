@@ -34,7 +34,12 @@ pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result
         for at_ms in kept.iter().filter(|at_ms| **at_ms != newest.at_ms) {
             match mark(target, *at_ms, &is_in_pass, &mut used).await {
                 Err(e) if e.code == "backup_damaged" => {
-                    remark(format!("warning: backup {at_ms} cannot be restored: {}", e.what))
+                    remark(format!("warning: cannot verify backup {at_ms}: {}", e.what));
+                    // It may need any file. A name in the future must not stop the cleanup for ever.
+                    if *at_ms < newest.at_ms {
+                        remark("Unused files are kept until that backup expires.");
+                        return Ok(expired.len());
+                    }
                 }
                 other => other?,
             }
