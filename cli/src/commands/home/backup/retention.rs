@@ -16,6 +16,13 @@ const FILES_PER_PASS: u64 = 1 << 20;
 pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result<usize> {
     let mut expired = target.backups().await?;
     let kept = expired.split_off(&newest.at_ms.saturating_sub(keep_days * DAY_MS));
+    for at_ms in kept.iter().filter(|at_ms| **at_ms > newest.at_ms) {
+        remark(format!(
+            "warning: backup {at_ms} has a later date, so a restore would prefer it to this one; \
+             check the home's clocks, and delete {} and its copy",
+            target.manifest_name(*at_ms)
+        ));
+    }
     for at_ms in &expired {
         for copy in COPIES {
             target
