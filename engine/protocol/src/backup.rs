@@ -25,6 +25,11 @@ pub const CHATS_PER_PAGE: usize = 64;
 pub const INVENTORY_KEYS_MAX: usize = 65_536;
 /// Limit for [`Inventory::recent`].
 pub const RECENT_KEYS_MAX: usize = 4096;
+/// Limit for [`FormerDescriptors`].
+pub const FORMER_DESCRIPTORS_MAX: usize = 8;
+
+/// Earlier descriptors of the home, as JSON, whose CAs the operator accepts for one request.
+pub type FormerDescriptors = Vec<String>;
 
 /// BLAKE3 of a file.
 pub type PartHash = [u8; 32];
@@ -121,7 +126,7 @@ pub enum BackupRequest {
     /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted.
     Chunk(ChunkName),
     /// Returns the payload of an encoded [`SignedFile`], or null if this home did not sign it.
-    Verify(Option<ChunkName>, Binary),
+    Verify(Option<ChunkName>, Binary, FormerDescriptors),
     /// Stops making deletions wait for backups.
     Disable,
     /// Restores the backup of this time.
@@ -151,7 +156,7 @@ pub enum RestoreRequest {
     /// Loads the next part, or records that its records are lost.
     Part { shard: u32, number: u64, rows: Result<Binary, Vec<(ChatId, u64)>> },
     /// Stores an encoded [`SignedFile`]. If it is invalid, its object counts as lost.
-    Chunk(ChunkName, Binary),
+    Chunk(ChunkName, Binary, FormerDescriptors),
     /// Brings some chats up to date with the custodians. Returns the next cursor, or null.
     Compare { after: Option<ChatId>, drops_changed: bool },
     /// Opens the home.

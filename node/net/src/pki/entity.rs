@@ -431,7 +431,11 @@ impl Entity {
     }
 
     /// Replaces the CA, which invalidates all certificates. The caller must issue new ones.
+    ///
+    /// Keeps the old descriptor, which verifies earlier backups and disclosure results.
     pub fn replace_ca(&mut self) -> Result<Skipped, EntityError> {
+        let former = format!("descriptor-{}.json", self.descriptor.revision);
+        self.descriptor.save(&self.dir.join(former))?;
         let mut body = (*self.descriptor).clone();
         let (authority, key) = Authority::generate(body.deployment, body.role, &body.id)?;
         body.ca_pem = authority.cert_pem().to_owned();

@@ -39,7 +39,7 @@ fn own_chat(world: &World) -> String {
     chat
 }
 
-fn put_object(world: &World, chat: &str, content: &str) -> String {
+pub(super) fn put_object(world: &World, chat: &str, content: &str) -> String {
     let file = world.scratch().join("object");
     std::fs::write(&file, content).unwrap();
     id_of(world, &["object", "put", chat, file.to_str().unwrap(), "--quiet"])
@@ -57,7 +57,7 @@ pub(crate) fn delete_until_backup(world: &World, chat: &str, message: u64) -> St
     id
 }
 
-fn lose_home(world: &mut World) {
+pub(super) fn lose_home(world: &mut World) {
     for place in world.d.layout.home().nodes.clone() {
         world.d.kill(&node(HOME, place.id));
         std::fs::remove_dir_all(place.config.with_file_name("data")).unwrap();

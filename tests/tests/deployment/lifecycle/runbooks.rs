@@ -1,6 +1,7 @@
 //! The runbooks that no test of a single fault runs.
 
 use super::guide::Shell;
+use super::restore::{lose_home, put_object};
 use crate::failures::old_disks::not_ready;
 use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use quorate_net::pki::Descriptor;
@@ -40,6 +41,10 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     assert!(!ch.run(STATUS).contains("no majority"));
     ch.set("WITNESSES", 1).run("plan#choose-the-number-of-witnesses");
     ch.run_until(STATUS, "only 1 of 2 witnesses, which is no majority");
+    let target = world.scratch().join("target").display().to_string();
+    put_object(&world, &chat, "photo");
+    let written = world.quorate_ok(&["home", "backup", &target]);
+    let backup = written.split(' ').nth(2).unwrap();
 
     for custodian in &custodians {
         custodian.run("incidents#the-home-is-breached/1");
@@ -71,6 +76,21 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     let proposal = decided.out.split(' ').find(|word| word.len() == 64).unwrap();
     is.set("PROPOSAL", proposal).run("incidents#a-permission-waits/2");
     assert!(!is.run(STATUS).contains("WAITING"));
+
+    // A backup under the old CA survives the next one, and needs the operator's consent.
+    world.quorate_ok(&["home", "backup", &target]);
+    let restore = ["home", "restore", &target, "--backup", backup];
+    assert!(world.quorate(&restore).err.contains("not from this home"));
+    lose_home(&mut world);
+    world.d.start_node_with(&node(HOME, 1), &[]).unwrap();
+    let former = world.dir().join(format!("ae/descriptor-{}.json", old.revision));
+    let restore = [&restore[..], &["--former-descriptor", former.to_str().unwrap()]].concat();
+    let restored = || {
+        let ran = world.quorate(&restore);
+        anyhow::ensure!(ran.out.contains("Restored") && !ran.out.contains("damaged"), "{ran:?}");
+        Ok(())
+    };
+    eventually(WAIT, restored).unwrap();
 }
 
 #[test]

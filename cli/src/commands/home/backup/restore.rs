@@ -8,8 +8,12 @@ use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, WallMs};
-use quorate_protocol::backup::{ChatLoss, Manifest, PartInfo, RestoreRequest};
+use quorate_net::pki::Descriptor;
+use quorate_protocol::backup::{
+    ChatLoss, FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest,
+};
 use serde_json::json;
+use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
@@ -24,13 +28,17 @@ pub struct RestoreArgs {
     /// Lose each epoch with a deletion or edit that still waited for a backup, instead of undoing that
     #[arg(long)]
     drop_changed_epochs: bool,
+    /// Also accept files signed under the CA in this earlier descriptor of the home; repeatable
+    #[arg(long, value_name = "FILE")]
+    former_descriptor: Vec<PathBuf>,
     /// List the backups, and restore nothing
     #[arg(long, conflicts_with_all = ["backup", "verify"])]
     list: bool,
 }
 
 pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
-    let target = &Target::open(&args.target, context)?;
+    let former = load_descriptors(&args.former_descriptor)?;
+    let target = &Target { former, ..Target::open(&args.target, context)? };
     let backups = target.backups().await?;
     if args.list {
         let rows = backups.iter().map(|at_ms| [at_ms.to_string(), time(*at_ms)]);
@@ -78,6 +86,18 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     })
 }
 
+fn load_descriptors(paths: &[PathBuf]) -> Result<Vec<String>> {
+    let next = "name the files that `replace-ca` has saved since the backup";
+    if paths.len() > FORMER_DESCRIPTORS_MAX {
+        return Err(Failure::usage(
+            format!("more than {FORMER_DESCRIPTORS_MAX} former descriptors"),
+            next,
+        ));
+    }
+    let loaded = paths.iter().map(|path| Descriptor::load(path).map(|d| d.to_json()));
+    loaded.map(|json| json.map_err(|e| Failure::usage(e, next))).collect()
+}
+
 async fn load(
     target: &Target,
     manifest: &Manifest,
@@ -118,7 +138,7 @@ async fn load_part(
     let chunks = stream::iter(info.chunks).map(|chunk| async move {
         let file = target.read(&target.data_name(&chunk_hash(&chunk))).await?;
         progress.advance(1, 0);
-        target.restore::<()>(at_ms, RestoreRequest::Chunk(chunk, file)).await
+        target.restore::<()>(at_ms, RestoreRequest::Chunk(chunk, file, target.former.clone())).await
     });
     chunks.buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
     target.restore(at_ms, RestoreRequest::Part { shard, number, rows }).await

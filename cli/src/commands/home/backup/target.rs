@@ -8,8 +8,8 @@ use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{WallMs, codec};
 use quorate_protocol::backup::{
-    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, BackupRequest, Binary, ChunkName, IndexPage, Manifest,
-    PartHash, RestoreRequest, SnapshotRequest,
+    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, BackupRequest, Binary, ChunkName, FormerDescriptors,
+    IndexPage, Manifest, PartHash, RestoreRequest, SnapshotRequest,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -30,7 +30,8 @@ pub fn unavailable(e: BucketError) -> Failure {
 
 pub fn damaged(name: &str) -> Failure {
     let what = format!("{name} and its copy are missing, damaged, or not from this home");
-    let next = "bring the file back, or restore another backup with --backup (see --list)";
+    let next = "bring the file back, or restore another backup with --backup (see --list); \
+                if the home's CA was replaced since, give --former-descriptor";
     Failure::new(Exit::Failed, "backup_damaged", what, next)
 }
 
@@ -47,6 +48,7 @@ pub struct Target {
     /// Keeps homes that share a target apart.
     pub folder: String,
     pub home: Client,
+    pub former: FormerDescriptors,
 }
 
 impl Target {
@@ -58,6 +60,7 @@ impl Target {
                 .map_err(|e| Failure::usage(e, "name a directory or s3://BUCKET/PREFIX"))?,
             folder: format!("{}-{}", deployment.file.home, deployment.file.deployment),
             home: deployment.operator(&deployment.file.home)?,
+            former: Vec::new(),
         })
     }
 
@@ -146,7 +149,7 @@ impl Target {
 
     /// Returns the payload of a signed file, if the home accepts the signature.
     pub async fn verified(&self, name: &str, chunk: Option<ChunkName>) -> Result<Option<Binary>> {
-        self.ask(BackupRequest::Verify(chunk, self.read(name).await?)).await
+        self.ask(BackupRequest::Verify(chunk, self.read(name).await?, self.former.clone())).await
     }
 
     pub async fn manifest(&self, at_ms: WallMs) -> Result<Manifest> {

@@ -53,7 +53,9 @@ impl Backups {
                 }
             }
             BackupRequest::Chunk(name) => json!(Self::chunk(home, name).await?),
-            BackupRequest::Verify(chunk, file) => json!(verify(&home.parts, chunk, &file)),
+            BackupRequest::Verify(chunk, file, former) => {
+                json!(verify(&home.parts, chunk, &file, &former))
+            }
             BackupRequest::Disable => {
                 json!(shards::commit_everywhere(home, &BackupStep::Disable).await?)
             }

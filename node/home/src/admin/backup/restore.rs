@@ -41,7 +41,9 @@ impl Restore<'_> {
                 quorate_net::failpoint!("home::restore_after_part");
                 Value::Null
             }
-            RestoreRequest::Chunk(name, file) => json!(self.store_chunk(name, &file).await?),
+            RestoreRequest::Chunk(name, file, former) => {
+                json!(self.store_chunk(name, &file, &former).await?)
+            }
             RestoreRequest::Compare { after, drops_changed } => {
                 json!(self.compare_page(after, drops_changed).await?)
             }
@@ -89,10 +91,10 @@ impl Restore<'_> {
         Ok(loaded.map(|row| Some(row?.parts)).collect())
     }
 
-    async fn store_chunk(&self, name: ChunkName, file: &Binary) -> Result<()> {
+    async fn store_chunk(&self, name: ChunkName, file: &Binary, former: &[String]) -> Result<()> {
         let cx = &self.home.parts.objects;
         let shard = cx.shard(&name.chat);
-        let Some(Binary(bytes)) = verify(cx, Some(name), file) else {
+        let Some(Binary(bytes)) = verify(cx, Some(name), file, former) else {
             return self.commit(shard.number, RestoreStep::Damaged(name.chat, name.blob)).await;
         };
         let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
