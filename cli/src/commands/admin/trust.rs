@@ -153,10 +153,11 @@ fn import(own: &Entity, offered: &Bundle, yes: bool, context: &Context) -> Comma
         let (role, entity, jurisdiction, fingerprint) =
             (d.role, &d.legal_entity, &d.jurisdiction, d.fingerprint());
         text += &format!(
-            "\n{change}: {role} {name} ({entity}, {jurisdiction})\n  fingerprint {fingerprint}"
+            "\n{change}: {role} {name} ({entity}, {jurisdiction})\n  fingerprint {fingerprint} (revision {})",
+            d.revision
         );
         text.extend(fields.iter().map(|field| format!("\n  {field}")));
-        entities.push(json!({"id": name, "change": change, "fingerprint": fingerprint, "differences": fields}));
+        entities.push(json!({"id": name, "change": change, "revision": d.revision, "fingerprint": fingerprint, "differences": fields}));
     }
     context.show(
         &json!({"issuer": offered.issuer, "issued_ms": offered.issued_ms, "entities": entities}),
