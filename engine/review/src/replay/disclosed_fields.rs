@@ -1,7 +1,35 @@
 //! Verifies an entry's disclosed fields against its commitments.
 
 use quorate_core::types::{AccountId, ChatId, DeviceId};
-use quorate_log::{DisclosedField, DisclosedKind, Entry, HexBytes};
+use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, HexBytes, KeyOutcome};
+
+/// Whether an entry leaves out an account, device or chat that a custodian always commits to.
+///
+/// The replay would treat that field as erased, and skip the checks that need it.
+pub(super) fn lacks_commitment(entry: &Entry) -> bool {
+    let releases = entry.keys.iter().any(|line| line.outcome == KeyOutcome::Released);
+    let (accounts, devices, chats) = match (entry.kind, entry.change.as_deref().unwrap_or("")) {
+        // A release without an account has its own finding.
+        (EntryKind::Release | EntryKind::MandateRelease, _) if releases => {
+            (0, entry.accounts.len().min(1), 1)
+        }
+        _ if !entry.done => (0, 0, 0),
+        (
+            EntryKind::AccountStatement,
+            "genesis" | "add_device" | "renew" | "recover_finish" | "revoke",
+        ) => (1, 1, 0),
+        (EntryKind::AccountStatement | EntryKind::AccountClosed, _) => (1, 0, 0),
+        (EntryKind::ChatStatement, "add" | "remove") => (2, 0, 1),
+        (EntryKind::ChatStatement, _) => (1, 0, 1),
+        (_, "settle_fork") => (1, 0, 0),
+        (_, "settle_chat") => (0, 0, 1),
+        _ => (0, 0, 0),
+    };
+    entry.accounts.len() < accounts
+        || entry.devices.len() < devices
+        || entry.chats.len() < chats
+        || entry.keys.iter().any(|line| usize::from(line.chat) >= entry.chats.len())
+}
 
 /// The values behind an entry's commitments, in their order; erased ones are `None`.
 #[derive(Debug, Default)]

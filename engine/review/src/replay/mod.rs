@@ -13,7 +13,7 @@ use crate::finding::{Code, Finding, Findings};
 use crate::input::Period;
 use accounts::Accounts;
 use changes::{Change, list};
-use disclosed_fields::DisclosedFields;
+use disclosed_fields::{DisclosedFields, lacks_commitment};
 use governance::{Governance, completes_quorum};
 use orders::{DateMatch, OrderState, StoredKey, dates};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
@@ -195,6 +195,10 @@ impl Replay {
             self.find(Code::OpeningFalse, entry, "a disclosed field does not match its commitment");
         } else if openings.is_some() && fields.is_incomplete() {
             self.withheld.insert(entry.index);
+        }
+        if lacks_commitment(entry) {
+            let what = "the entry leaves out an account, device or chat that it must name";
+            self.find(Code::OpeningWithheld, entry, what);
         }
         self.time_ms = self.time_ms.max(entry.time_ms);
         if self.from > 0 && self.times.is_empty() {

@@ -101,6 +101,28 @@ fn a_destruction_needs_a_cause_and_a_successor() {
 }
 
 #[test]
+fn a_field_that_was_left_out_does_not_pass_for_an_erased_one() {
+    let cases: [fn(&mut Made); 3] = [
+        |l| {
+            l.put(EntryKind::Erase, LATE, |l| {
+                l.entry.reason = Some("accounts_closed".into());
+                l.entry.keys.push(KeyLine::new(key(3), 0, Destroyed, None));
+            });
+        },
+        |l| _ = l.put(EntryKind::AccountClosed, LATE, |_| {}),
+        |l| {
+            l.read(LATE, 7, &[1]);
+            let line = l.lines.last_mut().unwrap();
+            line.entry.devices.clear();
+            line.openings.retain(|field| field.kind != DisclosedKind::Device);
+        },
+    ];
+    for (n, act) in cases.into_iter().enumerate() {
+        assert!(world(act).codes().contains(&"opening_withheld"), "case {n}");
+    }
+}
+
+#[test]
 fn only_a_legal_hold_excuses_an_overdue_deletion() {
     assert_found(&[], &[|l| hold(l, "hold")]);
     assert_found(
