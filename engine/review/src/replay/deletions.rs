@@ -40,6 +40,12 @@ impl Replay {
         if !has_cause || !erased_lines(entry).all(own_chat) {
             return self.destroy_due(entry);
         }
+        // After a year, the entry that stored a share no longer shows its chat.
+        for line in erased_lines(entry) {
+            if let Some(share) = self.shares.get_mut(&line.key) {
+                share.chat = share.chat.or(fields.chat(0));
+            }
+        }
         if erased_lines(entry).next().is_some()
             && entry.authority.is_some_and(|id| self.tally.deletions_seen.insert(id))
             && self.period.has(entry.time_ms)
@@ -113,6 +119,14 @@ impl Replay {
         self.find(code, entry, format!("the share of key {} was destroyed {how}", line.key));
     }
 
+    /// Returns the end of a share's legal hold. If its chat is unknown, any hold may cover it.
+    pub(super) fn held_until(&self, share: &Share) -> Option<WallMs> {
+        match share.chat {
+            Some(chat) => self.holds.get(&chat).copied(),
+            None => self.holds.values().max().copied(),
+        }
+    }
+
     fn is_frozen(&self, share: &Share) -> bool {
         self.frozen_all || share.chat.is_some_and(|chat| self.frozen.contains(&chat))
     }
@@ -143,7 +157,7 @@ pub(crate) fn find_overdue(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut 
     for (custodian, (log, _)) in logs {
         let overdue = |(key, share): (&KeyId, &Share)| {
             let since_ms = deleted.get(key).copied().into_iter().chain(share.due_ms).min()?;
-            let held_until = share.chat.and_then(|chat| log.holds.get(&chat).copied());
+            let held_until = log.held_until(share);
             let limit_ms = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS);
             (share.destroyed.is_none() && limit_ms < now_ms).then_some((since_ms, *key))
         };

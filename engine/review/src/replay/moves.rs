@@ -73,7 +73,7 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findi
         }
         let overdue = |(key, share): (&KeyId, &Share)| {
             let (generation, since_ms) = retired(logs, key)?;
-            let held_until = share.chat.and_then(|chat| log.holds.get(&chat).copied());
+            let held_until = log.held_until(share);
             let is_late = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS) < now_ms;
             (is_late && share.destroyed.is_none() && share.generations.0 < generation)
                 .then_some((*key, since_ms))

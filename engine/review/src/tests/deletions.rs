@@ -136,6 +136,11 @@ fn only_a_legal_hold_excuses_an_overdue_deletion() {
             },
         ],
     );
+    // The hold also counts once the log no longer shows the share's chat.
+    let mut w = world(|l| hold(l, "hold"));
+    let stores = w.logs[0].lines.iter_mut().filter(|line| line.entry.kind == EntryKind::Store);
+    stores.for_each(|line| line.openings.clear());
+    assert!(!w.codes().contains(&"deletion_overdue"));
     // The home fetched the key for a deletion, and never had it destroyed.
     let mut w = World::honest();
     w.logs[0].release(LATE, (EntryKind::MandateRelease, "deletion"), 8, (CHAT, &[3]));
