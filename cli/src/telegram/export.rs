@@ -154,7 +154,12 @@ impl Exporter<'_> {
         let Some(records) = mark["profile_records"].as_u64() else { return Ok(None) };
         let mut joiner = Joiner::default();
         for id in 1..=records.min(self.client.chat(chat, false).await?.messages) {
-            match joiner.push(id, self.client.message(chat, id).await?.content) {
+            let record = match self.client.message(chat, id).await {
+                // These records can be deleted like any message.
+                Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => break,
+                record => record?,
+            };
+            match joiner.push(id, record.content) {
                 Ok(None) => {}
                 Ok(Some(fields)) if id == records => return Ok(Some((fields, records))),
                 _ => break,
