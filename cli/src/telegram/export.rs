@@ -53,6 +53,8 @@ pub async fn export(
 }
 
 /// Like [`export`], but writes an archive without its chats: only its contacts and other fields.
+///
+/// Messages that were not imported also get their id and dates.
 pub async fn export_alone(
     client: &Client,
     chat: &str,
@@ -78,6 +80,19 @@ struct Exporter<'a> {
 fn damaged(chat: &str, why: impl std::fmt::Display) -> Failure {
     let next = "if it was edited by hand, undo that; else import the file again";
     Failure::new(Exit::Failed, "archive_damaged", format!("chat {chat} is damaged: {why}"), next)
+}
+
+/// Adds the fields of Telegram Desktop's form that only an imported message has in its content.
+fn add_id_and_dates(message: &mut Value, id: u64, sent_ms: u64, edited_ms: Option<u64>) {
+    let Some(fields) = message.as_object_mut() else { return };
+    fields.entry("id").or_insert(json!(id));
+    fields.entry("type").or_insert(json!("message"));
+    for (name, ms) in [("date", Some(sent_ms)), ("edited", edited_ms)] {
+        let Some(ms) = ms.filter(|_| !fields.contains_key(name)) else { continue };
+        let date = quorate_review::time(ms).trim_end_matches('Z').replace(' ', "T");
+        fields.insert(name.into(), date.into());
+        fields.insert(format!("{name}_unixtime"), (ms / 1000).to_string().into());
+    }
 }
 
 impl Exporter<'_> {
@@ -283,6 +298,9 @@ impl Exporter<'_> {
                 self.write_files(chat, &mut message, ids).await?;
                 if !verbatim {
                     senders::attribute(&mut message, &m.account.to_string());
+                    if !self.nested {
+                        add_id_and_dates(&mut message, m.id, m.sent_ms, m.edited_ms);
+                    }
                 }
                 self.json.item().value(&message);
                 self.summary.messages += 1;

@@ -89,6 +89,7 @@ fn check_export(world: &mut World, chats: [&String; 4], own: &str, bo: &Person) 
     let folder = dir.join("chats").join(own);
     let messages = read_json(&folder.join("telegram/result.json"))["messages"].take();
     assert_eq!(messages[0]["text"], "hello");
+    assert!(messages[0]["id"] == 1 && messages[0]["date_unixtime"].is_string(), "{messages}");
     let attached = folder.join("telegram").join(messages[1]["file"].as_str().unwrap());
     assert_eq!(fs::read(&attached).unwrap(), b"attached");
     let loose = folder.join(format!("objects/{}-note.txt", loose["id"].as_str().unwrap()));
