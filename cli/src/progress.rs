@@ -12,6 +12,12 @@ const EVERY: Duration = Duration::from_secs(2);
 /// The same for the first pass of an import, which is quick.
 const EVERY_READ: Duration = Duration::from_millis(500);
 
+/// Tells the user on standard error why the work pauses.
+pub fn announce_budget_wait(wait: Duration) {
+    let seconds = wait.as_millis().div_ceil(1000);
+    remark(format!("The release budget is exhausted; waiting {seconds} s for it to refill"));
+}
+
 pub struct Progress {
     job: &'static str,
     unit: &'static str,

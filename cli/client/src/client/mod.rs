@@ -4,6 +4,7 @@
 //! timeout the outcome is unknown, not failed: the client repeats the request at the next node, and returns
 //! [`ClientError::Unknown`] only when it has used up its attempts.
 
+mod budget;
 mod deletions;
 mod error;
 mod events;
@@ -71,6 +72,8 @@ pub struct Client {
     credentials: Credentials,
     choice: Arc<NodeChoice>,
     options: ClientOptions,
+    /// If set, requests wait for exhausted release budgets.
+    on_budget_wait: Option<fn(Duration)>,
 }
 
 struct Request {
@@ -120,7 +123,13 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, SetupError> {
         let transport = Arc::new(Transport::over(endpoints, tls, options.connect_ms_max)?);
-        Ok(Self { transport, credentials: Credentials::None, choice: Arc::default(), options })
+        Ok(Self {
+            transport,
+            credentials: Credentials::None,
+            choice: Arc::default(),
+            options,
+            on_budget_wait: None,
+        })
     }
 
     /// Stores in `file` which node answered last, and begins with the node that it names.
@@ -140,6 +149,14 @@ impl Client {
     #[must_use]
     pub fn with_options(&self, options: ClientOptions) -> Self {
         Self { options, ..self.clone() }
+    }
+
+    /// The same client, but it waits for exhausted release budgets without a limit.
+    ///
+    /// It calls `announce` before each wait.
+    #[must_use]
+    pub fn with_budget_wait(&self, announce: fn(Duration)) -> Self {
+        Self { on_budget_wait: Some(announce), ..self.clone() }
     }
 
     /// The same client for another device.
@@ -218,6 +235,7 @@ impl Client {
     async fn send(&self, request: &Request) -> Result<Bytes, ClientError> {
         let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
+        let mut budget_wait_ms = 0;
         loop {
             let grant = self.authorization(request)?;
             let node = self.choice.preferred();
@@ -248,6 +266,16 @@ impl Client {
             {
                 renewed = true;
                 signer.forget(grant);
+                continue;
+            }
+            if let Some(announce) = self.on_budget_wait
+                && let Some(wait_ms) = budget::next_wait_ms(&error, budget_wait_ms)
+            {
+                let wait = Duration::from_millis(wait_ms);
+                announce(wait);
+                tokio::time::sleep(wait).await;
+                // Connections and the grant can end during each wait.
+                (budget_wait_ms, attempt, renewed) = (wait_ms, 0, false);
                 continue;
             }
             attempt += 1;

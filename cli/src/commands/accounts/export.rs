@@ -6,7 +6,7 @@
 use super::session::Session;
 use crate::commands::Context;
 use crate::output::list;
-use crate::progress::Progress;
+use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::export::export_alone;
 use crate::telegram::files::download::MediaWriter;
 use quorate_authz::envelope::Envelope;
@@ -108,7 +108,8 @@ fn begin(path: &Path, account: AccountId) -> Result<Directory, Failure> {
 
 pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let session = Session::open(context)?;
-    let (client, account) = (session.client()?, session.keystore.account);
+    let client = session.client()?.with_budget_wait(announce_budget_wait);
+    let account = session.keystore.account;
     let dir = begin(path, account)?;
     let progress = Progress::new("export", context.output, false);
     let (mut memberships, mut contacts, mut deletions) = (Vec::new(), Vec::new(), BTreeMap::new());

@@ -2,7 +2,7 @@
 
 use crate::commands::Context;
 use crate::output::{StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves};
-use crate::progress::Progress;
+use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::export::{ExportSummary, export};
 use crate::telegram::files::download::MediaWriter;
 use quorate_client::client::ClientOptions;
@@ -47,7 +47,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let chat = args.chat.to_string();
     let to_stdout = args.out.as_os_str() == "-";
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
-    let client = context.client()?.with_options(options);
+    let client = context.client()?.with_options(options).with_budget_wait(announce_budget_wait);
     let progress = Progress::new("export", context.output, args.quiet || to_stdout);
     let report = |messages: u64| progress.advance(messages, 0);
     if to_stdout {
