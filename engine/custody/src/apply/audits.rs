@@ -98,6 +98,7 @@ impl Run<'_> {
         if newest_ms.saturating_add(c.keep_ms) > draft.time_ms() {
             return Ok(draft.refuse("the newest entry is younger than the retention period"));
         }
+        self.schedule_sweep(c.kept_from)?;
         for index in first..c.kept_from {
             prune(self.kv, index)?;
         }

@@ -38,6 +38,20 @@ pub struct PrunedRow {
     pub audit: AuditedRow,
 }
 
+/// The schedule of the search for old rows whose entries were pruned early.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SweepRow {
+    pub due_ms: WallMs,
+    /// By this time, the rows of all pruned entries are old enough to expire.
+    pub until_ms: WallMs,
+    /// The key at which the current pass continues.
+    pub next: Vec<u8>,
+}
+
+pub(crate) fn due_sweep(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<SweepRow>, KvError> {
+    Ok(get::<SweepRow>(kv, &[rows::SWEEP])?.filter(|sweep| sweep.due_ms <= now_ms))
+}
+
 pub fn audited(kv: &dyn KvRead) -> Result<Option<AuditedRow>, KvError> {
     get(kv, &[AUDITED])
 }
@@ -56,8 +70,11 @@ pub(crate) fn fields_kept_from(kv: &dyn KvRead) -> Result<u64, KvError> {
     Ok(kept_from(kv)?.max(get(kv, &[rows::FIELDS_KEPT])?.unwrap_or(0)))
 }
 
-/// Returns whether disclosed fields have to be erased for their age.
+/// Returns whether disclosed fields or rows have to be erased for their age.
 pub fn fields_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+    if due_sweep(kv, now_ms)?.is_some() {
+        return Ok(true);
+    }
     let first = fields_kept_from(kv)?;
     Ok(first < Log::load(kv)?.size()
         && entry_time(kv, first)? + FIELDS_KEEP_MS + FIELDS_BATCH_MS <= now_ms)

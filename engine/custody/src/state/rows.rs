@@ -103,6 +103,7 @@ tables! {
     HOLD = 0x61 "legal-hold",
     FORMER_ROLE = 0x62 "former-role",
     FIELDS_KEPT = 0x63 "first-disclosed-field",
+    SWEEP = 0x64 "metadata-sweep",
     CLOSED = 0x78 "closed-account",
     SUCCESSION = 0x79 "succession",
     CLOSURE = 0x7a "closing-order",

@@ -112,6 +112,27 @@ fn entries_go_when_they_are_old_and_audited_and_their_hashes_stay() {
 }
 
 #[test]
+fn rows_about_people_expire_although_their_entries_were_pruned_early() {
+    let mut b = grown();
+    let start_ms = b.clock;
+    let keys = [1, 2, 3].map(|n| rows::membership_key(&person(), &chat(n)));
+    for (key, until_ms) in keys.iter().zip([Some(start_ms), Some(start_ms + 30 * DAY), None]) {
+        rows::put(&mut b.kv, key, &(start_ms, until_ms)).unwrap();
+    }
+    b.effect(signed("ch", 600, root(&b, 600), 9));
+    let early = Prune { kept_from: 512, keep_ms: 0 };
+    assert_eq!(b.effect(Command::Audits(Audits::Prune(early))), Effect::Done);
+    for (age_ms, expired) in [(363 * DAY, false), (364 * DAY, true)] {
+        b.clock = start_ms + age_ms;
+        assert_eq!(fields_are_due(&b.kv, b.clock).unwrap(), expired);
+        b.effect(Command::Audits(Audits::ExpireFields));
+        assert!(!fields_are_due(&b.kv, b.clock).unwrap());
+        assert_eq!(b.last_entry().number > Some(0), expired);
+        assert_eq!(keys.each_ref().map(|key| b.kv.0.contains_key(key)), [!expired, true, true]);
+    }
+}
+
+#[test]
 fn a_register_only_goes_on_from_what_was_recorded() {
     let mut b = Bench::ready();
     let grew = |ca, number, previous: u8, hash: u8| {
