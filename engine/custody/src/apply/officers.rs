@@ -241,6 +241,9 @@ impl Run<'_> {
         for index in &c.entries {
             erased += quorate_log::erase_openings(self.kv, *index, c.chat.as_ref())?;
         }
+        if erased > 0 {
+            self.schedule_sweep(draft.entry.index)?;
+        }
         Ok(Effect::Erased(u32::try_from(erased).unwrap_or(u32::MAX)))
     }
 }

@@ -51,7 +51,7 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    /// Schedules sweeps for the entries before `kept_from`, which are about to be pruned.
+    /// Schedules sweeps for the entries before `kept_from`, which lose their fields early.
     pub(in crate::apply) fn schedule_sweep(&mut self, kept_from: u64) -> Result<(), KvError> {
         let first = fields_kept_from(self.kv)?;
         if first >= kept_from {
@@ -60,7 +60,7 @@ impl Run<'_> {
         let due_ms = entry_time(self.kv, first)? + FIELDS_KEEP_MS;
         let until_ms = entry_time(self.kv, kept_from - 1)? + FIELDS_KEEP_MS;
         let sweep = match rows::get::<SweepRow>(&*self.kv, &[SWEEP])? {
-            Some(sweep) => SweepRow { until_ms, ..sweep },
+            Some(sweep) => SweepRow { until_ms: until_ms.max(sweep.until_ms), ..sweep },
             None => SweepRow { due_ms, until_ms, next: Vec::new() },
         };
         rows::put(self.kv, &[SWEEP], &sweep)
