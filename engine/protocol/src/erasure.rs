@@ -90,6 +90,8 @@ pub struct Attestation {
     pub policy: Option<PolicyId>,
     /// The other policies under which it still held a share, if the key was moving.
     pub earlier: Vec<PolicyId>,
+    /// The targets of unfinished moves. Their custodians may hold shares that the home hides.
+    pub dealt_into: Vec<PolicyId>,
     /// The index of the log entry that records the destruction.
     pub entry: u64,
     pub time_ms: WallMs,
@@ -108,13 +110,16 @@ impl Attestation {
             key_id,
             policy,
             earlier,
+            dealt_into,
             entry,
             time_ms,
             purged,
             signature: _,
         } = self;
-        let fields =
-            (deployment, custodian, chat, epoch, key_id, policy, earlier, entry, time_ms, purged);
+        let fields = (
+            deployment, custodian, chat, epoch, key_id, policy, earlier, dealt_into, entry,
+            time_ms, purged,
+        );
         signed(labels::SIGN_ERASURE, &fields)
     }
 

@@ -182,6 +182,7 @@ pub(crate) fn custodian_request() -> Target {
 fn attestation() -> Attestation {
     Attestation {
         earlier: Vec::new(),
+        dealt_into: Vec::new(),
         custodian: name("ch"),
         chat: ChatId([1; 32]),
         epoch: 3,

@@ -10,10 +10,10 @@ use crate::state::view::{self, Held};
 use crate::state::{epochs, erasure};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
-use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::{KeyId, PolicyId};
 use quorate_log::{HexBytes, KeyOutcome};
-use quorate_protocol::reshare::{Batch, KeyRefusal, MoveRefusal, MovedKey};
+use quorate_protocol::reshare::{Batch, Generation, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Run<'_> {
@@ -68,8 +68,16 @@ impl Run<'_> {
         batch: &Batch,
     ) -> Result<Effect, MoveError> {
         let shares = route.dealt(self.kv, batch, draft.time_ms())?;
+        let target = (route.from != route.to).then(|| route.to.id());
         for key in &batch.keys {
             draft.key(&key.chat, key.key_id, KeyOutcome::Dealt, None);
+            if let Some(policy) = target
+                && let Held::Share(mut row) = view::share(self.kv, &key.key_id)?
+            {
+                let newest = row.dealt_into.entry(policy).or_default();
+                *newest = batch.generation.max(*newest);
+                rows::put(self.kv, &rows::share_key(&key.key_id), &*row)?;
+            }
             if planted("destroyed-too-early")
                 && let Held::Share(row) = view::share(self.kv, &key.key_id)?
             {
@@ -138,6 +146,10 @@ impl Run<'_> {
                 self.admit_key(key, &held)?;
                 indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
                 let (released, newer) = (true, Vec::new());
+                let dealt_into = match &held {
+                    Held::Tombstone(Tombstone { held: Some(gone), .. }) => gone.dealt_into.clone(),
+                    _ => BTreeMap::new(),
+                };
                 ShareRow {
                     home,
                     chat,
@@ -154,6 +166,7 @@ impl Run<'_> {
                     origin,
                     generation,
                     newer,
+                    dealt_into,
                 }
             };
             rows::put(self.kv, &rows::share_key(&key_id), &row)?;
@@ -187,7 +200,7 @@ impl Run<'_> {
         for key in &batch.keys {
             let why = match view::share(self.kv, &key.key_id)? {
                 Held::Tombstone(_) => None,
-                Held::Nothing => self.leave(draft, route, batch, key).map(|()| None)?,
+                Held::Nothing => self.leave(draft, route, batch, key, [].into()).map(|()| None)?,
                 Held::Share(row) if row.generation >= batch.generation => None,
                 _ if keep.contains(&key.key_id) => Some(KeyRefusal::Kept),
                 Held::Share(row) if !is_same_key(&row, &batch.home, key) => {
@@ -230,13 +243,14 @@ impl Run<'_> {
         if planted("old-share-kept") {
             return Ok(None);
         }
+        let dealt_into = route.unfinished(self.kv, row, batch.generation)?;
         if let Some(oldest) = new.into_iter().next() {
             old.iter().for_each(|share| *self.live.entry(share.version).or_default() -= 1);
-            let row = ShareRow { newer: row.newer[old.len()..].to_vec(), ..oldest };
+            let row = ShareRow { newer: row.newer[old.len()..].to_vec(), dealt_into, ..oldest };
             rows::put(self.kv, &rows::share_key(&key.key_id), &row)?;
         } else {
             self.destroy(draft, &key.key_id, Some(row), TombstoneCause::Moved)?;
-            self.leave(draft, route, batch, key)?;
+            self.leave(draft, route, batch, key, dealt_into)?;
         }
         Ok(None)
     }
@@ -248,6 +262,7 @@ impl Run<'_> {
         route: &Route,
         batch: &Batch,
         key: &MovedKey,
+        dealt_into: BTreeMap<PolicyId, Generation>,
     ) -> Result<(), KvError> {
         let held = Some(DestroyedShare {
             chat: key.chat,
@@ -255,6 +270,7 @@ impl Run<'_> {
             policy: route.to.id(),
             generation: batch.generation,
             earlier: Vec::new(),
+            dealt_into,
         });
         let (entry, time_ms) = (draft.entry.index, draft.time_ms());
         let stone = Tombstone { cause: TombstoneCause::Moved, entry, time_ms, held };

@@ -141,6 +141,7 @@ impl Run<'_> {
             generation: 0,
             transcript: None,
             newer: Vec::new(),
+            dealt_into: [].into(),
         };
         rows::put(self.kv, &key, &row)?;
         if let Some(at) = item.expires_ms {

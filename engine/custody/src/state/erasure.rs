@@ -147,6 +147,7 @@ impl<'a> ErasePlan<'a> {
             key_id: key.key_id,
             policy: stone.held.as_ref().map(|share| share.policy),
             earlier: stone.held.iter().flat_map(|share| share.earlier.clone()).collect(),
+            dealt_into: stone.held.iter().flat_map(|s| s.dealt_into.keys().copied()).collect(),
             entry: stone.entry,
             time_ms: stone.time_ms,
             purged: false,

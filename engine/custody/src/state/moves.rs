@@ -8,7 +8,7 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, PolicyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
-    Batch, GENERATIONS_MAX, Holding, KeyRefusal, MoveRefusal, MovedKey, ReshareReply,
+    Batch, GENERATIONS_MAX, Generation, Holding, KeyRefusal, MoveRefusal, MovedKey, ReshareReply,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,6 +83,25 @@ impl Route {
             || approved(policy, to)?
             || approved(policy, from)?
             || from != to && approved(from, policy)?)
+    }
+
+    /// Returns the entries of [`ShareRow::dealt_into`] that outlast the confirmed `generation`.
+    ///
+    /// A refresh needs no approval, so it must not make a dealer forget another policy.
+    pub(crate) fn unfinished(
+        &self,
+        kv: &dyn KvRead,
+        row: &ShareRow,
+        generation: Generation,
+    ) -> Result<BTreeMap<PolicyId, Generation>, KvError> {
+        let (to, mut left) = (self.to.id(), BTreeMap::new());
+        for (&policy, &dealt) in row.dealt_into.iter().filter(|(policy, _)| **policy != to) {
+            let is_replaced = self.from != self.to || approved_until(kv, &policy, &to)?.is_some();
+            if dealt >= generation || !is_replaced {
+                left.insert(policy, dealt);
+            }
+        }
+        Ok(left)
     }
 
     /// Returns the generation of each key that this custodian would deal.

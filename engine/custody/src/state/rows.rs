@@ -156,6 +156,8 @@ pub struct ShareRow {
     pub transcript: Option<[u8; 32]>,
     /// Later generations, oldest first. Empty unless the key is moving.
     pub newer: Vec<NewerShare>,
+    /// The targets of unfinished moves that got parts of this share, with the newest generation.
+    pub dealt_into: BTreeMap<PolicyId, Generation>,
 }
 
 impl ShareRow {
@@ -165,6 +167,7 @@ impl ShareRow {
             home: self.home.clone(),
             wrapped: wrapped.clone(),
             newer: Vec::new(),
+            dealt_into: self.dealt_into.clone(),
             ..*self
         };
         let newer = self.newer.iter().map(move |share| {
@@ -179,7 +182,8 @@ impl ShareRow {
         let (generation, policy) = newest.unwrap_or((self.generation, self.policy));
         let all: BTreeSet<_> = self.newer.iter().map(|n| n.policy).chain([self.policy]).collect();
         let earlier = all.into_iter().filter(|id| *id != policy).collect();
-        DestroyedShare { chat: self.chat, epoch: self.epoch, policy, generation, earlier }
+        let (chat, epoch, dealt_into) = (self.chat, self.epoch, self.dealt_into.clone());
+        DestroyedShare { chat, epoch, policy, generation, earlier, dealt_into }
     }
 }
 
@@ -213,6 +217,8 @@ pub struct DestroyedShare {
     pub generation: Generation,
     /// The other policies of shares that were destroyed with it.
     pub earlier: Vec<PolicyId>,
+    /// See [`ShareRow::dealt_into`].
+    pub dealt_into: BTreeMap<PolicyId, Generation>,
 }
 
 /// Marks a key id as permanently refused.

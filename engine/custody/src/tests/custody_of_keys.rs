@@ -196,6 +196,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
             origin: [0; 16],
             generation: 0,
             newer: Vec::new(),
+            dealt_into: [].into(),
         };
         (key(k), binding, row)
     };

@@ -201,7 +201,8 @@ fn shredding_deletes_the_bytes_and_leaves_a_tombstone() {
                 epoch: EPOCH,
                 policy: policy().id(),
                 generation: 0,
-                earlier: Vec::new()
+                earlier: Vec::new(),
+                dealt_into: [].into()
             })
         })
     );

@@ -146,5 +146,14 @@ fn with_answers(
         };
         key.shares.insert(custodian, status);
     }
+    // A verifier needs these policies, even if this home never had a share stored under them.
+    for id in attestations.iter().flat_map(|a| &a.dealt_into) {
+        if key.policy.id() != *id
+            && key.other_splits.iter().all(|s| s.policy.id() != *id)
+            && let Some((policy, _)) = read::policy(kv, id)?
+        {
+            key.other_splits.push(OtherSplit { policy, holders: [].into() });
+        }
+    }
     Ok((key, attestations))
 }

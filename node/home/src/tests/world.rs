@@ -223,6 +223,7 @@ impl FakeCustodian {
         let (custodian, signature) = (self.id.clone(), HexBytes([0; 64]));
         let unsigned = Attestation {
             earlier: Vec::new(),
+            dealt_into: Vec::new(),
             custodian,
             chat,
             epoch,

@@ -169,3 +169,34 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     assert!(matches!(x.effect(command.clone()), Effect::Received(_)));
     assert!(matches!(x.effect(command), Effect::OverBudget { .. }));
 }
+
+#[test]
+fn a_dealer_attests_the_new_policy_until_the_move_is_confirmed() {
+    let attested = |s: &mut Scene, name: char| {
+        s.at(name).bench.clock = EXPIRES_MS;
+        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(2), successor: None }];
+        let erase =
+            Erase { home: home("ae"), ca: CA, chat: chat(2), cause: EraseCause::Expiry, keys };
+        let effect = s.at(name).bench.effect(Command::Erase(erase));
+        let Effect::SharesErased(all) = &effect else { panic!("{effect:?}") };
+        let EraseOutcome::Destroyed(attested) = &all[0] else { panic!("{all:?}") };
+        attested.dealt_into.clone()
+    };
+    let mut s = Scene::new();
+    let checked = s.checked("bcde", NEW);
+    s.store("cdx", &checked).unwrap();
+    // The home tries to remove the trace at e with a refresh.
+    (s.batch.to, s.batch.generation) = (s.batch.from.clone(), 2);
+    let refreshed = s.stored(OLD, OLD);
+    assert_eq!(s.retire("e", &refreshed, false), Ok(vec![]));
+    for name in ['b', 'e'] {
+        assert_eq!(attested(&mut s, name), [any(3, NEW).id()]);
+    }
+    assert!(attested(&mut s, 'a').is_empty(), "it dealt only for the refresh");
+    assert!(s.opens(NEW, "cdx", 1));
+
+    let mut s = Scene::new();
+    let confirmations = s.stored(OLD, NEW);
+    s.retire(OLD, &confirmations, false).unwrap();
+    assert!(attested(&mut s, 'b').is_empty());
+}

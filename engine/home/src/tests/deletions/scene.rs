@@ -233,6 +233,7 @@ impl Scene {
         self.holders.entry(key_id).or_default().remove(&custodian);
         let attested = Attestation {
             earlier: Vec::new(),
+            dealt_into: Vec::new(),
             custodian: custodian.clone(),
             chat,
             epoch,

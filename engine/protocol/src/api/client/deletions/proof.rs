@@ -94,7 +94,9 @@ impl DeletionProof {
             if let Some(a) = attestations.iter().find(differs) {
                 return Err(DeletionProofError::OtherKey(a.custodian.clone(), key.key_id));
             }
-            if !attestations.iter().flat_map(|a| &a.earlier).all(|id| reported(*id)) {
+            let mut others =
+                attestations.iter().flat_map(|a| a.earlier.iter().chain(&a.dealt_into));
+            if !others.all(|id| reported(*id)) {
                 missing.insert(format!("the custodians of another split of epoch {}", key.epoch));
             }
             // Custodians also attest a key id that they never had, which a home could invent.
@@ -150,5 +152,27 @@ fn as_attested(key: &OldKey, attestations: &[&Attestation]) -> OldKey {
         };
         key.shares.insert(a.custodian.clone(), status);
     }
+    add_receivers(&mut key, attestations);
     key
+}
+
+/// Counts all custodians of each policy that the key may have moved into as holders.
+///
+/// Dealers satisfy their policy, so every blocking set contains one, and it names the next policy.
+/// Custodians that the key has left are not followed: their former peers may no longer exist.
+fn add_receivers(key: &mut OldKey, attestations: &[&Attestation]) {
+    let mut reached = key.policy.custodians();
+    for _ in 0..key.other_splits.len() {
+        let followed = attestations.iter().filter(|a| reached.contains(&a.custodian));
+        let named: BTreeSet<_> =
+            followed.flat_map(|a| a.policy.iter().chain(&a.dealt_into)).copied().collect();
+        let before = reached.len();
+        for split in key.other_splits.iter_mut().filter(|s| named.contains(&s.policy.id())) {
+            split.holders = split.policy.custodians();
+            reached.extend(split.policy.custodians());
+        }
+        if reached.len() == before {
+            break;
+        }
+    }
 }

@@ -103,6 +103,7 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
     let attest = |n| {
         let mut attestation = Attestation {
             earlier: Vec::new(),
+            dealt_into: Vec::new(),
             custodian: custodian(n),
             chat: CHAT,
             epoch: key.epoch,
@@ -183,4 +184,25 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
         other_policy.deletion.keys[0].policy = strict.clone();
         assert_eq!(level(&other_policy), expected);
     }
+}
+
+#[test]
+fn a_proof_must_block_each_policy_that_the_key_moved_into() {
+    use DeletionLevel::{Hidden, Unreadable};
+    let new = old_key(gate(2, 1..4, &[])).policy;
+    // The home reports the new policy, but claims that nobody holds a share under it.
+    let level = |mut proof: DeletionProof| {
+        let split = OtherSplit { policy: new.clone(), holders: set(0) };
+        proof.deletion.keys[0].other_splits.push(split);
+        verify(&proof).unwrap().level
+    };
+    let dealt = |attesting| proof(attesting, |a| a.dealt_into = vec![new.id()]);
+    let moved = |attesting| proof(attesting, |a| a.policy = Some(new.id()));
+    assert_eq!(level(proof(2, |_| {})), Unreadable, "the key was never dealt");
+    assert_eq!([dealt(2), moved(2)].map(level), [Hidden; 2], "c2 and c3 can open it");
+    assert_eq!([dealt(3), moved(3)].map(level), [Unreadable; 2]);
+    let mut unreported = dealt(2);
+    assert_eq!(verify(&unreported).unwrap().level, Hidden);
+    unreported.attestations[0].dealt_into.clear();
+    assert!(matches!(verify(&unreported), Err(DeletionProofError::Signature(_))));
 }
