@@ -195,6 +195,22 @@ pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
     Ok(all)
 }
 
+/// Returns the policies of unmovable keys and of old shares that may still exist.
+///
+/// While any batch has old shares, this names all replaced policies, to avoid reading every batch.
+pub fn policies_with_old_shares(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
+    let unmovable = key_counts(kv)?.into_iter().filter(|(class, _)| class.mark.unmovable);
+    let mut all = BTreeSet::from_iter(unmovable.map(|(class, _)| class.policy));
+    let oldest = rows::scan(kv, &[table::RETIRE_REQUEST], None, 1, |key, _| {
+        Ok(u64::from_be_bytes(tail(key, 1)?))
+    })?;
+    if let Some(&batch) = oldest.first() {
+        all.extend(old_shares(kv, batch)?.unwrap_or_default().policies);
+        all.extend(latest(kv)?.into_iter().flat_map(|job| job.replaced));
+    }
+    Ok(all)
+}
+
 /// Reports the latest move, without what only the leader knows.
 pub fn progress(kv: &dyn KvRead) -> KvResult<MoveProgress> {
     let Some(MoveRow { start, paused, moved, findings, .. }) = latest(kv)? else {

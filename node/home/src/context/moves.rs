@@ -29,7 +29,7 @@ pub struct ActivePolicy {
     consulted: Option<Arc<Policy>>,
     pub margins: Margins,
     pub text: String,
-    /// Other policies that a move has not yet emptied. Their custodians still get statements.
+    /// Other policies under which shares may exist. Their custodians still get statements.
     pub former: Vec<Arc<Policy>>,
     pub lost: BTreeSet<CustodianId>,
 }
@@ -101,6 +101,7 @@ impl Context {
     pub fn update_active_policy(&self) -> Result<()> {
         let (mut active, mut in_use) = (ActivePolicy::of_file(&self.config), BTreeMap::new());
         let (mut previous, mut moved) = (None, 0);
+        let mut unretired = BTreeMap::<PolicyId, Arc<Policy>>::new();
         // A move starts in shard 0, so that shard has the last word.
         for shard in self.shards.iter().rev() {
             let Some(job) = shard.view(state::latest)? else { continue };
@@ -109,6 +110,9 @@ impl Context {
             active.text = if policy.id() == job.to { job.start.text } else { policy.to_string() };
             active.lost = &job.start.lost - &policy.custodians();
             (active.policy, active.margins) = (Arc::new(policy), margins);
+            for id in shard.view(state::policies_with_old_shares)? {
+                unretired.extend(shard.view(|kv| self.policy(kv, &id))?.map(|policy| (id, policy)));
+            }
             for (class, _) in shard.view(state::key_counts)? {
                 if !class.mark.unmovable {
                     in_use.insert(class.policy, self.known_policy(shard, &class.policy)?);
@@ -118,6 +122,14 @@ impl Context {
         in_use.remove(&active.policy.id());
         let previous = previous.filter(|_| moved == 0).and_then(|id| in_use.get(&id).cloned());
         active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
+        for (id, policy) in unretired {
+            // Statements must not wait for a policy whose custodians are gone.
+            let mut left = &policy.custodians() - &active.lost;
+            left.retain(|custodian| self.custodians.descriptor(custodian).is_ok());
+            if id != active.policy.id() && policy.satisfied_by(&left) {
+                in_use.insert(id, policy);
+            }
+        }
         active.former = in_use.into_values().collect();
         *self.active_policy.write() = Arc::new(active);
         Ok(())

@@ -212,3 +212,17 @@ fn no_single_custodian_is_bypassed_or_believed() {
     };
     assert_eq!((newest(new_policy()), newest(policy())), (Some(5), None));
 }
+
+#[test]
+fn the_old_policy_gets_statements_until_its_shares_are_destroyed() {
+    let is_listed =
+        |s: &Scene| state::policies_with_old_shares(&s.shard.kv).unwrap().contains(&policy().id());
+    let mut s = started();
+    assert!(s.switch(s.batch(5, &["br", "ch", "is"])));
+    assert!(s.progress().remaining == 0 && is_listed(&s), "kept for a first read");
+    s.do_move(MoveStep::Proven(s.keys()));
+    s.retire(5, &NEW);
+    assert!(is_listed(&s), "not retired");
+    s.retire(5, &OLD);
+    assert!(!is_listed(&s));
+}
