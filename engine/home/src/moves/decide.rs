@@ -78,6 +78,14 @@ pub fn judge_key<'a>(refusals: impl Iterator<Item = (&'a CustodianId, KeyRefusal
     wait.unwrap_or(KeyVerdict::Without(lacking))
 }
 
+/// Whether a batch may go on without the `accused` dealers.
+///
+/// A complaint is no proof. With false ones, a liar could remove the spare dealers that expose it.
+pub fn may_leave_out(from: &Policy, dealers: &Set, accused: &Set, is_complaint: bool) -> bool {
+    let spare = from.margin_of(&(dealers - accused));
+    !accused.is_disjoint(dealers) && spare.is_some_and(|spare| spare > 0 || !is_complaint)
+}
+
 /// One generation of a key, as readers need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldSplit {

@@ -10,7 +10,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::Command;
 use quorate_home::command::{MoveStep, Reply, SwitchBatch};
-use quorate_home::moves::decide::{KeyVerdict, judge_key};
+use quorate_home::moves::decide::{KeyVerdict, judge_key, may_leave_out};
 use quorate_home::moves::state::{self, MoveRow};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::EpochRow;
@@ -428,8 +428,7 @@ impl<'a> Mover<'a> {
                 }
             }
             let before = transcript(dealt);
-            // With false complaints, a liar could remove the spare dealers that would expose it.
-            let spare_min = if accused.is_some() { 1 } else { 0 };
+            let is_complaint = accused.is_some();
             let (liars, finding) =
                 match (accused, reshare::verify(from, &self.to, &before, &checks)) {
                     (Some(accused), _) => accused,
@@ -440,8 +439,7 @@ impl<'a> Mover<'a> {
                     (None, Err(lie)) => (Set::new(), lie.to_string()),
                 };
             self.report(finding.clone()).await?;
-            let spare = from.margin_of(&(&before.dealers - &liars));
-            if liars.is_disjoint(&before.dealers) || spare < Some(spare_min) {
+            if !may_leave_out(from, &before.dealers, &liars, is_complaint) {
                 return Err(not_done(finding).into());
             }
             dealt.retain(|one| !liars.contains(&one.dealing.custodian));

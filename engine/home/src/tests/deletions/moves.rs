@@ -2,7 +2,7 @@
 
 use super::scene::Scene;
 use crate::command::{Command, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
-use crate::moves::decide::{KeyVerdict, judge_key, newer_split, plan};
+use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
 use crate::moves::state;
 use crate::read;
 use crate::tests::fixtures::*;
@@ -225,4 +225,15 @@ fn the_old_policy_gets_statements_until_its_shares_are_destroyed() {
     assert!(is_listed(&s), "not retired");
     s.retire(5, &OLD);
     assert!(!is_listed(&s));
+}
+
+#[test]
+fn a_complaint_never_removes_the_last_spare_dealer() {
+    let from = policy_of(flat(3, &OLD));
+    let goes_on = |dealers: usize, accused: &str, is_complaint| {
+        may_leave_out(&from, &set(&OLD[..dealers]), &set(&[accused]), is_complaint)
+    };
+    assert!(goes_on(5, "br", true) && !goes_on(4, "br", true));
+    assert!(goes_on(4, "br", false) && !goes_on(3, "br", false), "a proven lie");
+    assert!(!goes_on(5, "sg", true), "it is no dealer, so the check would repeat for ever");
 }
