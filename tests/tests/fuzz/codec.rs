@@ -34,7 +34,9 @@ const ALLOCATION_BYTES_MAX: usize = DECODE_BYTES_MAX + (4 << 20);
 /// A machine's prepared state is copied twice for every input.
 const MACHINE_ITERATIONS: u64 = 60_000;
 
-fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> bool {
+pub(crate) fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    bytes: &[u8],
+) -> bool {
     match decode::<T>("fuzz", 1, bytes) {
         Ok(value) => {
             let again = encode(1, &value);
@@ -49,7 +51,7 @@ fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]
     }
 }
 
-fn target(corpus: Vec<Vec<u8>>, check: fn(&[u8]) -> bool) -> Target {
+pub(crate) fn target(corpus: Vec<Vec<u8>>, check: fn(&[u8]) -> bool) -> Target {
     Target {
         corpus,
         kind: Kind::Binary,
@@ -374,7 +376,7 @@ pub(crate) fn deletion_proof() -> Target {
     }
 }
 
-fn policy() -> Policy {
+pub(crate) fn policy() -> Policy {
     let structure = Structure::Gate {
         threshold: 2,
         children: ["br", "ch", "is"].map(|c| Structure::Leaf(name(c))).into(),

@@ -8,6 +8,7 @@ use quorate_core::policy::{CustodianFacts, Facts, Policy, load};
 use quorate_core::types::{DeploymentId, Structure};
 use quorate_net::config::{ClusterRole, Config, example_custodian, example_home};
 use quorate_net::pki::Authority;
+use quorate_net::pki::bundle::{Bundle, Contents, Purpose};
 use quorate_net::pki::descriptor::{Body, Descriptor, PublicKey};
 use quorate_node::embedded::topology::Topology;
 use quorate_protocol::api::{Append, CreateChat, Edit, PostStatement};
@@ -173,6 +174,26 @@ pub(crate) fn descriptor() -> Target {
             }
             Err(_) => false,
         }
+    })
+}
+
+/// No mutation yields a valid trust bundle other than the signed one.
+pub(crate) fn trust_bundle() -> Target {
+    let mut contents = Contents {
+        purpose: Purpose::Offered,
+        issuer: "ch".into(),
+        issued_ms: 7,
+        members: [].into(),
+    };
+    for (role, id) in [(ClusterRole::Custodian, "ch"), (ClusterRole::Home, "ae")] {
+        let member = Descriptor::from_json(&descriptor_of(role, id), Path::new("d.json"));
+        contents.add(&member.expect("signed")).expect("a new member");
+    }
+    let identity = ed25519_dalek::SigningKey::from_bytes(&[1; 32]);
+    let signed = contents.sign(&identity).expect("valid");
+    let fields = |b: &Bundle| (b.purpose, b.issuer.clone(), b.issued_ms, b.members.clone());
+    target(Kind::Text, vec![signed.to_json()], 10_000, move |bytes| {
+        Bundle::from_json(bytes).inspect(|read| assert_eq!(fields(read), fields(&signed))).is_ok()
     })
 }
 

@@ -115,7 +115,8 @@ impl Contents {
         Ok(changes)
     }
 
-    pub(super) fn sign(self, identity: &SigningKey) -> Result<Bundle, TrustError> {
+    /// Signs the bundle with the issuer's identity key, and validates it.
+    pub fn sign(self, identity: &SigningKey) -> Result<Bundle, TrustError> {
         let signature = hex::encode(identity.sign(&self.signed_bytes()).to_bytes());
         BundleFile { format: FORMAT, bundle: self, signature }.try_into()
     }
