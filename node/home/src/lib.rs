@@ -10,7 +10,7 @@
 //!                                     └─ shard (raft group of `quorate_home`)
 //!  admin::maintenance: lease sweep, outbox delivery, intents left by other leaders
 //!  deletion: replaces keys after deletions, and has custodians destroy the old ones
-//!  moves: has custodians move the shares of all keys to another policy
+//!  data_keys::moves: has custodians move the shares of all keys to another policy
 //! ```
 //!
 //! The module `context` describes the layers. The deterministic logic (state machine, choice of
@@ -19,13 +19,11 @@ mod access;
 mod admin;
 mod client_plane;
 mod context;
-pub mod custodians;
 mod data_keys;
 mod deletion;
 mod error;
 mod events;
 mod forward;
-mod moves;
 mod objects;
 mod operations;
 pub mod shard;
@@ -34,7 +32,7 @@ mod start;
 mod tests;
 
 pub use admin::backup::Backups;
-pub use context::HomeConfig;
+pub use context::{HomeConfig, custodians};
 pub use error::OperationError;
 pub use forward::{Home, OPERATION_MS_MAX, Request as HomeRequest};
 pub use objects::CHUNKS_IN_FLIGHT_MAX;

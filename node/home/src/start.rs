@@ -2,8 +2,8 @@
 
 use crate::access::Access;
 use crate::admin::maintenance::{self, clocks, feeds, journal};
+use crate::context::custodians::Transport;
 use crate::context::{Context, HomeConfig};
-use crate::custodians::Transport;
 use crate::data_keys::{DataKeys, fetch};
 use crate::events::{self, Events};
 use crate::forward::Home;

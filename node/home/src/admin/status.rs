@@ -2,7 +2,7 @@
 
 use crate::admin::maintenance::{clocks, proofs};
 use crate::context::Context;
-use crate::custodians::custodian_node;
+use crate::context::custodians::custodian_node;
 use crate::forward::Home;
 use futures::future::join_all;
 use quorate_authz::RELEASE_AUTHORITY;

@@ -9,12 +9,13 @@
 //! ```
 
 pub mod availability;
+pub mod custodians;
 pub mod leases;
 pub mod locks;
 pub mod moves;
 mod receipts;
 
-use crate::custodians::{AskError, Custodians, Transport};
+use crate::context::custodians::{AskError, Custodians, Transport};
 use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
 use leases::LeasedKey;

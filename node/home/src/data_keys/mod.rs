@@ -5,6 +5,7 @@ pub mod create_epoch;
 mod deleters;
 pub mod deliver_shares;
 pub mod fetch;
+pub mod moves;
 pub mod openings;
 pub mod seal_sessions;
 mod splits;

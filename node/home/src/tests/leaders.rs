@@ -1,6 +1,6 @@
 //! A custodian's leader that no descriptor names yet, over real TLS.
 
-use crate::custodians::Custodians;
+use crate::context::custodians::Custodians;
 use crate::shard::Clock;
 use async_trait::async_trait;
 use bytes::Bytes;

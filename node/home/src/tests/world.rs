@@ -3,7 +3,7 @@
 
 pub use super::accounts::caller;
 use super::accounts::{ANNA, Registry};
-use crate::custodians::Transport;
+use crate::context::custodians::Transport;
 use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Compares this node's clock with the custodians', and repairs entry times that ran ahead.
 
 use crate::context::Context;
-use crate::custodians::custodian_node;
+use crate::context::custodians::custodian_node;
 use crate::shard::{CLOCK_OFF_MS_MAX, Shard, sleep_ms};
 use futures::StreamExt;
 use futures::future::join_all;

@@ -110,7 +110,7 @@ async fn lead_term(cx: &Arc<Parts>, shard: &Shard) {
     let proofs = proofs::prove(cx, shard);
     tokio::join!(
         crate::deletion::run(cx, shard),
-        Box::pin(crate::moves::run(cx, shard)),
+        Box::pin(crate::data_keys::moves::run(cx, shard)),
         closures::apply(cx, shard),
         tidy,
         outboxes,
