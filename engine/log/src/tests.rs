@@ -179,6 +179,7 @@ fn entry_json_is_frozen() {
     let opening = blinds.chat(0, &ChatId([9; 32]));
     entry.chats = vec![HexBytes(opening.commitment())];
     entry.keys = vec![KeyLine {
+        stored_ms: None,
         epoch: None,
         due_ms: None,
         successor: None,

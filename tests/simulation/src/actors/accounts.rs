@@ -39,7 +39,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 pub struct Device {
     pub id: DeviceId,
-    key: SigningKey,
+    pub(super) key: SigningKey,
     revoked: bool,
 }
 
@@ -50,7 +50,7 @@ impl Device {
         let revoked = false;
         Self { id, key, revoked }
     }
-    fn public(&self) -> PublicKey {
+    pub(super) fn public(&self) -> PublicKey {
         PublicKey(self.key.public())
     }
 }
