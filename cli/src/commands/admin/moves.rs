@@ -78,6 +78,7 @@ pub async fn start(
     args: &MoveArgs,
     context: &Context,
 ) -> CommandResult {
+    let changes_policy = !matches!(target, MoveTarget::Refresh);
     let request = MoveRequest {
         id: rand::random(),
         target,
@@ -92,7 +93,10 @@ pub async fn start(
         std::fs::write(path, &plan.policy_file).map_err(|e| Failure::file("write", path, &e))?;
     }
     if !args.yes {
-        remark("Nothing was changed. To start the move, run the command again with --yes.");
+        let first = if plan.obstacles.is_empty() { "" } else { "remove the obstacles and " };
+        remark(format!(
+            "Nothing was changed. To start the move, {first}run the command again with --yes."
+        ));
         return Ok(Exit::Ok);
     }
     if !plan.obstacles.is_empty() {
@@ -104,7 +108,13 @@ pub async fn start(
             "remove these obstacles, then repeat the command",
         ));
     }
-    follow(&home, home.post("/v1/move", &request).await?, !args.no_wait, context).await
+    let progress: MoveProgress = home.post("/v1/move", &request).await?;
+    if changes_policy && !context.output.json {
+        remark(
+            "Started the move. Afterwards, install the new policy.toml and make a backup: see docs/operations/replace.md.",
+        );
+    }
+    follow(&home, progress, !args.no_wait, context).await
 }
 
 async fn follow(

@@ -3,7 +3,7 @@
 use super::sample;
 use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
 use crate::commands::Context;
-use crate::output::{table, time};
+use crate::output::{remark, table, time};
 use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -42,7 +42,10 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     let backups = target.backups().await?;
     if args.list {
         let rows = backups.iter().map(|at_ms| [at_ms.to_string(), time(*at_ms)]);
-        return context.done(&backups, || table(["backup", "time"], rows));
+        return context.done(&backups, || match backups.is_empty() {
+            true => format!("Found no backup in {}/{}.", target.bucket, target.folder),
+            false => table(["backup", "time"], rows),
+        });
     }
     let Some(&at_ms) = args.backup.map_or(backups.last(), |id| backups.get(&id)) else {
         let what = format!("found no such backup in {}/{}", target.bucket, target.folder);
@@ -50,7 +53,7 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
             Exit::Conflict,
             "not_found",
             what,
-            "check the target with --list",
+            "name the same target as for `quorate home backup`; --list shows its backups",
         ));
     };
     let manifest = target.manifest(at_ms).await?;
@@ -79,6 +82,11 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
             )
         },
     )?;
+    if !context.output.json {
+        remark(
+            "Before you let users in, check that `quorate status` shows today's policy: see docs/operations/restore.md.",
+        );
+    }
     Ok(match sample {
         Some(sample) if !sample.failures.is_empty() => Exit::Failed,
         _ if chats > 0 => Exit::Partial,
