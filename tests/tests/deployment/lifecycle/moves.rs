@@ -315,10 +315,18 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     wait_for(&world, |p| p.unproven == 0 && is_finished(p));
 
     world.d.kill(&node(HOME, 1));
-    shell.run("replace#install-the-new-policy");
-    sh(&shell, "rm -r ae/node-1/data; quorate trust remove ae sg");
+    sh(&shell, "rm -r ae/node-1/data");
     start(&mut world, &[]);
-    sh(&shell, "quorate home restore before");
+    let refused = eventually(WAIT, || {
+        let ran = shell.execute("quorate home restore before");
+        assert_ne!(ran.code, Some(0), "{ran:?}");
+        ensure!(ran.err.contains("policy.toml is from before a move"), "{ran:?}");
+        Ok(())
+    });
+    refused.unwrap();
+    shell.run("replace#install-the-new-policy");
+    restart(&mut world, HOME, &[]);
+    until(|| shell.execute("quorate home restore before").code == Some(0));
     read_all(&world, &chats, &[]);
     shell.run_until("replace#refresh-all-shares", "Finished: moved 1 keys");
     read_all(&world, &chats, &["is", "nz"]);

@@ -12,13 +12,21 @@ use quorate_core::types::{ChatId, WallMs};
 use quorate_home::backup::compare::{self, Answers, Comparison};
 use quorate_home::backup::{losses, restore_row};
 use quorate_home::command::{BackupStep, RestoreStep};
+use quorate_home::moves::state::next_splits;
+use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_home::rows::KvResult;
 use quorate_protocol::backup::{Binary, CHATS_PER_PAGE, ChunkName, HeldChats, RestoreRequest};
-use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest,
+};
+use quorate_protocol::reshare::{Holding, ReshareReply};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const ANSWER_MS_MAX: u64 = 10_000;
+/// Key splits of each shard that are searched for keys under the policy file.
+const SAMPLED_SPLITS_MAX: usize = 16_384;
 
 pub struct Restore<'a> {
     pub home: &'a Home,
@@ -124,6 +132,40 @@ impl Restore<'_> {
         Err(no_quorum(policy, answered, silent).into())
     }
 
+    /// Fails if keys have moved away from the policy in this node's file.
+    ///
+    /// It samples each shard's first keys, because a move begins with them. Only a report of a
+    /// blocking set counts: such a set could also stop the restore by not answering.
+    async fn check_policy_file(&self) -> Result<()> {
+        let policy = &self.home.parts.config.policy;
+        let own = policy.id();
+        let samples = self.read_all(|kv| {
+            let splits = next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX)?.into_iter();
+            let live = splits.filter(|(_, row)| row.policy == own && !row.ended);
+            let keys = live.map(|(key, _)| KeyRef { chat: key.chat, key_id: key.key_id });
+            Ok(Vec::from_iter(keys.take(KEYS_PER_REQUEST_MAX)))
+        })?;
+        for keys in samples {
+            if keys.is_empty() {
+                continue;
+            }
+            let request = CustodianRequest::Reshare(Box::new(ReshareRequest::Holdings(keys)));
+            let mut answers = self.ask(&request, read_holdings).await?;
+            answers.retain(|_, keys| {
+                let mut newest = keys.iter().flatten().filter_map(|held| held.shares.last());
+                newest.any(|(_, under, _)| *under != own)
+            });
+            let witnesses = BTreeSet::from_iter(answers.into_keys());
+            if !policy.satisfied_by(&(&policy.custodians() - &witnesses)) {
+                return Err(invalid(format!(
+                    "policy.toml is from before a move: {} hold newer shares under another policy; install today's policy.toml and trust/ on all nodes, restart them, and run the restore again",
+                    join_names(&witnesses)
+                )));
+            }
+        }
+        Ok(())
+    }
+
     async fn compare_page(
         &self,
         after: Option<ChatId>,
@@ -135,6 +177,7 @@ impl Restore<'_> {
                 cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
             )
             .await;
+            self.check_policy_file().await?;
         }
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
@@ -171,4 +214,9 @@ impl Restore<'_> {
             }
         }
     }
+}
+
+fn read_holdings(reply: CustodianReply) -> Option<Vec<Option<Holding>>> {
+    let CustodianReply::Reshare(reply) = reply else { return None };
+    if let ReshareReply::Holdings { keys, .. } = *reply { Some(keys) } else { None }
 }
