@@ -328,6 +328,8 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     restart(&mut world, HOME, &[]);
     until(|| shell.execute("quorate home restore before").code == Some(0));
     read_all(&world, &chats, &[]);
+    // The replaced custodian runs, is still trusted, and has not approved the new policy.
+    restart(&mut world, "sg", &[]);
     shell.run_until("replace#refresh-all-shares", "Finished: moved 1 keys");
     read_all(&world, &chats, &["is", "nz"]);
 }

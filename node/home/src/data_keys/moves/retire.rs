@@ -8,8 +8,9 @@ use quorate_core::types::CustodianId;
 use quorate_home::command::{MoveStep, RetireAnswer};
 use quorate_home::moves::state::{self, retire_queue, retire_request};
 use quorate_home::{BATCH_ITEMS_MAX, Command};
-use quorate_protocol::peer::ReshareRequest;
+use quorate_protocol::peer::{KeyRef, ReshareRequest};
 use quorate_protocol::reshare::{Generation, MoveRefusal, ReshareReply};
+use std::collections::BTreeSet;
 
 /// Pause between two looks for new batches.
 const POLL_MS: u64 = 250;
@@ -112,7 +113,7 @@ async fn retire_all(
     record(shard, answers).await.is_ok() && is_complete
 }
 
-/// Returns the attested answer, and whether the custodian kept only what the home still needs.
+/// Returns the answer, and whether the custodian kept only what the home still needs.
 async fn retire(
     cx: &Context,
     shard: &Shard,
@@ -123,6 +124,10 @@ async fn retire(
     let request = request.ok_or_else(|| not_done("the batch is finished"))?;
     let (hash, keys, keep) = (request.batch.hash(), request.batch.keys.len(), request.keep.clone());
     let signers = Vec::from_iter(request.confirmations.iter().map(|c| c.custodian.clone()));
+    let is_outside_refresh = request.batch.from == request.batch.to && !signers.contains(id);
+    let refs = Vec::from_iter(
+        request.batch.keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }),
+    );
     let log_key = cx.custodians.log_key(id).unwrap_or_default();
     match cx.ask_reshare(id, ReshareRequest::Retire(request), RETIRE_MS_MAX).await? {
         ReshareReply::Retired(signed)
@@ -139,6 +144,19 @@ async fn retire(
             if signers.contains(&signer) && has_left(cx, &signer) =>
         {
             Ok(((id.clone(), batch, None), true))
+        }
+        // A restored home has lost the attestation from the move that replaced this custodian.
+        ReshareReply::Refused(_) if is_outside_refresh => {
+            match cx.ask_reshare(id, ReshareRequest::Holdings(refs), RETIRE_MS_MAX).await? {
+                ReshareReply::Holdings { keys: held, .. }
+                    if held.len() == keys && held.iter().all(Option::is_none) =>
+                {
+                    Ok(((id.clone(), batch, Some(BTreeSet::new())), true))
+                }
+                _ => Err(not_done(format!(
+                    "it was replaced, and a refresh cannot destroy its shares; give them up with `quorate policy migrate FILE --lost {id}`"
+                ))),
+            }
         }
         ReshareReply::Refused(why) => Err(not_done(why)),
         _ => Err(not_done("invalid attestation")),
