@@ -146,6 +146,10 @@ async fn follow(
     })
 }
 
+fn count_keys(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+}
+
 fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -157,38 +161,45 @@ fn duration(seconds: u64) -> String {
 fn describe_plan(plan: &MovePlan, rate: u32) -> String {
     let line = |label, PlannedPolicy { id, text, keys, fault_tolerance, .. }: &PlannedPolicy| {
         let tolerance = fault_tolerance.map_or("none".into(), |n| n.to_string());
-        format!("{label:<5} {text}: {keys} keys, fault tolerance {tolerance}\n      policy {id}\n")
+        let keys = count_keys(*keys);
+        format!("{label:<5} {text}: {keys}, fault tolerance {tolerance}\n      policy {id}\n")
     };
     let mut text: String = plan.from.iter().map(|from| line("from", from)).collect();
     let time = duration(plan.to.keys.div_ceil(rate.into()));
-    text += &format!("{}time  at least {time}, at {rate} keys a second", line("to", &plan.to));
+    let rate = count_keys(rate.into());
+    text += &format!("{}time  at least {time}, at {rate} a second", line("to", &plan.to));
     text + &list("warnings", plan.warnings.iter()) + &list("obstacles", plan.obstacles.iter())
 }
 
 fn describe(progress: &MoveProgress) -> String {
     let MoveProgress { policy, moved, remaining, unproven, unmovable, .. } = progress;
+    let moved = count_keys(*moved);
     let left = progress.seconds_left.filter(|_| progress.waits_for.is_empty());
     let left = left.map_or_else(String::new, |seconds| format!(", {} left", duration(seconds)));
     let mut text = match progress.state {
         MoveState::None => "No move was started.".to_owned(),
         MoveState::Moving => {
-            format!("Moving to {policy}: {moved} keys moved, {remaining} remaining{left}.")
+            format!("Moving to {policy}: {moved} moved, {remaining} remaining{left}.")
         }
         MoveState::Paused => {
-            format!("Paused the move to {policy}: {moved} keys moved, {remaining} remaining.")
+            format!("Paused the move to {policy}: {moved} moved, {remaining} remaining.")
         }
         MoveState::Retiring => {
-            format!("Moved {moved} keys to {policy}. Old shares are being destroyed.")
+            format!("Moved {moved} to {policy}. Old shares are being destroyed.")
         }
-        MoveState::Finished => format!("Finished: moved {moved} keys to {policy}."),
+        MoveState::Finished => format!("Finished: moved {moved} to {policy}."),
     };
     if *unproven > 0 {
         text += &format!(
-            "\n{unproven} keys moved without redundancy, and keep their old shares until their first read."
+            "\n{} moved without redundancy. Such a key keeps its old shares until its first read.",
+            count_keys(*unproven)
         );
     }
     if *unmovable > 0 {
-        text += &format!("\n{unmovable} keys could not move, and still need their old custodians.");
+        text += &format!(
+            "\n{} could not move, so the old custodians are still needed.",
+            count_keys(*unmovable)
+        );
     }
     if progress.state == MoveState::Finished {
         text += &list("declared lost, so their old shares may still exist", progress.lost.iter());

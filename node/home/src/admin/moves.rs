@@ -174,11 +174,11 @@ pub fn warnings(cx: &Context) -> Vec<String> {
     let mut all = Vec::from_iter(findings.iter().map(|text| format!("moving shares: {text}")));
     if state > MoveState::Finished {
         all.push(format!(
-            "a move of shares is unfinished, with {remaining} keys left: see `quorate move status`"
+            "a move of shares is unfinished (keys left: {remaining}): see `quorate move status`"
         ));
     }
     if unproven > 0 {
-        all.push(format!("{unproven} keys moved without redundancy, and keep their old shares until their first read"));
+        all.push(format!("keys that moved without redundancy, and keep their old shares until their first read: {unproven}"));
     }
     all
 }

@@ -73,6 +73,8 @@ pub struct MoveNotes {
     /// When this leader began to move keys, and how many had moved before. `None` while it does not.
     pub since: Option<(Mono, u64)>,
     pub waits_for: Option<String>,
+    /// Why each custodian last failed to destroy old shares.
+    pub unretired: BTreeMap<CustodianId, String>,
     /// Keys that were opened, and therefore move first.
     pub in_use: NotedKeys,
     /// Keys that moved without redundancy, and opened with their new shares.

@@ -183,7 +183,12 @@ impl LeaderOperation for ReadMove {
         for (policy, count) in current.map(|id| (id, 0)).into_iter().chain(counts) {
             keys.push((leader.known_policy(shard, &policy)?.canonical(), count));
         }
+        let retiring = shard.view(state::retiring)?;
         let notes = leader.move_notes[shard.number as usize].lock();
+        if progress.state == MoveState::Retiring {
+            let reasons = notes.unretired.iter().filter(|(id, _)| retiring.contains(id));
+            progress.waits_for.extend(reasons.map(|(id, why)| format!("{id}: {why}")));
+        }
         if let Some((since, before)) = notes.since.filter(|_| progress.state == MoveState::Moving) {
             let work = progress.remaining.saturating_mul(leader.clock.mono().saturating_sub(since));
             progress.seconds_left = work.checked_div(1_000 * progress.moved.saturating_sub(before));

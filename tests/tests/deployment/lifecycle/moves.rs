@@ -220,7 +220,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     sh(&shell, r#"NAME=sg decide thaw --chat "$FROZEN"; quorate device revoke "$PHONE""#);
     let mut keys = read_all(&world, &chats, &[]);
     delete_first(&world, &chats[0]);
-    assert!(world.quorate(&["status"]).out.contains("unfinished, with 1 keys left"));
+    assert!(world.quorate(&["status"]).out.contains("unfinished (keys left: 1)"));
     shell.run("replace#pause-and-resume/2");
     shell.run("replace#move-the-shares/2");
     shell.run("replace#install-the-new-policy");
@@ -330,6 +330,6 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     read_all(&world, &chats, &[]);
     // The replaced custodian runs, is still trusted, and has not approved the new policy.
     restart(&mut world, "sg", &[]);
-    shell.run_until("replace#refresh-all-shares", "Finished: moved 1 keys");
+    shell.run_until("replace#refresh-all-shares", "Finished: moved 1 key to");
     read_all(&world, &chats, &["is", "nz"]);
 }

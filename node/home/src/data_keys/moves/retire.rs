@@ -20,6 +20,7 @@ const RETIRE_MS_MAX: u64 = 15_000;
 /// Batches whose answers share one command.
 const STEP: usize = 16;
 const IN_FLIGHT_MAX: usize = 4;
+const REASON_CHARS_MAX: usize = 300;
 
 /// Runs until it is cancelled.
 pub async fn run(cx: &Context, shard: &Shard) {
@@ -52,6 +53,12 @@ fn has_left(cx: &Context, id: &CustodianId) -> bool {
         && !cx.active_policy().policy.identities().contains_key(id)
 }
 
+/// Keeps a reason for the progress report. The custodian may have chosen the text.
+fn note_reason(cx: &Context, shard: &Shard, id: &CustodianId, why: &str) {
+    let why = why.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
+    cx.move_notes[shard.number as usize].lock().unretired.insert(id.clone(), why);
+}
+
 async fn record(shard: &Shard, answers: Vec<RetireAnswer>) -> Result<()> {
     if !answers.is_empty() {
         shard.propose(Command::Move(MoveStep::Retired(answers))).await?;
@@ -70,6 +77,7 @@ async fn follow_queue(cx: &Context, shard: &Shard, id: CustodianId) {
         let current = job.as_ref().map(|job| (job.start.id, cx.leases.freezes(&id)));
         if current != circumstances {
             (circumstances, after, repeat_at, pause_ms) = (current, 0, 0, POLL_MS);
+            cx.move_notes[shard.number as usize].lock().unretired.remove(&id);
         }
         let batches =
             job.as_ref().and_then(|_| shard.view(|kv| retire_queue(kv, &id, after, STEP)).ok());
@@ -104,7 +112,8 @@ async fn retire_all(
         match reply {
             Ok((answer, complete)) if complete || !is_lost => answers.push(answer),
             Err(e) if !is_lost => {
-                tracing::warn!(custodian = %id, "old shares were not destroyed: {e}")
+                tracing::warn!(custodian = %id, "old shares were not destroyed: {e}");
+                note_reason(cx, shard, id, &e.to_string());
             }
             _ => answers.push((id.clone(), batch, None)),
         }
@@ -135,6 +144,9 @@ async fn retire(
                 && signed.body.kept.len() <= keys
                 && signed.is_valid(&hash, &log_key) =>
         {
+            if let Some((_, why)) = signed.body.kept.iter().find(|(key, _)| !keep.contains(*key)) {
+                note_reason(cx, shard, id, &why.to_string());
+            }
             let kept = signed.body.kept.into_keys().collect();
             let is_complete = keep.is_superset(&kept);
             Ok(((id.clone(), batch, Some(kept)), is_complete))
