@@ -15,7 +15,9 @@ const FILES_PER_PASS: u64 = 1 << 20;
 /// Returns the number of removed backups.
 pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result<usize> {
     let mut expired = target.backups().await?;
-    let kept = expired.split_off(&newest.at_ms.saturating_sub(keep_days * DAY_MS));
+    // One clock that jumps ahead must not expire all older backups.
+    let now_ms = newest.at_ms.min(quorate_client::now_ms());
+    let kept = expired.split_off(&now_ms.saturating_sub(keep_days * DAY_MS));
     for at_ms in kept.iter().filter(|at_ms| **at_ms > newest.at_ms) {
         remark(format!(
             "warning: backup {at_ms} has a later date, so a restore would prefer it to this one; \
