@@ -38,8 +38,6 @@ const CHATS_AT_ONCE_MIN: usize = 4;
 const ROUND_TARGET: Duration = Duration::from_secs(1);
 /// A chat with more bytes in the file counts as large.
 const SMALL_CHAT_BYTES_MAX: u64 = 64 << 10;
-/// The home verifies a grant, and looks up its chats at the custodians, once for all of them.
-const CHATS_PER_GRANT: usize = 16;
 /// Batches that are read ahead for each chat.
 const BATCHES_AHEAD: usize = 2;
 /// Marks the profile of an archive.
@@ -467,24 +465,10 @@ impl Importer {
         self.each_message(index, update).map(drop)
     }
 
-    /// Returns the chats that share a grant with this one. A service signs a token for each call.
-    fn granted_with(&self, index: Option<usize>) -> Vec<String> {
-        let journal = self.journal.lock();
-        let index = index.filter(|_| self.client.signer().is_some());
-        let group = index
-            .and_then(|i| journal.state.chats.chunks(CHATS_PER_GRANT).nth(i / CHATS_PER_GRANT));
-        group.into_iter().flatten().map(|entry| entry.chat.clone()).collect()
-    }
-
     /// Appends records. `None` stands for one that an earlier run stored with other files.
-    async fn append(
-        &self,
-        chat: &str,
-        index: Option<usize>,
-        body: Bytes,
-    ) -> Result<Vec<Option<Written>>, Failure> {
+    async fn append(&self, chat: &str, body: Bytes) -> Result<Vec<Option<Written>>, Failure> {
         let differs = |e: &ClientError| matches!(e, ClientError::Problem(p) if p.code == "idempotency_mismatch");
-        match self.client.append_raw(chat, &self.granted_with(index), body.clone()).await {
+        match self.client.append_raw(chat, body.clone()).await {
             Err(e) if differs(&e) => {}
             answer => return Ok(answer?.messages.into_iter().map(Some).collect()),
         }
@@ -501,8 +485,7 @@ impl Importer {
 
     /// Sends a batch. Returns how many of its records the home had already.
     async fn send(&self, chat: &str, index: Option<usize>, batch: Batch) -> Result<u64, Failure> {
-        let written =
-            self.append(chat, index, batch.body.into()).await.map_err(|e| self.stopped(e))?;
+        let written = self.append(chat, batch.body.into()).await.map_err(|e| self.stopped(e))?;
         if written.len() as u64 != batch.records {
             let count = format!("{} of {} records", written.len(), batch.records);
             return Err(Failure::bad_answer(format!("chat {chat}: the home acknowledged {count}")));

@@ -98,18 +98,8 @@ impl Client {
     }
 
     /// Appends messages whose JSON is already written: the body of an [`Append`].
-    ///
-    /// The grant also names `others`, so that calls for all of these chats share one.
-    pub async fn append_raw(
-        &self,
-        chat: &str,
-        others: &[String],
-        body: Bytes,
-    ) -> Result<Appended, ClientError> {
-        let chats = others.iter().map(String::as_str).chain([chat]).map(id);
-        let chats = chats.collect::<Result<std::collections::BTreeSet<_>, _>>()?;
-        let (uri, access) =
-            (format!("/v1/chats/{chat}/messages"), Access::write(Vec::from_iter(chats)));
+    pub async fn append_raw(&self, chat: &str, body: Bytes) -> Result<Appended, ClientError> {
+        let (uri, access) = (format!("/v1/chats/{chat}/messages"), Access::write(vec![id(chat)?]));
         let request = Request::new(Method::POST, uri, Some(access));
         let request = Request { body: Some(body), ..request };
         super::decode(&request.uri, &self.send(&request).await?)
