@@ -77,6 +77,7 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
     for shard in 0..manifest.shards.len() as u32 {
         writer.shard(shard, &mut manifest).await?;
     }
+    retention::check_same_home(target, &manifest).await?;
     let Manifest { records, chunks, .. } = manifest;
     let file = target.snapshot(at_ms, SnapshotRequest::Sign(manifest)).await?;
     for copy in COPIES {
