@@ -260,6 +260,7 @@ impl Cluster {
         cluster.watch();
         for group in cluster.groups() {
             let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
+            cluster.spawn(super::group::finish_voter_changes(group.clone()));
             cluster.spawn(partition::watch(group, router, options));
         }
         Ok(cluster)

@@ -450,6 +450,36 @@ impl Group {
     }
 }
 
+/// Completes changes of voters whose caller or leader stopped between their two log entries.
+///
+/// Until then, the group needs a majority of both the old and the new voters.
+pub(super) async fn finish_voter_changes(group: Group) {
+    const CHECK_EVERY: Duration = Duration::from_secs(5);
+    let mut previous = Vec::new();
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let configs: Vec<BTreeSet<NodeId>> = {
+            let receiver = group.raft().metrics();
+            let metrics = receiver.borrow_watched();
+            metrics.membership_config.membership().get_joint_config().to_vec()
+        };
+        let is_stalled = configs.len() > 1 && configs == previous && group.is_leader();
+        let stays = configs.last().is_some_and(|voters| voters.contains(&group.node()));
+        previous = configs;
+        let id = group.id();
+        if is_stalled && stays {
+            tracing::warn!(group = id, "finishing an interrupted change of voters");
+            // An empty change leads to the newer set of voters.
+            let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
+            if let Err(error) = group.raft().change_membership(nobody, false).await {
+                tracing::warn!(group = id, "cannot finish the change of voters: {error}");
+            }
+        } else if is_stalled {
+            tracing::warn!(group = id, "this node is half removed; repeat `cluster remove-node`");
+        }
+    }
+}
+
 fn watch_leadership(node: NodeId, mut metrics: Metrics) -> watch::Receiver<Leadership> {
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {
