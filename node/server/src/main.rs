@@ -1,5 +1,7 @@
 //! `quorate-node` runs one node of a home or a custodian.
 
+mod log_throttle;
+
 use clap::{Parser, Subcommand};
 use quorate_net::config::Config;
 use quorate_net::{logging, tasks};
@@ -11,6 +13,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
@@ -80,6 +84,8 @@ fn main() -> ExitCode {
         .with_env_filter(filter)
         .with_writer(|| logging::LogWriter)
         .with_ansi(false)
+        .finish()
+        .with(log_throttle::LogThrottle::default())
         .init();
     if !quorate_net::disable_core_dumps() {
         tracing::warn!("cannot disable core files; they may contain messages");
