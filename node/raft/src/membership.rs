@@ -161,6 +161,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Checks whether `node` answers now.
+    pub async fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.node() || self.0.router.identify(node).await.is_ok()
+    }
+
     /// Raft cannot cancel a change of voters, and commits nothing until most new voters answer.
     async fn check_majority_without(
         &self,

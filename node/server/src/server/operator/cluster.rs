@@ -63,6 +63,9 @@ pub async fn transfer_leader(node: ThisNode, body: Body<TransferLeader>) -> Repl
         let detail = format!("node {to} is not a voter; the voters are {}", voters.join(", "));
         return Err(problem::INVALID.because(detail));
     }
+    if !node.cluster.is_reachable(to).await {
+        return Err(problem::REFUSED.because(format!("node {to} does not answer; start it first")));
+    }
     group.transfer_to(to).await.map_err(|e| problem::REFUSED.because(e))?;
     let mut leadership = group.leadership();
     let elected = leadership.wait_for(|l| l.leader == Some(to));
