@@ -76,7 +76,7 @@ impl Bucket {
         let trimmed = url.trim_end_matches('/');
         let backend: Arc<dyn Backend> = match trimmed.strip_prefix("s3://") {
             Some(location) if is_name(location) => Arc::new(s3::S3::open(location, access)?),
-            None if !url.contains("://") && !url.is_empty() => {
+            None if !url.contains("://") && !url.starts_with("s3:") && !url.is_empty() => {
                 Arc::new(directory::Directory::new(url))
             }
             // The URL is not repeated, because it may contain a password.
