@@ -136,6 +136,15 @@ fn accepted(dir: &Path) -> Result<Bundle, Failure> {
 }
 
 fn accept(own: &Entity, draft: Contents) -> Result<(), Failure> {
+    let before = own.accepted().map(|bundle| bundle.members.clone()).unwrap_or_default();
+    for (name, member) in before.iter().filter(|(name, _)| !draft.members.contains_key(*name)) {
+        if member.descriptor.role.to_string() == "custodian" {
+            remark(format!(
+                "warning: home nodes do not start while their policy.toml names {name}; \
+                 if its shares have not moved, trust it again"
+            ));
+        }
+    }
     warn_skipped(&own.accept(draft).map_err(failed)?, "run `quorate trust push`");
     Ok(())
 }
