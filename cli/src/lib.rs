@@ -23,16 +23,18 @@ mod progress;
 pub mod sample;
 pub mod telegram;
 
-use clap::Parser;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use commands::{Cli, Context};
 use quorate_client::exit;
 use quorate_net::logging::{self, LogWriter};
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 /// Runs the program on its own command line.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let arguments = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|e| e.exit());
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
     // Tests may have installed a subscriber already.
@@ -40,6 +42,7 @@ pub fn main() -> ExitCode {
     let json = cli.global.json;
     let result =
         tokio::runtime::Runtime::new().map_err(exit::Failure::internal).and_then(|runtime| {
+            protect_keys(&arguments)?;
             let result = runtime.block_on(cli.command.run(&Context::new(cli.global)));
             runtime.shutdown_background();
             result
@@ -51,4 +54,23 @@ pub fn main() -> ExitCode {
         e.exit
     });
     ExitCode::from(exit as u8)
+}
+
+/// Refuses an `--out` that names an existing key file, because most commands replace their output.
+fn protect_keys(arguments: &ArgMatches) -> Result<(), exit::Failure> {
+    let mut outputs =
+        arguments.try_get_raw("out").ok().flatten().into_iter().flatten().map(Path::new);
+    if let Some(key) =
+        outputs.find(|path| path.extension().is_some_and(|e| e == "key") && path.exists())
+    {
+        let what =
+            format!("cannot write {}: it exists, and a key is never overwritten", key.display());
+        return Err(exit::Failure::new(
+            exit::Exit::Failed,
+            "file",
+            what,
+            "name another file, or move that one away",
+        ));
+    }
+    arguments.subcommand().map_or(Ok(()), |(_, inner)| protect_keys(inner))
 }

@@ -57,6 +57,15 @@ fn quorate(deployment: &Path, args: &[&str]) -> Said {
 }
 
 #[test]
+fn an_output_never_replaces_a_key() {
+    let shell = Shell::new();
+    let key = shell.dir.path().join("identity.key");
+    std::fs::write(&key, "secret").unwrap();
+    let (code, _, err) = shell.run(&["custodian", "refresh", "--out", key.to_str().unwrap()]);
+    assert!(code == 1 && err.contains("never overwritten"), "{err}");
+}
+
+#[test]
 fn every_command_explains_itself() {
     fn walk(command: &mut clap::Command, path: &str, leaves: &mut Vec<String>) {
         assert!(command.get_about().is_some(), "{path} has no description");
