@@ -288,6 +288,30 @@ async fn eight_groups_elect_commit_lose_a_node_and_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_leader_finishes_an_interrupted_removal() {
+    let mut w = World::new(3, 1, StoreKind::Memory).await;
+    let nodes = w.start_all().await;
+    propose(&nodes, 0, b"x").await;
+    until("two voters are left", || {
+        nodes.iter().map(|n| n.group(0)).filter(|group| group.is_leader()).any(|leader| {
+            let members = leader.reader().members();
+            let is_done = leader.voters().len() < 3;
+            if !is_done && members.membership().get_joint_config().len() == 1 {
+                // One poll proposes the joint configuration, and nobody proposes the second step.
+                let removal = leader.change(crate::group::Change::Remove(leader.node() % 3 + 1));
+                let _ = futures::FutureExt::now_or_never(removal);
+                std::thread::sleep(Duration::from_secs(1));
+            }
+            is_done
+        })
+    })
+    .await;
+    for n in nodes {
+        n.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_removal_that_would_leave_no_majority_is_refused() {
     let mut w = World::new(3, 1, StoreKind::Memory).await;
     let mut nodes = w.start_all().await;
