@@ -186,8 +186,12 @@ fn labels_are_written_in_one_place() {
         .flat_map(|(path, text)| labels_in(&text).into_iter().map(move |l| (path.clone(), l)))
         .collect();
     assert!(found.len() >= labels::ALL.len(), "the search found only {} labels", found.len());
-    // These two files define their own labels, which must also appear in the table.
-    let also = ["engine/core/src/policy/canonical.rs", "engine/core/src/sharing/commitment.rs"];
+    // These files define their own labels, which must also appear in the table.
+    let also = [
+        "engine/core/src/policy/canonical.rs",
+        "engine/core/src/sharing/commitment.rs",
+        "engine/core/src/sharing/reshare.rs",
+    ];
     none(found.iter().filter(|(path, label)| {
         let known = labels::ALL.iter().any(|(_, l)| l == label);
         !known || !(path == Path::new(TABLE) || also.iter().any(|p| path == Path::new(p)))

@@ -25,7 +25,7 @@ async fn a_share_that_rots_or_goes_on_a_nodes_disk_is_in_its_status() {
         rows.remove(&row(2));
         let damaged = rows.get_mut(&row(3)).unwrap();
         // In the middle of the wrapped bytes: the row is read as before.
-        let at = damaged.len() - 40;
+        let at = damaged.len() - 70;
         damaged[at] ^= 1;
     }
     b.until(|| {
