@@ -1,4 +1,4 @@
-//! Group commit: commands that arrive while batches are in flight form the next batch.
+//! Group commit: commands that arrive while a batch is in flight form the next batch.
 //!
 //! A batch shares one append, one sync and one apply on each node. Each command keeps its own log
 //! entry and reply, so a refused one does not affect the others. There is no timer, so a single
@@ -6,14 +6,11 @@
 
 use crate::error::{OperationError, Result, not_done};
 use crate::shard::ShardGroup;
-use futures::{StreamExt, stream};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// Commands waiting for one shard; more are refused as busy.
 const WAITING_MAX: usize = 8_192;
-/// One batch is applied while the next one is written.
-const IN_FLIGHT_MAX: usize = 2;
 const BATCH_COMMANDS_MAX: usize = 256;
 /// A larger command goes alone, so that raft cannot refuse others for its size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -47,33 +44,22 @@ impl ProposalQueue {
     }
 }
 
-async fn run(group: Arc<dyn ShardGroup>, queue: mpsc::Receiver<QueuedCommand>) {
+async fn run(group: Arc<dyn ShardGroup>, mut queue: mpsc::Receiver<QueuedCommand>) {
     let _task = quorate_net::tasks::essential("proposals");
-    let batches = stream::unfold((queue, Vec::new()), |(mut queue, mut waiting)| async move {
-        Some((next_batch(&mut queue, &mut waiting).await?, (queue, waiting)))
-    });
-    batches.for_each_concurrent(IN_FLIGHT_MAX, |batch| commit(&*group, batch)).await;
-}
-
-/// Takes the next batch. Commands that do not fit stay in `waiting`.
-async fn next_batch(
-    queue: &mut mpsc::Receiver<QueuedCommand>,
-    waiting: &mut Vec<QueuedCommand>,
-) -> Option<Vec<QueuedCommand>> {
-    if waiting.is_empty() {
-        waiting.push(queue.recv().await?);
+    let mut waiting = Vec::new();
+    while !waiting.is_empty() || queue.recv_many(&mut waiting, BATCH_COMMANDS_MAX).await > 0 {
+        // Requests that have already reached this node can still join.
+        tokio::task::yield_now().await;
+        let room = BATCH_COMMANDS_MAX - waiting.len();
+        waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+        let mut bytes = 0;
+        let fitting = waiting.iter().take_while(|command| {
+            bytes += command.bytes.len();
+            bytes <= BATCH_BYTES_MAX
+        });
+        let rest = waiting.split_off(fitting.count().max(1));
+        commit(&*group, std::mem::replace(&mut waiting, rest)).await;
     }
-    // Requests that have already reached this node can still join.
-    tokio::task::yield_now().await;
-    let room = BATCH_COMMANDS_MAX - waiting.len();
-    waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
-    let mut bytes = 0;
-    let fitting = waiting.iter().take_while(|command| {
-        bytes += command.bytes.len();
-        bytes <= BATCH_BYTES_MAX
-    });
-    let rest = waiting.split_off(fitting.count().max(1));
-    Some(std::mem::replace(waiting, rest))
 }
 
 async fn commit(group: &dyn ShardGroup, mut batch: Vec<QueuedCommand>) {
