@@ -291,19 +291,27 @@ impl Directory {
 }
 
 /// Looks up the signer of a chat statement, and has a quorum keep it live until the statement arrives.
+///
+/// Custodians that are `behind` in the chat do not count, because they cannot accept the statement.
 pub async fn reserve_signer(
     cx: &Context,
     account: AccountId,
     device: DeviceId,
     statement: StatementHash,
+    behind: &BTreeSet<CustodianId>,
 ) -> Result<Standing> {
-    let enough = |replies: &LookupReplies| is_decided(&cx.current_policy(), replies, 0);
+    let counted = |mut replies: LookupReplies| {
+        replies.retain(|id, reply| !behind.contains(id) || reply.device.live().is_none());
+        replies
+    };
+    let enough =
+        |replies: &LookupReplies| is_decided(&cx.current_policy(), &counted(replies.clone()), 0);
     // After a slow lookup, the first reservations could end too early.
     for _ in 0..3 {
         let asked = cx.clock.mono();
         let replies =
             look_up(cx, account, device, &[], Some(statement), LOOKUP_MS_MAX, enough).await;
-        let standing = evaluate(cx, &replies, 0)?;
+        let standing = evaluate(cx, &counted(replies), 0)?;
         if cx.clock.mono().saturating_sub(asked) < RESERVATION_MS / 2 {
             return Ok(standing);
         }

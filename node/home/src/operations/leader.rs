@@ -67,7 +67,7 @@ pub struct Parts {
     pub objects: Arc<Objects>,
     pub writers: Arc<Writers>,
     /// Serialises each chat's statements. Holds the number of the newest one that a custodian
-    /// accepted, which can no longer be undone.
+    /// accepted and none refused.
     pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
     /// Serialises each account's statements.
     pub accounts: LockMap<AccountId, (), CHAINS_MAX>,

@@ -7,7 +7,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::membership::{ChatAction, ChatChange, ChatStatement, Invite, MembershipRefusal};
 use quorate_authz::standing::Role;
-use quorate_core::types::{AccountId, StatementHash};
+use quorate_core::types::{AccountId, CustodianId, StatementHash};
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::{Invites, ListInvites, ListMembers, ListedInvite, Member, Members};
@@ -80,6 +80,7 @@ pub async fn reserve_inviter(
     statement: &ChatStatement,
     hash: StatementHash,
     tip: u64,
+    behind: &BTreeSet<CustodianId>,
 ) -> Result<()> {
     if let ChatChange::Join { invite: Some(key), .. } = statement.change
         && statement.number > tip
@@ -88,7 +89,9 @@ pub async fn reserve_inviter(
         // Custodians go by the statement's date, which the joining device chooses.
         let why = if leader.clock.wall() >= invite.limits.expires_ms {
             MembershipRefusal::Invite("has expired")
-        } else if is_revoked(reserve_signer(leader, invite.issuer, invite.device, hash).await)? {
+        } else if is_revoked(
+            reserve_signer(leader, invite.issuer, invite.device, hash, behind).await,
+        )? {
             MembershipRefusal::INVITE_OF_REVOKED_DEVICE
         } else {
             return Ok(());

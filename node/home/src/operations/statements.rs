@@ -65,9 +65,10 @@ impl LeaderOperation for SubmitChatStatement {
         };
         let mut settled = leader.chains.get(chat).lock_owned().await;
         let head = leader.shard.chat(&chat)?.head.head;
+        let mut behind = BTreeSet::new();
         // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
-            settle(leader, &chat, &mut settled).await?;
+            behind = settle(leader, &chat, &mut settled).await?;
             if leader.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
                 let reason = format!("the statement is over {minutes} minutes old; sign it again");
@@ -75,8 +76,8 @@ impl LeaderOperation for SubmitChatStatement {
             }
         }
         let hash = StatementHash(statement.hash());
-        let signer = reserve_signer(leader, s.account, s.device, hash);
-        let inviter = reserve_inviter(leader, &s, hash, head.number);
+        let signer = reserve_signer(leader, s.account, s.device, hash, &behind);
+        let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
         let command = Command::ChatStatement(ChatStatement {
             deployment: leader.config.deployment,
@@ -113,11 +114,17 @@ impl LeaderOperation for SubmitChatStatement {
 }
 
 /// Ensures that a chat's newest statement is either accepted by a custodian or undone.
-async fn settle(leader: &Leader, chat: &ChatId, settled: &mut Option<u64>) -> Result<()> {
+///
+/// Returns the custodians that refuse it, if the others form a quorum.
+async fn settle(
+    leader: &Leader,
+    chat: &ChatId,
+    settled: &mut Option<u64>,
+) -> Result<BTreeSet<CustodianId>> {
     let head = leader.shard.chat(chat)?.head.head;
     // The custodians accepted the genesis before this home did.
     if *settled == Some(head.number) || head.number == 0 {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
     let newest = leader.shard.view(|kv| read::statements(kv, chat, head.number))?;
     let newest =
@@ -125,13 +132,15 @@ async fn settle(leader: &Leader, chat: &ChatId, settled: &mut Option<u64>) -> Re
     let replies = broadcast(leader, ChainId::Chat(*chat), newest).await;
     let undo = UndoStatement { chat: *chat, number: head.number, hash: head.hash };
     conclude(leader, undo, &replies, settled).await?;
-    if *settled == Some(head.number) || replies.refused_by_all().is_some() {
-        return Ok(());
+    if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
+        let (policy, behind) = (leader.current_policy(), replies.lacking());
+        let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
+        return Ok(if is_minority { behind } else { BTreeSet::new() });
     }
     Err(no_quorum(&leader.current_policy(), replies.accepted(), replies.silent).into())
 }
 
-/// Marks a chat's newest statement as settled, or undoes it if every custodian refused it.
+/// Marks a chat's newest statement as settled if nobody refused it, or undoes it if all did.
 async fn conclude(
     leader: &Leader,
     undo: UndoStatement,
@@ -140,7 +149,7 @@ async fn conclude(
 ) -> Result<()> {
     let UndoStatement { chat, number, .. } = undo;
     if replies.is_stored_anywhere() {
-        *settled = Some(number);
+        *settled = replies.lacking().is_empty().then_some(number);
     } else if let Some(why) = replies.refused_by_all() {
         tracing::info!(%chat, number, "undoing a statement that every custodian refused: {why}");
         let (_, reply) = leader.shard.propose(Command::UndoStatement(undo)).await?;
@@ -179,6 +188,15 @@ impl StatementReplies {
     fn is_effective(&self, policy: &Policy) -> bool {
         let accepted: BTreeSet<_> = self.holders().chain(self.accepted()).collect();
         policy.satisfied_by(&accepted) && !policy.satisfied_by(&(&policy.custodians() - &accepted))
+    }
+
+    /// Returns the custodians that answered without storing the statement.
+    fn lacking(&self) -> BTreeSet<CustodianId> {
+        self.refused
+            .iter()
+            .filter(|(_, why)| why.code != UNCONFIRMED)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Whether any custodian has stored the statement, even without signing for it.
