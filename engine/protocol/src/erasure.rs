@@ -50,6 +50,7 @@ pub struct EraseKey {
 
 /// A custodian's answer about one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub enum EraseOutcome {
     Destroyed(Attestation),
     Kept(KeptReason),

@@ -25,6 +25,7 @@ use std::collections::BTreeSet;
 const LISTED_MAX: usize = 4096;
 
 /// What to do with one key.
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum EraseStep {
     /// Nothing changes.
     Answer(EraseOutcome),
