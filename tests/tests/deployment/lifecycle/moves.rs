@@ -328,8 +328,10 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     restart(&mut world, HOME, &[]);
     until(|| shell.execute("quorate home restore before").code == Some(0));
     read_all(&world, &chats, &[]);
-    // The replaced custodian runs, is still trusted, and has not approved the new policy.
+    // The replaced custodian runs, is still trusted, and has approved only the move away from it.
     restart(&mut world, "sg", &[]);
+    world.wait_ready();
+    at_each(&shell, &["sg"], "replace#approve-it");
     shell.run_until("replace#refresh-all-shares", "Finished: moved 1 key to");
     read_all(&world, &chats, &["is", "nz"]);
 }
