@@ -30,7 +30,7 @@ use quorate_core::types::{
 };
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::feed::ChangeView;
-use quorate_home::lease::{LeaseLimits, NewLease};
+use quorate_home::lease::{LeaseLimits, LeaseRefusal, NewLease};
 use quorate_home::quorum::NoQuorum;
 use quorate_home::read;
 use quorate_home::rows::Meta;
@@ -242,7 +242,13 @@ impl Context {
         let (key, policy) = (lease.key, lease.policy.clone());
         let leased = self.leases.insert(lease)?.map_err(|why| {
             tracing::info!(key = %key.key_id, "key not leased: {why}");
-            self.why_unavailable(&policy, &key.chat)
+            // One of the releasing custodians has frozen since, but the others still form a quorum.
+            if matches!(why, LeaseRefusal::BeforeFreeze { .. })
+                && policy.satisfied_by(&self.leases.usable(&key.chat))
+            {
+                return not_done(why);
+            }
+            self.why_unavailable(&policy, &key.chat).into()
         })?;
         // Check after inserting: a later switch or change of leader then finds the lease.
         self.check_lease(&key, Some(policy.id())).map(|()| leased)
