@@ -178,14 +178,17 @@ fn distinct(cases: &[Case], prepare: Prepare) -> Result<Vec<(Trace, usize)>, Str
 
 fn run() -> Result<(), String> {
     single_step::stay_on_one_processor();
-    let measured: [(&str, Prepare); 6] = [
+    let mut measured: Vec<(&str, Prepare)> = vec![
         ("split along a structure", prepare_split),
         ("combine along a structure", prepare_combine),
         ("split_bytes", prepare_split_bytes),
         ("combine_bytes", prepare_combine_bytes),
-        ("checksum of parts", prepare_checksum),
         ("commitment_holds", prepare_commitment),
     ];
+    // This takes longer than all others together, so only `tests/nightly.sh exhaustive` runs it.
+    if std::env::var_os("QUORATE_RANDOM_SECRETS").is_some() {
+        measured.push(("checksum of parts", prepare_checksum));
+    }
     let controls: [(&str, Prepare); 2] = [
         ("control: product with an early exit", prepare_leaky_product),
         ("control: comparison with an early exit", prepare_leaky_comparison),
