@@ -135,6 +135,10 @@ pub enum EntryKind {
     MoveRetire,
     /// A step of a move failed its verification. Always refused.
     MoveRefused,
+    /// A freeze was inherited from the custodians in `reason`, who block `from_policy`.
+    MoveFreeze,
+    /// An inherited freeze ended, because the custodians in `reason` satisfy `from_policy`.
+    MoveThaw,
 }
 
 /// What happened to one key.

@@ -229,6 +229,7 @@ impl Run<'_> {
             Command::Release(c) => self.release(draft, c),
             Command::Abandon(c) => self.abandon(draft, c),
             Command::Move(c) => self.move_shares(draft, c),
+            Command::InheritFreeze(c) => self.inherit_freeze(draft, c),
             Command::Erase(c) => self.erase(draft, c),
             Command::ExpireShares(c) => self.expire(draft, *c),
             Command::Freeze(c) => self.freeze(draft, c),

@@ -1,17 +1,18 @@
 //! Records the steps that move shares: dealing, storing a new generation, retiring older ones.
 
+use super::officers::record_scope;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{KeyKind, Move, MoveStep, MovedShare, NewerShare};
+use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare};
 use crate::state::budget::MOVE_BUDGET;
-use crate::state::moves::{MoveError, Route, chains_end, is_same_key};
-use crate::state::rows::{self, DestroyedShare, ShareRow, Tombstone, TombstoneCause};
+use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
+use crate::state::rows::{self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause};
 use crate::state::view::{self, Held};
 use crate::state::{epochs, erasure};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{KeyId, PolicyId};
+use quorate_core::types::{CustodianId, KeyId, PolicyId};
 use quorate_log::{HexBytes, KeyOutcome};
 use quorate_protocol::reshare::{Batch, Generation, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,30 @@ impl Run<'_> {
                 Ok(Effect::NotMoved(why))
             }
         }
+    }
+
+    pub(super) fn inherit_freeze(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &InheritFreeze,
+    ) -> Result<Effect, KvError> {
+        let names = Vec::from_iter(c.by.iter().map(CustodianId::as_str)).join(", ");
+        record_scope(draft, &c.scope);
+        (draft.entry.from_policy, draft.entry.reason) = (Some(c.from), Some(names.clone()));
+        let [_, key] = rows::freeze_keys(&c.scope);
+        if !c.is_frozen {
+            return self.kv.delete(&key).map(|()| Effect::Done);
+        }
+        if !is_source(self.kv, &c.from, draft.time_ms())? {
+            return Ok(draft.refuse("no move from this policy is approved"));
+        }
+        let row = FreezeRow {
+            entry: draft.entry.index,
+            time_ms: draft.time_ms(),
+            origin: FreezeOrigin::Move { from: c.from },
+            reason: format!("inherited in a move from {names}; it ends when they thaw"),
+        };
+        rows::put(self.kv, &key, &row).map(|()| Effect::Done)
     }
 
     fn move_step(&mut self, draft: &mut Draft<'_>, c: &Move) -> Result<Effect, MoveError> {

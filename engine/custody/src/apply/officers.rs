@@ -5,7 +5,7 @@ use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseOpenings, Freeze, Operator};
-use crate::state::rows::{self, FREEZE, FreezeRow, PolicyRow, ROSTER};
+use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{Action, HOLD_MS, MOVE_MS, Roster, ShredKey, ThawScope};
@@ -40,7 +40,7 @@ impl Run<'_> {
     pub(super) fn freeze(&mut self, draft: &mut Draft<'_>, c: &Freeze) -> Result<Effect, KvError> {
         record_operator(draft, &c.operator, &c.reason);
         record_scope(draft, &c.scope);
-        let key = rows::freeze_key(&c.scope);
+        let [key, _] = rows::freeze_keys(&c.scope);
         // An earlier thaw that still waits for cosignatures must not end this freeze.
         let again = self.cancel_waiting(
             |_, act| matches!(act, Action::Thaw { scope } if freeze_scope(scope) == c.scope),
@@ -59,7 +59,7 @@ impl Run<'_> {
         let row = FreezeRow {
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
-            operator: c.operator.clone(),
+            origin: FreezeOrigin::Operator(c.operator.clone()),
             reason: c.reason.clone(),
         };
         rows::put(self.kv, &key, &row)?;
@@ -161,12 +161,13 @@ impl Run<'_> {
             }
             Action::ApproveMove { from, canonical, .. } => {
                 let to = self.policy(draft, act, canonical)?;
-                rows::put(self.kv, &rows::move_key(from, &to.id()), &(draft.time_ms() + MOVE_MS))?;
+                let approval = MoveApproval { end_ms: draft.time_ms() + MOVE_MS, receivers: to.custodians() };
+                rows::put(self.kv, &rows::move_key(from, &to.id()), &approval)?;
                 if to.identities().contains_key(&self.custody.custodian) {
                     self.approve_policy(entry, &to)?;
                 }
             }
-            Action::Thaw { scope } => self.kv.delete(&rows::freeze_key(&freeze_scope(scope)))?,
+            Action::Thaw { scope } => rows::freeze_keys(&freeze_scope(scope)).iter().try_for_each(|key| self.kv.delete(key))?,
             Action::Hold { chat } => {
                 rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
             }

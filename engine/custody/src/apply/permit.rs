@@ -57,7 +57,7 @@ impl Run<'_> {
         }
         let in_effect = match act {
             Action::Thaw { scope } => {
-                self.kv.get(&rows::freeze_key(&freeze_scope(scope)))?.is_none()
+                !crate::state::view::has_freeze(self.kv, &freeze_scope(scope))?
             }
             Action::ApproveAuthority { record } => {
                 self.kv.get(&rows::authority_key(&record.id))?.is_some()

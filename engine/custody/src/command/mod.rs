@@ -16,7 +16,7 @@ use quorate_authz::identity::ENTITY_BYTES_MAX;
 use quorate_authz::officers::Statement;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
-use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, WallMs};
+use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId, WallMs};
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{EntryKind, EntryRandomness, HexBytes, OperatorMark};
 use quorate_protocol::erasure::EraseCause;
@@ -119,6 +119,7 @@ pub enum Command {
     RecoverAlone {
         at_s: u64,
     },
+    InheritFreeze(InheritFreeze),
 }
 
 /// Closes an account for good, if its owner signed that or has been absent for long enough.
@@ -166,6 +167,17 @@ pub struct Freeze {
     pub operator: Operator,
     pub reason: String,
     pub scope: FreezeScope,
+}
+
+/// Begins or ends a freeze that is inherited from the old custodians of a move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InheritFreeze {
+    pub scope: FreezeScope,
+    /// The old policy.
+    pub from: PolicyId,
+    /// Its custodians that reported the state `is_frozen`. The leader checks that they are enough.
+    pub by: BTreeSet<CustodianId>,
+    pub is_frozen: bool,
 }
 
 /// Erases the disclosed fields (salts and values) of earlier log entries.
@@ -240,6 +252,8 @@ impl Command {
             },
             Command::Audits(Audits::ExpireFields) => EntryKind::FieldsExpired,
             Command::Freeze(_) => EntryKind::Freeze,
+            Command::InheritFreeze(c) if c.is_frozen => EntryKind::MoveFreeze,
+            Command::InheritFreeze(_) => EntryKind::MoveThaw,
             Command::AttestKey(_) => EntryKind::AttestKey,
             Command::UseVersion(_) => EntryKind::UseVersion,
             Command::DropVersion(_) => EntryKind::DropVersion,
@@ -310,6 +324,7 @@ impl Command {
                 enveloped(&c.envelope)
             }
             Command::CloseAccount(c) => at_most("custodians", c.agreed.len(), CUSTODIANS_MAX),
+            Command::InheritFreeze(c) => at_most("custodians", c.by.len(), CUSTODIANS_MAX),
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
             Command::KeyEvent(c) => {
                 if let Some(by) = &c.operator {

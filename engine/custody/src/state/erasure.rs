@@ -249,7 +249,7 @@ pub(crate) fn blocked(
         return Ok(Some(KeptReason::Held { until_ms }));
     }
     let frozen =
-        view::is_all_frozen(kv)? || kv.get(&rows::freeze_key(&FreezeScope::Chat(*chat)))?.is_some();
+        view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?;
     Ok(frozen.then_some(KeptReason::Frozen))
 }
 

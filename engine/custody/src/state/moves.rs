@@ -1,7 +1,7 @@
 //! Decides which shares may move. The leader asks before it computes, and `apply` asks again.
 
 use crate::state::erasure::pending;
-use crate::state::rows::{self, CHANGED, MOVE, ShareRow, TombstoneCause};
+use crate::state::rows::{self, CHANGED, MOVE, MoveApproval, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -40,13 +40,21 @@ fn approved_until(
     if from == to {
         return Ok(kv.get(&rows::policy_key(to))?.map(|_| WallMs::MAX));
     }
-    rows::get(kv, &rows::move_key(from, to))
+    Ok(rows::get::<MoveApproval>(kv, &rows::move_key(from, to))?.map(|approval| approval.end_ms))
+}
+
+/// Returns each approved move with its old policy, also after the approval has ended.
+pub(crate) fn approvals(kv: &dyn KvRead) -> Result<Vec<(PolicyId, MoveApproval)>, KvError> {
+    let read = |(key, value): (Vec<u8>, Vec<u8>)| {
+        let from = key[1..].first_chunk().ok_or_else(|| rows::malformed(&key))?;
+        Ok((PolicyId(*from), rows::decode(&value)?))
+    };
+    rows::scan(kv, MOVE, view::LIST_MAX)?.into_iter().map(read).collect()
 }
 
 /// Returns whether the officers approved a move away from `policy` that lasts beyond `at_ms`.
 pub fn is_source(kv: &dyn KvRead, policy: &PolicyId, at_ms: WallMs) -> Result<bool, KvError> {
-    let approvals = rows::scan_pairs(kv, MOVE, &policy.0, view::LIST_MAX)?;
-    approvals.iter().try_fold(false, |any, (_, end)| Ok(any || at_ms < rows::decode(end)?))
+    Ok(approvals(kv)?.iter().any(|(from, approval)| from == policy && at_ms < approval.end_ms))
 }
 
 /// Returns the log index after the newest statement of any account or chat.

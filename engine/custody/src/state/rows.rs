@@ -110,7 +110,7 @@ tables! {
     // Time, account → nothing, or the chat at which its closing continues.
     CLOSES = 0x7b "closing-time",
     ANNOUNCED = 0x7c "announced-change",
-    // Old policy, new policy → the end of the approval.
+    // Old policy, new policy → `MoveApproval`.
     MOVE = 0x80 "approved-move",
 }
 
@@ -235,8 +235,22 @@ pub struct Tombstone {
 pub struct FreezeRow {
     pub entry: u64,
     pub time_ms: WallMs,
-    pub operator: Operator,
+    pub origin: FreezeOrigin,
     pub reason: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FreezeOrigin {
+    Operator(Operator),
+    /// It was inherited from a blocking set of this policy.
+    Move { from: PolicyId },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MoveApproval {
+    pub(crate) end_ms: WallMs,
+    /// The custodians of the new policy.
+    pub(crate) receivers: BTreeSet<CustodianId>,
 }
 
 /// Binds a request id to the contents of its request.
@@ -463,17 +477,18 @@ pub fn home_entities(kv: &dyn KvRead) -> Result<BTreeMap<HomeId, String>, KvErro
     found.iter().map(|(k, v)| Ok((id(k).ok_or_else(|| malformed(k))?, decode(v)?))).collect()
 }
 
-pub(crate) fn freeze_key(scope: &FreezeScope) -> Vec<u8> {
+/// Returns the key of an operator's freeze, and that of an inherited one.
+pub(crate) fn freeze_keys(scope: &FreezeScope) -> [Vec<u8>; 2] {
     match scope {
-        FreezeScope::All => vec![FREEZE, 0],
-        FreezeScope::Chat(chat) => keyed(FREEZE, &[&[1], &chat.0]),
+        FreezeScope::All => [0, 2].map(|tag| vec![FREEZE, tag]),
+        FreezeScope::Chat(chat) => [1, 3].map(|tag| keyed(FREEZE, &[&[tag], &chat.0])),
     }
 }
 
 pub(crate) fn freeze_scope(key: &[u8]) -> Result<FreezeScope, KvError> {
     match key {
-        [FREEZE, 0] => Ok(FreezeScope::All),
-        [FREEZE, 1, ..] => Ok(FreezeScope::Chat(ChatId(suffix(key, 2)?))),
+        [FREEZE, 0 | 2] => Ok(FreezeScope::All),
+        [FREEZE, 1 | 3, ..] => Ok(FreezeScope::Chat(ChatId(suffix(key, 2)?))),
         _ => Err(malformed(key)),
     }
 }

@@ -200,9 +200,15 @@ pub fn sealing_statement(kv: &dyn KvRead) -> Result<Option<SealingKeyStatement>,
     Ok(row.filter(|r| r.state == VersionState::InUse).and_then(|r| r.statement))
 }
 
-/// Returns whether everything is frozen, by an operator or after a rollback.
+/// Returns whether exactly this scope has a freeze, be it an operator's or an inherited one.
+pub(crate) fn has_freeze(kv: &dyn KvRead, scope: &FreezeScope) -> Result<bool, KvError> {
+    let [own, inherited] = rows::freeze_keys(scope);
+    Ok(kv.get(&own)?.is_some() || kv.get(&inherited)?.is_some())
+}
+
+/// Returns whether everything is frozen, by a freeze or after a rollback.
 pub(crate) fn is_all_frozen(kv: &dyn KvRead) -> Result<bool, KvError> {
-    Ok(kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some()
+    Ok(has_freeze(kv, &FreezeScope::All)?
         || lost(kv)?.is_some_and(|lost| lost.closed.is_some()))
 }
 
@@ -219,9 +225,9 @@ pub(crate) fn frozen_among(
     if rows::scan(kv, FREEZE, 1)?.is_empty() || planted("freeze-unchecked") {
         return Ok(frozen);
     }
-    let all = kv.get(&rows::freeze_key(&FreezeScope::All))?.is_some();
+    let all = has_freeze(kv, &FreezeScope::All)?;
     for chat in chats.collect::<BTreeSet<_>>() {
-        if all || kv.get(&rows::freeze_key(&FreezeScope::Chat(chat)))?.is_some() {
+        if all || has_freeze(kv, &FreezeScope::Chat(chat))? {
             frozen.insert(chat);
         }
     }

@@ -175,7 +175,7 @@ pub struct OperatorReply {
     pub entry: Option<u64>,
     /// The raft index at which it was committed.
     pub index: Option<u64>,
-    /// Describes the missing cosignatures. Absent if the change is in effect and confirmed.
+    /// Describes what other custodians have not done yet. Absent once the change is confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
 }

@@ -95,6 +95,8 @@ impl Narrator {
             }
             K::AccountClosed => format!("closed {account} for good, as agreed by {reason}"),
             K::Freeze => format!("{operator} froze {chats}"),
+            K::MoveFreeze => format!("inherited the freeze of {chats} from {reason} in a move"),
+            K::MoveThaw => format!("ended the inherited freeze of {chats}, not frozen at {reason}"),
             K::AttestKey => format!("node {node} stored {key}"),
             K::UseVersion => format!("began to use {key}"),
             K::DropVersion => format!("retired {key}"),

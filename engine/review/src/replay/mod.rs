@@ -243,6 +243,11 @@ impl Replay {
                 self.change(entry, format!("froze {scope}"));
                 self.freeze(entry, &fields, true);
             }
+            EntryKind::MoveFreeze | EntryKind::MoveThaw => {
+                let verb = if entry.kind == EntryKind::MoveFreeze { "began" } else { "ended" };
+                let by = list(&entry.reason);
+                self.change(entry, format!("{verb} an inherited freeze, on the reports of {by}"));
+            }
             EntryKind::Order => {
                 if let Some(id) = entry.order {
                     self.orders.insert(id, OrderState::received(entry, &fields));

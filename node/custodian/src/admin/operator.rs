@@ -23,7 +23,7 @@ pub struct Recorded<T = ()> {
     /// `false` if the state was already as requested.
     pub changed: bool,
     pub value: T,
-    /// Describes the cosignatures that are still missing, if any.
+    /// Describes the answers of other custodians that are still missing, if any.
     pub waits: Option<String>,
 }
 
@@ -137,8 +137,9 @@ impl Custodian {
     ) -> Result<Recorded, OperatorProblem> {
         let recorded = self.record(Command::Freeze(Freeze { operator, reason, scope })).await?;
         self.0.gate.confirmed(recorded.position.term).await;
-        let waits = self.cosigned_entry(recorded.entry).await;
-        Ok(recorded.with((), waits))
+        let (cosigners, heirs) = tokio::join!(self.cosigned_entry(recorded.entry), self.tell_heirs());
+        let waits = [cosigners, heirs.unwrap_or_else(|e| Some(e.to_string()))].into_iter().flatten();
+        Ok(recorded.with((), waits.reduce(|first, second| format!("{first}; {second}"))))
     }
 
     /// Starts using the next version of a key, and returns its number.

@@ -23,7 +23,7 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
-use quorate_custody::ChainTip;
+use quorate_custody::{ChainTip, FreezeReport};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,10 @@ pub enum ExchangeRequest {
     Endorsed,
     /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
     DueToClose(Vec<AccountId>),
+    /// Asks for the receiver's freezes.
+    Freezes,
+    /// Tells a new custodian of a move about a new freeze.
+    Froze(FreezeReport),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +87,9 @@ pub enum ExchangeReply {
     /// The hash of the endorsed appointment.
     Endorsed(Option<[u8; 32]>),
     DueToClose(Vec<AccountId>),
+    /// `None` unless the officers approved a move to the caller.
+    Freezes(Option<FreezeReport>),
+    Done,
 }
 
 impl Exchange {
@@ -196,6 +203,17 @@ impl Custodian {
                 self.0.consensus.read_index().await?;
                 ExchangeReply::DueToClose(self.due_among(accounts)?)
             }
+            ExchangeRequest::Freezes => {
+                self.0.consensus.read_index().await?;
+                let heirs = self.view(|kv| quorate_custody::heirs(kv, 0))?;
+                let may_know = heirs.iter().any(|heir| heir.as_str() == from.cluster);
+                let report = may_know.then(|| self.view(quorate_custody::freeze_report));
+                ExchangeReply::Freezes(report.transpose()?)
+            }
+            ExchangeRequest::Froze(report) => {
+                let caller = CustodianId::new(&from.cluster).map_err(busy)?;
+                self.take_freeze_report(caller, report).await.map(|()| ExchangeReply::Done)?
+            }
             ExchangeRequest::Endorsed => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
                 ExchangeReply::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
@@ -242,7 +260,11 @@ impl Custodian {
     /// Polls every peer once and catches up with the reported tips.
     pub(crate) async fn exchange_round(&self) {
         let others = self.approved_peers();
-        let asked = join_all(others.iter().map(|n| self.changed(n))).await;
+        let asked = join_all(others.iter().map(|n| self.changed(n)));
+        let (asked, freezes) = tokio::join!(asked, self.poll_freezes(&others));
+        if let Err(e) = freezes {
+            tracing::debug!("could not update the inherited freezes: {e}");
+        }
         let mut tips = Tips::new();
         for (other, reported) in others.iter().zip(asked) {
             for head in reported {

@@ -1,8 +1,9 @@
-//! Signed statements about accounts and chats, and their exchange between custodians.
+//! Signed statements about accounts and chats, and what custodians exchange with each other.
 
 mod accounts;
 mod branches;
 pub(crate) mod chains;
 pub(crate) mod closing;
 pub(crate) mod exchange;
+mod inherited_freezes;
 pub(crate) mod reservations;
