@@ -107,15 +107,17 @@ async fn request(
 ) {
     let Some(first) = shares.first() else { return };
     let (session, shard) = (first.session.clone(), first.shard);
+    // An opening and the outbox may both send a share, but a request must name each key once.
+    let items = BTreeMap::from_iter(shares.iter().map(|p| (p.item.key_id, &p.item)));
     let request = CustodianRequest::Store(StoreRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         session: (*session).clone(),
-        items: shares.iter().map(|p| p.item.clone()).collect(),
+        items: items.values().map(|item| (*item).clone()).collect(),
     });
     let reply = cx.custodians.ask(custodian, &request, STORE_MS_MAX).await;
     let outcomes = match reply {
-        Ok(CustodianReply::Store(outcomes)) if outcomes.len() == shares.len() => outcomes,
+        Ok(CustodianReply::Store(outcomes)) if outcomes.len() == items.len() => outcomes,
         Ok(_) => return tracing::warn!(%custodian, "unexpected reply to a store request"),
         Err(e) => return tracing::debug!("a share was not delivered: {e}"),
     };
@@ -123,7 +125,9 @@ async fn request(
         cx.custodians.forget_sealing_key(custodian);
         sessions.forget(shard, custodian, &session.id).await;
     }
-    for (share, outcome) in shares.into_iter().zip(outcomes) {
+    let outcomes = BTreeMap::from_iter(items.into_keys().zip(outcomes));
+    for share in shares {
+        let outcome = outcomes[&share.item.key_id];
         if !matches!(outcome, StoreOutcome::Stored | StoreOutcome::AlreadyStored) {
             tracing::warn!(%custodian, key = %share.item.key_id, ?outcome, "a share was refused");
         }
