@@ -1,5 +1,6 @@
 //! The descriptors that a node trusts: its own and those in the trust directory.
 
+use super::bundle::Bundle;
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::FileError;
 use crate::config::ClusterRole;
@@ -226,8 +227,15 @@ impl TrustStore {
         // Record the stamp even after an error, so that the error is reported only once.
         state.1 = stamp;
         let entries = entries?;
+        // A name may have been removed and given to another entity between two reloads.
+        let accepted = Bundle::accepted(dir, &self.own).ok();
         for (id, old) in state.0.iter() {
-            if let Some(new) = entries.get(id) {
+            let is_successor = |new: &Descriptor| {
+                let signed = accepted.as_ref().and_then(|bundle| bundle.members.get(&new.id));
+                new.identity_key != old.descriptor.identity_key
+                    && signed.is_some_and(|member| member.descriptor == *new)
+            };
+            if let Some(new) = entries.get(id).filter(|new| !is_successor(&new.descriptor)) {
                 supersedes(&old.descriptor, &new.descriptor)?;
             }
         }
