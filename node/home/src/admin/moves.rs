@@ -9,6 +9,7 @@ use quorate_core::policy::{NamedPolicy, Policy, load};
 use quorate_core::types::CustodianId;
 use quorate_home::command::{MoveStep, SetPolicy, StartMove};
 use quorate_home::moves::{decide, state};
+use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::moves::{
@@ -78,8 +79,16 @@ impl Home {
             .map(|(bytes, keys)| Ok((Policy::from_canonical(bytes).map_err(not_done)?, keys)));
         let from = from.collect::<Result<Vec<_>>>()?;
         let involved = BTreeSet::from_iter(from.iter().flat_map(|(policy, _)| policy.custodians()));
+        let trusted = cx.transport.custodians().into_keys().collect();
+        let known = &(&involved | &trusted) | &first.progress.lost;
+        if let Some(unknown) = lost.difference(&known).next() {
+            let known = join_names(&known);
+            return Err(
+                invalid(format!("{unknown} cannot be lost: the custodians are {known}")).into()
+            );
+        }
         let mut lost = &lost | &(&first.progress.lost - &to.custodians());
-        lost.extend(&involved - &cx.transport.custodians().into_keys().collect());
+        lost.extend(&involved - &trusted);
         let mut plan = decide::plan(&from, to, &lost, lower_fault_tolerance);
         let mut questions = Vec::new();
         for (from, _) in from.iter().filter(|(_, keys)| *keys > 0 || plan.to.keys == 0) {
