@@ -28,13 +28,13 @@ pub use leader::{departure::*, moves::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
 pub use state::rows::{
-    AccountRow, CLOSURES, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeOrigin, FreezeRow, HomeRow,
-    LinkRow, PolicyRow, ShareRow, TABLES, Tombstone, TombstoneCause, VersionRow, VersionState,
-    authorities, home_entities as homes,
+    AccountRow, CLOSURES, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeOrigin, FreezeRow,
+    HomeRow, LinkRow, PolicyRow, ShareRow, TABLES, Tombstone, TombstoneCause, VersionRow,
+    VersionState, authorities, home_entities as homes,
 };
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, erasure::*, inherited_freezes::*, inventory::*, memberships::*,
-    moves::*, standings::*, view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, erasure::*, inherited_freezes::*, inventory::*,
+    kept_deletions::*, memberships::*, moves::*, standings::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -587,7 +587,9 @@ pub enum RestoreStep {
     },
     /// Marks an object that lacks a chunk. `Settle` removes it.
     Damaged(ChatId, BlobId),
-    /// Applies later statements that the custodians have.
+    /// Repeats deletions that the lost home carried out after the backup.
+    Deletions(Vec<Envelope>),
+    /// Applies later statements about members that the custodians have.
     Statements(ChatId, DeploymentId, Vec<Envelope>),
     /// Removes the content of an epoch whose key is destroyed.
     DropEpoch(ChatId, EpochNo),

@@ -166,6 +166,8 @@ pub mod table {
     pub const LOSS: u8 = 0xb2;
     /// chat, epoch (4), id of a key that was split after the restored backup → nothing.
     pub const ORPHAN: u8 = 0xb3;
+    /// log index (8), key of a row of [`DELETION`] that a backup may lack → nothing.
+    pub const RECENT_DELETION: u8 = 0xb4;
 }
 
 pub const CLOSURES: ClosureTables = ClosureTables {
@@ -208,6 +210,8 @@ impl Meta {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupState {
+    /// When the first backup began. A restore carries it over.
+    pub first_ms: Option<WallMs>,
     /// When the latest backup began. If set, deletions wait for backups.
     pub begun_ms: Option<WallMs>,
     /// Time and log index of the newest complete backup.

@@ -8,10 +8,11 @@
 //! `quorate` moves the files between the operator plane and the target. See `docs/format.md`.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, WallMs,
+    AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -25,6 +26,8 @@ pub const CHATS_PER_PAGE: usize = 64;
 pub const INVENTORY_KEYS_MAX: usize = 65_536;
 /// Limit for [`Inventory::recent`].
 pub const RECENT_KEYS_MAX: usize = 4096;
+/// Deletion statements in one message between a home and a custodian.
+pub const DELETIONS_PER_PAGE: usize = 64;
 /// Limit for [`FormerDescriptors`].
 pub const FORMER_DESCRIPTORS_MAX: usize = 8;
 
@@ -85,6 +88,8 @@ pub struct Manifest {
     pub level: u32,
     /// The instant that the backup shows. It also names the backup.
     pub at_ms: WallMs,
+    /// When the home's first backup began. It tells a restored home from one that started empty.
+    pub first_ms: WallMs,
     /// The index pages of each shard.
     pub shards: Vec<Vec<PartHash>>,
     pub parts: u64,
@@ -187,7 +192,9 @@ pub struct ChatLoss {
     pub destroyed: u64,
     /// Epochs for which too few custodians confirmed a share. Their content is kept.
     pub unconfirmed_epochs: u64,
-    /// Epochs with a later deletion or edit that had not destroyed the key yet, and is undone.
+    /// Messages that were edited later. They are removed, because the edit deleted their text.
+    pub edited_messages: u64,
+    /// Epochs with a later deletion or edit whose statement the custodians lack. It is undone.
     pub reverted_epochs: u64,
     /// Epochs that began after the backup.
     pub later_epochs: u64,
@@ -195,6 +202,8 @@ pub struct ChatLoss {
     pub deleted_later: bool,
     /// A later change of members could not be applied. Custodians still enforce it.
     pub members_outdated: bool,
+    /// The profile was edited later. A chat needs one, so the old one stays.
+    pub profile_outdated: bool,
 }
 
 /// Asks a custodian what it knows about a chat. Nothing is released.
@@ -225,6 +234,20 @@ pub struct Inventory {
     pub holds_any: bool,
     /// As many as fit into one message.
     pub statements: Vec<Envelope>,
+}
+
+/// The place of a deletion statement in its chat's list, which is the same at every custodian.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeletionCursor {
+    /// The statement's own date.
+    pub at_ms: WallMs,
+    pub hash: StatementHash,
+}
+
+impl DeletionCursor {
+    pub fn of(mandate: &Mandate) -> Self {
+        Self { at_ms: mandate.deletion().at_ms, hash: mandate.id() }
+    }
 }
 
 /// Chats of which a custodian holds a share for the asking home.

@@ -4,7 +4,7 @@
 //! validates a request before it proposes anything. The `home` of a request must match the
 //! certificate of the connection.
 
-use crate::backup::{HeldChats, Inventory, InventoryRequest};
+use crate::backup::{DeletionCursor, HeldChats, Inventory, InventoryRequest};
 use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
@@ -83,6 +83,13 @@ pub enum CustodianRequest {
     HeldChats {
         after: Option<ChatId>,
     },
+    /// Hands over deletion statements that no backup has yet, so that a restore can repeat them.
+    KeepDeletions(Vec<Envelope>),
+    /// Asks for the next page of a chat's kept deletion statements.
+    KeptDeletions {
+        chat: ChatId,
+        after: DeletionCursor,
+    },
 }
 
 /// A step in [moving shares](crate::reshare).
@@ -160,6 +167,10 @@ pub enum CustodianReply {
     Reshare(Box<ReshareReply>),
     Inventory(Inventory),
     HeldChats(HeldChats),
+    /// The valid statements are durable.
+    DeletionsKept,
+    /// In order. An empty page is the end.
+    KeptDeletions(Vec<Envelope>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

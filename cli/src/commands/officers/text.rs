@@ -154,7 +154,8 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             let mut out = format!("accept keys split under policy {}: {tree}", policy.id());
             if let Action::ApproveMove { from, .. } = act {
                 out += &format!("\n    for 90 days, let all keys of policy {from} move to it");
-                out += "\n    meanwhile, freezes that block that policy also bind the new custodians";
+                out +=
+                    "\n    meanwhile, freezes that block that policy also bind the new custodians";
             }
             for (id, d) in members {
                 let blocs: Vec<_> = d.blocs.iter().map(ToString::to_string).collect();

@@ -254,7 +254,10 @@ impl Run<'_> {
             Command::NodeStarted(c) => self.node_started(draft, c),
             Command::CheckPossession(c) => self.check_possession(draft, *c),
             Command::Audits(c) => self.audits(draft, c),
-            Command::Witness(_) | Command::Cosigned(_) => {
+            Command::Witness(_)
+            | Command::Cosigned(_)
+            | Command::KeepDeletions(_)
+            | Command::ForgetDeletions => {
                 Ok(draft.refuse("this command must not have a log entry"))
             }
         }

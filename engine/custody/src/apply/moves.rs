@@ -6,7 +6,9 @@ use crate::command::reply::Effect;
 use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare};
 use crate::state::budget::MOVE_BUDGET;
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
-use crate::state::rows::{self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause};
+use crate::state::rows::{
+    self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
+};
 use crate::state::view::{self, Held};
 use crate::state::{epochs, erasure};
 use quorate_authz::orders::StoredEpoch;

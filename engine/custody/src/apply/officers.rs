@@ -161,13 +161,16 @@ impl Run<'_> {
             }
             Action::ApproveMove { from, canonical, .. } => {
                 let to = self.policy(draft, act, canonical)?;
-                let approval = MoveApproval { end_ms: draft.time_ms() + MOVE_MS, receivers: to.custodians() };
+                let approval =
+                    MoveApproval { end_ms: draft.time_ms() + MOVE_MS, receivers: to.custodians() };
                 rows::put(self.kv, &rows::move_key(from, &to.id()), &approval)?;
                 if to.identities().contains_key(&self.custody.custodian) {
                     self.approve_policy(entry, &to)?;
                 }
             }
-            Action::Thaw { scope } => rows::freeze_keys(&freeze_scope(scope)).iter().try_for_each(|key| self.kv.delete(key))?,
+            Action::Thaw { scope } => rows::freeze_keys(&freeze_scope(scope))
+                .iter()
+                .try_for_each(|key| self.kv.delete(key))?,
             Action::Hold { chat } => {
                 rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
             }

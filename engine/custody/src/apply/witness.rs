@@ -36,6 +36,8 @@ impl Run<'_> {
                 self.perform_cosigned(&stamped.blinds, time_ms)?;
                 effect
             }
+            (Ok(()), Command::KeepDeletions(c)) => self.keep_deletions(c, time_ms)?,
+            (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,
             (Ok(()), _) => Effect::Refused { reason: "this command needs a log entry".into() },
         };
         let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };

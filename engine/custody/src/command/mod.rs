@@ -16,9 +16,10 @@ use quorate_authz::identity::ENTITY_BYTES_MAX;
 use quorate_authz::officers::Statement;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
-use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId, WallMs};
+use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, NodeId, PolicyId, WallMs};
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{EntryKind, EntryRandomness, HexBytes, OperatorMark};
+use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
 use rand_core::CryptoRng;
@@ -120,6 +121,17 @@ pub enum Command {
         at_s: u64,
     },
     InheritFreeze(InheritFreeze),
+    KeepDeletions(KeepDeletions),
+    /// Removes kept deletion statements that have expired.
+    ForgetDeletions,
+}
+
+/// Keeps deletion statements for a home's restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepDeletions {
+    /// The leader checks that it is approved.
+    pub home: HomeId,
+    pub statements: Vec<Envelope>,
 }
 
 /// Closes an account for good, if its owner signed that or has been absent for long enough.
@@ -281,7 +293,10 @@ impl Command {
             },
             Command::OrderRelease(_) => EntryKind::OrderRelease,
             Command::MandateRelease(_) => EntryKind::MandateRelease,
-            Command::Witness(_) | Command::Cosigned(_) => return None,
+            Command::Witness(_)
+            | Command::Cosigned(_)
+            | Command::KeepDeletions(_)
+            | Command::ForgetDeletions => return None,
             Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::HeadLost,
             Command::NodeStarted(_) => EntryKind::NodeStarted,
             Command::CheckPossession(_) => EntryKind::Possession,
@@ -313,7 +328,11 @@ impl Command {
             Command::Freeze(c) => signed_off(&c.operator, &c.reason),
             Command::AttestKey(_) | Command::UseVersion(_) | Command::DropVersion(_) => Ok(()),
             Command::Voters(c) => at_most("voters", c.voters.len(), VOTERS_MAX),
-            Command::ExpireShares(_) => Ok(()),
+            Command::ExpireShares(_) | Command::ForgetDeletions => Ok(()),
+            Command::KeepDeletions(c) => {
+                at_most("statements", c.statements.len(), DELETIONS_PER_PAGE)?;
+                c.statements.iter().try_for_each(enveloped)
+            }
             Command::EraseOpenings(c) => {
                 signed_off(&c.operator, &c.reason)?;
                 count("entries", c.entries.len())

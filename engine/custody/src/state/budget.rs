@@ -20,6 +20,9 @@ pub const ABANDON_BUDGET: Budget =
 /// Log entries for one home's requests to erase shares that changed nothing.
 pub const ERASE_REFUSAL_BUDGET: Budget =
     Budget { name: "refused erasures", capacity: 256, per_hour: 64, id: 0x60 };
+/// Deletion statements that one home hands over for a restore.
+pub const KEPT_DELETION_BUDGET: Budget =
+    Budget { name: "kept deletions", capacity: 1 << 20, per_hour: 1 << 20, id: 0x65 };
 /// Steps of moves. Up to 256 keys take three, so this allows 22 million keys an hour.
 pub const MOVE_BUDGET: Budget =
     Budget { name: "moves", capacity: 1 << 16, per_hour: 1 << 18, id: 0x80 };

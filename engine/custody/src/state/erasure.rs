@@ -13,7 +13,7 @@ use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, WallMs};
 use quorate_log::HexBytes;
 use quorate_protocol::erasure::{
     Attestation, ERASE_DELAY_MS, EraseCause, EraseKey, EraseOutcome, KeptReason,
@@ -164,7 +164,12 @@ impl<'a> ErasePlan<'a> {
     ) -> Result<Result<&ValidCause, KeptReason>, KvError> {
         let cause = match (self.cause.take(), &self.command.cause) {
             (Some(known), _) => known,
-            (None, EraseCause::Statement(s)) => self.verify(kv, s)?.map_err(KeptReason::Statement),
+            (None, EraseCause::Statement(s)) => {
+                let shown = (self.deployment, &self.command.home, self.now_ms);
+                verify_deletion(kv, self.standings, shown, s)?
+                    .map(|(mandate, from_epoch)| ValidCause::Statement { mandate, from_epoch })
+                    .map_err(KeptReason::Statement)
+            }
             (None, EraseCause::AccountsClosed) => {
                 let closed = accounts::chat_is_orphaned(kv, &self.command.chat)?;
                 closed.then_some(ValidCause::AccountsClosed).ok_or(KeptReason::NoCause)
@@ -179,36 +184,37 @@ impl<'a> ErasePlan<'a> {
         }
         Ok(cause)
     }
+}
 
-    /// Checks a statement by the rights that its signer has now, or had at its date.
-    fn verify(
-        &self,
-        kv: &dyn KvRead,
-        statement: &Envelope,
-    ) -> Result<Result<ValidCause, MandateRefusal>, KvError> {
-        let (mandate, deployment) = match (Mandate::read(statement), self.deployment) {
-            (Ok(mandate), Some(deployment)) => (Box::new(mandate), deployment),
-            (read, _) => return Ok(Err(read.err().unwrap_or(MandateRefusal::OtherDeployment))),
-        };
-        let d = mandate.deletion();
-        let mut device = self.standings.device(kv, &d.account, &d.device, d.at_ms)?;
-        if device.live().is_none()
-            && let Some(account) = chains::account(kv, &d.account)?
-        {
-            device = account.device_then(&d.device, d.at_ms);
-        }
-        let kind = chains::chat(kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
-        let mut from_epoch =
-            mandate.decide_member(kind, self.standings.member(kv, &d.chat, &d.account)?);
-        if matches!(from_epoch, Err(MandateRefusal::NotMember | MandateRefusal::RoleMissing))
-            && let Some(then) = memberships::former_role(kv, (&d.account, &d.chat), d.at_ms)?
-        {
-            from_epoch = mandate.decide_member(kind, then);
-        }
-        let (home, now_ms) = (&self.command.home, self.now_ms);
-        let valid = mandate.decide_erasure(&MandateContext { deployment, home, device, now_ms });
-        Ok(valid.and(from_epoch).map(|from_epoch| ValidCause::Statement { mandate, from_epoch }))
+/// Checks a statement by the rights that its signer has now, or had at its date.
+///
+/// Returns it with the first epoch that its signer may read.
+pub(crate) fn verify_deletion(
+    kv: &dyn KvRead,
+    standings: &dyn Standings,
+    (deployment, home, now_ms): (Option<&DeploymentId>, &HomeId, WallMs),
+    statement: &Envelope,
+) -> Result<Result<(Box<Mandate>, EpochNo), MandateRefusal>, KvError> {
+    let (mandate, deployment) = match (Mandate::read(statement), deployment) {
+        (Ok(mandate), Some(deployment)) => (Box::new(mandate), deployment),
+        (read, _) => return Ok(Err(read.err().unwrap_or(MandateRefusal::OtherDeployment))),
+    };
+    let d = mandate.deletion();
+    let mut device = standings.device(kv, &d.account, &d.device, d.at_ms)?;
+    if device.live().is_none()
+        && let Some(account) = chains::account(kv, &d.account)?
+    {
+        device = account.device_then(&d.device, d.at_ms);
     }
+    let kind = chains::chat(kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
+    let mut from_epoch = mandate.decide_member(kind, standings.member(kv, &d.chat, &d.account)?);
+    if matches!(from_epoch, Err(MandateRefusal::NotMember | MandateRefusal::RoleMissing))
+        && let Some(then) = memberships::former_role(kv, (&d.account, &d.chat), d.at_ms)?
+    {
+        from_epoch = mandate.decide_member(kind, then);
+    }
+    let valid = mandate.decide_erasure(&MandateContext { deployment, home, device, now_ms });
+    Ok(valid.and(from_epoch).map(|from_epoch| (mandate, from_epoch)))
 }
 
 /// Whether a key was made after the last moment at which a home records this statement.
@@ -248,8 +254,7 @@ pub(crate) fn blocked(
     if let Some(until_ms) = hold(kv, chat, now_ms)? {
         return Ok(Some(KeptReason::Held { until_ms }));
     }
-    let frozen =
-        view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?;
+    let frozen = view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?;
     Ok(frozen.then_some(KeptReason::Frozen))
 }
 

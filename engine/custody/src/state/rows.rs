@@ -104,6 +104,9 @@ tables! {
     FORMER_ROLE = 0x62 "former-role",
     FIELDS_KEPT = 0x63 "first-disclosed-field",
     SWEEP = 0x64 "metadata-sweep",
+    // Home, 0, chat, date, hash → a deletion statement.
+    KEPT_DELETION = 0x65 "kept-deletion",
+    KEPT_DELETION_AGE = 0x66 "kept-deletion-age",
     CLOSED = 0x78 "closed-account",
     SUCCESSION = 0x79 "succession",
     CLOSURE = 0x7a "closing-order",
@@ -243,7 +246,9 @@ pub struct FreezeRow {
 pub enum FreezeOrigin {
     Operator(Operator),
     /// It was inherited from a blocking set of this policy.
-    Move { from: PolicyId },
+    Move {
+        from: PolicyId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

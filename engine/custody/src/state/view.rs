@@ -208,8 +208,7 @@ pub(crate) fn has_freeze(kv: &dyn KvRead, scope: &FreezeScope) -> Result<bool, K
 
 /// Returns whether everything is frozen, by a freeze or after a rollback.
 pub(crate) fn is_all_frozen(kv: &dyn KvRead) -> Result<bool, KvError> {
-    Ok(has_freeze(kv, &FreezeScope::All)?
-        || lost(kv)?.is_some_and(|lost| lost.closed.is_some()))
+    Ok(has_freeze(kv, &FreezeScope::All)? || lost(kv)?.is_some_and(|lost| lost.closed.is_some()))
 }
 
 /// Returns the chats whose shares must not leave.

@@ -1,15 +1,18 @@
 //! Records backups, and builds a shard from one. [`crate::backup`] describes the steps.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::{erasure, rekey, remove};
+use crate::apply::deletions::{Checked, carry_out, erasure, id_of, rekey, remove};
 use crate::apply::{accounts, epochs, members, objects, services};
 use crate::backup::{RestoreRow, restore_row};
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
+use crate::deletion::plan::{self, Plan, Selection};
+use crate::deletion::read::deletion;
 use crate::deletion::rows::epoch_prefix;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::{self, BackupState, KvResult, Meta, table};
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
@@ -24,12 +27,14 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
     let state = &mut cx.meta.backup;
     match step {
         BackupStep::Restore(backup_ms, step) => return restore(cx, backup_ms, step),
-        BackupStep::Begun { at_ms } => state.begun_ms = Some(at_ms),
+        BackupStep::Begun { at_ms } => {
+            (state.begun_ms, state.first_ms) = (Some(at_ms), state.first_ms.or(Some(at_ms)))
+        }
         BackupStep::Completed { at_ms, .. } if state.begun_ms != Some(at_ms) => {
             return Ok(Reply::invalid("another backup has begun meanwhile; run one at a time"));
         }
         BackupStep::Completed { at_ms, index } => state.newest = Some((at_ms, index)),
-        BackupStep::Disable => *state = BackupState::default(),
+        BackupStep::Disable => (state.begun_ms, state.newest) = (None, None),
         BackupStep::EndWaits => erasure::end_backup_waits(cx)?,
     }
     Ok(Reply::Done)
@@ -72,6 +77,11 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Damaged(chat, blob) => {
             cx.kv.put(&rows::object_key(table::RESTORE, &ObjectRef { chat, blob }), &[])?;
         }
+        RestoreStep::Deletions(statements) => {
+            for mandate in statements.iter().filter_map(|statement| Mandate::read(statement).ok()) {
+                repeat_deletion(cx, mandate)?;
+            }
+        }
         RestoreStep::Statements(chat, deployment, statements) => {
             for statement in statements {
                 if !members::adopt(cx, &chat, deployment, statement)? {
@@ -97,7 +107,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
                 services::change(cx, ServiceChange::End { service: service_id(&row.key.public) })?;
             }
             let (begun_ms, newest) = (Some(backup_ms), Some((backup_ms, 0)));
-            cx.meta.backup = BackupState { begun_ms, newest, restoring: false };
+            cx.meta.backup = BackupState { begun_ms, newest, restoring: false, ..cx.meta.backup };
         }
     }
     Ok(Reply::Done)
@@ -113,7 +123,7 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
         cx.meta = Meta {
             time_ms: cx.now.max(saved.time_ms),
             sweep_ms: 0,
-            backup: cx.meta.backup,
+            backup: BackupState { first_ms: saved.backup.first_ms, ..cx.meta.backup },
             ..saved
         };
     }
@@ -146,6 +156,52 @@ fn drop_object(cx: &mut Context<'_>, of: ObjectRef) -> KvResult<u64> {
         Some(_) => remove::remove_object(cx, &of).map(|()| 1),
         None => objects::step(cx, UploadStep::Abandon(of)).map(|_| 0),
     }
+}
+
+/// Carries out a deletion that the lost home accepted, on those of its targets that the backup has.
+///
+/// It is recorded even if there are none. Message ids are used again, and a later restore must not
+/// apply it to the new messages.
+fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
+    let d = mandate.deletion();
+    if cx.chat(&d.chat)?.is_none() || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some() {
+        return Ok(());
+    }
+    let mut plan = Plan::default();
+    match d.what {
+        DeletionScope::Chat => report(cx, &d.chat, &|loss| loss.deleted_later = true)?,
+        DeletionScope::Clear => {}
+        DeletionScope::Me => {
+            let mut selection = Selection::from(d);
+            for (first, last) in std::mem::take(&mut selection.ranges) {
+                let any = read::records(cx.kv, &d.chat, first..last.saturating_add(1), 1)?.pop();
+                selection.ranges.extend(any.map(|_| (first, last)));
+            }
+            plan = plan::plan(cx.kv, &selection)?.unwrap_or_default();
+        }
+        // No text goes to the admin list, because the admins' 48 hours may be over.
+        DeletionScope::Own | DeletionScope::Anyone => d
+            .messages
+            .iter()
+            .try_for_each(|id| remove::remove_message(cx, &d.chat, *id).map(drop))?,
+        DeletionScope::Former if d.messages == [0] => {
+            report(cx, &d.chat, &|loss| loss.profile_outdated = true)?
+        }
+        DeletionScope::Former => {
+            for id in d.messages.iter().filter(|id| **id > 0) {
+                let count = u64::from(remove::remove_message(cx, &d.chat, *id)?.is_some());
+                report(cx, &d.chat, &|loss| loss.edited_messages += count)?;
+            }
+        }
+    }
+    // The lost home's disks may hold more under these keys than the backup does.
+    for epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
+        if read::current_key(cx.kv, &d.chat, *epoch)?.is_some() {
+            cx.count_removal(&d.chat, *epoch, None)?;
+            plan.epochs.insert(*epoch);
+        }
+    }
+    carry_out(cx, Checked { mandate, plan }, false).map(drop)
 }
 
 /// Deletes the first row with this prefix, and returns its key.
@@ -203,7 +259,9 @@ fn settle(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> K
         cx.kv.put(&[&epoch_prefix(table::ORPHAN, &chat, epoch)[..], &key_id.0].concat(), &[])?;
         match read::epoch(cx.kv, &chat, epoch)? {
             None => later.insert(epoch),
-            Some(known) => !known.ended && reverted.insert(epoch),
+            Some(known) => {
+                !known.ended && cx.rekey(&chat, epoch)?.pending.is_none() && reverted.insert(epoch)
+            }
         };
         // Memberships and orders refer to epoch numbers, so none is used twice.
         if row.last.is_none_or(|(last, _)| last < epoch) {

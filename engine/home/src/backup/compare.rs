@@ -3,21 +3,27 @@
 //! Only a report of a blocking set counts. Such a set could withhold the chat's keys anyway.
 
 use crate::command::RestoreStep;
-use crate::deletion::read::record_for;
+use crate::deletion::read::{record_for, rekey};
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
+use quorate_authz::deletion::{MANDATE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, ChatId, CustodianId, DeploymentId, EpochNo, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, StatementHash, WallMs,
+};
 use quorate_protocol::backup::{
-    CHATS_PER_PAGE, HeldChats, INVENTORY_KEYS_MAX, Inventory, InventoryRequest, RECENT_KEYS_MAX,
-    SampledRecord, ShareState,
+    CHATS_PER_PAGE, DELETIONS_PER_PAGE, DeletionCursor, HeldChats, INVENTORY_KEYS_MAX, Inventory,
+    InventoryRequest, RECENT_KEYS_MAX, SampledRecord, ShareState,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Allows for custodians' clocks that are behind the home's.
 const CLOCK_SLACK_MS: u64 = 3600 * 1000;
+
+const LAST_DELETION: DeletionCursor =
+    DeletionCursor { at_ms: WallMs::MAX, hash: StatementHash([0xff; 32]) };
 
 pub type Answers<T> = BTreeMap<CustodianId, T>;
 
@@ -65,12 +71,46 @@ pub fn next_chats(policy: &Policy, own: &[ChatId], answers: &Answers<HeldChats>)
     HeldChats { chats: chats.range(..=until).copied().collect(), until }
 }
 
+/// Returns the cursor before all deletions that a backup may lack.
+pub fn first_deletion(backup_ms: WallMs) -> DeletionCursor {
+    // A home accepts a statement for a day after its date.
+    let at_ms = backup_ms.saturating_sub(MANDATE_LIFE_MS + CLOCK_SLACK_MS);
+    DeletionCursor { at_ms, hash: StatementHash([0; 32]) }
+}
+
+/// Merges the custodians' pages of a chat's deletions after `after`.
+///
+/// Returns the agreed statements in order, and the next cursor unless this was the last page.
+pub fn next_deletions(
+    policy: &Policy,
+    (chat, after): (ChatId, DeletionCursor),
+    answers: &Answers<Vec<Envelope>>,
+) -> (Vec<Envelope>, Option<DeletionCursor>) {
+    let by_cursor = |page: &Vec<Envelope>| {
+        let valid = page.iter().take(DELETIONS_PER_PAGE).filter_map(|s| Mandate::read(s).ok());
+        let valid = valid.filter(|m| m.deletion().chat == chat && DeletionCursor::of(m) > after);
+        BTreeMap::from_iter(valid.map(|m| (DeletionCursor::of(&m), m.envelope().clone())))
+    };
+    let pages = Answers::from_iter(answers.iter().map(|(id, page)| (id.clone(), by_cursor(page))));
+    let end_of = |page: &BTreeMap<_, _>| {
+        page.keys().nth(DELETIONS_PER_PAGE - 1).copied().unwrap_or(LAST_DELETION)
+    };
+    let is_covered = |end: &_| suffice(policy, &those(&pages, |page| end_of(page) >= *end));
+    let end = pages.values().map(end_of).filter(is_covered).max().unwrap_or(LAST_DELETION);
+    let is_agreed = |(at, statement): &(&DeletionCursor, &Envelope)| {
+        blocks(policy, &those(&pages, |page| page.get(at) == Some(statement)))
+    };
+    let listed = pages.values().flat_map(|page| page.range(..=end));
+    let agreed = BTreeMap::from_iter(listed.filter(is_agreed));
+    (agreed.into_values().cloned().collect(), (end != LAST_DELETION).then_some(end))
+}
+
 /// The comparison of one chat.
 pub struct Comparison {
     pub request: InventoryRequest,
     epochs: Vec<(EpochNo, EpochRow)>,
     tip: Option<[u8; 32]>,
-    /// Whether an epoch that got a new key is dropped, although its old key still exists.
+    /// Whether an epoch is dropped if it got a new key for a deletion that was not repeated.
     drops_changed: bool,
 }
 
@@ -148,10 +188,14 @@ impl Comparison {
                 orphans.push((epoch, key_id));
             }
         }
-        let is_dropped =
-            |epoch: &EpochNo| self.drops_changed && orphans.iter().any(|(of, _)| of == epoch);
-        let changed = self.epochs.iter().map(|(epoch, _)| *epoch).filter(is_dropped);
-        steps.extend(changed.map(|epoch| RestoreStep::DropEpoch(chat, epoch)));
+        for (epoch, _) in self.epochs.iter().filter(|_| self.drops_changed) {
+            // A pending replacement shows that the deletion was repeated.
+            if orphans.iter().any(|(of, _)| of == epoch)
+                && rekey(kv, &chat, *epoch)?.pending.is_none()
+            {
+                steps.push(RestoreStep::DropEpoch(chat, *epoch));
+            }
+        }
         steps.push(RestoreStep::Settle { chat, orphans, unconfirmed_epochs });
         Ok(steps)
     }

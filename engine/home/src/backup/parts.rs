@@ -10,7 +10,8 @@ use quorate_core::types::{ChatId, codec};
 use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows};
 
 /// Tables that describe one cluster and not its data. A backup omits them.
-pub const LOCAL_TABLES: &[u8] = &[table::RESTORE, table::LOSS, table::PLACEMENT];
+pub const LOCAL_TABLES: &[u8] =
+    &[table::RESTORE, table::LOSS, table::PLACEMENT, table::RECENT_DELETION];
 
 const PART_BYTES_MEAN: usize = 256 << 10;
 /// A part ends with the row that reaches this size.

@@ -245,8 +245,7 @@ impl Replay {
             }
             EntryKind::MoveFreeze | EntryKind::MoveThaw => {
                 let verb = if entry.kind == EntryKind::MoveFreeze { "began" } else { "ended" };
-                let by = list(&entry.reason);
-                self.change(entry, format!("{verb} an inherited freeze, on the reports of {by}"));
+                self.change(entry, format!("{verb} a freeze inherited from old custodians"));
             }
             EntryKind::Order => {
                 if let Some(id) = entry.order {

@@ -56,6 +56,9 @@ impl Custodian {
     pub(crate) async fn prune_old(&self) -> TaskResult {
         let keep_ms = ms(self.0.options.keep_entries);
         for _ in 0..PRUNE_STEPS_MAX {
+            if self.view(|kv| quorate_custody::kept_deletions_are_due(kv, self.now()))? {
+                self.execute(Command::ForgetDeletions).await?;
+            }
             // Fields come first, because they name the other rows that expire with them.
             if self.view(|kv| quorate_custody::fields_are_due(kv, self.now()))? {
                 self.execute(Command::Audits(Audits::ExpireFields)).await?;

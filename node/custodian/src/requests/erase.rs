@@ -1,12 +1,13 @@
 //! Destroys shares after a deletion, and signs the attestations.
 
 use crate::consensus::internal::{NodeReply, NodeRequest};
-use crate::consensus::{RequestResult, unexpected};
+use crate::consensus::{RequestResult, busy, invalid, unexpected};
 use crate::custodian::Custodian;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvError;
-use quorate_custody::{Command, Effect, answer_erase, prepare_erase, purged_before};
+use quorate_custody::{Command, Effect, KeepDeletions, answer_erase, prepare_erase, purged_before};
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use quorate_protocol::peer::CustodianReply;
 use std::collections::BTreeSet;
@@ -40,6 +41,22 @@ impl Custodian {
             kept => kept,
         };
         Ok(CustodianReply::Erased(outcomes.into_iter().map(sign).collect()))
+    }
+
+    pub(super) async fn keep_deletions(
+        &self,
+        who: &AuthorisedPeer,
+        statements: Vec<Envelope>,
+    ) -> RequestResult<CustodianReply> {
+        let command =
+            Command::KeepDeletions(KeepDeletions { home: who.home().clone(), statements });
+        command.within_limits().map_err(invalid)?;
+        self.0.consensus.check_space()?;
+        match self.submit(command).await?.into_value().effect {
+            Effect::Done => Ok(CustodianReply::DeletionsKept),
+            Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),
+            other => Err(unexpected(other)),
+        }
     }
 
     async fn decide_erasure(

@@ -104,7 +104,10 @@ impl Custodian {
             CustodianRequest::OrderAccounts(_) => "order_accounts",
             CustodianRequest::ClosedAccounts { .. } => "closed_accounts",
             CustodianRequest::KeyReleases { .. } => "key_releases",
-            CustodianRequest::Inventory(_) | CustodianRequest::HeldChats { .. } => "inventory",
+            CustodianRequest::Inventory(_)
+            | CustodianRequest::HeldChats { .. }
+            | CustodianRequest::KeptDeletions { .. } => "inventory",
+            CustodianRequest::KeepDeletions(_) => "keep_deletions",
             CustodianRequest::Programs => "programs",
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
@@ -221,6 +224,17 @@ impl Custodian {
                 self.read_inventory(move |kv| {
                     quorate_custody::held_chats(kv, who.home(), after)
                         .map(CustodianReply::HeldChats)
+                })
+                .await
+            }
+            CustodianRequest::KeepDeletions(statements) => {
+                self.keep_deletions(&caller()?, statements).await
+            }
+            CustodianRequest::KeptDeletions { chat, after } => {
+                let who = caller()?;
+                self.read_inventory(move |kv| {
+                    quorate_custody::kept_deletions(kv, who.home(), &chat, after)
+                        .map(CustodianReply::KeptDeletions)
                 })
                 .await
             }

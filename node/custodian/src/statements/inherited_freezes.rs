@@ -11,7 +11,9 @@ use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
-use quorate_custody::{COMMANDS_PER_PROPOSAL_MAX, Command, FREEZES_MAX, FreezeReport, ReportedFreezes};
+use quorate_custody::{
+    COMMANDS_PER_PROPOSAL_MAX, Command, FREEZES_MAX, FreezeReport, ReportedFreezes,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -62,11 +64,13 @@ impl Custodian {
 
     /// Asks the peers for their freezes, if this custodian inherits any.
     pub(super) async fn poll_freezes(&self, peers: &[PeerCustodian]) -> RequestResult<()> {
-        let (term, asked, own) = (self.require_leader()?.term, Instant::now(), &self.0.place.custodian);
+        let (term, asked, own) =
+            (self.require_leader()?.term, Instant::now(), &self.0.place.custodian);
         if self.view(|kv| quorate_custody::watched_policies(kv, own, self.now()))?.is_empty() {
             return Ok(());
         }
-        let ask = |peer| async move { self.ask_leader(peer, &mut None, &ExchangeRequest::Freezes).await };
+        let ask =
+            |peer| async move { self.ask_leader(peer, &mut None, &ExchangeRequest::Freezes).await };
         let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
         let mut reports = self.0.exchange.freeze_reports.lock().await;
         let reports = reports.of_term(term);
@@ -82,14 +86,17 @@ impl Custodian {
     }
 
     async fn inherit_freezes(&self, reports: &PeerFreezes) -> RequestResult<()> {
-        let (own, own_report) = (&self.0.place.custodian, self.view(quorate_custody::freeze_report)?);
+        let (own, own_report) =
+            (&self.0.place.custodian, self.view(quorate_custody::freeze_report)?);
         let all = reports.iter().map(|(id, (_, report))| (id, report)).chain([(own, &own_report)]);
         let watched = self.view(|kv| quorate_custody::watched_policies(kv, own, self.now()))?;
         let canonical = all.clone().flat_map(|(_, report)| &report.policies);
         let parsed = canonical.filter_map(|bytes| Policy::from_canonical(bytes).ok());
-        let policies = parsed.map(|policy| (policy.id(), policy)).filter(|(id, _)| watched.contains(id));
+        let policies =
+            parsed.map(|policy| (policy.id(), policy)).filter(|(id, _)| watched.contains(id));
         let policies = policies.collect();
-        let reported = ReportedFreezes::from_iter(all.map(|(id, r)| (id.clone(), r.scopes.clone())));
+        let reported =
+            ReportedFreezes::from_iter(all.map(|(id, r)| (id.clone(), r.scopes.clone())));
         let changes = self.view(|kv| {
             quorate_custody::inherit_freezes(kv, (own, self.now()), &policies, &reported)
         })?;

@@ -4,6 +4,7 @@
 
 mod admin_keys;
 mod erase;
+mod hand_over;
 mod rekey;
 
 use crate::data_keys::DataKeys;
@@ -31,7 +32,15 @@ pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
     let erasable = watch::Sender::new(());
     let erasers = cx.for_each_custodian(|c| erase::run(cx, shard, c, erasable.subscribe()));
     let voters = wait_for_voters(cx, shard, &erasable);
-    tokio::join!(rekey::run(cx, shard), voters, erasers, drop_garbage(shard), end_timers(shard));
+    let statements = cx.for_each_custodian(|c| hand_over::run(cx, shard, c));
+    tokio::join!(
+        rekey::run(cx, shard),
+        voters,
+        erasers,
+        statements,
+        drop_garbage(shard),
+        end_timers(shard)
+    );
 }
 
 async fn end_timers(shard: &Shard) {

@@ -336,6 +336,8 @@ impl World {
             | CustodianRequest::KeyReleases { .. }
             | CustodianRequest::Inventory(_)
             | CustodianRequest::HeldChats { .. }
+            | CustodianRequest::KeepDeletions(_)
+            | CustodianRequest::KeptDeletions { .. }
             | CustodianRequest::Reshare(_)
             | CustodianRequest::Erase(_)
             | CustodianRequest::Disclosure(_)

@@ -71,13 +71,13 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
         None => true,
     };
     let mut manifest: Manifest = target.ask(BackupRequest::Begin).await?;
+    retention::check_same_home(target, &manifest).await?;
     let (at_ms, progress) =
         (manifest.at_ms, Progress::of("backup", "files", 0, context.output.json));
     let writer = Writer { target, at_ms, verify_all, progress, summary: Mutex::default() };
     for shard in 0..manifest.shards.len() as u32 {
         writer.shard(shard, &mut manifest).await?;
     }
-    retention::check_same_home(target, &manifest).await?;
     let Manifest { records, chunks, .. } = manifest;
     let file = target.snapshot(at_ms, SnapshotRequest::Sign(manifest)).await?;
     for copy in COPIES {

@@ -25,7 +25,7 @@ pub struct RestoreArgs {
     /// Read N random records and chunks back, and decrypt the records that your login may read
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     verify: Option<u32>,
-    /// Lose each epoch with a deletion or edit that still waited for a backup, instead of undoing that
+    /// Lose each epoch with a later deletion or edit that cannot be repeated, instead of undoing that
     #[arg(long)]
     drop_changed_epochs: bool,
     /// Also accept files signed under the CA in this earlier descriptor of the home; repeatable
@@ -193,11 +193,13 @@ fn describe(loss: &ChatLoss) -> String {
         (loss.created_later, "created after the backup"),
         (loss.deleted_later, "deleted after the backup"),
         (loss.members_outdated, "members are outdated"),
+        (loss.profile_outdated, "the profile is outdated"),
     ];
     let counts = [
         (loss.damaged_records, "damaged records"),
         (loss.damaged_objects, "damaged objects"),
         (loss.destroyed, "records and objects with a destroyed key"),
+        (loss.edited_messages, "messages edited after the backup"),
         (loss.unconfirmed_epochs, "epochs with too few shares"),
         (loss.reverted_epochs, "epochs with an undone deletion or edit"),
         (loss.later_epochs, "epochs after the backup"),

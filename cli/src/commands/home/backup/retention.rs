@@ -19,22 +19,10 @@ const FILES_PER_PASS: u64 = 1 << 20;
 pub async fn check_same_home(target: &Target, new: &Manifest) -> Result<()> {
     let Some(at_ms) = target.backups().await?.pop_last() else { return Ok(()) };
     // A damaged backup must not prevent the next one.
-    let Ok(previous) = target.manifest(at_ms).await else { return Ok(()) };
-    if new.records == 0 || new.records >= previous.records / 2 {
+    if target.manifest(at_ms).await.ok().is_none_or(|previous| previous.first_ms == new.first_ms) {
         return Ok(());
     }
-    let mut chats = BTreeSet::new();
-    for page in new.shards.concat() {
-        let parts = target.index(&page).await?;
-        chats.extend(parts.into_iter().flat_map(|part| part.records).map(|(chat, _)| chat));
-    }
-    for page in previous.shards.concat() {
-        let Ok(parts) = target.index(&page).await else { return Ok(()) };
-        if parts.iter().flat_map(|part| &part.records).any(|(chat, _)| chats.contains(chat)) {
-            return Ok(());
-        }
-    }
-    let what = format!("this home has none of the chats in backup {at_ms}");
+    let what = format!("this home neither wrote backup {at_ms}, nor was restored from this target");
     Err(Failure::usage(what, "restore that backup into empty nodes, or name another target"))
 }
 

@@ -1,6 +1,7 @@
 //! Abandoning, erasing, shredding and expiring shares. Each leaves a tombstone.
 
 mod erase;
+mod kept_deletions;
 mod metadata;
 
 use super::{Draft, Run};

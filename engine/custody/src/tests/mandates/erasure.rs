@@ -5,6 +5,7 @@ use crate::state::view::scoped_epoch;
 use crate::tests::chains::{World, of_chat};
 use crate::tests::officers::DAY;
 use crate::tests::waiting::{cosign, watched};
+use crate::tests::witness::beside;
 use quorate_authz::chain::Source;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::grant::ADMIN_EPOCH;
@@ -223,4 +224,34 @@ fn a_statement_destroys_no_key_that_was_made_after_its_day() {
     assert_eq!(kept(&mut b, erase(&good(), 0, Some(2))), None);
     assert_eq!(kept(&mut b, erase(&good(), 3, Some(2))), None, "a successor that was given up");
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(4))), too_new, "the successor in use");
+}
+
+#[test]
+fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
+    let (mut b, valid) = (stored(), sign(&good()));
+    let mut altered = valid.clone();
+    altered.payload = altered.payload.replace("[7]", "[8]");
+    let not_allowed = sign(&Deletion { what: DeletionScope::Anyone, ..good() });
+    let statements = vec![altered, valid.clone(), not_allowed, valid.clone()];
+    for name in ["ae", "zz"] {
+        beside(
+            &mut b,
+            Command::KeepDeletions(KeepDeletions {
+                home: home(name),
+                statements: statements.clone(),
+            }),
+        );
+    }
+    let kept = |b: &Bench, name| {
+        let after =
+            quorate_protocol::backup::DeletionCursor { at_ms: 0, hash: StatementHash([0; 32]) };
+        kept_deletions(&b.kv, &home(name), &chat(1), after).unwrap()
+    };
+    assert_eq!((kept(&b, "ae"), kept(&b, "zz")), (vec![valid], vec![]));
+    for (age_ms, left) in [(ERASURE_LIFE_MS, 1), (ERASURE_LIFE_MS + 1, 0)] {
+        b.clock = T0 + age_ms;
+        assert_eq!(kept_deletions_are_due(&b.kv, b.clock).unwrap(), left == 0);
+        beside(&mut b, Command::ForgetDeletions);
+        assert_eq!(kept(&b, "ae").len(), left);
+    }
 }

@@ -1,6 +1,7 @@
 //! Six custodians with real cryptography, and a home that moves two keys among them.
 
 mod attacks;
+mod freezes;
 mod rules;
 
 use super::*;

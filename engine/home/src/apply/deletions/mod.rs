@@ -17,12 +17,15 @@ use crate::events::{self, Removal};
 use crate::limits::METADATA_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, KvResult};
+use crate::rows::{self, KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::planted;
 use quorate_core::types::EpochNo;
+
+/// How long a custodian may be down and still get the statements that no backup has.
+const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// A statement that its signer may carry out in the present state.
 pub(super) struct Checked {
@@ -43,7 +46,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
     }
 }
 
-fn id_of(mandate: &Mandate) -> DeletionId {
+pub(super) fn id_of(mandate: &Mandate) -> DeletionId {
     DeletionId { account: mandate.deletion().account, hash: mandate.id() }
 }
 
@@ -169,6 +172,11 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
         &DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others },
     )?;
     cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
+    if cx.meta.backup.begun_ms.is_some() {
+        let recent = rows::key(table::RECENT_DELETION, &[&cx.at.index.to_be_bytes(), &key]);
+        cx.kv.put(&recent, &[])?;
+        cx.forget_at(cx.now.saturating_add(RECENT_MS), &recent)?;
+    }
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
 }
 

@@ -2,15 +2,16 @@
 
 use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
-use crate::backup::compare::{Comparison, next_chats};
-use crate::backup::{losses, parts};
+use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
+use crate::backup::{losses, parts, recent_deletions};
 use crate::command::{BackupStep, Command, Reply, RestoreStep};
 use crate::tests::fixtures::*;
-use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{ChatId, KeyId};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
-use quorate_protocol::backup::{Binary, HeldChats, Inventory, ShareState};
+use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, Inventory, ShareState};
 
 fn backed_up() -> Scene {
     let mut s = Scene::dialogue();
@@ -99,6 +100,101 @@ fn only_a_blocking_set_changes_a_restored_chat() {
     assert_eq!(compare(&three, ShareState::Unknown, false), (4, 6, [0, 1, 1, 1]));
     assert_eq!(compare(&three, ShareState::Held, false), (4, 6, [0, 1, 0, 1]));
     assert_eq!(compare(&three, ShareState::Held, true), (1, 6, [3, 0, 0, 1]));
+}
+
+/// Backs up, runs `later`, loses the home, and restores it with the statements that it handed over.
+fn restored_after(later: impl Fn(&mut Scene)) -> (Scene, Vec<Envelope>) {
+    let mut s = backed_up();
+    let mut backup = s.clone();
+    s.write(1, "not in the backup");
+    later(&mut s);
+    let statements = recent_deletions(&s.shard.kv, &mut Vec::new()).unwrap();
+    backup.now = s.now;
+    finish_restore(&mut backup, &statements);
+    (backup, statements)
+}
+
+fn finish_restore(s: &mut Scene, statements: &[Envelope]) {
+    reload(s);
+    let deletions = RestoreStep::Deletions(statements.to_vec());
+    let settle = RestoreStep::Settle {
+        chat: s.chat,
+        orphans: vec![(0, KeyId([98; 16]))],
+        unconfirmed_epochs: 0,
+    };
+    for step in [deletions.clone(), deletions, settle, RestoreStep::Finish] {
+        assert_eq!(restore(s, step), Reply::Done);
+    }
+}
+
+fn loss_of(s: &Scene) -> ChatLoss {
+    losses(&s.shard.kv, None).unwrap().pop().unwrap_or_default().1
+}
+
+#[test]
+fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
+    let check = |later: &dyn Fn(&mut Scene), left: &[&str], loss: ChatLoss| {
+        let (mut s, _) = restored_after(later);
+        assert_eq!(
+            (&s.texts(1)[1..], loss_of(&s)),
+            (&Vec::from_iter(left.iter().map(|t| t.to_string()))[..], loss)
+        );
+        s.apply(Command::Backup(BackupStep::Disable));
+        s.now += crate::limits::COLLECTION_MS_MAX;
+        s.finish();
+        assert_eq!(s.exposed().contains("goes"), left.contains(&"goes"));
+    };
+    let none = ChatLoss::default;
+    check(&|_| (), &["goes", "stays"], ChatLoss { reverted_epochs: 1, ..none() });
+    check(&|s| _ = s.delete(1, Own, &[3]), &["goes", "stays"], none());
+    check(&|s| _ = s.delete(1, Own, &[1, 3]), &["stays"], none());
+    check(&|s| _ = s.delete(2, Anyone, &[1]), &["stays"], none());
+    check(&|s| _ = [1, 2].map(|by| s.delete(by, Me, &[1, 3])), &["stays"], none());
+    check(&|s| _ = s.delete(1, Clear, &[]), &[], none());
+    let edit = |id| {
+        move |s: &mut Scene| _ = s.edit(&s.statement(1, Former, &[id]), (id, 0), "new").unwrap()
+    };
+    check(&edit(1), &["stays"], ChatLoss { edited_messages: 1, ..none() });
+    check(&edit(0), &["goes", "stays"], ChatLoss { profile_outdated: true, ..none() });
+
+    let (s, _) = restored_after(|s| _ = s.delete(1, Me, &[1]));
+    assert_eq!((s.texts(1).len(), s.texts(2).len()), (2, 3));
+    let (s, _) = restored_after(|s| _ = s.delete(1, Chat, &[]));
+    assert_eq!(loss_of(&s), ChatLoss { deleted_later: true, ..none() });
+}
+
+#[test]
+fn a_second_restore_does_not_delete_the_message_that_reused_an_id() {
+    let (mut s, statements) = restored_after(|s| _ = s.delete(1, Own, &[3]));
+    assert_eq!(s.write(1, "new"), 3);
+    finish_restore(&mut s, &statements);
+    assert_eq!(s.texts(1)[1..], ["goes", "stays", "new"]);
+}
+
+#[test]
+fn liars_cannot_add_or_hide_deletions_in_any_page() {
+    let mut s = backed_up();
+    let mut signed = Vec::new();
+    for _ in 0..270 {
+        s.now += 1;
+        signed.push(s.statement(1, Own, &[1]).sign(&signer(1)).unwrap());
+    }
+    let (invented, real) = signed.split_at(140);
+    let (mut found, mut next) = (Vec::new(), Some(first_deletion(1)));
+    while let Some(after) = next {
+        let page = |all: &[Envelope]| {
+            let at =
+                |one: &Envelope| one.read::<quorate_authz::deletion::Deletion>("").unwrap().at_ms;
+            Vec::from_iter(all.iter().filter(|one| at(one) > after.at_ms).take(64).cloned())
+        };
+        let honest = policy().custodians().into_iter().map(|c| (c, page(real)));
+        let answers =
+            Answers::from_iter(honest.chain([(id("br"), page(invented)), (id("ch"), vec![])]));
+        let agreed;
+        (agreed, next) = next_deletions(&policy(), (s.chat, after), &answers);
+        found.extend(agreed);
+    }
+    assert!(found == real);
 }
 
 #[test]

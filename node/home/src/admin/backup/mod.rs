@@ -30,10 +30,18 @@ impl Backups {
     pub async fn answer(&self, home: &Home, request: BackupRequest) -> Result<Value, HomeError> {
         let (snapshot, level) = (&self.snapshot, home.parts.shards[0].feature_level());
         snapshot.keep_alive();
+        let first_ms = || {
+            Ok::<_, HomeError>(home.parts.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0))
+        };
         Ok(match request {
             BackupRequest::Begin => {
                 let (at_ms, shards) = (snapshot.begin(home).await?, home.parts.shards.len());
-                json!(Manifest { at_ms, shards: vec![Vec::new(); shards], ..Manifest::default() })
+                json!(Manifest {
+                    at_ms,
+                    first_ms: first_ms()?,
+                    shards: vec![Vec::new(); shards],
+                    ..Manifest::default()
+                })
             }
             BackupRequest::Snapshot(at_ms, request) => {
                 snapshot::require_newest(&home.parts, at_ms)?;
@@ -45,7 +53,7 @@ impl Backups {
                         json!(snapshot.read(at_ms, shard, after, false).await?)
                     }
                     SnapshotRequest::Sign(manifest) => {
-                        let manifest = Manifest { level, at_ms, ..manifest };
+                        let manifest = Manifest { level, at_ms, first_ms: first_ms()?, ..manifest };
                         json!(sign(&home.parts, None, codec::encode(BACKUP_VERSION, &manifest))?)
                     }
                     SnapshotRequest::Complete => json!(snapshot.complete(home, at_ms).await?),

@@ -192,8 +192,25 @@ impl Restore<'_> {
         Ok((until != HeldChats::END).then_some(until))
     }
 
+    async fn repeat_deletions(&self, chat: ChatId) -> Result<()> {
+        let (cx, mut next) = (&self.home.parts, Some(compare::first_deletion(self.backup_ms)));
+        let read =
+            |reply| if let CustodianReply::KeptDeletions(page) = reply { Some(page) } else { None };
+        while let Some(after) = next {
+            let answers = self.ask(&CustodianRequest::KeptDeletions { chat, after }, read).await?;
+            let statements;
+            (statements, next) =
+                compare::next_deletions(&cx.config.policy, (chat, after), &answers);
+            if !statements.is_empty() {
+                self.commit(cx.shard(&chat).number, RestoreStep::Deletions(statements)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
     async fn compare_chat(&self, chat: ChatId, drops_changed: bool) -> Result<()> {
+        self.repeat_deletions(chat).await?;
         let (config, shard, mut reached) =
             (&self.home.parts.config, self.home.parts.shard(&chat), None);
         loop {

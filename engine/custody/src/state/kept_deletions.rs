@@ -1,0 +1,31 @@
+//! Deletion statements that a custodian keeps for a home's restore, until they expire.
+
+use crate::state::rows::{self, KEPT_DELETION, KEPT_DELETION_AGE};
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{ChatId, HomeId, WallMs};
+use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
+
+pub(crate) fn kept_deletion_key(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Vec<u8> {
+    let home = home.as_str().as_bytes();
+    rows::keyed(KEPT_DELETION, &[home, &[0], &chat.0, &at.at_ms.to_be_bytes(), &at.hash.0])
+}
+
+/// Returns the next page of a chat's statements.
+pub fn kept_deletions(
+    kv: &dyn KvRead,
+    home: &HomeId,
+    chat: &ChatId,
+    after: DeletionCursor,
+) -> Result<Vec<Envelope>, KvError> {
+    let end = DeletionCursor { at_ms: WallMs::MAX, ..after };
+    let [from, to] = [after, end].map(|at| [kept_deletion_key(home, chat, at), vec![0]].concat());
+    let found = kv.scan(&from, &to, DELETIONS_PER_PAGE, false)?;
+    found.iter().map(|(_, value)| rows::decode(value)).collect()
+}
+
+/// Returns whether a kept statement has expired.
+pub fn kept_deletions_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+    let end = rows::keyed(KEPT_DELETION_AGE, &[&now_ms.to_be_bytes()]);
+    Ok(!kv.scan(&[KEPT_DELETION_AGE], &end, 1, false)?.is_empty())
+}
