@@ -149,6 +149,8 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     assert_refused(&shell, "no descriptor of custodian nz");
     sh(&shell, "trust nz");
     assert_refused(&shell, "declare that with --lost");
+    shell.set("MOVE", "policy migrate ae/node-1/policy.toml --lost gs");
+    assert_refused(&shell, "gs cannot be lost");
     shell.set("MOVE", "custodian replace sg --with nz --lost");
     assert!(shell.run("replace#make-a-plan").contains("no redundancy"));
     assert_refused(&shell, "ch refuses: its officers have not approved");
@@ -158,17 +160,10 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
         until(|| shell.execute(&script).code == Some(0));
     };
     plan_has("length == 0");
-    // A running node takes another identity only after it has seen the removal of the name.
-    let forget_nz = || {
-        sh(&shell, "quorate trust remove ae nz");
-        until(|| shell.execute("quorate $MOVE").err.contains("no descriptor of custodian nz"));
-    };
     // The approval does not cover an impostor that the home takes for `nz`.
-    forget_nz();
-    sh(&shell, "trust fake");
+    sh(&shell, "quorate trust remove ae nz; trust fake");
     plan_has(r#"any(startswith("ch refuses"))"#);
-    forget_nz();
-    sh(&shell, "rm nz.bundle; trust nz");
+    sh(&shell, "quorate trust remove ae nz; rm nz.bundle; trust nz");
 
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the control");
     shell.run_until("replace#move-the-shares/1", "");
@@ -243,6 +238,44 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     assert!(keys.windows(2).all(|pair| pair[0].policy == pair[1].policy));
     assert!(shell.execute(r#"phone message get "$CHAT" 2"#).err.contains("revoked"));
     assert_eq!(world.quorate(&["message", "get", &chats[0], "1"]).code, Some(5));
+}
+
+#[test]
+fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
+    let mut world = lay_out(&CUSTODIANS);
+    restart(&mut world, "nz", &[]);
+    // It is not ready before it has approved a policy.
+    let idle = world.d.running.remove(&node("nz", 1));
+    start(&mut world, &CUSTODIANS);
+    world.d.running.extend(idle.map(|process| (node("nz", 1), process)));
+    let (chats, shell) = (chats::<2>(&world), Shell::at(&world, HOME, 1));
+    shell.set("MOVE", "custodian replace sg --with nz").run("replace#make-a-plan");
+    at_each(shell.set("CUSTODIANS", ALL.join(" ")), &ALL, "replace#approve-it");
+    shell.run_until("replace#move-the-shares", "Finished");
+
+    // `is` and `nz` satisfy the new policy without the two that freeze.
+    shell.set("CHAT", &chats[0]);
+    let freeze = |name| {
+        sh(&shell, &format!(r#"quorate custodian freeze {name} --chat "$CHAT" --reason test"#))
+    };
+    freeze("ch");
+    read_all(&world, &chats, &["is", "nz"]);
+    until(|| !freeze("sg").contains("not confirmed"));
+    let frozen_at = |name| world.metric(&node(name, 1), "quorate_custodian_freezes") > 0.0;
+    assert!(read(&world, &chats[0], &["is", "nz"]).is_err());
+    read_all(&world, &chats[1..], &["is", "nz"]);
+    until(|| frozen_at("is") && frozen_at("nz"));
+
+    // A new custodian that missed the thaw asks for it, and so does one that misses a freeze.
+    world.d.kill(&node("nz", 1));
+    sh(&shell, r#"NAME=sg decide thaw --chat "$CHAT""#);
+    restart(&mut world, "nz", &[]);
+    read_all(&world, &chats, &["is", "nz"]);
+    world.d.kill(&node("nz", 1));
+    assert!(freeze("sg").contains("a move of shares to nz is approved, but they did not answer"));
+    restart(&mut world, "nz", &[]);
+    read_all(&world, &chats[1..], &["is", "nz"]);
+    assert!(sh(&shell, "quorate custodian status nz").contains("inherited in a move from ch, sg"));
 }
 
 #[test]

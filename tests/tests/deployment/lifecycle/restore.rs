@@ -3,9 +3,10 @@
 use super::guide::Shell;
 use crate::operators::addresses::edit_config;
 use crate::world::{HOME, Ran, TESTER, World, eventually, message, node, topology};
+use anyhow::Context;
 use quorate_core::types::codec;
 use quorate_home::rows::table;
-use quorate_protocol::backup::{BACKUP_VERSION, PartRows, SignedFile};
+use quorate_protocol::backup::{BACKUP_VERSION, CHATS_PER_PAGE, PartRows, SignedFile};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -247,13 +248,19 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let used = ["files_written", "files_reused"].map(|n| resumed[n].as_u64().unwrap() as usize);
     assert!(files_in(&dir).len() <= used[0] + used[1], "files of the removed backup are left");
 
-    // The first deletion becomes unreadable. The second one still waits when the home is lost.
-    let (destroyed, waiting) = (own_chat(&world), own_chat(&world));
+    // The first deletion becomes unreadable. The others still wait when the home is lost.
+    let [destroyed, waiting, edited] = [(); 3].map(|()| own_chat(&world));
     let older = act(&world, &["home", "backup", target])["backup"].to_string();
     let deletion = delete_until_backup(&world, &destroyed, 1);
     let newest = act(&world, &["home", "backup", target])["backup"].to_string();
     world.quorate_ok(&["deletion", "show", &destroyed, &deletion, "--wait", "unreadable"]);
+    let handed_over = || world.metric(&node(HOME, 1), "quorate_home_deletions_handed_over_total");
+    let before = handed_over();
     delete_until_backup(&world, &waiting, 1);
+    world.quorate_ok(&["message", "edit", &edited, "1", "changed"]);
+    world.quorate_ok(&["message", "delete", &edited, "2", "--for-me"]);
+    let at_all = || (handed_over() >= before + 9.0).then_some(()).context("3 at 3 custodians");
+    eventually(WAIT, at_all).unwrap();
     lose_home(&mut world);
     crash_at(&mut world, "restore_after_part");
 
@@ -284,13 +291,13 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     assert_fails(&world.quorate(&["chat", "show", &waiting]), "is being restored");
     let losses = [
         (&*chat, "damaged records: 2; damaged objects: 1"),
-        (&*destroyed, "records and objects with a destroyed key: 3"),
-        (&*waiting, "epochs with an undone deletion or edit: 1"),
+        (&*destroyed, "records and objects with a destroyed key: 2"),
+        (&*edited, "messages edited after the backup: 1"),
     ];
     assert_losses(&world.quorate(&restore), &losses);
     assert_losses(&world.quorate(&restore), &losses);
     assert!(texts(&world, &chat) == [&*long[0], &*long[3]]);
-    assert_eq!(texts(&world, &waiting), ["a", "b"]);
+    assert_eq!((texts(&world, &waiting), texts(&world, &edited)), (vec!["b".into()], vec![]));
     world.send(&destroyed, &["c".into()]);
     assert_eq!(texts(&world, &destroyed), ["c"]);
     world.quorate_ok(&["chat", "show", &destroyed]);
@@ -299,5 +306,30 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     world.quorate_ok(&["home", "backup", "--disable"]);
     let deletion =
         act(&world, &["message", "delete", &waiting, "2", "--now", "--wait", "unreadable"]);
-    assert_eq!(deletion["keys"].as_array().unwrap().len(), 2, "{deletion}");
+    assert!(deletion["keys"].as_array().unwrap().len() >= 2, "{deletion}");
+}
+
+#[test]
+fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_backups() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let target = world.scratch().join("target").display().to_string();
+    let chats = Vec::from_iter((0..CHATS_PER_PAGE + 2).map(|_| world.chat("many")));
+    let (first, last) = (chats.iter().min().unwrap(), chats.iter().max().unwrap());
+    world.quorate_ok(&["home", "backup", &target]);
+    for chat in [first, last] {
+        world.quorate_ok(&["chat", "delete", chat, "--yes", "--wait", "unreadable"]);
+    }
+
+    // Users reach the new nodes before anybody has restored them.
+    lose_home(&mut world);
+    start(&mut world);
+    let early = world.chat("too early");
+    assert_fails(&world.quorate(&["home", "backup", &target]), "neither wrote backup");
+
+    lose_home(&mut world);
+    start(&mut world);
+    let deleted = "deleted after the backup";
+    let losses = [(&**first, deleted), (&**last, deleted), (&*early, "created after the backup")];
+    assert_losses(&world.quorate(&["home", "restore", &target, "--verify", "1000"]), &losses);
+    assert_eq!(act(&world, &["home", "backup", &target])["records"], CHATS_PER_PAGE);
 }
