@@ -314,7 +314,7 @@ pub enum KeyRefusal {
     NotHeld,
     #[error("the share was destroyed, or is about to be")]
     Destroyed,
-    #[error("frozen by its officers")]
+    #[error("frozen, by its operators or by an inherited freeze")]
     Frozen,
     #[error("under a legal hold")]
     Held,

@@ -54,7 +54,7 @@ impl Run<'_> {
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
             origin: FreezeOrigin::Move { from: c.from },
-            reason: format!("inherited in a move from {names}; it ends when they thaw"),
+            reason: format!("inherited in a move from {names}; it ends when enough of them thaw"),
         };
         rows::put(self.kv, &key, &row).map(|()| Effect::Done)
     }

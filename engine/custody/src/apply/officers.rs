@@ -76,7 +76,7 @@ impl Run<'_> {
         match policy.identities().get(&self.custody.custodian) {
             // A custodian that leaves approves the move, too.
             None if matches!(act, Action::ApproveMove { .. }) => Ok(policy),
-            None => Err(impossible("this custodian is not in the policy")),
+            None => Err(impossible("this custodian is not in the policy; to join it, approve a move with `approve-move`")),
             Some(hash) if *hash == self.custody.identity => Ok(policy),
             Some(_) => Err(impossible("the policy names another identity key for this custodian")),
         }

@@ -292,7 +292,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let losses = [
         (&*chat, "damaged records: 2; damaged objects: 1"),
         (&*destroyed, "records and objects with a destroyed key: 2"),
-        (&*edited, "messages edited after the backup: 1"),
+        (&*edited, "messages lost because of a later edit: 1"),
     ];
     assert_losses(&world.quorate(&restore), &losses);
     assert_losses(&world.quorate(&restore), &losses);

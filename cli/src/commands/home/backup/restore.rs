@@ -199,7 +199,7 @@ fn describe(loss: &ChatLoss) -> String {
         (loss.damaged_records, "damaged records"),
         (loss.damaged_objects, "damaged objects"),
         (loss.destroyed, "records and objects with a destroyed key"),
-        (loss.edited_messages, "messages edited after the backup"),
+        (loss.edited_messages, "messages lost because of a later edit"),
         (loss.unconfirmed_epochs, "epochs with too few shares"),
         (loss.reverted_epochs, "epochs with an undone deletion or edit"),
         (loss.later_epochs, "epochs after the backup"),

@@ -57,7 +57,7 @@ impl Slot {
         catch_up(home, 0).await?;
         // A timer that fires before a restore must not make an empty home the newest backup.
         if cx.shards.iter().all(|shard| shard.view(read::meta).is_ok_and(|meta| meta.is_unused())) {
-            return Err(invalid("this home has no chats, so there is nothing to back up"));
+            return Err(invalid("this home has no chats, so there is nothing to back up; if it replaces a lost home, run `quorate home restore`"));
         }
         commit_everywhere(home, &BackupStep::Begun { at_ms }).await?;
         let snapshot = take(home, at_ms).await;

@@ -225,7 +225,7 @@ fn share_awaited(
         ShareStatus::Frozen => ("", " (frozen)"),
         ShareStatus::Held => ("", " (held: the chat is on legal hold)"),
         ShareStatus::Refused => ("", " (refused the statement)"),
-        ShareStatus::Lost => ("", " (declared lost: never counted as purged)"),
+        ShareStatus::Lost => ("", " (lost or no longer trusted: never counted as purged)"),
         ShareStatus::Destroyed { .. } if level == DeletionLevel::Unreadable => {
             ("the wrapping and sealing keys of ", " to be replaced")
         }
