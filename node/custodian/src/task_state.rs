@@ -8,8 +8,8 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyId};
+use quorate_custody::KeyEvent;
 use quorate_custody::unlock::{Gathering, Rekey};
-use quorate_custody::{FreezeReport, KeyEvent};
 use quorate_log::publish::{Checkpoint, Note, Tile};
 use quorate_protocol::api::keys::Purpose;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,27 +54,8 @@ pub(crate) struct Exchange {
     pub wanted: AtomicBool,
     /// The old policies of approved moves. The approvals have only their ids.
     pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
-    /// Locked until the decisions from them are committed.
-    pub freeze_reports: tokio::sync::Mutex<FreezeReports>,
-}
-
-/// Each peer's latest report, with a time at or after which it was true.
-pub(crate) type PeerFreezes = BTreeMap<CustodianId, (tokio::time::Instant, FreezeReport)>;
-
-#[derive(Default)]
-pub(crate) struct FreezeReports {
-    term: u64,
-    reports: PeerFreezes,
-}
-
-impl FreezeReports {
-    /// Forgets the reports of earlier terms, because another leader may have acted on newer ones.
-    pub fn of_term(&mut self, term: u64) -> &mut PeerFreezes {
-        if std::mem::replace(&mut self.term, term) != term {
-            self.reports.clear();
-        }
-        &mut self.reports
-    }
+    /// When each peer last told of a freeze. Locked while a report and its effects are committed.
+    pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
 }
 
 pub(crate) struct Cosigning {

@@ -256,6 +256,7 @@ impl Run<'_> {
             Command::Audits(c) => self.audits(draft, c),
             Command::Witness(_)
             | Command::Cosigned(_)
+            | Command::PeerFreezes(_)
             | Command::KeepDeletions(_)
             | Command::ForgetDeletions => {
                 Ok(draft.refuse("this command must not have a log entry"))

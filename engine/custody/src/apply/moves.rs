@@ -3,19 +3,21 @@
 use super::officers::record_scope;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare};
+use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes};
 use crate::state::budget::MOVE_BUDGET;
+use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
     self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
 };
-use crate::state::view::{self, Held};
+use crate::state::view::{self, FREEZES_MAX, Held};
 use crate::state::{epochs, erasure};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{CustodianId, KeyId, PolicyId};
+use quorate_core::types::{CustodianId, KeyId, PolicyId, WallMs};
 use quorate_log::{HexBytes, KeyOutcome};
+use quorate_protocol::peer::FreezeScope;
 use quorate_protocol::reshare::{Batch, Generation, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +35,25 @@ impl Run<'_> {
                 Ok(Effect::NotMoved(why))
             }
         }
+    }
+
+    pub(super) fn store_peer_freezes(&mut self, c: &PeerFreezes) -> Result<Effect, KvError> {
+        let known = stored_report(self.kv, &c.peer)?.unwrap_or_default().scopes;
+        let scopes = (&(&known - &c.thawed) | &c.frozen).into_iter().take(FREEZES_MAX).collect();
+        let report = FreezeReport { policies: c.policies.clone(), scopes };
+        rows::put(self.kv, &rows::peer_freezes_key(&c.peer), &report).map(|()| Effect::Done)
+    }
+
+    /// Ends the operators' freeze, and an inherited one unless the old custodians still cause it.
+    pub(super) fn thaw(&mut self, scope: &FreezeScope, now_ms: WallMs) -> Result<(), KvError> {
+        let [own, inherited] = rows::freeze_keys(scope);
+        self.kv.delete(&own)?;
+        if self.kv.get(&inherited)?.is_some()
+            && Reports::load(self.kv, &self.custody.custodian, now_ms)?.blocked(scope).is_none()
+        {
+            self.kv.delete(&inherited)?;
+        }
+        Ok(())
     }
 
     pub(super) fn inherit_freeze(

@@ -76,7 +76,9 @@ impl Run<'_> {
         match policy.identities().get(&self.custody.custodian) {
             // A custodian that leaves approves the move, too.
             None if matches!(act, Action::ApproveMove { .. }) => Ok(policy),
-            None => Err(impossible("this custodian is not in the policy; to join it, approve a move with `approve-move`")),
+            None => Err(impossible(
+                "this custodian is not in the policy; to join it, approve a move with `approve-move`",
+            )),
             Some(hash) if *hash == self.custody.identity => Ok(policy),
             Some(_) => Err(impossible("the policy names another identity key for this custodian")),
         }
@@ -168,9 +170,7 @@ impl Run<'_> {
                     self.approve_policy(entry, &to)?;
                 }
             }
-            Action::Thaw { scope } => rows::freeze_keys(&freeze_scope(scope))
-                .iter()
-                .try_for_each(|key| self.kv.delete(key))?,
+            Action::Thaw { scope } => self.thaw(&freeze_scope(scope), draft.time_ms())?,
             Action::Hold { chat } => {
                 rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
             }

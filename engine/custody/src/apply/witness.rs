@@ -36,6 +36,7 @@ impl Run<'_> {
                 self.perform_cosigned(&stamped.blinds, time_ms)?;
                 effect
             }
+            (Ok(()), Command::PeerFreezes(c)) => self.store_peer_freezes(c)?,
             (Ok(()), Command::KeepDeletions(c)) => self.keep_deletions(c, time_ms)?,
             (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,
             (Ok(()), _) => Effect::Refused { reason: "this command needs a log entry".into() },

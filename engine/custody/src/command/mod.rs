@@ -8,6 +8,7 @@ pub(crate) mod trust;
 
 pub use {keys::*, log::*, shares::*};
 
+use crate::FREEZES_MAX;
 use crate::command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
@@ -121,6 +122,7 @@ pub enum Command {
         at_s: u64,
     },
     InheritFreeze(InheritFreeze),
+    PeerFreezes(PeerFreezes),
     KeepDeletions(KeepDeletions),
     /// Removes kept deletion statements that have expired.
     ForgetDeletions,
@@ -179,6 +181,16 @@ pub struct Freeze {
     pub operator: Operator,
     pub reason: String,
     pub scope: FreezeScope,
+}
+
+/// Stores the changes in the report of an old custodian of a move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerFreezes {
+    pub peer: CustodianId,
+    /// Its old policies, in canonical form.
+    pub policies: Vec<Vec<u8>>,
+    pub frozen: BTreeSet<FreezeScope>,
+    pub thawed: BTreeSet<FreezeScope>,
 }
 
 /// Begins or ends a freeze that is inherited from the old custodians of a move.
@@ -295,6 +307,7 @@ impl Command {
             Command::MandateRelease(_) => EntryKind::MandateRelease,
             Command::Witness(_)
             | Command::Cosigned(_)
+            | Command::PeerFreezes(_)
             | Command::KeepDeletions(_)
             | Command::ForgetDeletions => return None,
             Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::HeadLost,
@@ -343,6 +356,7 @@ impl Command {
                 enveloped(&c.envelope)
             }
             Command::CloseAccount(c) => at_most("custodians", c.agreed.len(), CUSTODIANS_MAX),
+            Command::PeerFreezes(c) => fewer("freezes", c.frozen.len(), FREEZES_MAX + 1),
             Command::InheritFreeze(c) => at_most("custodians", c.by.len(), CUSTODIANS_MAX),
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
             Command::KeyEvent(c) => {

@@ -2,9 +2,11 @@
 //!
 //! A set that blocks the old policy need not block the new one, so a move could bypass its freeze.
 //! Each new custodian therefore freezes what such a set has frozen, until the old custodians
-//! without that freeze satisfy their policy again.
+//! without that freeze satisfy their policy again. It stores their reports, so a freeze still counts
+//! after its custodian was switched off.
 
-use crate::command::InheritFreeze;
+use crate::command::{InheritFreeze, PeerFreezes};
+use crate::state::chains;
 use crate::state::moves::approvals;
 use crate::state::rows::{self, FreezeOrigin};
 use crate::state::view::{self, FREEZES_MAX};
@@ -23,9 +25,6 @@ pub struct FreezeReport {
     /// Without inherited freezes, which would otherwise keep each other in force.
     pub scopes: BTreeSet<FreezeScope>,
 }
-
-/// The latest scopes of each custodian that has reported.
-pub type ReportedFreezes = BTreeMap<CustodianId, BTreeSet<FreezeScope>>;
 
 pub fn freeze_report(kv: &dyn KvRead) -> Result<FreezeReport, KvError> {
     let mut report = FreezeReport::default();
@@ -73,37 +72,103 @@ pub fn watched_policies(
     Ok(inherited(kv)?.into_values().chain(sources(kv, own, now_ms)?).collect())
 }
 
-/// Returns the inherited freezes that must begin or end. Silence does neither.
-pub fn inherit_freezes(
+pub(crate) fn stored_report(
     kv: &dyn KvRead,
-    (own, now_ms): (&CustodianId, WallMs),
-    policies: &BTreeMap<PolicyId, Policy>,
-    reported: &ReportedFreezes,
-) -> Result<Vec<InheritFreeze>, KvError> {
-    let those = |policy: &Policy, scope: &FreezeScope, is_frozen: bool| {
+    peer: &CustodianId,
+) -> Result<Option<FreezeReport>, KvError> {
+    rows::get(kv, &rows::peer_freezes_key(peer))
+}
+
+/// Returns the command that stores what is new in a report. It keeps only `watched` policies.
+pub fn report_change(
+    kv: &dyn KvRead,
+    watched: &BTreeSet<PolicyId>,
+    (peer, report): (&CustodianId, &FreezeReport),
+) -> Result<Option<PeerFreezes>, KvError> {
+    let parsed =
+        report.policies.iter().take(view::LIST_MAX).filter_map(|p| Policy::from_canonical(p).ok());
+    let own = parsed
+        .filter(|policy| watched.contains(&policy.id()) && policy.identities().contains_key(peer));
+    let policies = Vec::from_iter(BTreeSet::from_iter(own.map(|policy| policy.canonical())));
+    let known = stored_report(kv, peer)?.unwrap_or_default();
+    let (frozen, thawed) = (&report.scopes - &known.scopes, &known.scopes - &report.scopes);
+    let is_new = policies != known.policies || !frozen.is_empty() || !thawed.is_empty();
+    Ok((is_new && !policies.is_empty()).then(|| PeerFreezes {
+        peer: peer.clone(),
+        policies,
+        frozen,
+        thawed,
+    }))
+}
+
+/// What this custodian and its approved peers have frozen.
+pub(crate) struct Reports {
+    scopes: BTreeMap<CustodianId, BTreeSet<FreezeScope>>,
+    policies: BTreeMap<PolicyId, Policy>,
+    sources: Vec<PolicyId>,
+}
+
+impl Reports {
+    pub(crate) fn load(
+        kv: &dyn KvRead,
+        own: &CustodianId,
+        now_ms: WallMs,
+    ) -> Result<Self, KvError> {
+        let mut all = vec![(own.clone(), freeze_report(kv)?)];
+        for peer in chains::custodians(kv)?.into_iter().flat_map(|row| row.others.into_keys()) {
+            all.extend(stored_report(kv, &peer)?.map(|report| (peer, report)));
+        }
+        let canonical = all.iter().flat_map(|(_, report)| &report.policies);
+        let parsed = canonical.filter_map(|bytes| Policy::from_canonical(bytes).ok());
+        Ok(Self {
+            policies: parsed.map(|policy| (policy.id(), policy)).collect(),
+            scopes: all.into_iter().map(|(id, report)| (id, report.scopes)).collect(),
+            sources: sources(kv, own, now_ms)?,
+        })
+    }
+
+    /// Returns the custodians of `policy` that reported this state.
+    fn those(
+        &self,
+        policy: &Policy,
+        scope: &FreezeScope,
+        is_frozen: bool,
+    ) -> BTreeSet<CustodianId> {
         let covers = |all: &BTreeSet<_>| all.contains(scope) || all.contains(&FreezeScope::All);
         let mut members = policy.custodians();
-        members.retain(|id| reported.get(id).map(covers) == Some(is_frozen));
+        members.retain(|id| self.scopes.get(id).map(covers) == Some(is_frozen));
         members
-    };
-    let (sources, in_force) = (sources(kv, own, now_ms)?, inherited(kv)?);
-    let blocked = |scope: &FreezeScope| {
-        sources.iter().filter_map(|id| Some((*id, policies.get(id)?))).find_map(|(from, policy)| {
-            let by = those(policy, scope, true);
+    }
+
+    /// Returns the freeze to inherit, if a blocking set of an old policy has frozen `scope`.
+    pub(crate) fn blocked(&self, scope: &FreezeScope) -> Option<InheritFreeze> {
+        self.sources.iter().find_map(|from| {
+            let policy = self.policies.get(from)?;
+            let by = self.those(policy, scope, true);
             let blocks = !policy.satisfied_by(&(&policy.custodians() - &by));
-            blocks.then_some(InheritFreeze { scope: *scope, from, by, is_frozen: true })
+            blocks.then_some(InheritFreeze { scope: *scope, from: *from, by, is_frozen: true })
         })
-    };
-    let scopes = BTreeSet::from_iter(reported.values().flatten());
-    let new = scopes.into_iter().filter(|scope| !in_force.contains_key(scope)).filter_map(blocked);
+    }
+}
+
+/// Returns the inherited freezes that must begin or end. A custodian without a report does neither.
+pub fn inherit_freezes(
+    kv: &dyn KvRead,
+    own: &CustodianId,
+    now_ms: WallMs,
+) -> Result<Vec<InheritFreeze>, KvError> {
+    let (reports, in_force) = (Reports::load(kv, own, now_ms)?, inherited(kv)?);
+    let mut scopes = BTreeSet::from_iter(reports.scopes.values().flatten());
+    scopes.retain(|scope| !in_force.contains_key(scope));
+    let new = scopes.into_iter().filter_map(|scope| reports.blocked(scope));
     // The freeze of everything sorts first, and always has room.
     let room = (FREEZES_MAX - 1).saturating_sub(view::freezes(kv)?.len());
     let fits = |(n, new): &(usize, InheritFreeze)| *n < room || new.scope == FreezeScope::All;
     let mut changes = Vec::from_iter(new.enumerate().take_while(fits).map(|(_, new)| new));
     for (scope, from) in in_force {
-        let Some(policy) = policies.get(&from) else { continue };
-        let by = those(policy, &scope, false);
-        if policy.satisfied_by(&by) && blocked(&scope).is_none() {
+        let Some(policy) = reports.policies.get(&from) else { continue };
+        let by = reports.those(policy, &scope, false);
+        if policy.satisfied_by(&by) && reports.blocked(&scope).is_none() {
             changes.push(InheritFreeze { scope, from, by, is_frozen: false });
         }
     }

@@ -115,6 +115,8 @@ tables! {
     ANNOUNCED = 0x7c "announced-change",
     // Old policy, new policy → `MoveApproval`.
     MOVE = 0x80 "approved-move",
+    // Old custodian of a move → its latest `FreezeReport`.
+    PEER_FREEZES = 0x81 "peer-freezes",
 }
 
 pub const CLOSURES: ClosureTables =
@@ -418,6 +420,7 @@ keys! {
     hold_key(chat: &ChatId) = HOLD, chat.0;
     former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
     policy_key(id: &PolicyId) = POLICY, id.0;
+    peer_freezes_key(peer: &CustodianId) = PEER_FREEZES, peer.as_str();
     move_key(from: &PolicyId, to: &PolicyId) = MOVE, from.0, to.0;
     version_key(kind: KeyKind, version: u32) = VERSION, [kind as u8], version.to_be_bytes();
     live_key(version: u32) = LIVE, version.to_be_bytes();

@@ -37,7 +37,10 @@ impl Custodian {
         if matches!(command, Command::StoreShares(_)) {
             self.0.consensus.check_space()?;
         }
-        if matches!(command, Command::Freeze(_) | Command::InheritFreeze(_)) {
+        if matches!(
+            command,
+            Command::Freeze(_) | Command::PeerFreezes(_) | Command::InheritFreeze(_)
+        ) {
             // A freeze must not wait for a good clock. Time 0 leaves the entry time unchanged.
             let clock = self.clock_known(term).filter(|clock| !clock.out());
             let committed = self.0.batcher.submit(command, clock.map_or(0, |_| self.now())).await;

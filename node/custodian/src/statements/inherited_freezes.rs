@@ -1,21 +1,19 @@
 //! Carries freezes from the old custodians of a move to the new ones.
 //!
 //! An old custodian tells the new ones before it confirms a freeze. They also ask in every round of
-//! the exchange, which covers thaws, lost messages and new leaders.
+//! the exchange, which covers thaws and lost messages.
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
 use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
-use crate::task_state::PeerFreezes;
 use crate::trust::PeerCustodian;
 use futures::future::join_all;
-use quorate_core::policy::Policy;
-use quorate_core::types::CustodianId;
-use quorate_custody::{
-    COMMANDS_PER_PROPOSAL_MAX, Command, FREEZES_MAX, FreezeReport, ReportedFreezes,
-};
-use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::{CustodianId, PolicyId};
+use quorate_custody::{COMMANDS_PER_PROPOSAL_MAX, Command, FreezeReport};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
 
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A new leader may need 2.5 s until its earlier releases have expired.
@@ -48,58 +46,59 @@ impl Custodian {
     pub(super) async fn take_freeze_report(
         &self,
         from: CustodianId,
-        mut report: FreezeReport,
+        report: FreezeReport,
     ) -> RequestResult<()> {
         let term = self.require_leader()?.term;
-        let mut reports = self.0.exchange.freeze_reports.lock().await;
-        // Two such requests may overtake each other, so they only add freezes.
-        let known = reports.of_term(term).remove(&from).map(|(_, known)| known.scopes);
-        report.scopes.extend(known.into_iter().flatten().take(FREEZES_MAX));
-        reports.of_term(term).insert(from, (Instant::now(), report));
-        self.inherit_freezes(reports.of_term(term)).await?;
-        drop(reports);
+        let mut told = self.0.exchange.freeze_told.lock().await;
+        told.insert(from.clone(), Instant::now());
+        self.inherit_freezes(vec![(from, report)], false).await?;
+        drop(told);
         self.0.gate.confirmed(term).await;
         Ok(())
     }
 
     /// Asks the peers for their freezes, if this custodian inherits any.
     pub(super) async fn poll_freezes(&self, peers: &[PeerCustodian]) -> RequestResult<()> {
-        let (term, asked, own) =
-            (self.require_leader()?.term, Instant::now(), &self.0.place.custodian);
-        if self.view(|kv| quorate_custody::watched_policies(kv, own, self.now()))?.is_empty() {
+        if self.watched_policies()?.is_empty() {
             return Ok(());
         }
-        let ask =
-            |peer| async move { self.ask_leader(peer, &mut None, &ExchangeRequest::Freezes).await };
+        let (request, asked) = (&ExchangeRequest::Freezes, Instant::now());
+        let ask = |peer| async move { self.ask_leader(peer, &mut None, request).await };
         let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
-        let mut reports = self.0.exchange.freeze_reports.lock().await;
-        let reports = reports.of_term(term);
-        reports.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
+        let (told, mut reports) = (self.0.exchange.freeze_told.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
+            // A reply may be older than a freeze that the peer has told of meanwhile.
             if let Ok(Some(ExchangeReply::Freezes(Some(report)))) = reply
-                && reports.get(&peer.id).is_none_or(|(at, _)| *at < asked)
+                && told.get(&peer.id).is_none_or(|at| *at < asked)
             {
-                reports.insert(peer.id.clone(), (asked, report));
+                reports.push((peer.id.clone(), report));
             }
         }
-        self.inherit_freezes(reports).await
+        self.inherit_freezes(reports, true).await
     }
 
-    async fn inherit_freezes(&self, reports: &PeerFreezes) -> RequestResult<()> {
-        let (own, own_report) =
-            (&self.0.place.custodian, self.view(quorate_custody::freeze_report)?);
-        let all = reports.iter().map(|(id, (_, report))| (id, report)).chain([(own, &own_report)]);
-        let watched = self.view(|kv| quorate_custody::watched_policies(kv, own, self.now()))?;
-        let canonical = all.clone().flat_map(|(_, report)| &report.policies);
-        let parsed = canonical.filter_map(|bytes| Policy::from_canonical(bytes).ok());
-        let policies =
-            parsed.map(|policy| (policy.id(), policy)).filter(|(id, _)| watched.contains(id));
-        let policies = policies.collect();
-        let reported =
-            ReportedFreezes::from_iter(all.map(|(id, r)| (id.clone(), r.scopes.clone())));
-        let changes = self.view(|kv| {
-            quorate_custody::inherit_freezes(kv, (own, self.now()), &policies, &reported)
-        })?;
+    fn watched_policies(&self) -> Result<BTreeSet<PolicyId>, KvError> {
+        self.view(|kv| quorate_custody::watched_policies(kv, &self.0.place.custodian, self.now()))
+    }
+
+    /// Stores reports, and acts on them. Those that may have overtaken each other thaw nothing.
+    async fn inherit_freezes(
+        &self,
+        reports: Vec<(CustodianId, FreezeReport)>,
+        are_newest: bool,
+    ) -> RequestResult<()> {
+        self.0.consensus.read_index().await?;
+        let watched = self.watched_policies()?;
+        for (peer, report) in &reports {
+            let change =
+                self.view(|kv| quorate_custody::report_change(kv, &watched, (peer, report)))?;
+            if let Some(mut change) = change {
+                change.thawed.retain(|_| are_newest);
+                self.submit(Command::PeerFreezes(change)).await?;
+            }
+        }
+        let own = &self.0.place.custodian;
+        let changes = self.view(|kv| quorate_custody::inherit_freezes(kv, own, self.now()))?;
         for some in changes.chunks(COMMANDS_PER_PROPOSAL_MAX) {
             let commands = some.iter().map(|c| self.submit(Command::InheritFreeze(c.clone())));
             join_all(commands).await.into_iter().try_for_each(|result| result.map(drop))?;

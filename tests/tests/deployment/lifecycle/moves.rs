@@ -275,7 +275,18 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     assert!(freeze("sg").contains("a move of shares to nz is approved, but they did not answer"));
     restart(&mut world, "nz", &[]);
     read_all(&world, &chats[1..], &["is", "nz"]);
-    assert!(sh(&shell, "quorate custodian status nz").contains("inherited in a move from ch, sg"));
+    let inherits = || {
+        sh(&shell, "quorate custodian status nz").matches("inherited in a move from ch, sg").count()
+    };
+    assert_eq!(inherits(), 1);
+
+    // A freeze still counts when its custodian is switched off and the new one has restarted.
+    shell.set("CHAT", &chats[1]);
+    freeze("sg");
+    world.d.kill(&node("sg", 1));
+    restart(&mut world, "nz", &[]);
+    until(|| !freeze("ch").contains("did not answer"));
+    assert_eq!(inherits(), 2);
 }
 
 #[test]

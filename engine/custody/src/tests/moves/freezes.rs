@@ -1,21 +1,44 @@
 //! Freezes that the new custodians inherit from the old ones.
 
 use super::*;
+use crate::tests::witness::beside;
+use quorate_authz::officers::{ApprovedCustodian, KeyHash, MOVE_MS};
 
 const SCOPE: FreezeScope = FreezeScope::Chat(ChatId([1; 32]));
+
+/// Stores the reports at custodian `name`, and returns what it decides.
+fn hear(
+    bench: &mut Bench,
+    name: char,
+    reports: &[(CustodianId, FreezeReport)],
+) -> Vec<InheritFreeze> {
+    let watched = watched_policies(&bench.kv, &id(name), bench.clock).unwrap();
+    for (peer, report) in reports {
+        if let Some(change) = report_change(&bench.kv, &watched, (peer, report)).unwrap() {
+            beside(bench, Command::PeerFreezes(change));
+        }
+    }
+    inherit_freezes(&bench.kv, &id(name), bench.clock).unwrap()
+}
+
+/// Sets the approved peers directly, because officers would have to wait for their cosignatures.
+fn trust(bench: &mut Bench, own: char, names: &str) {
+    let entity =
+        |name: char| ApprovedCustodian { entity: name.into(), identity: KeyHash([name as u8; 32]) };
+    let peer = |name| (id(name), entity(name));
+    let others = names.chars().filter(|name| *name != own).map(peer).collect();
+    rows::put(&mut bench.kv, &[rows::CUSTODIANS], &CustodiansRow { others, entry: 0 }).unwrap();
+}
 
 impl Scene {
     /// Gives each new custodian the reports of `reachable`, and commits what it decides.
     fn exchange_freezes(&mut self, reachable: &str) {
-        let report =
-            |name| (id(name), freeze_report(&self.members[&name].bench.kv).unwrap().scopes);
-        let reported = reachable.chars().map(report).collect();
-        let policies = [(any(3, OLD).id(), any(3, OLD))].into();
+        let report = |name| (id(name), freeze_report(&self.members[&name].bench.kv).unwrap());
+        let reports = Vec::from_iter(reachable.chars().map(report));
         for name in NEW.chars() {
             let bench = &mut self.at(name).bench;
-            let changes =
-                inherit_freezes(&bench.kv, (&id(name), bench.clock), &policies, &reported);
-            changes.unwrap().into_iter().for_each(|c| _ = bench.effect(Command::InheritFreeze(c)));
+            let changes = hear(bench, name, &reports);
+            changes.into_iter().for_each(|c| _ = bench.effect(Command::InheritFreeze(c)));
         }
     }
 
@@ -27,13 +50,17 @@ impl Scene {
         NEW.chars().filter(is_open).collect()
     }
 
-    fn thaw(&mut self, name: char) {
+    /// Thaws at a custodian that meanwhile trusts only `peers`.
+    fn thaw(&mut self, name: char, peers: &str) {
+        trust(&mut self.at(name).bench, name, peers);
         self.at(name).decide(Action::Thaw { scope: ThawScope::Chat(chat(1)) });
+        trust(&mut self.at(name).bench, name, "abcdex");
     }
 }
 
 fn frozen_at(names: &str) -> Scene {
     let mut s = Scene::new();
+    NEW.chars().for_each(|name| trust(&mut s.at(name).bench, name, "abcdex"));
     for (name, scope) in names.chars().zip([SCOPE, FreezeScope::All].into_iter().cycle()) {
         s.at(name).bench.effect(freeze(scope));
     }
@@ -42,19 +69,37 @@ fn frozen_at(names: &str) -> Scene {
 
 #[test]
 fn exactly_the_sets_that_block_the_old_policy_freeze_the_new_custodians() {
-    let (s, policies) = (Scene::new(), [(any(3, OLD).id(), any(3, OLD))].into());
+    let mut s = frozen_at("");
+    let bench = &mut s.at('x').bench;
+    let before = bench.kv.clone();
     // Each custodian is silent, has no freeze, has frozen the chat, or has frozen everything.
-    for case in 0..4_usize.pow(6) {
-        let states = Vec::from_iter("abcdex".chars().zip((0..6).map(|n| case >> (2 * n) & 3)));
-        let scopes = |state: usize| [None, Some(SCOPE), Some(FreezeScope::All)][state - 1];
-        let report = |&(name, state)| (id(name), scopes(state).into_iter().collect());
-        let reported = states.iter().filter(|(_, state)| *state > 0).map(report).collect();
-        let kv = &s.members[&'x'].bench.kv;
-        let changes = inherit_freezes(kv, (&id('x'), T0), &policies, &reported).unwrap();
-        let blocks = |least| states[..5].iter().filter(|(_, state)| *state >= least).count() >= 3;
+    for case in 0..4_usize.pow(5) {
+        let states = Vec::from_iter(OLD.chars().zip((0..5).map(|n| case >> (2 * n) & 3)));
+        let report = |&(name, state): &(char, usize)| {
+            let scopes =
+                [None, Some(SCOPE), Some(FreezeScope::All)][state - 1].into_iter().collect();
+            (id(name), FreezeReport { policies: vec![any(3, OLD).canonical()], scopes })
+        };
+        let reports = Vec::from_iter(states.iter().filter(|(_, state)| *state > 0).map(report));
+        bench.kv = before.clone();
+        let changes = hear(bench, 'x', &reports);
+        let blocks = |least| states.iter().filter(|(_, state)| *state >= least).count() >= 3;
         let freezes_all = changes.iter().any(|c| c.scope == FreezeScope::All);
         assert_eq!((!changes.is_empty(), freezes_all), (blocks(2), blocks(3)), "{states:?}");
     }
+}
+
+#[test]
+fn a_freeze_counts_after_its_custodian_is_gone_until_the_trust_in_it_ends() {
+    let mut s = frozen_at("e");
+    s.exchange_freezes("abcde");
+    "cd".chars().for_each(|name| _ = s.at(name).bench.effect(freeze(SCOPE)));
+    s.exchange_freezes("abcd");
+    assert_eq!(s.unfrozen(), "");
+    s.thaw('x', "abcde");
+    assert_eq!(s.unfrozen(), "", "a new custodian cannot thaw alone");
+    s.thaw('x', "abcd");
+    assert_eq!(s.unfrozen(), "x");
 }
 
 #[test]
@@ -66,14 +111,11 @@ fn an_inherited_freeze_outlasts_silence_and_the_approval_and_ends_with_the_old_o
     let released = s.at('a').bench.effect(release(1, vec![key_ref(1, 1), key_ref(2, 2)]));
     assert!(matches!(results(&released)[..], [Err(Refusal::Frozen), Ok(_)]));
 
-    s.thaw('x');
-    s.exchange_freezes("abcde");
-    assert_eq!(s.unfrozen(), "", "a new custodian cannot thaw alone");
     s.at('x').bench.effect(freeze(SCOPE));
-    s.wait(quorate_authz::officers::MOVE_MS);
+    s.wait(MOVE_MS);
     s.exchange_freezes("abcd");
     assert_eq!(s.unfrozen(), "");
-    s.thaw('c');
+    s.thaw('c', "");
     s.exchange_freezes("abcd");
     assert_eq!(s.unfrozen(), "abc", "the operators' own freezes stay");
 }
@@ -81,7 +123,7 @@ fn an_inherited_freeze_outlasts_silence_and_the_approval_and_ends_with_the_old_o
 #[test]
 fn nothing_is_inherited_after_the_approval_has_ended() {
     let mut s = frozen_at("cde");
-    s.wait(quorate_authz::officers::MOVE_MS);
+    s.wait(MOVE_MS);
     s.exchange_freezes("abcde");
     assert_eq!(s.unfrozen(), "abx");
     let c = InheritFreeze { scope: SCOPE, from: any(3, OLD).id(), by: ids("cde"), is_frozen: true };

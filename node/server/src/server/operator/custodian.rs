@@ -41,7 +41,12 @@ fn custodian(node: &NodeState) -> HttpResult<&Custodian> {
 async fn freeze(node: ThisNode, by: Caller, JsonBody(request): Body<FreezeRequest>) -> Reply {
     let (scope, reason) = (parse_scope(&request.scope)?, check_reason(request.reason)?);
     let recorded = custodian(&node)?.freeze(by.0, scope, reason).await.map_err(to_failure)?;
-    let detail = format!("{} is frozen: no share of it is released here", format_scope(scope));
+    let detail = match scope {
+        FreezeScope::All => "Froze all chats. No share is released here until officers thaw".into(),
+        FreezeScope::Chat(chat) => {
+            format!("Froze chat {chat}. None of its shares is released here until officers thaw")
+        }
+    };
     confirm_restriction(detail, recorded)
 }
 
