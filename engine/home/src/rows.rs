@@ -212,6 +212,8 @@ impl Meta {
 pub struct BackupState {
     /// When the first backup began. A restore carries it over.
     pub first_ms: Option<WallMs>,
+    /// When the latest restore ended, or 0. Earlier deletions and keys are those of a lost home.
+    pub restored_ms: WallMs,
     /// When the latest backup began. If set, deletions wait for backups.
     pub begun_ms: Option<WallMs>,
     /// Time and log index of the newest complete backup.

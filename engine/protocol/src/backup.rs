@@ -125,7 +125,9 @@ pub struct ChunkName {
 #[serde(rename_all = "snake_case")]
 pub enum BackupRequest {
     /// Takes a snapshot on this node, and ends any other. Returns a [`Manifest`] without parts.
-    Begin,
+    ///
+    /// Fails if the target's newest backup has another [`Manifest::first_ms`] than this home.
+    Begin { first_ms: Option<WallMs> },
     /// Uses the snapshot of this time.
     Snapshot(WallMs, SnapshotRequest),
     /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted.

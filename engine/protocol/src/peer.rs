@@ -167,8 +167,8 @@ pub enum CustodianReply {
     Reshare(Box<ReshareReply>),
     Inventory(Inventory),
     HeldChats(HeldChats),
-    /// The valid statements are durable.
-    DeletionsKept,
+    /// For each statement, whether it is durable. If not, it is invalid or its chains are behind.
+    DeletionsKept(Vec<bool>),
     /// In order. An empty page is the end.
     KeptDeletions(Vec<Envelope>),
 }

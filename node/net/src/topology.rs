@@ -91,7 +91,7 @@ struct File {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// Default: 8.
+    /// Default: 1.
     pub shards: Option<u32>,
     /// Default: `redb`.
     pub store: Option<String>,

@@ -103,6 +103,8 @@ pub enum Effect {
         needed: usize,
         of: usize,
     },
+    /// For each deletion statement, whether it was valid and is kept.
+    DeletionsKept(Vec<bool>),
     /// The shares that the leader may deal, each with its wrapping key version.
     Dealt {
         shares: Vec<(u32, MovedShare)>,

@@ -107,7 +107,13 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
                 services::change(cx, ServiceChange::End { service: service_id(&row.key.public) })?;
             }
             let (begun_ms, newest) = (Some(backup_ms), Some((backup_ms, 0)));
-            cx.meta.backup = BackupState { begun_ms, newest, restoring: false, ..cx.meta.backup };
+            cx.meta.backup = BackupState {
+                begun_ms,
+                newest,
+                restoring: false,
+                restored_ms: cx.now,
+                ..cx.meta.backup
+            };
         }
     }
     Ok(Reply::Done)
@@ -120,10 +126,11 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
     };
     if let Some((key, value)) = part.extract_if(.., |(key, _)| key.0 == [table::META]).last() {
         let Ok(saved) = rows::decode::<Meta>(&key.0, &value.0) else { return Ok(false) };
+        let BackupState { first_ms, restored_ms, .. } = saved.backup;
         cx.meta = Meta {
             time_ms: cx.now.max(saved.time_ms),
             sweep_ms: 0,
-            backup: BackupState { first_ms: saved.backup.first_ms, ..cx.meta.backup },
+            backup: BackupState { first_ms, restored_ms, ..cx.meta.backup },
             ..saved
         };
     }
@@ -159,12 +166,14 @@ fn drop_object(cx: &mut Context<'_>, of: ObjectRef) -> KvResult<u64> {
 }
 
 /// Carries out a deletion that the lost home accepted, on those of its targets that the backup has.
-///
-/// It is recorded even if there are none. Message ids are used again, and a later restore must not
-/// apply it to the new messages.
 fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     let d = mandate.deletion();
-    if cx.chat(&d.chat)?.is_none() || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some() {
+    // After a restore, message ids are used again, so an earlier statement means other messages.
+    let is_outdated = d.at_ms < cx.meta.backup.restored_ms;
+    if is_outdated
+        || cx.chat(&d.chat)?.is_none()
+        || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some()
+    {
         return Ok(());
     }
     let mut plan = Plan::default();
@@ -184,8 +193,9 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             .messages
             .iter()
             .try_for_each(|id| remove::remove_message(cx, &d.chat, *id).map(drop))?,
+        // Without a record of the deletion, no proof can claim that the old profile is gone.
         DeletionScope::Former if d.messages == [0] => {
-            report(cx, &d.chat, &|loss| loss.profile_outdated = true)?
+            return report(cx, &d.chat, &|loss| loss.profile_outdated = true);
         }
         DeletionScope::Former => {
             for id in d.messages.iter().filter(|id| **id > 0) {

@@ -177,9 +177,13 @@ impl Comparison {
         if !statements.is_empty() {
             steps.push(RestoreStep::Statements(chat, deployment, statements));
         }
-        let mut orphans = Vec::new();
+        let (mut orphans, restored_ms) = (Vec::new(), read::meta(kv)?.backup.restored_ms);
         for (epoch, key_id) in agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
         {
+            // An earlier restore has dealt with these.
+            if key_id.made_ms() < restored_ms {
+                continue;
+            }
             let is_opening =
                 read::epoch(kv, &chat, epoch)?.is_some_and(|row| row.opened_ms.is_none());
             if is_opening

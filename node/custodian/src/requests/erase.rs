@@ -51,9 +51,10 @@ impl Custodian {
         let command =
             Command::KeepDeletions(KeepDeletions { home: who.home().clone(), statements });
         command.within_limits().map_err(invalid)?;
+        self.require_current([], None)?;
         self.0.consensus.check_space()?;
         match self.submit(command).await?.into_value().effect {
-            Effect::Done => Ok(CustodianReply::DeletionsKept),
+            Effect::DeletionsKept(kept) => Ok(CustodianReply::DeletionsKept(kept)),
             Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),
             other => Err(unexpected(other)),
         }

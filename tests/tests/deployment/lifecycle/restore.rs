@@ -324,7 +324,7 @@ fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_
     lose_home(&mut world);
     start(&mut world);
     let early = world.chat("too early");
-    assert_fails(&world.quorate(&["home", "backup", &target]), "neither wrote backup");
+    assert_fails(&world.quorate(&["home", "backup", &target]), "neither wrote");
 
     lose_home(&mut world);
     start(&mut world);

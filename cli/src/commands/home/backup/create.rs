@@ -65,13 +65,15 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
     };
     let target = &Target::open(url, context)?;
     // Fail on a wrong target before deletions begin to wait.
-    let verify_all = match target.backups().await?.last() {
-        // For example, the home's CA was replaced, which also invalidates the chunks' signatures.
-        Some(previous) => args.verify_all || target.manifest(*previous).await.is_err(),
-        None => true,
+    let previous = match target.backups().await?.last() {
+        // A damaged backup must not prevent the next one.
+        Some(at_ms) => target.manifest(*at_ms).await.ok(),
+        None => None,
     };
-    let mut manifest: Manifest = target.ask(BackupRequest::Begin).await?;
-    retention::check_same_home(target, &manifest).await?;
+    // For example, the home's CA was replaced, which also invalidates the chunks' signatures.
+    let verify_all = args.verify_all || previous.is_none();
+    let first_ms = previous.map(|manifest| manifest.first_ms);
+    let mut manifest: Manifest = target.ask(BackupRequest::Begin { first_ms }).await?;
     let (at_ms, progress) =
         (manifest.at_ms, Progress::of("backup", "files", 0, context.output.json));
     let writer = Writer { target, at_ms, verify_all, progress, summary: Mutex::default() };

@@ -4,7 +4,6 @@ use super::target::{COPIES, Result, Target, chunk_hash, stem, unavailable};
 use crate::output::remark;
 use futures::TryStreamExt;
 use hex::FromHex;
-use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{Manifest, PartHash, SnapshotRequest};
 use std::collections::BTreeSet;
@@ -12,19 +11,6 @@ use std::collections::BTreeSet;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Larger backups are pruned in several passes, which limits the hashes in memory.
 const FILES_PER_PASS: u64 = 1 << 20;
-
-/// Refuses a backup of new nodes that users reached before the restore.
-///
-/// It would become the newest backup, and those of the lost home would expire.
-pub async fn check_same_home(target: &Target, new: &Manifest) -> Result<()> {
-    let Some(at_ms) = target.backups().await?.pop_last() else { return Ok(()) };
-    // A damaged backup must not prevent the next one.
-    if target.manifest(at_ms).await.ok().is_none_or(|previous| previous.first_ms == new.first_ms) {
-        return Ok(());
-    }
-    let what = format!("this home neither wrote backup {at_ms}, nor was restored from this target");
-    Err(Failure::usage(what, "restore that backup into empty nodes, or name another target"))
-}
 
 /// Returns the number of removed backups.
 pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result<usize> {

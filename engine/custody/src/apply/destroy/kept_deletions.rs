@@ -30,16 +30,19 @@ impl Run<'_> {
             return Ok(Effect::OverBudget { retry_ms });
         }
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
+        let mut kept = Vec::new();
         for statement in &c.statements {
-            let shown = (deployment, &c.home, now_ms);
-            if let Ok((mandate, _)) = verify_deletion(self.kv, standings, shown, statement)? {
+            let verified =
+                verify_deletion(self.kv, standings, (deployment, &c.home, now_ms), statement)?;
+            kept.push(verified.is_ok());
+            if let Ok((mandate, _)) = verified {
                 let at = DeletionCursor::of(&mandate);
                 let key = kept_deletion_key(&c.home, &mandate.deletion().chat, at);
                 index_by_time(self.kv, KEPT_DELETION_AGE, at.at_ms + ERASURE_LIFE_MS, &key)?;
                 rows::put(self.kv, &key, statement)?;
             }
         }
-        Ok(Effect::Done)
+        Ok(Effect::DeletionsKept(kept))
     }
 
     pub(in crate::apply) fn forget_deletions(&mut self, now_ms: WallMs) -> Result<Effect, KvError> {

@@ -233,14 +233,10 @@ fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
     altered.payload = altered.payload.replace("[7]", "[8]");
     let not_allowed = sign(&Deletion { what: DeletionScope::Anyone, ..good() });
     let statements = vec![altered, valid.clone(), not_allowed, valid.clone()];
-    for name in ["ae", "zz"] {
-        beside(
-            &mut b,
-            Command::KeepDeletions(KeepDeletions {
-                home: home(name),
-                statements: statements.clone(),
-            }),
-        );
+    for (name, is_own) in [("ae", true), ("zz", false)] {
+        let command = KeepDeletions { home: home(name), statements: statements.clone() };
+        let expected = Effect::DeletionsKept(vec![false, is_own, false, is_own]);
+        assert_eq!(beside(&mut b, Command::KeepDeletions(command)), expected);
     }
     let kept = |b: &Bench, name| {
         let after =

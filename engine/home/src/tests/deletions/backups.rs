@@ -155,7 +155,11 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
         move |s: &mut Scene| _ = s.edit(&s.statement(1, Former, &[id]), (id, 0), "new").unwrap()
     };
     check(&edit(1), &["stays"], ChatLoss { edited_messages: 1, ..none() });
-    check(&edit(0), &["goes", "stays"], ChatLoss { profile_outdated: true, ..none() });
+    check(
+        &edit(0),
+        &["goes", "stays"],
+        ChatLoss { profile_outdated: true, reverted_epochs: 1, ..none() },
+    );
 
     let (s, _) = restored_after(|s| _ = s.delete(1, Me, &[1]));
     assert_eq!((s.texts(1).len(), s.texts(2).len()), (2, 3));
@@ -164,11 +168,28 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
 }
 
 #[test]
-fn a_second_restore_does_not_delete_the_message_that_reused_an_id() {
-    let (mut s, statements) = restored_after(|s| _ = s.delete(1, Own, &[3]));
-    assert_eq!(s.write(1, "new"), 3);
-    finish_restore(&mut s, &statements);
-    assert_eq!(s.texts(1)[1..], ["goes", "stays", "new"]);
+fn a_second_restore_leaves_alone_what_the_first_lost_home_did() {
+    for (what, messages) in [(Own, &[3][..]), (Me, &[3]), (Clear, &[])] {
+        let (mut lost, mut s) = (backed_up(), backed_up());
+        lost.write(1, "not in the backup");
+        lost.delete(1, what, messages);
+        let statements = recent_deletions(&lost.shard.kv, &mut Vec::new()).unwrap();
+        let orphan = KeyId((u128::from(lost.now) << 80).to_be_bytes());
+        // The first restore does not get the statement.
+        s.now = lost.now + 1;
+        finish_restore(&mut s, &[]);
+        assert_eq!(s.write(1, "new"), 3);
+        finish_restore(&mut s, &statements);
+        assert_eq!(s.texts(1)[1..], ["goes", "stays", "new"]);
+
+        let keys = vec![ShareState::Held; 2];
+        let held =
+            Inventory { keys, recent: vec![(0, orphan)], holds_any: true, statements: vec![] };
+        let answers = policy().custodians().into_iter().map(|c| (c, held.clone())).collect();
+        let comparison = Comparison::new(&s.shard.kv, s.chat, 1, true).unwrap();
+        let steps = comparison.decide(&s.shard.kv, (DEPLOYMENT, &policy()), &answers).unwrap();
+        assert!(matches!(&steps[..], [RestoreStep::Settle { orphans, .. }] if orphans.is_empty()));
+    }
 }
 
 #[test]

@@ -34,7 +34,8 @@ impl Backups {
             Ok::<_, HomeError>(home.parts.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0))
         };
         Ok(match request {
-            BackupRequest::Begin => {
+            BackupRequest::Begin { first_ms: of_target } => {
+                snapshot::require_same_home(home, of_target).await?;
                 let (at_ms, shards) = (snapshot.begin(home).await?, home.parts.shards.len());
                 json!(Manifest {
                     at_ms,

@@ -4,6 +4,7 @@ use super::shards::{catch_up, commit, commit_everywhere};
 use crate::context::{Context, blocking};
 use crate::error::{Result, invalid, not_done};
 use crate::forward::Home;
+use crate::shard::Shard;
 use parking_lot::Mutex;
 use quorate_core::types::{WallMs, codec};
 use quorate_home::backup::parts;
@@ -37,6 +38,25 @@ pub fn require_newest(cx: &Context, at_ms: WallMs) -> Result<()> {
     is_newest.then_some(()).ok_or_else(|| invalid("another backup has begun; run one at a time"))
 }
 
+/// Refuses a backup of new nodes that were not restored.
+///
+/// It would become the newest backup, and those of the lost home would expire.
+pub async fn require_same_home(home: &Home, first_ms: Option<WallMs>) -> Result<()> {
+    catch_up(home, 0).await?;
+    let shards = &home.parts.shards;
+    let is_unused = |shard: &Shard| shard.view(read::meta).is_ok_and(|meta| meta.is_unused());
+    let why = if shards.iter().all(is_unused) {
+        "this home has no chats, so there is nothing to back up"
+    } else if first_ms.is_some() && first_ms != shards[0].view(read::meta)?.backup.first_ms {
+        "this home neither wrote the target's newest backup, nor was restored from that target"
+    } else {
+        return Ok(());
+    };
+    Err(invalid(format!(
+        "{why}; if it replaces a lost home, run `quorate home restore` on empty nodes"
+    )))
+}
+
 /// Takes the views between two equal readings of all commit indexes, so they show one instant.
 async fn take(home: &Home, at_ms: WallMs) -> Result<Snapshot> {
     let shards = &home.parts.shards;
@@ -54,11 +74,6 @@ async fn take(home: &Home, at_ms: WallMs) -> Result<Snapshot> {
 impl Slot {
     pub async fn begin(&self, home: &Home) -> Result<WallMs> {
         let (cx, at_ms) = (home.parts.clone(), home.parts.clock.wall());
-        catch_up(home, 0).await?;
-        // A timer that fires before a restore must not make an empty home the newest backup.
-        if cx.shards.iter().all(|shard| shard.view(read::meta).is_ok_and(|meta| meta.is_unused())) {
-            return Err(invalid("this home has no chats, so there is nothing to back up; if it replaces a lost home, run `quorate home restore`"));
-        }
         commit_everywhere(home, &BackupStep::Begun { at_ms }).await?;
         let snapshot = take(home, at_ms).await;
         catch_up(home, 0).await?;

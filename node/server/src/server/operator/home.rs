@@ -64,7 +64,7 @@ async fn backup(
     JsonBody(request): JsonBody<BackupRequest, BACKUP_FILE_BYTES_MAX>,
 ) -> Reply<serde_json::Value> {
     match request {
-        BackupRequest::Begin => tracing::info!(operator = by.name, "beginning a backup"),
+        BackupRequest::Begin { .. } => tracing::info!(operator = by.name, "beginning a backup"),
         BackupRequest::Disable => tracing::warn!(operator = by.name, "disabling backups"),
         BackupRequest::Restore(backup, RestoreRequest::Begin { .. }) => {
             tracing::warn!(operator = by.name, backup, "beginning a restore")
