@@ -40,6 +40,9 @@ seq 500 >file
 quorate --json object put "$(<chat)" file | id >object
 quorate --json chat create frozen | id >frozen
 quorate custodian refresh --yes
+quorate message send "$(<chat)" "text late"
+quorate home backup backup
+quorate message delete "$(<chat)" 4
 quorate message history "$(<chat)"
 for name in ch is; do quorate custodian freeze $name --chat "$(<frozen)" --reason recorded; done
 "#;
@@ -50,6 +53,9 @@ quorate message history "$(<chat)" | grep -oE 'text [a-z]+' | diff - <(printf 't
 quorate object get "$(<chat)" "$(<object)" --out - | cmp - file
 [[ $(quorate message get "$(<frozen)" 0 2>&1) == *"frozen by its officers"* ]]
 quorate log verify ch
+[[ $(quorate home restore backup 2>&1) == *"has other data"* ]]
+[[ $(quorate home backup backup --verify-all 2>&1) != *"cannot verify"* ]]
+quorate home restore backup --list | wc -l | grep -qv '^[012]$'
 "#;
 
 fn execute(shell: &Shell, script: &str) -> anyhow::Result<String> {
