@@ -14,7 +14,7 @@
 #   sweep         a crash at each durable step, under load
 #   smoke         six short runs with common faults
 #   chaos         fourteen runs of up to five minutes with mixed faults
-#   upgrade       rolling upgrades from the previous tag (or $PREVIOUS), and downgrades, under faults
+#   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
 #   package       the release programs and their size limit
 set -euo pipefail
@@ -45,9 +45,10 @@ part_sweep() { harness suite sweep; }
 part_smoke() { harness suite smoke; }
 part_chaos() { harness suite nightly; }
 part_upgrade() (
-    previous=${PREVIOUS:-$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || true)}
+    # Unlike its tag, the commit of a release is in every full clone.
+    previous=${PREVIOUS:-$(git log -1 --format=%H --grep '^release: [0-9]' HEAD^)}
     if [ -z "$previous" ]; then
-        echo "There is no earlier tag, so this build is upgraded to a simulated next version."
+        echo "There is no earlier release, so this build is upgraded to a simulated next version."
         harness suite upgrade
         return
     fi

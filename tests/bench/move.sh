@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Moves keys from 3 of 5 custodians to 3 of 5 with one new custodian, and measures reads before and meanwhile.
 #   move.sh DIR [KEYS]     DIR must be new; default 1000000
-# NODES is the size of each cluster (default 1), RATE the move's --rate, SAMPLE the seconds of one measurement (default 10).
+# NODES is the size of each cluster (default 1), RATE the move's --rate, SAMPLE the seconds of one measurement (default 3).
 # Before: cargo build --release -p quorate -p quorate-node
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: move.sh DIR [KEYS]}"
@@ -29,8 +29,11 @@ for name in $old nz; do
     quorate officer propose "$name" --reason benchmark approve-move --from "$from" "$dir/new.toml" --descriptors "$dir/q/ae/trust" >/dev/null
 done
 
-p99() { quorate --json bench reads --clients 4 --chats 4 --time "${SAMPLE:-10}" | jq .p99_ms; }
-idle=$(for _ in 1 2 3; do p99; done | sort -n | sed -n 2p)
+sample=${SAMPLE:-3}
+p99() { quorate --json bench reads --clients 4 --chats 4 --time "$sample" | jq .p99_ms; }
+measure_idle() { for _ in 1 2 3; do p99; done | sort -n | sed -n 2p; }
+sync
+idle=$(measure_idle)
 await quorate "${replace[@]}" --yes --no-wait
 started=$EPOCHREALTIME
 follow() {
@@ -44,12 +47,28 @@ while kill -0 "$(<"$dir/pids/move")" 2>/dev/null; do
     [ ! -e "$dir/seconds" ] || break
     record moving echo "$during"
     record "before the move" echo "$idle"
-    sleep $((2 * ${SAMPLE:-10}))
+    sleep $((9 * sample))
 done
 moved=$(tail -1 "$dir/progress.json" | jq 'select(.state == "finished") | .moved')
 ((${moved:-0} >= keys)) || fail "Not all keys have moved. See $dir/progress.json."
 record seconds jq ". * 1000000 / $moved" "$dir/seconds"
 
+# The control: other work that has nothing to do with Quorate. Then a slow move, as for a busy machine.
+for _ in 1 2 3 4 5; do
+    record idle p99
+    for priority in other idle; do
+        for core in $(seq "$(nproc)"); do spawn "hash-$core" chrt "--$priority" 0 sha256sum /dev/zero; done
+        record "beside $priority" p99
+        stop hash
+    done
+    quorate custodian refresh --rate 20 --yes --no-wait >/dev/null
+    record slow p99
+    quorate move pause >/dev/null
+done
+
 table
 compare "seconds for a million keys ($moved moved, ${NODES:-1} nodes a cluster)" seconds "" ≤ 600
 compare "p99 of reads during a move, ms" moving "before the move" ≤ 1.5
+compare "the same with --rate 20" slow idle
+compare "control: no move, but sha256sum on each core" "beside other" idle
+compare "control: the same at idle priority" "beside idle" idle
