@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What an old custodian tells the new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreezeReport {
-    /// Its policies that shares may move away from, in canonical form.
+    /// Its approved policies, in canonical form.
     pub policies: Vec<Vec<u8>>,
     /// Without inherited freezes, which would otherwise keep each other in force.
     pub scopes: BTreeSet<FreezeScope>,
@@ -28,7 +28,7 @@ pub struct FreezeReport {
 
 pub fn freeze_report(kv: &dyn KvRead) -> Result<FreezeReport, KvError> {
     let mut report = FreezeReport::default();
-    for id in BTreeSet::from_iter(approvals(kv)?.into_iter().map(|(from, _)| from)) {
+    for id in view::approved_policies(kv)? {
         report.policies.extend(view::approved_policy(kv, &id)?.map(|row| row.canonical));
     }
     let own = view::freezes(kv)?.into_iter().filter(|(_, row)| row.inherited_from().is_none());
@@ -80,10 +80,13 @@ pub(crate) fn stored_report(
 }
 
 /// Returns the command that stores what is new in a report. It keeps only `watched` policies.
+///
+/// A report that may have been overtaken by another one must not thaw anything.
 pub fn report_change(
     kv: &dyn KvRead,
     watched: &BTreeSet<PolicyId>,
     (peer, report): (&CustodianId, &FreezeReport),
+    may_thaw: bool,
 ) -> Result<Option<PeerFreezes>, KvError> {
     let parsed =
         report.policies.iter().take(view::LIST_MAX).filter_map(|p| Policy::from_canonical(p).ok());
@@ -91,7 +94,9 @@ pub fn report_change(
         .filter(|policy| watched.contains(&policy.id()) && policy.identities().contains_key(peer));
     let policies = Vec::from_iter(BTreeSet::from_iter(own.map(|policy| policy.canonical())));
     let known = stored_report(kv, peer)?.unwrap_or_default();
-    let (frozen, thawed) = (&report.scopes - &known.scopes, &known.scopes - &report.scopes);
+    let scopes = BTreeSet::from_iter(report.scopes.iter().copied().take(FREEZES_MAX));
+    let frozen = &scopes - &known.scopes;
+    let thawed = if may_thaw { &known.scopes - &scopes } else { BTreeSet::new() };
     let is_new = policies != known.policies || !frozen.is_empty() || !thawed.is_empty();
     Ok((is_new && !policies.is_empty()).then(|| PeerFreezes {
         peer: peer.clone(),

@@ -66,7 +66,7 @@ pub enum ExchangeRequest {
     Endorsed,
     /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
     DueToClose(Vec<AccountId>),
-    /// Asks for the receiver's freezes.
+    /// Asks for the receiver's freezes. They count even if it has approved no move.
     Freezes,
     /// Tells a new custodian of a move about a new freeze.
     Froze(FreezeReport),
@@ -87,8 +87,7 @@ pub enum ExchangeReply {
     /// The hash of the endorsed appointment.
     Endorsed(Option<[u8; 32]>),
     DueToClose(Vec<AccountId>),
-    /// `None` unless the officers approved a move to the caller.
-    Freezes(Option<FreezeReport>),
+    Freezes(FreezeReport),
     Done,
 }
 
@@ -205,10 +204,7 @@ impl Custodian {
             }
             ExchangeRequest::Freezes => {
                 self.0.consensus.read_index().await?;
-                let heirs = self.view(|kv| quorate_custody::heirs(kv, 0))?;
-                let may_know = heirs.iter().any(|heir| heir.as_str() == from.cluster);
-                let report = may_know.then(|| self.view(quorate_custody::freeze_report));
-                ExchangeReply::Freezes(report.transpose()?)
+                ExchangeReply::Freezes(self.view(quorate_custody::freeze_report)?)
             }
             ExchangeRequest::Froze(report) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;

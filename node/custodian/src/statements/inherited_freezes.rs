@@ -24,7 +24,8 @@ impl Custodian {
     /// Tells the new custodians of this custodian's freezes. Describes those that did not confirm.
     pub(crate) async fn tell_heirs(&self) -> RequestResult<Option<String>> {
         let heirs = self.view(|kv| quorate_custody::heirs(kv, self.now()))?;
-        let mut peers = self.approved_peers();
+        // Officers may have approved the move, but not its custodians as peers.
+        let mut peers = self.0.trust_directory.custodians();
         peers.retain(|peer| heirs.contains(&peer.id));
         if peers.is_empty() {
             return Ok(None);
@@ -68,7 +69,7 @@ impl Custodian {
         let (told, mut reports) = (self.0.exchange.freeze_told.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
             // A reply may be older than a freeze that the peer has told of meanwhile.
-            if let Ok(Some(ExchangeReply::Freezes(Some(report)))) = reply
+            if let Ok(Some(ExchangeReply::Freezes(report))) = reply
                 && told.get(&peer.id).is_none_or(|at| *at < asked)
             {
                 reports.push((peer.id.clone(), report));
@@ -81,19 +82,19 @@ impl Custodian {
         self.view(|kv| quorate_custody::watched_policies(kv, &self.0.place.custodian, self.now()))
     }
 
-    /// Stores reports, and acts on them. Those that may have overtaken each other thaw nothing.
+    /// Stores reports, and acts on them.
     async fn inherit_freezes(
         &self,
         reports: Vec<(CustodianId, FreezeReport)>,
-        are_newest: bool,
+        may_thaw: bool,
     ) -> RequestResult<()> {
         self.0.consensus.read_index().await?;
         let watched = self.watched_policies()?;
         for (peer, report) in &reports {
-            let change =
-                self.view(|kv| quorate_custody::report_change(kv, &watched, (peer, report)))?;
-            if let Some(mut change) = change {
-                change.thawed.retain(|_| are_newest);
+            let change = self.view(|kv| {
+                quorate_custody::report_change(kv, &watched, (peer, report), may_thaw)
+            })?;
+            if let Some(change) = change {
                 self.submit(Command::PeerFreezes(change)).await?;
             }
         }

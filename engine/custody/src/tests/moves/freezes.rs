@@ -14,7 +14,7 @@ fn hear(
 ) -> Vec<InheritFreeze> {
     let watched = watched_policies(&bench.kv, &id(name), bench.clock).unwrap();
     for (peer, report) in reports {
-        if let Some(change) = report_change(&bench.kv, &watched, (peer, report)).unwrap() {
+        if let Some(change) = report_change(&bench.kv, &watched, (peer, report), true).unwrap() {
             beside(bench, Command::PeerFreezes(change));
         }
     }
@@ -118,6 +118,25 @@ fn an_inherited_freeze_outlasts_silence_and_the_approval_and_ends_with_the_old_o
     s.thaw('c', "");
     s.exchange_freezes("abcd");
     assert_eq!(s.unfrozen(), "abc", "the operators' own freezes stay");
+}
+
+#[test]
+fn a_custodian_counts_without_having_approved_the_move_and_cannot_overflow_its_report() {
+    let mut s = Scene::unapproved(OLD, None);
+    s.at('x').decide(kit::approve_policy(&any(3, NEW)).moving_from(any(3, OLD).id()));
+    trust(&mut s.at('x').bench, 'x', OLD);
+    let mut reports = Vec::new();
+    for name in "cde".chars() {
+        s.at(name).bench.effect(freeze(SCOPE));
+        reports.push((id(name), freeze_report(&s.at(name).bench.kv).unwrap()));
+    }
+    let invented =
+        |n: usize| FreezeScope::Chat(ChatId(std::array::from_fn(|at| 2 | (n >> at) as u8 & 1)));
+    reports[0].1.scopes.extend((0..=FREEZES_MAX).map(invented));
+    assert!(matches!(
+        hear(&mut s.at('x').bench, 'x', &reports)[..],
+        [InheritFreeze { scope: SCOPE, .. }]
+    ));
 }
 
 #[test]
