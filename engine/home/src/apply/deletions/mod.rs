@@ -108,6 +108,12 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     };
     let d = mandate.deletion();
     let Some(chat) = cx.chat(&d.chat)? else { return Ok(Err(Reply::NotFound)) };
+    // A later restore would take it for a statement of the lost home, and not repeat it.
+    if d.at_ms < cx.meta.backup.restored_ms {
+        let why =
+            "the statement is dated before the home's restore; check your clock, and sign it again";
+        return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code(), why, None)));
+    }
     let device = match d.account == c.account && d.device == device_id(&c.device) {
         true => DeviceStanding::Live { public: c.device.0 },
         false => DeviceStanding::Unknown,

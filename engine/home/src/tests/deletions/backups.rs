@@ -193,6 +193,16 @@ fn a_second_restore_leaves_alone_what_the_first_lost_home_did() {
 }
 
 #[test]
+fn a_restored_home_refuses_statements_that_the_next_restore_would_ignore() {
+    let mut s = backed_up();
+    let signed_early = s.statement(1, Own, &[1]);
+    s.now += 1;
+    finish_restore(&mut s, &[]);
+    assert!(s.submit(&signed_early, false).is_err());
+    s.delete(1, Own, &[1]);
+}
+
+#[test]
 fn liars_cannot_add_or_hide_deletions_in_any_page() {
     let mut s = backed_up();
     let mut signed = Vec::new();
