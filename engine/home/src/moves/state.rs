@@ -2,7 +2,7 @@
 
 use crate::command::StartMove;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, MoveMark, field, table, tail};
+use crate::rows::{self, EpochRow, KeySplitRow, KvResult, MoveMark, field, table, tail};
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId};
@@ -73,9 +73,12 @@ pub(crate) fn queue_key(custodian: &CustodianId, batch: Generation) -> Vec<u8> {
 
 /// Locates the row of an epoch's key or of an admin key.
 pub(crate) fn split_key(key: &MovedKey) -> Vec<u8> {
-    let MovedKey { chat, epoch, key_id, .. } = key;
+    row_key(&key.chat, key.epoch, &key.key_id)
+}
+
+fn row_key(chat: &ChatId, epoch: EpochNo, key_id: &KeyId) -> Vec<u8> {
     match epoch & ADMIN_EPOCH {
-        0 => rows::epoch_key(chat, *epoch),
+        0 => rows::epoch_key(chat, epoch),
         _ => rows::key(table::ADMIN_KEY, &[&chat.0, &epoch.to_be_bytes(), &[0; 8], &key_id.0]),
     }
 }
@@ -87,8 +90,17 @@ pub fn describe(chat: ChatId, epoch: EpochNo, row: &EpochRow) -> MovedKey {
 
 /// Returns the row of a key that is not retired.
 pub fn live_split(kv: &dyn KvRead, key: &MovedKey) -> KvResult<Option<EpochRow>> {
-    let row = rows::get::<EpochRow>(kv, &split_key(key))?;
-    Ok(row.filter(|row| row.key_id == key.key_id && !row.ended))
+    live_row(kv, &key.chat, key.epoch, &key.key_id)
+}
+
+fn live_row(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    epoch: EpochNo,
+    key_id: &KeyId,
+) -> KvResult<Option<EpochRow>> {
+    let row = rows::get::<EpochRow>(kv, &row_key(chat, epoch, key_id))?;
+    Ok(row.filter(|row| row.key_id == *key_id && !row.ended))
 }
 
 pub fn latest(kv: &dyn KvRead) -> KvResult<Option<MoveRow>> {
@@ -101,14 +113,17 @@ pub fn key_counts(kv: &dyn KvRead) -> KvResult<Vec<(KeyClass, u64)>> {
     })
 }
 
-/// Reads up to `limit` key splits and advances `cursor`, which is empty at the start and the end.
+/// Returns the live ones of the next `limit` keys. `cursor` is empty at the start and the end.
+///
+/// Custodians store shares in the order of key ids. In any other order, each key of a large
+/// deployment would make every custodian read and write another page, three times.
 pub fn next_splits(
     kv: &dyn KvRead,
     cursor: &mut Vec<u8>,
     limit: usize,
 ) -> KvResult<Vec<(MovedKey, EpochRow)>> {
     let mut found = Vec::new();
-    for table in [table::EPOCH, table::ADMIN_KEY] {
+    for table in [table::KEY_SPLIT, table::ADMIN_KEY] {
         let from = vec![table].max([&cursor[..], &[0]].concat());
         if from[0] == table && found.len() < limit {
             found.extend(kv.scan(&from, &[table + 1], limit - found.len(), false)?);
@@ -116,11 +131,18 @@ pub fn next_splits(
     }
     let last = found.last().filter(|_| found.len() == limit);
     *cursor = last.map(|(key, _)| key.clone()).unwrap_or_default();
-    let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let row = rows::decode(key, value)?;
-        Ok((describe(ChatId(field(key, 1)?), u32::from_be_bytes(field(key, 33)?), &row), row))
-    };
-    found.iter().map(parse).collect()
+    let mut live = Vec::new();
+    for (key, value) in &found {
+        let (chat, epoch, key_id) = if key[0] == table::KEY_SPLIT {
+            let KeySplitRow { chat, epoch, .. } = rows::decode(key, value)?;
+            (chat, epoch, tail(key, 1)?)
+        } else {
+            (ChatId(field(key, 1)?), u32::from_be_bytes(field(key, 33)?), tail(key, 45)?)
+        };
+        let row = live_row(kv, &chat, epoch, &KeyId(key_id))?;
+        live.extend(row.map(|row| (describe(chat, epoch, &row), row)));
+    }
+    Ok(live)
 }
 
 /// Lists the batches whose old shares a custodian must be asked to destroy, after `after`.

@@ -1,16 +1,20 @@
 //! Moves of shares, alone and together with deletions.
 
 use super::scene::Scene;
-use crate::command::{Command, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
+use crate::command::{
+    Command, EpochIntent, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch, TimerStep,
+};
 use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
 use crate::moves::state;
 use crate::read;
 use crate::tests::fixtures::*;
-use quorate_authz::deletion::DeletionScope::Chat;
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::policy::Policy;
 use quorate_core::types::HomeId;
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
 use quorate_protocol::api::moves::{MovePace, MoveProgress, MoveState};
+use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
     Batch, Confirmation, Holding, KeyRefusal, MovedKey, Signed, Transcript,
 };
@@ -60,11 +64,13 @@ impl Scene {
 
     fn keys(&self) -> Vec<MovedKey> {
         let (mut cursor, mut keys) = (Vec::new(), Vec::new());
-        while let Some((key, _)) = state::next_splits(&self.shard.kv, &mut cursor, 1).unwrap().pop()
-        {
-            keys.push(key);
+        loop {
+            let page = state::next_splits(&self.shard.kv, &mut cursor, 1).unwrap();
+            keys.extend(page.into_iter().map(|(key, _)| key));
+            if cursor.is_empty() {
+                return keys;
+            }
         }
-        keys
     }
 
     fn batch(&self, generation: u64, dealers: &[&str]) -> SwitchBatch {
@@ -236,4 +242,22 @@ fn a_complaint_never_removes_the_last_spare_dealer() {
     assert!(goes_on(5, "br", true) && !goes_on(4, "br", true));
     assert!(goes_on(4, "br", false) && !goes_on(3, "br", false), "a proven lie");
     assert!(!goes_on(5, "sg", true), "it is no dealer, so the check would repeat for ever");
+}
+
+#[test]
+fn a_move_finds_every_live_key_in_the_order_of_ids_and_then_the_admin_keys() {
+    let mut s = Scene::dialogue();
+    s.write(1, "goes");
+    s.delete(1, Anyone, &[1]);
+    s.finish();
+    let admin =
+        EpochIntent { expires_ms: Some(s.now + 1), ..fake_intent(s.chat, ADMIN_EPOCH, None, 99) };
+    let mut expected = vec![s.open_key().key_id, admin.key_id];
+    assert_eq!(
+        s.apply(Command::Timer(TimerStep::AdminKey { split: admin, keys: vec![] })),
+        Reply::Done
+    );
+    s.apply(Command::CloseEpoch(KeyRef { chat: s.chat, key_id: expected[0] }));
+    expected.insert(1, s.next_epoch().key_id);
+    assert_eq!(Vec::from_iter(s.keys().iter().map(|key| key.key_id)), expected);
 }

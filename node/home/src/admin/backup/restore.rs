@@ -141,7 +141,7 @@ impl Restore<'_> {
         let own = policy.id();
         let samples = self.read_all(|kv| {
             let splits = next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX)?.into_iter();
-            let live = splits.filter(|(_, row)| row.policy == own && !row.ended);
+            let live = splits.filter(|(_, row)| row.policy == own);
             let keys = live.map(|(key, _)| KeyRef { chat: key.chat, key_id: key.key_id });
             Ok(Vec::from_iter(keys.take(KEYS_PER_REQUEST_MAX)))
         })?;
