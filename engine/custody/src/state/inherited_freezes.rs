@@ -37,7 +37,7 @@ pub fn freeze_report(kv: &dyn KvRead) -> Result<FreezeReport, KvError> {
 }
 
 /// Returns the new custodians of all approved moves away from this custodian's policies.
-pub fn heirs(kv: &dyn KvRead, now_ms: WallMs) -> Result<BTreeSet<CustodianId>, KvError> {
+pub fn move_receivers(kv: &dyn KvRead, now_ms: WallMs) -> Result<BTreeSet<CustodianId>, KvError> {
     let mut all = BTreeSet::new();
     for (from, approval) in approvals(kv)? {
         if now_ms < approval.end_ms && kv.get(&rows::policy_key(&from))?.is_some() {

@@ -137,10 +137,10 @@ impl Custodian {
     ) -> Result<Recorded, OperatorProblem> {
         let recorded = self.record(Command::Freeze(Freeze { operator, reason, scope })).await?;
         self.0.gate.confirmed(recorded.position.term).await;
-        let (cosigners, heirs) =
-            tokio::join!(self.cosigned_entry(recorded.entry), self.tell_heirs());
+        let (cosigners, receivers) =
+            tokio::join!(self.cosigned_entry(recorded.entry), self.tell_receivers());
         let waits =
-            [cosigners, heirs.unwrap_or_else(|e| Some(e.to_string()))].into_iter().flatten();
+            [cosigners, receivers.unwrap_or_else(|e| Some(e.to_string()))].into_iter().flatten();
         Ok(recorded.with((), waits.reduce(|first, second| format!("{first}; {second}"))))
     }
 

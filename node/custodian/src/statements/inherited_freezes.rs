@@ -17,16 +17,16 @@ use tokio::time::{sleep, timeout};
 
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A new leader may need 2.5 s until its earlier releases have expired.
-const HEIR_WAIT_MAX: Duration = Duration::from_secs(3);
+const TELL_WAIT_MAX: Duration = Duration::from_secs(3);
 const TELL_AGAIN: Duration = Duration::from_millis(200);
 
 impl Custodian {
     /// Tells the new custodians of this custodian's freezes. Describes those that did not confirm.
-    pub(crate) async fn tell_heirs(&self) -> RequestResult<Option<String>> {
-        let heirs = self.view(|kv| quorate_custody::heirs(kv, self.now()))?;
+    pub(crate) async fn tell_receivers(&self) -> RequestResult<Option<String>> {
+        let receivers = self.view(|kv| quorate_custody::move_receivers(kv, self.now()))?;
         // Officers may have approved the move, but not its custodians as peers.
         let mut peers = self.0.trust_directory.custodians();
-        peers.retain(|peer| heirs.contains(&peer.id));
+        peers.retain(|peer| receivers.contains(&peer.id));
         if peers.is_empty() {
             return Ok(None);
         }
@@ -36,14 +36,14 @@ impl Custodian {
                 sleep(TELL_AGAIN).await;
             }
         };
-        let told = join_all(peers.iter().map(|peer| timeout(HEIR_WAIT_MAX, tell(peer)))).await;
+        let told = join_all(peers.iter().map(|peer| timeout(TELL_WAIT_MAX, tell(peer)))).await;
         let silent = peers.iter().zip(told).filter(|(_, told)| told.is_err());
         let names = Vec::from_iter(silent.map(|(peer, _)| peer.id.as_str())).join(", ");
         let text = format!("a move of shares to {names} is approved, but they did not answer");
         Ok((!names.is_empty()).then_some(text))
     }
 
-    /// Handles what [`Self::tell_heirs`] sent. Afterwards, no share that it blocks can leave.
+    /// Handles what [`Self::tell_receivers`] sent. Afterwards, no share that it blocks can leave.
     pub(super) async fn take_freeze_report(
         &self,
         from: CustodianId,
