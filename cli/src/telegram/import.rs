@@ -20,6 +20,7 @@ use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::Secret;
+use quorate_net::platform::spawn_blocking;
 use quorate_protocol::api::{Append, Content, Written};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -28,7 +29,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::spawn_blocking;
 
 /// Chats that are created together, and small chats that are sent at once.
 const CHATS_AT_ONCE_MAX: usize = 128;

@@ -5,12 +5,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use quorate_net::platform::spawn_blocking;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::task::spawn_blocking;
 
 /// The prefix of files that are being written.
 const PARTIAL: &str = ".quorate-partial-";
@@ -92,7 +92,8 @@ impl Backend for Directory {
     }
 
     async fn size(&self, name: &str) -> io::Result<u64> {
-        Ok(tokio::fs::metadata(self.0.join(name)).await?.len())
+        let path = self.0.join(name);
+        Ok(spawn_blocking(move || fs::metadata(path)).await??.len())
     }
 
     async fn delete(&self, name: &str) -> io::Result<()> {

@@ -68,7 +68,7 @@ async fn state_hash(State(node): Node) -> HttpResult<Json<Vec<GroupHash>>> {
         let _guard = guard;
         node.state_hash()
     };
-    let hashes = tokio::task::spawn_blocking(hash).await;
+    let hashes = quorate_net::platform::spawn_blocking(hash).await;
     let hashes = hashes.unwrap_or_else(|e| Err(e.to_string()));
     hashes.map(Json).map_err(|why| problem::NO_STATE_HASH.because(why).retry(RETRY_MS))
 }

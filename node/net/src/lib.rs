@@ -13,6 +13,7 @@ pub mod locked;
 pub mod metrics;
 pub mod peer;
 pub mod pki;
+pub mod platform;
 mod process;
 pub mod topology;
 

@@ -11,12 +11,12 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_M
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_net::platform::TcpStream;
 use quorate_protocol::api::{HEARTBEAT_HEADER, LEADER_HEADER, REQUEST_HEADER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// Largest reply that is read.
@@ -90,8 +90,6 @@ type Sender = SendRequest<Full<Bytes>>;
 
 struct Node {
     authority: String,
-    host: String,
-    port: u16,
     server_name: ServerName<'static>,
     idle: Mutex<Vec<Sender>>,
 }
@@ -316,8 +314,7 @@ impl Transport {
     async fn connect(&self, node: usize) -> Result<Sender, SendError> {
         let (node, limit_ms) = (&self.nodes[node], self.connect_ms_max);
         let connecting = async {
-            let tcp = TcpStream::connect((node.host.as_str(), node.port)).await?;
-            tcp.set_nodelay(true)?;
+            let tcp = TcpStream::connect(&node.authority).await?;
             let tls = self.tls.connect(node.server_name.clone(), tcp).await;
             let tls = TokioIo::new(tls.map_err(|e| format!("TLS: {e}"))?);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(http1::handshake(tls).await?)
@@ -341,17 +338,16 @@ impl Transport {
 fn parse_endpoint(text: &str) -> Result<Node, SetupError> {
     let wrong = || SetupError::Endpoint(text.chars().take(200).collect());
     let uri: Uri = text.parse().map_err(|_| wrong())?;
-    let (Some("https"), Some(authority), Some(host), Some(port)) =
-        (uri.scheme_str(), uri.authority(), uri.host(), uri.port_u16())
+    let (Some("https"), Some(host), Some(port)) = (uri.scheme_str(), uri.host(), uri.port_u16())
     else {
         return Err(wrong());
     };
     if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
         return Err(wrong());
     }
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let server_name = ServerName::try_from(host.clone()).map_err(|_| wrong())?;
-    Ok(Node { authority: authority.to_string(), host, port, server_name, idle: Mutex::default() })
+    let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    let server_name = ServerName::try_from(name).map_err(|_| wrong())?;
+    Ok(Node { authority: format!("{host}:{port}"), server_name, idle: Mutex::default() })
 }
 
 #[cfg(test)]

@@ -161,7 +161,7 @@ impl Custodian {
             inner.open.store(vault.is_open(), Ordering::Release);
             Ok(result)
         };
-        tokio::task::spawn_blocking(work).await?
+        quorate_net::platform::spawn_blocking(work).await?
     }
 
     /// Destroys keys that were dropped, have expired, or lost their version number to another

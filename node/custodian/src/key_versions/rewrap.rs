@@ -72,7 +72,7 @@ impl Custodian {
         let (ring, place) = (self.ring(), self.0.place.clone());
         let work =
             move || seeded().map(|mut rng| rewrap_shares(&place, &*ring, to, &shares, &mut rng));
-        let (items, damaged) = tokio::task::spawn_blocking(work).await??;
+        let (items, damaged) = quorate_net::platform::spawn_blocking(work).await??;
         if !items.is_empty() {
             quorate_net::failpoint!("custodian-rewrap-before-propose");
             let moved = self.execute(Command::Rewrap(Rewrap { to, items })).await?;

@@ -123,7 +123,7 @@ impl Custodian {
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
         let this = self.clone();
-        let work = tokio::task::spawn_blocking(move || this.view(read));
+        let work = quorate_net::platform::spawn_blocking(move || this.view(read));
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
         done.map_err(unavailable)
     }

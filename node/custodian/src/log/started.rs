@@ -33,7 +33,7 @@ fn running_binary() -> Result<[u8; 32], String> {
 
 /// Retries until the start is recorded. `config` is the configuration file's SHA-256.
 pub(crate) async fn run(custodian: Custodian, config: [u8; 32]) {
-    let binary = match tokio::task::spawn_blocking(running_binary).await {
+    let binary = match quorate_net::platform::spawn_blocking(running_binary).await {
         Ok(Ok(binary)) => binary,
         Ok(Err(e)) => return tracing::error!("cannot record this start: {e}"),
         Err(_) => return, // Shutdown.

@@ -36,6 +36,8 @@ impl Pool {
             return Ok(work());
         }
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        tokio::task::spawn_blocking(work).await.map_err(|e| format!("a worker failed: {e}"))
+        quorate_net::platform::spawn_blocking(work)
+            .await
+            .map_err(|e| format!("a worker failed: {e}"))
     }
 }

@@ -209,7 +209,7 @@ impl Custodian {
                     .try_acquire()
                     .map_err(|_| busy("the log is being searched"))?;
                 Ok(CustodianReply::KeyReleases(
-                    tokio::task::spawn_blocking(search).await.map_err(busy)??,
+                    quorate_net::platform::spawn_blocking(search).await.map_err(busy)??,
                 ))
             }
             CustodianRequest::Inventory(r) => {

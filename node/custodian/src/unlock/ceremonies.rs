@@ -250,7 +250,7 @@ impl Custodian {
         let found = self.0.vault.lock().slots().find(fits).cloned();
         let found = found.ok_or_else(|| refused("this node's provider opens no such slot"))?;
         let name = found.name.to_string();
-        let asked = tokio::task::spawn_blocking(move || own.unlock_key(&found)).await;
+        let asked = quorate_net::platform::spawn_blocking(move || own.unlock_key(&found)).await;
         Ok((name, asked.map_err(refused)?.map_err(refused)?))
     }
 
@@ -357,7 +357,7 @@ impl Custodian {
             (None, None, true) => {
                 let slot = slot(r.slot)?;
                 let own = self.0.provider.clone().ok_or_else(no_provider)?;
-                let made = tokio::task::spawn_blocking(move || own.new_slot(slot)).await;
+                let made = quorate_net::platform::spawn_blocking(move || own.new_slot(slot)).await;
                 made.map_err(refused)?.map_err(refused)?
             }
             _ => return Err(refused("give exactly one of holders, public and own")),

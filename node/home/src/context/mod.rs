@@ -270,5 +270,5 @@ impl Context {
 
 /// Runs file I/O or heavy cryptography outside the async runtime.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(not_done)
+    quorate_net::platform::spawn_blocking(work).await.map_err(not_done)
 }

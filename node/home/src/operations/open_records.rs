@@ -89,7 +89,7 @@ pub fn prefetch(
 ) {
     let (cx, grant) = (cx.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
-    tokio::task::spawn_blocking(move || {
+    quorate_net::platform::spawn_blocking(move || {
         let Ok((records, _)) = load(&cx, &chat, &grant.claims().account, from, limit) else {
             return;
         };

@@ -5,10 +5,10 @@
 
 use super::owner::{Origin, Owner, Principal};
 use super::pool::{Activity, FairPool, Place, PoolLimits};
+use crate::platform::{TcpListener, TcpStream};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -111,8 +111,6 @@ impl Incoming {
             return Err("idle");
         }
         place.set_activity(Activity::Idle);
-        // Otherwise the last packet of a reply waits for an acknowledgement.
-        let _ = stream.set_nodelay(true);
         Ok((stream, Admission { address, origin, place, revoked, _socket: socket }))
     }
 }

@@ -7,6 +7,7 @@
 use super::frame::{self, Frame, FrameError, Kind};
 use super::{CallError, PeerTarget, ServiceError, ServiceId};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use crate::platform::TcpStream;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::codec;
@@ -18,7 +19,6 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncWriteExt, BufReader, WriteHalf};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -205,7 +205,6 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socke
         format!("no address is known for node {} of {}", target.node, target.cluster)
     })?;
     let tcp = TcpStream::connect(&address).await.map_err(|e| format!("{address}: {e}"))?;
-    tcp.set_nodelay(true).map_err(|e| format!("{address}: {e}"))?;
     let config = tls::peer_client(&dialer.trust, &dialer.certs, dialer.cert_identity(target));
     // Not sent (no SNI) and not checked: the identity checked is the SAN URI.
     let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());

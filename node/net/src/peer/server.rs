@@ -7,6 +7,7 @@ use crate::limits::{
     Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
 };
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use crate::platform::TcpListener;
 use crate::warn_throttled;
 use bytes::BytesMut;
 use futures::FutureExt;
@@ -18,7 +19,6 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{ReadHalf, WriteHalf};
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -109,10 +109,10 @@ impl PeerServer {
     /// Accepts connections until `stop`.
     pub fn serve(
         self: &Arc<Self>,
-        listener: TcpListener,
+        listener: impl Into<TcpListener>,
         stop: CancellationToken,
     ) -> tokio::task::JoinHandle<()> {
-        let server = self.clone();
+        let (server, listener) = (self.clone(), listener.into());
         tokio::spawn(async move {
             let _task = crate::tasks::essential("peer-listener");
             let listener = Acceptor::new("peer", listener, server.handshakes_max, &[]);

@@ -12,8 +12,13 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use std::time::Duration;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Quorate's CAs issue only P-256 certificates.
-const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
+/// Quorate's CAs issue only P-256 certificates, except in a simulation.
+fn scheme() -> SignatureScheme {
+    match crate::platform::simulator() {
+        None => SignatureScheme::ECDSA_NISTP256_SHA256,
+        Some(_) => SignatureScheme::ED25519,
+    }
+}
 
 pub const CERTIFICATE_BYTES_MAX: usize = 8 << 10;
 
@@ -57,7 +62,7 @@ impl CertSource {
     pub fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
         let certified = self.certified();
         let other = || AttestError("the certificate's key is not P-256; issue a new one".into());
-        let signer = certified.key.choose_scheme(&[SCHEME]).ok_or_else(other)?;
+        let signer = certified.key.choose_scheme(&[scheme()]).ok_or_else(other)?;
         let signature = signer.sign(bytes).map_err(|e| AttestError(e.to_string()))?;
         let certificate = certified.cert.first().ok_or_else(other)?.to_vec();
         Ok(Attestation { certificate, signature })
@@ -90,7 +95,7 @@ pub fn attested_by(
     let algorithms = super::tls::hybrid_provider().signature_verification_algorithms;
     let (_, x509) = X509Certificate::from_der(&der).map_err(|e| wrong(&e))?;
     let key = &x509.public_key().subject_public_key.data;
-    let of_scheme = algorithms.mapping.iter().find(|(s, _)| *s == SCHEME);
+    let of_scheme = algorithms.mapping.iter().find(|(s, _)| *s == scheme());
     let holds = of_scheme
         .and_then(|(_, all)| all.first())
         .is_some_and(|a| a.verify_signature(key, bytes, &attestation.signature).is_ok());

@@ -80,8 +80,7 @@ impl Authority {
         role: ClusterRole,
         cluster: &str,
     ) -> Result<(Self, Zeroizing<String>), PkiError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(cert_error("creating a CA key"))?;
+        let key = generate_key().map_err(cert_error("creating a CA key"))?;
         let key_pem = Zeroizing::new(key.serialize_pem());
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("Quorate CA {role} {cluster}"));
@@ -153,8 +152,7 @@ impl Authority {
         from: SystemTime,
         life: Duration,
     ) -> Result<Issued, PkiError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(cert_error("generating a key"))?;
+        let key = generate_key().map_err(cert_error("generating a key"))?;
         let mut params = CertificateParams::default();
         params
             .distinguished_name
@@ -184,6 +182,19 @@ impl Authority {
         let cert =
             params.signed_by(&key, &self.issuer).map_err(cert_error("signing a certificate"))?;
         Ok(Issued { cert_pem: cert.pem(), key_pem: Zeroizing::new(key.serialize_pem()) })
+    }
+}
+
+/// Generates a P-256 key, which every browser accepts.
+///
+/// A simulation gets an Ed25519 key, because no seed repeats the keys and signatures of ECDSA.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    /// The PKCS #8 encoding of an Ed25519 key, up to its seed (RFC 8410 section 7).
+    const ED25519_PREFIX: &[u8] =
+        b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    match crate::platform::simulator() {
+        None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
+        Some(_) => KeyPair::try_from([ED25519_PREFIX, &rand::random::<[u8; 32]>()].concat()),
     }
 }
 

@@ -24,7 +24,7 @@ const PART: &str = "part";
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
-    match tokio::task::spawn_blocking(work).await {
+    match quorate_net::platform::spawn_blocking(work).await {
         Ok(done) => done.map_err(|e| e.to_string()),
         Err(e) => Err(format!("the file task stopped: {e}")),
     }

@@ -100,7 +100,7 @@ impl LogStore {
             return read(&self.wal);
         }
         let wal = self.wal.clone();
-        tokio::task::spawn_blocking(move || read(&wal)).await.map_err(io::Error::other)?
+        quorate_net::platform::spawn_blocking(move || read(&wal)).await.map_err(io::Error::other)?
     }
 }
 

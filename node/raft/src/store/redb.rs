@@ -140,6 +140,10 @@ impl RedbStore {
             // An error stays in `writing`, and a later commit returns it.
             let _ = shared.flush(false);
         };
+        if quorate_net::platform::simulator().is_some() {
+            work();
+            return Ok(());
+        }
         let thread = std::thread::Builder::new().name("state".into());
         *mover = Some(thread.spawn(work).map_err(self.shared.err("moving"))?);
         Ok(())

@@ -155,6 +155,8 @@ pub struct Shared {
     files: RwLock<BTreeMap<u64, Arc<dyn DiskFile>>>,
     queue: Mutex<Queue>,
     wake: Condvar,
+    /// Replaces `wake` in a simulation, where the writer is a task.
+    queued: tokio::sync::Notify,
     room: tokio::sync::Notify,
     stats: Mutex<Stats>,
     /// Incremented before and after each batch, so it is odd while one is being written.
@@ -235,8 +237,8 @@ impl Shared {
         f(&mut self.stats.lock());
     }
 
-    /// Waits for operations and takes up to `bytes_max` bytes of them. `None` once closed and empty.
-    fn next_batch(&self, bytes_max: usize) -> Option<Vec<Op>> {
+    /// Waits for operations and takes a batch of them. `None` once closed and empty.
+    fn next_batch(&self) -> Option<Vec<Op>> {
         let mut q = self.queue.lock();
         if !q.closed && q.ops.iter().all(|op| op.kind == Kind::Committed) {
             self.wake.wait_for(&mut q, COMMITTED_DELAY_MAX);
@@ -249,10 +251,14 @@ impl Shared {
             self.wake.wait(&mut q);
             q.asleep = false;
         }
+        Some(self.take_batch(q))
+    }
+
+    fn take_batch(&self, mut q: parking_lot::MutexGuard<'_, Queue>) -> Vec<Op> {
         let mut out = Vec::with_capacity(q.ops.len());
         let mut bytes = 0;
         while let Some(op) = q.ops.front() {
-            if !out.is_empty() && bytes + op.body.len() > bytes_max {
+            if !out.is_empty() && bytes + op.body.len() > writer::BATCH_BYTES_MAX {
                 break;
             }
             bytes += op.body.len();
@@ -261,7 +267,7 @@ impl Shared {
         q.bytes -= bytes;
         drop(q);
         self.room.notify_waiters();
-        Some(out)
+        out
     }
 
     fn drain(&self) -> Vec<Op> {
@@ -293,6 +299,7 @@ impl Shared {
         drop(q);
         if wake {
             self.wake.notify_one();
+            self.queued.notify_one();
         }
         Ok(())
     }
@@ -404,17 +411,14 @@ impl Wal {
         shared.files = RwLock::new(r.files);
         let shared = Arc::new(shared);
         let writer = Writer::new(shared.clone(), &start)?;
-        let thread = std::thread::Builder::new()
-            .name("wal".into())
-            .spawn(move || writer.run())
-            .map_err(|e| WalError::io("start the writer of", dir, e))?;
-        let (watched, every) = (Arc::downgrade(&shared), shared.options.hung_after / HANG_CHECKS);
-        std::thread::Builder::new()
-            .name("wal-watch".into())
-            .spawn(move || watch(&watched, every))
-            .map_err(|e| WalError::io("start the watcher of", dir, e))?;
+        let thread = if quorate_net::platform::simulator().is_some() {
+            tokio::spawn(writer.run_as_task());
+            None
+        } else {
+            Some(start_threads(&shared, writer)?)
+        };
         let report = r.report;
-        Ok(Self(Arc::new(WriterThread { shared, thread: Mutex::new(Some(thread)), report })))
+        Ok(Self(Arc::new(WriterThread { shared, thread: Mutex::new(thread), report })))
     }
 
     pub fn group(&self, id: GroupId) -> GroupWal {
@@ -444,6 +448,23 @@ impl Wal {
     }
 }
 
+/// Starts the writer and its watcher, and returns the writer's thread.
+fn start_threads(
+    shared: &Arc<Shared>,
+    writer: Writer,
+) -> Result<std::thread::JoinHandle<()>, WalError> {
+    let thread = std::thread::Builder::new()
+        .name("wal".into())
+        .spawn(move || writer.run())
+        .map_err(|e| WalError::io("start the writer of", &shared.dir, e))?;
+    let (watched, every) = (Arc::downgrade(shared), shared.options.hung_after / HANG_CHECKS);
+    std::thread::Builder::new()
+        .name("wal-watch".into())
+        .spawn(move || watch(&watched, every))
+        .map_err(|e| WalError::io("start the watcher of", &shared.dir, e))?;
+    Ok(thread)
+}
+
 /// Whether the ledger's creation was interrupted, so that no log can have used it.
 fn is_unfinished_ledger(disk: &dyn Disk, path: &Path) -> Result<bool, WalError> {
     let io = |e| WalError::io("read", path, e);
@@ -469,6 +490,7 @@ impl Shared {
             files: RwLock::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
+            queued: tokio::sync::Notify::new(),
             room: tokio::sync::Notify::new(),
             stats: Mutex::default(),
             turns: AtomicU64::new(0),

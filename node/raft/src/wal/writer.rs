@@ -132,33 +132,41 @@ impl Writer {
     /// Writes until the queue is closed and empty. The first failure ends it.
     pub fn run(mut self) {
         let _task = quorate_net::tasks::essential("wal-writer");
-        while let Some(mut batch) = self.shared.next_batch(BATCH_BYTES_MAX) {
-            self.shared.turns.fetch_add(1, Ordering::AcqRel);
-            if let Err(e) = self.batch(&mut batch) {
-                let shared = self.shared.clone();
-                shared.fail(&e);
-                for op in batch.into_iter().chain(shared.drain()) {
-                    if let Some(done) = op.done {
-                        done(Err(e.clone()));
-                    }
-                }
+        while let Some(batch) = self.shared.next_batch() {
+            if self.turn(batch).is_err() {
                 return;
             }
-            if let Err(e) = self.after_batch() {
-                self.shared.fail(&e);
-                for op in self.shared.drain() {
-                    if let Some(done) = op.done {
-                        done(Err(e.clone()));
-                    }
-                }
-                return;
-            }
-            self.shared.turns.fetch_add(1, Ordering::AcqRel);
         }
         let end = self.sync().and_then(|()| self.trim());
         if let Err(e) = end.and_then(|()| self.write_ledger(true)) {
             self.shared.fail(&e);
         }
+    }
+
+    /// Writes as a task of a simulation, until the simulated process ends or a write fails.
+    pub async fn run_as_task(mut self) {
+        loop {
+            let batch = self.shared.take_batch(self.shared.queue.lock());
+            if batch.is_empty() {
+                self.shared.queued.notified().await;
+            } else if self.turn(batch).is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Writes one batch. After an error, the log and everything in its queue have failed.
+    fn turn(&mut self, mut batch: Vec<Op>) -> Result<(), WalError> {
+        self.shared.turns.fetch_add(1, Ordering::AcqRel);
+        if let Err(e) = self.batch(&mut batch).and_then(|()| self.after_batch()) {
+            self.shared.fail(&e);
+            for done in batch.into_iter().chain(self.shared.drain()).filter_map(|op| op.done) {
+                done(Err(e.clone()));
+            }
+            return Err(e);
+        }
+        self.shared.turns.fetch_add(1, Ordering::AcqRel);
+        Ok(())
     }
 
     fn batch(&mut self, batch: &mut [Op]) -> Result<(), WalError> {

@@ -45,7 +45,8 @@ impl FalseShares {
         let server = PeerServer::new(trust, certs, ServerOptions::default());
         server.register(services::CUSTODIAN, Allow::Homes, 64, service.clone());
         let failed = |source| StartError::Listen { address, plane: "peer", source };
-        server.serve(tokio::net::TcpListener::bind(address).await.map_err(failed)?, stop);
+        server
+            .serve(quorate_net::platform::TcpListener::bind(address).await.map_err(failed)?, stop);
         Ok(service)
     }
 

@@ -34,6 +34,7 @@ use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
 use quorate_net::pki::rotate::RotateError;
 use quorate_net::pki::trust::TrustError;
 use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, tls};
+use quorate_net::platform::TcpListener;
 use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions, count_known_nodes};
 use quorate_raft::recover::{self, RecoverError, Recovered};
 use quorate_raft::space::Space;
@@ -43,7 +44,6 @@ use state::{NodeState, Role};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 /// Most concurrent requests from one home node to another.

@@ -41,7 +41,7 @@ impl TrustSync {
 
     pub async fn install(&self, bundle: Bundle) -> Result<(), TrustError> {
         let (store, issued_ms) = (self.peers.trust().clone(), bundle.issued_ms);
-        let installed = tokio::task::spawn_blocking(move || bundle.install(&store)).await;
+        let installed = quorate_net::platform::spawn_blocking(move || bundle.install(&store)).await;
         installed.map_err(|e| TrustError::Bundle(e.to_string()))??;
         tracing::info!(issued_ms, "installed a trust bundle");
         Ok(())

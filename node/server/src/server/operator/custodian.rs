@@ -92,7 +92,8 @@ async fn list_orders(node: ThisNode) -> Reply<OrdersView> {
 async fn show_order(node: ThisNode, Path(id): Path<String>) -> Reply<OrderDetail> {
     let (order, custodian) = (parse("order", &id)?, custodian(&node)?.clone());
     // This may scan thousands of rows.
-    let found = tokio::task::spawn_blocking(move || officers::order(&custodian, &order)).await;
+    let found =
+        quorate_net::platform::spawn_blocking(move || officers::order(&custodian, &order)).await;
     let found =
         found.map_err(|e| Failure::unavailable(format!("cannot read the order: {e}")))??;
     found.map(Json).ok_or_else(|| not_submitted("order", &id))
