@@ -194,6 +194,8 @@ pub enum MembershipRefusal {
 
 impl MembershipRefusal {
     pub const INVITE_OF_REVOKED_DEVICE: Self = Self::Invite("was created by a revoked device");
+    pub const INVITE_UNKNOWN: Self = Self::Invite("was revoked, used up, or never created");
+    pub const INVITE_EXPIRED: Self = Self::Invite("has expired");
 
     /// Returns the stable code for metrics, log entries and clients.
     pub fn code(&self) -> &'static str {
@@ -518,11 +520,10 @@ impl ChatStep<'_> {
     }
 
     fn use_invite(&mut self, key: PublicKey, from_epoch: EpochNo) -> Checked {
-        let missing = Refusal::Invite("was revoked, used up, or never created");
-        let mut issued = self.reads.invite(&key)?.ok_or(missing)?;
+        let mut issued = self.reads.invite(&key)?.ok_or(Refusal::INVITE_UNKNOWN)?;
         let invite = &mut issued.limits;
         require(self.signers.contains(&key.0), Refusal::Unsigned("the invite"))?;
-        require(self.delta.head.head.at_ms < invite.expires_ms, Refusal::Invite("has expired"))?;
+        require(self.delta.head.head.at_ms < invite.expires_ms, Refusal::INVITE_EXPIRED)?;
         require(from_epoch >= invite.from_epoch, Refusal::Invite("begins with a later epoch"))?;
         invite.uses -= 1;
         match invite.uses {

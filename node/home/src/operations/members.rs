@@ -88,7 +88,7 @@ pub async fn reserve_inviter(
     {
         // Custodians go by the statement's date, which the joining device chooses.
         let why = if leader.clock.wall() >= invite.limits.expires_ms {
-            MembershipRefusal::Invite("has expired")
+            MembershipRefusal::INVITE_EXPIRED
         } else if is_revoked(
             reserve_signer(leader, invite.issuer, invite.device, hash, behind).await,
         )? {
@@ -96,10 +96,36 @@ pub async fn reserve_inviter(
         } else {
             return Ok(());
         };
-        let (code, reason) = (why.code().into(), why.to_string());
-        return Err(StatementRefused { code, reason, have: None }.into());
+        return Err(refused(&why));
     }
     Ok(())
+}
+
+/// Refuses a statement whose signer may not see the chat's tip, whatever its number is.
+///
+/// Conflicts and acknowledgements reveal the tip.
+pub fn require_visible_tip(leader: &Leader, statement: &ChatStatement) -> Result<()> {
+    let (chat, account) = (&statement.chat, statement.account);
+    if leader.shard.chat(chat)?.head.public_from.is_some()
+        || leader.shard.view(|kv| read::member(kv, chat, &account))?.is_some()
+    {
+        return Ok(());
+    }
+    Err(refused(&match statement.change {
+        ChatChange::Join { invite: Some(key), .. } => {
+            match leader.shard.view(|kv| read::invite(kv, chat, &key))? {
+                Some(invite) if leader.clock.wall() < invite.limits.expires_ms => return Ok(()),
+                Some(_) => MembershipRefusal::INVITE_EXPIRED,
+                None => MembershipRefusal::INVITE_UNKNOWN,
+            }
+        }
+        ChatChange::Join { invite: None, .. } => MembershipRefusal::NotPublic,
+        _ => MembershipRefusal::NotAMember(account),
+    }))
+}
+
+fn refused(why: &MembershipRefusal) -> OperationError {
+    StatementRefused { code: why.code().into(), reason: why.to_string(), have: None }.into()
 }
 
 /// Evaluates the lookup of a device. The invites of an expired one stay valid.

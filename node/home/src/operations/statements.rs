@@ -8,7 +8,7 @@ use crate::access::{self, Access};
 use crate::context::moves::ActivePolicy;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::members::reserve_inviter;
+use crate::operations::members::{require_visible_tip, reserve_inviter};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, most_reported};
@@ -32,6 +32,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// The refusal code of a custodian that lacks earlier statements.
 const BEHIND: &str = "behind";
+/// The refusal code for every statement of a forked chat, also for one that the custodian has.
+const FORKED: &str = "forked";
 /// Extra wait for slow custodians after enough others have accepted a statement.
 const LATE_MS: u64 = 400;
 /// Timeout for one custodian.
@@ -70,6 +72,11 @@ impl LeaderOperation for SubmitChatStatement {
         }
         let mut settled = leader.chains.get(chat).lock_owned().await;
         let head = leader.shard.chat(&chat)?.head.head;
+        let hash = StatementHash(statement.hash());
+        // An account that has just left must be able to repeat that statement.
+        if hash != head.hash {
+            require_visible_tip(leader, &s)?;
+        }
         let mut behind = BTreeSet::new();
         // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
@@ -80,7 +87,6 @@ impl LeaderOperation for SubmitChatStatement {
                 return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
             }
         }
-        let hash = StatementHash(statement.hash());
         let signer = reserve_signer(leader, s.account, s.device, hash, &behind);
         let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
@@ -141,6 +147,9 @@ async fn settle(
         let (policy, behind) = (leader.current_policy(), replies.lacking());
         let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
         return Ok(if is_minority { behind } else { BTreeSet::new() });
+    }
+    if let Some(why) = replies.refused.values().find(|why| why.code == FORKED) {
+        return Err(why.clone().into());
     }
     Err(no_quorum(&leader.current_policy(), replies.accepted(), replies.silent).into())
 }
@@ -216,10 +225,12 @@ impl StatementReplies {
         !self.acks.is_empty() || self.refused.values().any(|why| why.code == UNCONFIRMED)
     }
 
-    /// Returns a refusal if every custodian refused permanently. One that is behind may still accept.
+    /// Returns a refusal if every custodian refused permanently.
+    ///
+    /// One that is behind may still accept. One that reports a fork may have the statement already.
     pub fn refused_by_all(&self) -> Option<&StatementRefused> {
         let refused = self.acks.is_empty() && self.silent.is_empty();
-        let later = [BEHIND, UNCONFIRMED];
+        let later = [BEHIND, FORKED, UNCONFIRMED];
         let for_good = self.refused.values().all(|why| !later.contains(&&*why.code));
         self.refused.values().next().filter(|_| refused && for_good)
     }

@@ -179,8 +179,8 @@ struct Chain {
 
 /// The accounts and chats that an in-memory custodian knows.
 pub struct Registry {
-    /// When set, every later statement of a chat is refused.
-    pub refuses: bool,
+    /// When set, every statement of a chat is refused with this code.
+    pub refuses: Option<&'static str>,
     pub devices: BTreeMap<DeviceId, (AccountId, DeviceStanding)>,
     chats: BTreeMap<ChatId, Chain>,
 }
@@ -219,7 +219,7 @@ impl Default for Registry {
             let public = p.public();
             (p.device(), (p.account(), DeviceStanding::Live { public }))
         });
-        Self { refuses: false, devices: known.collect(), chats: BTreeMap::new() }
+        Self { refuses: None, devices: known.collect(), chats: BTreeMap::new() }
     }
 }
 
@@ -257,8 +257,8 @@ impl Registry {
             ChatPayload::Genesis(_) => (chat_id(statement), 0),
             ChatPayload::Statement(s) => (s.chat, s.number),
         };
-        if self.refuses {
-            return Err(refused("device", "its clock is ahead".into(), None));
+        if let Some(code) = self.refuses {
+            return Err(refused(code, "the test says so".into(), None));
         }
         let chain = self.chats.get(&chat);
         let reads = Reads(self, chain);

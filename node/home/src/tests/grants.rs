@@ -7,7 +7,9 @@ use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};
 use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{ChatId, DeploymentId, EpochNo, HomeId, PublicKey, RequestId, Secret};
+use quorate_core::types::{
+    ChatId, DeploymentId, EpochNo, HomeId, PublicKey, RequestId, Secret, StatementHash,
+};
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError, HomeResult};
 use quorate_protocol::api::registry::Statement;
@@ -227,7 +229,7 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     assert_eq!(again.acks.len(), 6);
     let shard = w.home().parts.shard(&chat).clone();
     let kept = shard.view(|kv| read::statements(kv, &chat, 2)).unwrap();
-    let previous = quorate_core::types::StatementHash(kept[0].hash());
+    let previous = StatementHash(kept[0].hash());
     let fork = ANNA.says(chat, 3, previous, ChatChange::Leave);
     let refused = say(&w, ANNA, chat, fork).await.unwrap_err();
     assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "fork"), "{refused:?}");
@@ -249,7 +251,7 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     let all = policy().custodians();
     let refuses = |to: bool| {
         for custodian in &all {
-            w.net.get(custodian).registry.refuses = to;
+            w.net.get(custodian).registry.refuses = to.then_some("device");
         }
     };
     refuses(true);
@@ -280,6 +282,54 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     refuses(false);
     w.net.set(&["sg"], Mode::Honest);
     assert_eq!(say(&w, ANNA, chat, upon).await.unwrap().acks.len(), 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
+    let (w, chat) = ready().await;
+    let accepted = next(&w, ANNA, chat, add(BORIS, 0));
+    say(&w, ANNA, chat, accepted.clone()).await.unwrap();
+    for custodian in policy().custodians() {
+        w.net.get(&custodian).registry.refuses = Some("forked");
+    }
+    let number = async || w.home().head(caller(), chat, None).await.unwrap().value.number;
+    let _ = say(&w, ANNA, chat, accepted).await;
+    assert_eq!(number().await, 1);
+    // One new statement waits for the officers, and later ones are refused.
+    let waiting = next(&w, ANNA, chat, add(Person(3), 0));
+    let acks = say(&w, ANNA, chat, waiting).await.unwrap();
+    assert_eq!((acks.acks.len(), acks.refused.len()), (0, 6));
+    let later = next(&w, ANNA, chat, add(Person(4), 0));
+    let refused = say(&w, ANNA, chat, later.clone()).await.unwrap_err();
+    assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "forked"));
+    assert_eq!(number().await, 2);
+    for custodian in policy().custodians() {
+        w.net.get(&custodian).registry.refuses = None;
+    }
+    assert_eq!(say(&w, ANNA, chat, later).await.unwrap().acks.len(), 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_tells_a_non_member_nothing_about_the_tip() {
+    let (w, chat) = ready().await;
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    let left = next(&w, BORIS, chat, ChatChange::Leave);
+    for _ in 0..2 {
+        assert_eq!(say(&w, BORIS, chat, left.clone()).await.unwrap().acks.len(), 6);
+    }
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(Person(3), 0))).await.unwrap();
+
+    let answer = async |statement| format!("{:?}", say(&w, BORIS, chat, statement).await);
+    let join = |invite| ChatChange::Join { invite, from_epoch: 0 };
+    for change in [ChatChange::Leave, join(None), join(Some(PublicKey(BORIS.public())))] {
+        let expected = answer(next(&w, BORIS, chat, change.clone())).await;
+        for number in [1, 3, 4, 99] {
+            let guess = BORIS.says(chat, number, StatementHash([0; 32]), change.clone());
+            assert_eq!(answer(guess).await, expected);
+        }
+    }
+    // Custodians acknowledge a repetition with their present tip.
+    assert!(answer(left).await.contains("not_a_member"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

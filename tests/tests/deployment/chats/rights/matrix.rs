@@ -62,6 +62,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         _ if actor.is_service && case != "append" => "service_credential",
         _ if actor.is_service && !is_member => "service_not_member",
         _ if is_change && !is_member && case != "join" => "statement_not_a_member",
+        "join" if !is_member => "statement_not_public",
         "leave" if kind != "own" => OK,
         _ if is_change && matches!(kind, "own" | "dialogue") => "statement_fixed_members",
         "join" => "statement_not_public",
