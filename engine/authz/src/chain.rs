@@ -27,7 +27,8 @@ pub enum ChainId {
 pub enum Source {
     /// From a client, an authority or a home. The statement must be recent.
     Client,
-    /// Committed by a peer custodian. Treated like `Client`, but a member's conflict proves a fork.
+    /// Committed by a peer custodian. Treated like `Client`, but a member's recent conflict proves
+    /// a fork. A chat's statement that this custodian refused before does not count.
     Peer,
     /// A blocking set of peers acknowledged it or a successor. They checked its date, so its age is
     /// ignored.

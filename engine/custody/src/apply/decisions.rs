@@ -11,7 +11,6 @@ use crate::state::chains::custodians;
 use crate::state::memberships;
 use crate::state::rows::{self, ROSTER};
 use crate::state::view;
-use crate::state::waiting::is_permission;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId,
@@ -283,8 +282,8 @@ impl<'a> Run<'a> {
                 Effect::Waits { .. } => (ProposalOutcome::Decided, "decided"),
                 _ => (ProposalOutcome::Carried, "carried"),
             };
-            if outcome == ProposalOutcome::Carried && !is_permission(&proposal.act, roster) {
-                self.kv.put(&rows::restriction_key(draft.time_ms(), &id), &[])?;
+            if outcome != ProposalOutcome::Failed {
+                self.kv.put(&rows::decided_key(draft.time_ms(), &id), &[])?;
             }
             state.outcome = outcome;
             draft.entry.acts.push(name.into());

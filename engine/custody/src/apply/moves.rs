@@ -74,6 +74,7 @@ impl Run<'_> {
         let row = FreezeRow {
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
+            newest_ms: draft.time_ms(),
             origin: FreezeOrigin::Move { from: c.from },
             reason: format!("inherited in a move from {names}; it ends when enough of them thaw"),
         };

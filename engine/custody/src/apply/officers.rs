@@ -45,7 +45,9 @@ impl Run<'_> {
         let again = self.cancel_waiting(
             |_, act| matches!(act, Action::Thaw { scope } if freeze_scope(scope) == c.scope),
         )?;
-        if self.kv.get(&key)?.is_some() && !again {
+        if let Some(row) = rows::get::<FreezeRow>(self.kv, &key)?.filter(|_| !again) {
+            // Nor may a thaw that is signed and not yet submitted.
+            rows::put(self.kv, &key, &FreezeRow { newest_ms: draft.time_ms(), ..row })?;
             return Ok(Effect::Unchanged);
         }
         // One place is reserved, so that freezing everything is never refused.
@@ -59,6 +61,7 @@ impl Run<'_> {
         let row = FreezeRow {
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
+            newest_ms: draft.time_ms(),
             origin: FreezeOrigin::Operator(c.operator.clone()),
             reason: c.reason.clone(),
         };

@@ -7,8 +7,8 @@ use super::officers::{freeze_scope, record_scope};
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::state::waiting::{
-    REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, is_permission, revokes, waiting,
-    waits_for,
+    REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, is_permission, outdates, revokes,
+    waiting, waits_for,
 };
 use crate::state::witness::lost;
 use crate::state::{rows, view};
@@ -19,8 +19,8 @@ use quorate_core::types::kv::KvError;
 use quorate_log::{Entry, EntryKind, EntryRandomness, HexBytes};
 use std::collections::BTreeMap;
 
-/// A permission that was signed before more restrictions than this has to be signed again.
-const LATER_RESTRICTIONS_MAX: usize = 1_024;
+/// A permission that was signed before more decisions than this has to be signed again.
+const LATER_DECISIONS_MAX: usize = 1_024;
 
 /// Names the action's subject in the deciding entry: carrying it out later writes no entry.
 fn record_subject(draft: &mut Draft<'_>, act: &Action) {
@@ -71,20 +71,20 @@ impl Run<'_> {
         }
         if let Action::Thaw { scope } = &proposal.act {
             let (scope, freezes) = (freeze_scope(scope), view::freezes(self.kv)?);
-            if freezes.iter().any(|(frozen, row)| *frozen == scope && row.time_ms >= since_ms) {
-                return outdated("the freeze began");
+            if freezes.iter().any(|(frozen, row)| *frozen == scope && row.newest_ms >= since_ms) {
+                return outdated("the scope was frozen");
             }
         }
-        let from = rows::restriction_key(since_ms, &ProposalId([0; 32]));
-        let later = self.kv.scan(&from, &[rows::RESTRICTION + 1], LATER_RESTRICTIONS_MAX, false)?;
-        if later.len() == LATER_RESTRICTIONS_MAX {
-            return outdated("the officers decided many restrictions");
+        let from = rows::decided_key(since_ms, &ProposalId([0; 32]));
+        let later = self.kv.scan(&from, &[rows::DECIDED + 1], LATER_DECISIONS_MAX, false)?;
+        if later.len() == LATER_DECISIONS_MAX {
+            return outdated("the officers made many other decisions");
         }
         for (key, _) in later {
             let state = view::proposal(self.kv, &ProposalId(rows::suffix(&key, 9)?))?;
-            let restriction = state.and_then(|state| state.proposal().ok());
-            if restriction.is_none_or(|restriction| revokes(&restriction.act, &proposal.act)) {
-                return outdated("the officers decided the opposite");
+            let decided = state.and_then(|state| state.proposal().ok());
+            if decided.is_none_or(|decided| outdates(&decided.act, &proposal.act)) {
+                return outdated("the officers decided otherwise");
             }
         }
         Ok(())

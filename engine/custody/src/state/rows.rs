@@ -66,6 +66,8 @@ tables! {
     KEPT = 0x6d "kept-statement",
     // Chats that lack a kept statement.
     SETTLING = 0x6e "settling-chat",
+    // Chat → the hashes of its newest refused statements.
+    REFUSED = 0x6f "refused-statements",
     HOME_ENTITY = 0x26 "home-entity",
     FORK = 0x27 "fork",
     CHANGED = 0x28 "changed-chain",
@@ -77,7 +79,7 @@ tables! {
     GRANT_AGE = 0x32 "grant-age",
     ROSTER = 0x33 "roster",
     PROPOSAL = 0x34 "proposal",
-    RESTRICTION = 0x82 "restriction",
+    DECIDED = 0x82 "decided-proposal",
     ORDER = 0x35 "order",
     CHAT_EPOCH = 0x36 "chat-epoch",
     PROPOSAL_OPEN = 0x37 "open-proposal",
@@ -241,6 +243,8 @@ pub struct Tombstone {
 pub struct FreezeRow {
     pub entry: u64,
     pub time_ms: WallMs,
+    /// When the scope was last frozen, which may be while this freeze was in force.
+    pub newest_ms: WallMs,
     pub origin: FreezeOrigin,
     pub reason: String,
 }
@@ -447,6 +451,7 @@ keys! {
     undo_key(chat: &ChatId, number: u64) = CHAT_UNDO, chat.0, number.to_be_bytes();
     kept_key(chat: &ChatId, number: u64) = KEPT, chat.0, number.to_be_bytes();
     settling_key(chat: &ChatId) = SETTLING, chat.0;
+    refused_key(chat: &ChatId) = REFUSED, chat.0;
     fork_key(chain: &ChainId) = FORK, chain_bytes(chain);
     restricted_key(chain: &ChainId) = RESTRICTED, chain_bytes(chain);
     endorsed_key(custodian: &CustodianId) = ENDORSED, custodian.as_str();
@@ -454,7 +459,7 @@ keys! {
 
     proposal_key(id: &ProposalId) = PROPOSAL, id.0;
     proposal_open_key(end_ms: WallMs, id: &ProposalId) = PROPOSAL_OPEN, end_ms.to_be_bytes(), id.0;
-    restriction_key(time_ms: WallMs, id: &ProposalId) = RESTRICTION, time_ms.to_be_bytes(), id.0;
+    decided_key(time_ms: WallMs, id: &ProposalId) = DECIDED, time_ms.to_be_bytes(), id.0;
     waiting_key(entry: u64) = WAITING, entry.to_be_bytes();
     order_key(id: &OrderId) = ORDER, id.0;
     order_chat_key(id: &OrderId, chat: &ChatId) = ORDER_CHAT, id.0, chat.0;

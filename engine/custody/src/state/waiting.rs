@@ -222,3 +222,18 @@ pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
         _ => false,
     }
 }
+
+/// Returns whether `permission` would undo the decision `later`, which may be a permission, too.
+pub(crate) fn outdates(later: &Action, permission: &Action) -> bool {
+    let same_subject = match (later, permission) {
+        (Action::ApproveCustodians { .. }, Action::ApproveCustodians { .. })
+        | (Action::SetWitnesses { .. }, Action::SetWitnesses { .. }) => true,
+        (Action::ApproveHome { home: a, .. }, Action::ApproveHome { home: b, .. }) => a == b,
+        (Action::AdmitAuditor { auditor: a }, Action::AdmitAuditor { auditor: b }) => {
+            a.id() == b.id()
+        }
+        (Action::SettleChat(a), Action::SettleChat(b)) => a.chat == b.chat,
+        _ => revokes(later, permission),
+    };
+    same_subject && later != permission
+}

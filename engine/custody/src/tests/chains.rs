@@ -255,6 +255,21 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
 }
 
 #[test]
+fn a_home_cannot_hide_a_fork_by_getting_the_other_statement_refused() {
+    let mut w = World::new();
+    w.b.effect(by_quorum(kit::approve_custodians(&policy())));
+    let chat = w.chat();
+    let theirs = w.next(chat, ChatChange::SetPublic { public: true });
+    // The hash of a statement does not cover its signatures.
+    let resigned = signed(SIGN_MEMBERSHIP, &theirs.read::<ChatPayload>("t").unwrap(), &[9]);
+    assert!(refused(&w.b.effect(of_chat(resigned, Source::Client)), "unsigned"));
+    w.b.effect(of_chat(w.add(chat), Source::Client));
+    let late = w.b.effect(of_chat(theirs.clone(), Source::Client));
+    assert_eq!(late, Effect::Forked { marked: false });
+    assert_eq!(w.b.effect(of_chat(theirs, Source::Peer)), Effect::Forked { marked: true });
+}
+
+#[test]
 fn a_settled_chat_stays_closed_until_the_kept_statement_arrives() {
     let mut w = World::new();
     let chat = w.chat();

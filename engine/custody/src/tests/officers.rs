@@ -121,18 +121,39 @@ fn a_permission_that_was_held_back_undoes_nothing_later() {
     let dismissal = signed(9, &Action::DismissAuditor { auditor: auditor.id() }, T0);
     let admission = Action::AdmitAuditor { auditor };
     let rollback = LoseCheckpoint { witness: custodian("is"), size: 999, root: [7; 32] };
+    let (thaw, frozen) = (|scope| Action::Thaw { scope }, "the scope was frozen");
+    let (all_custodians, old_ca) =
+        (kit::approve_custodians(&policy()), kit::approve_home("ae", "Home LLC", [1; 32]));
+    let mut fewer_custodians = all_custodians.clone();
+    if let Action::ApproveCustodians { custodians } = &mut fewer_custodians {
+        custodians.remove(&custodian("is"));
+    }
+    let new_ca = kit::approve_home("ae", "Home LLC", [2; 32]);
+    let witnesses = |n| Action::SetWitnesses { witnesses: std::num::NonZeroU8::new(n) };
+    let mut missed = Vec::new();
     for (permission, event, reason) in [
-        (&Action::Thaw { scope: ThawScope::All }, freeze(FreezeScope::All), "the freeze began"),
-        (&admission, dismissal, "decided the opposite"),
+        (&thaw(ThawScope::All), freeze(FreezeScope::All), frozen),
+        // This chat is frozen already.
+        (&thaw(ThawScope::Chat(chat(1))), freeze(FreezeScope::Chat(chat(1))), frozen),
+        (&admission, dismissal, "decided otherwise"),
+        (&all_custodians, signed(9, &fewer_custodians, T0), "decided otherwise"),
+        (&old_ca, signed(9, &new_ca, T0), "decided otherwise"),
+        (&witnesses(1), signed(9, &witnesses(2), T0), "decided otherwise"),
         (&admission, Command::LoseCheckpoint(rollback.clone()), "lost a part of its log"),
     ] {
         let mut b = Bench::ready();
         assert!(carried(&b.effect(signed(1, &admission, T0))));
+        assert!(carried(&b.effect(signed(4, &all_custodians, T0))));
+        b.effect(freeze(FreezeScope::Chat(chat(1))));
         b.clock = T0 + DAY;
         assert!(carried(&b.effect(event)));
-        assert!(refused(&b.effect(signed(2, permission, T0))).contains(reason));
+        match b.effect(signed(2, permission, T0)) {
+            Effect::Refused { reason: given } if given.contains(reason) => {}
+            other => missed.push((permission.name(), other)),
+        }
         assert!(carried(&b.effect(signed(3, permission, T0 + DAY))), "control: {reason}");
     }
+    assert_eq!(missed, []);
     let mut b = Bench::ready();
     let log = quorate_log::Log::load(&b.kv).unwrap();
     let root = quorate_core::types::LogRoot(log.root());

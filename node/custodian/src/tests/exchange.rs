@@ -155,3 +155,57 @@ async fn a_conflicting_join_marks_a_fork_only_if_a_blocking_set_has_it() {
         assert_eq!(s.tip(), (1, true), "{length} statements");
     }
 }
+
+/// Returns a statement that the custodian refused for its date. That date is valid afterwards.
+async fn refused_for_its_date(s: &Scene) -> Envelope {
+    let Ok(ChatPayload::Statement(early)) = added(3).read("statement") else { unreachable!() };
+    let early = ChatStatement { at_ms: T0 + 5 * 60_000, ..early };
+    let statement = signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(early.clone()), &[1]);
+    assert_eq!(s.ch.tell("chat", &statement).await.unwrap_err().code, "bad_date");
+    s.ch.bench.set_clocks(early.at_ms);
+    statement
+}
+
+#[tokio::test]
+async fn one_peer_cannot_fork_a_chat_with_a_statement_that_was_refused() {
+    let (s, genesis) = (Scene::start().await, chat_of(1));
+    let undone = refused_for_its_date(&s).await;
+    s.ch.tell("chat", &added(2)).await.unwrap();
+    s.report("is", Kind::Chat, &[&genesis, &undone]).await;
+    assert_eq!((s.tip(), s.is_behind()), ((1, false), false));
+    let warnings = s.ch.c.status().unwrap().warnings;
+    assert!(
+        warnings.iter().any(|w| w.contains("custodian is has chat statements")),
+        "{warnings:?}"
+    );
+
+    s.report("br", Kind::Chat, &[&genesis, &undone]).await;
+    assert_eq!(s.tip(), (1, true), "two of three are a blocking set");
+}
+
+#[tokio::test]
+async fn one_peer_cannot_revive_a_statement_that_was_refused() {
+    for is_vouched in [false, true] {
+        let (s, genesis) = (Scene::start().await, chat_of(1));
+        let undone = refused_for_its_date(&s).await;
+        s.report("is", Kind::Chat, &[&genesis, &undone]).await;
+        assert_eq!((s.tip(), s.is_behind()), ((0, false), false));
+        match is_vouched {
+            true => s.report("br", Kind::Chat, &[&genesis, &undone]).await,
+            false => drop(s.ch.tell("chat", &undone).await.unwrap()),
+        }
+        assert_eq!(s.tip(), (1, false));
+    }
+}
+
+#[tokio::test]
+async fn one_peer_cannot_fork_a_chat_with_an_old_statement() {
+    let (s, genesis, old) = (Scene::start().await, chat_of(1), added(3));
+    s.ch.tell("chat", &added(2)).await.unwrap();
+    s.ch.bench.set_clocks(T0 + DAY);
+    s.report("is", Kind::Chat, &[&genesis, &old]).await;
+    assert_eq!((s.tip(), s.is_behind()), ((1, false), false));
+
+    s.report("br", Kind::Chat, &[&genesis, &old]).await;
+    assert_eq!(s.tip(), (1, true), "two of three are a blocking set");
+}

@@ -321,7 +321,7 @@ async fn chats(s: &mut Stage) {
     let reply = s.ask(request).await;
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
     let other = of_chat(&genesis, &genesis, 1, adds(3, 0));
-    let told = s.c.submit(of_chat_chain(Source::Peer, other)).await;
+    let told = s.c.submit(of_chat_chain(Source::Vouched, other)).await;
     let effect = told.unwrap().into_value().effect;
     assert_eq!(effect, quorate_custody::Effect::Forked { marked: true });
     let request = s.request(&grant, forked(), &[OF_FORKED]);

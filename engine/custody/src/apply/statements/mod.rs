@@ -6,6 +6,7 @@ mod accounts;
 mod closing;
 mod refusals;
 mod settlements;
+mod unvouched;
 
 use super::trust::shares_a_key;
 use super::{Draft, Run};
@@ -153,6 +154,16 @@ impl Run<'_> {
             (None, got) => return Ok(behind(draft, None, got)),
             (Some(row), _) => membership::advance(&row.head, &c.envelope, &ctx)?,
         };
+        if let (ChatPayload::Statement(s), Some(row), None) = (&payload, &row, kept) {
+            match &next {
+                Ok(_) | Err(MembershipRefusal::SequenceError(SequenceError::Fork { .. })) => {
+                    if let Some(reason) = self.unvouched_refusal((c, s), draft.time_ms())? {
+                        return Ok(draft.refuse(reason));
+                    }
+                }
+                Err(_) => self.remember_refusal(&deployment, &row.head.head, (c, s))?,
+            }
+        }
         let delta = match next {
             Ok(delta) => delta,
             Err(ref e @ MembershipRefusal::SequenceError(ref how)) => {
