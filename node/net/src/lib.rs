@@ -18,4 +18,4 @@ mod process;
 pub mod topology;
 
 pub use locked::disable_core_dumps;
-pub use process::{logging, tasks};
+pub use process::{logging, tasks, workers};

@@ -39,8 +39,36 @@ pub struct OperatorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<u64>,
     pub certificate_expires_ms: Option<u64>,
+    #[serde(default)]
+    pub workers: Vec<WorkerStatus>,
     /// Problems that need an operator.
     pub warnings: Vec<String>,
+}
+
+/// One piece of a node's background work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WorkerStatus {
+    /// Its kind, then its shard and custodian if it has them: `deliver-shares/shard-0/ch`.
+    pub name: String,
+    pub state: WorkerState,
+    /// The time since it last did its work, or found that there was none.
+    pub last_progress_age_ms: Option<u64>,
+    /// The latest error, also if the worker has recovered since.
+    pub last_error: Option<String>,
+    pub last_error_age_ms: Option<u64>,
+    /// Failures since the last progress.
+    pub consecutive_failures: u32,
+    /// The time since the first of them.
+    pub failing_for_ms: Option<u64>,
+}
+
+/// What a worker is doing. It is `failing` from a failure until its next progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkerState {
+    Idle,
+    Busy,
+    Failing,
 }
 
 /// The program that a node reported at its start. This is not verified.

@@ -1,4 +1,5 @@
-//! Keeps the process working: a log that never blocks, and supervised background tasks.
+//! Keeps the process working: a log that never blocks, workers, and essential tasks.
 
 pub mod logging;
 pub mod tasks;
+pub mod workers;

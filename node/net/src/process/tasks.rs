@@ -48,6 +48,14 @@ pub fn supervise<S: Clone + Send + 'static, F: Future + Send + 'static>(
     })
 }
 
+/// Panics if the failpoint `task::NAME=return` is set.
+pub(super) fn panic_on_purpose(name: &str) {
+    if fails_on_purpose(name) {
+        // Skips the panic hook, which exits at once when failpoints are set.
+        std::panic::resume_unwind(Box::new(()));
+    }
+}
+
 fn fails_on_purpose(_name: &str) -> bool {
     crate::failpoint!(&format!("task::{_name}"), |_| true);
     false
@@ -62,10 +70,7 @@ pub struct EssentialTask(&'static str);
 /// Such a task may return only when its work is done or its owner is gone.
 pub fn essential(name: &'static str) -> EssentialTask {
     let task = EssentialTask(name);
-    if fails_on_purpose(name) {
-        // Skips the panic hook, which exits at once when failpoints are set.
-        std::panic::resume_unwind(Box::new(()));
-    }
+    panic_on_purpose(name);
     task
 }
 

@@ -17,6 +17,7 @@ use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::{BasicNode, ChangeMembers, Raft};
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_core::types::{NodeId, Outcome};
+use quorate_net::workers::ChangeSignals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -179,7 +180,7 @@ impl Group {
         processes: Arc<Processes>,
     ) -> Self {
         let (raft, reader) = (rounds.raft.clone(), rounds.reader.clone());
-        let leadership = watch_leadership(node, raft.metrics());
+        let leadership = watch_leadership(node, raft.metrics(), reader.signals().clone());
         let (reads, queue) = mpsc::channel(READS_MAX);
         tokio::spawn(rounds.run(queue));
         let proposals = Semaphore::new(PROPOSALS_MAX);
@@ -480,7 +481,11 @@ pub(super) async fn finish_voter_changes(group: Group) {
     }
 }
 
-fn watch_leadership(node: NodeId, mut metrics: Metrics) -> watch::Receiver<Leadership> {
+fn watch_leadership(
+    node: NodeId,
+    mut metrics: Metrics,
+    signals: Arc<ChangeSignals>,
+) -> watch::Receiver<Leadership> {
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {
         let _task = quorate_net::tasks::essential("raft-leadership");
@@ -491,11 +496,13 @@ fn watch_leadership(node: NodeId, mut metrics: Metrics) -> watch::Receiver<Leade
                 let leader = m.current_leader.filter(|_| !stopped);
                 Leadership { leader, term: m.current_term, is_leader: leader == Some(node) }
             };
-            tx.send_if_modified(|old| std::mem::replace(old, now) != now);
+            if tx.send_if_modified(|old| std::mem::replace(old, now) != now) {
+                signals.leadership.raise();
+            }
             if metrics.changed().await.is_err() {
                 // The raft task is gone: this node leads nothing any more.
                 tx.send_replace(Leadership { term: now.term, ..Leadership::default() });
-                return;
+                return signals.leadership.raise();
             }
         }
     });

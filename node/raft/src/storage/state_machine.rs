@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
 use quorate_net::failpoints::sometimes;
+use quorate_net::workers::{ChangeSignals, ChangedRows};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -117,6 +118,7 @@ struct MachineState {
     synced: Mutex<Instant>,
     /// Whether the last batch took longer than [`INLINE_TIME_MAX`].
     slow: AtomicBool,
+    signals: Arc<ChangeSignals>,
 }
 
 pub struct StateMachine(Arc<MachineState>);
@@ -181,6 +183,7 @@ impl StateMachine {
             transfers: Arc::default(),
             synced: Mutex::new(Instant::now()),
             slow: AtomicBool::new(false),
+            signals: Arc::default(),
         };
         if let Some((s, file)) = current {
             if s.applied > inner.state.lock().applied {
@@ -222,6 +225,11 @@ impl StateReader {
     /// Returns a view that later entries do not change, and that does not delay them.
     pub fn fixed_view(&self) -> Result<Arc<dyn View>, KvError> {
         Ok(self.0.store.view()?)
+    }
+
+    /// Returns the signals that tell workers what has changed.
+    pub fn signals(&self) -> &Arc<ChangeSignals> {
+        &self.0.signals
     }
 
     pub fn applied(&self) -> Option<LogId> {
@@ -353,6 +361,7 @@ impl MachineState {
         let mut r = Reader::open(&file.path)?;
         self.store.replace(&mut || Ok(r.next_rows()?), state.encode())?;
         *self.state.lock() = state.clone();
+        self.signals.report(ChangedRows::All);
         Ok(())
     }
 
@@ -363,6 +372,7 @@ impl MachineState {
             .map_err(self.fatal("reading the state"))?
             .map_err(self.fatal("applying an entry"))?;
         quorate_net::failpoint!("state::commit", |_| Err(io::Error::other("failpoint")));
+        let changed = ChangedRows::of(changes.rows.keys());
         self.store.commit(changes, false).map_err(self.fatal("committing applied entries"))?;
         *self.state.lock() = state;
         self.slow.store(began.elapsed() > INLINE_TIME_MAX, Ordering::Relaxed);
@@ -371,6 +381,7 @@ impl MachineState {
                 r.send(reply);
             }
         }
+        self.signals.report(changed);
         Ok(())
     }
 

@@ -1,0 +1,119 @@
+//! Signals that wake workers, among them those of a raft group's applied commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{broadcast, watch};
+
+/// Reports that a reader of [`ChangeSignals::rows`] may leave unread.
+const REPORTS_MAX: usize = 256;
+
+/// Tells workers that they may have work. It carries no data.
+#[derive(Default)]
+pub struct Signal(watch::Sender<()>);
+
+impl Signal {
+    pub fn raise(&self) {
+        // Fails, at no cost, if nobody listens.
+        let _ = self.0.send(());
+    }
+
+    /// Listens to this signal. Work starts `delay_ms` after it, so that changes share one step.
+    pub fn wakeup(&self, delay_ms: u64) -> Wakeup {
+        Wakeup { raised: self.0.subscribe(), delay: Duration::from_millis(delay_ms) }
+    }
+}
+
+/// One listener of a [`Signal`]. It remembers a signal that was raised while it did not wait.
+pub struct Wakeup {
+    raised: watch::Receiver<()>,
+    delay: Duration,
+}
+
+impl Wakeup {
+    pub(super) fn clear(&mut self) {
+        self.raised.mark_unchanged();
+    }
+
+    /// Returns whether the signal was raised since the last call.
+    pub fn take(&mut self) -> bool {
+        self.raised.borrow_and_update().has_changed()
+    }
+
+    pub async fn wait(&mut self) {
+        if self.raised.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        if !self.delay.is_zero() {
+            tokio::time::sleep(self.delay).await;
+        }
+    }
+}
+
+/// The rows that applied commands wrote or deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChangedRows {
+    /// Any row may have changed, as after a snapshot.
+    All,
+    /// The table and the next 32 bytes of each key, padded with zeros. Often they are a chat's id.
+    Some(Arc<[(u8, [u8; 32])]>),
+}
+
+impl ChangedRows {
+    pub fn of<'a>(sorted_keys: impl IntoIterator<Item = &'a Vec<u8>>) -> Self {
+        let mut rows = Vec::new();
+        for (table, rest) in sorted_keys.into_iter().filter_map(|key| key.split_first()) {
+            let (mut id, len) = ([0; 32], rest.len().min(32));
+            id[..len].copy_from_slice(&rest[..len]);
+            if rows.last() != Some(&(*table, id)) {
+                rows.push((*table, id));
+            }
+        }
+        Self::Some(rows.into())
+    }
+}
+
+/// The signals of one raft group on one node.
+pub struct ChangeSignals {
+    /// Raised after the leader or the term has changed.
+    pub leadership: Signal,
+    /// Raised after any command.
+    pub applied: Signal,
+    /// By the first byte of a key.
+    tables: Vec<Signal>,
+    rows: broadcast::Sender<ChangedRows>,
+}
+
+impl Default for ChangeSignals {
+    fn default() -> Self {
+        Self {
+            leadership: Signal::default(),
+            applied: Signal::default(),
+            tables: (0..=u8::MAX).map(|_| Signal::default()).collect(),
+            rows: broadcast::Sender::new(REPORTS_MAX),
+        }
+    }
+}
+
+impl ChangeSignals {
+    /// Wakes the listeners. Call it once reads see the change.
+    pub fn report(&self, changed: ChangedRows) {
+        let _ = self.rows.send(changed.clone());
+        self.applied.raise();
+        let ChangedRows::Some(rows) = changed else {
+            return self.tables.iter().for_each(Signal::raise);
+        };
+        for of_table in rows.chunk_by(|a, b| a.0 == b.0) {
+            self.tables[usize::from(of_table[0].0)].raise();
+        }
+    }
+
+    /// Listens to changes of these tables. See [`Signal::wakeup`].
+    pub fn tables(&self, tables: &[u8], delay_ms: u64) -> Vec<Wakeup> {
+        tables.iter().map(|table| self.tables[usize::from(*table)].wakeup(delay_ms)).collect()
+    }
+
+    /// Receives each report before its signals. A reader that lags must assume that all changed.
+    pub fn rows(&self) -> broadcast::Receiver<ChangedRows> {
+        self.rows.subscribe()
+    }
+}

@@ -1,0 +1,174 @@
+//! Records how each worker's steps end, for the log, the status and the metrics.
+
+use super::{Next, WorkResult, Workers};
+use parking_lot::Mutex;
+use quorate_protocol::api::operator::{WorkerState, WorkerStatus};
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A worker keeps failing if it has failed this often in a row, and for at least this long.
+const PROBLEM_AFTER: (u32, u64) = (3, 10_000);
+/// Each worker logs at most one line in this time.
+const LOG_EVERY: Duration = Duration::from_secs(30);
+/// An error may quote a text that another entity chose.
+const ERROR_CHARS_MAX: usize = 300;
+/// Workers that one problem names.
+const NAMES_MAX: usize = 3;
+
+#[derive(Default)]
+struct Record {
+    name: String,
+    is_busy: bool,
+    /// Whether the running step has reported a failure, and no progress after it.
+    step_failed: bool,
+    /// Whether the latest step panicked.
+    panicked: bool,
+    progress: Option<Instant>,
+    error: Option<(Instant, String)>,
+    /// The first of the failures since the last progress, and their number.
+    failures: Option<(Instant, u32)>,
+    logged: Option<Instant>,
+}
+
+/// The records of a node's running workers.
+#[derive(Default)]
+pub(super) struct Registry(Mutex<Vec<Weak<Mutex<Record>>>>);
+
+impl Registry {
+    pub fn register(&self, name: String) -> Step {
+        let record = Arc::new(Mutex::new(Record { name, ..Record::default() }));
+        let mut all = self.0.lock();
+        all.retain(|record| record.strong_count() > 0);
+        all.push(Arc::downgrade(&record));
+        Step(record)
+    }
+
+    fn collect<T>(&self, read: impl Fn(&Record) -> Option<T>) -> Vec<T> {
+        self.0.lock().iter().filter_map(|record| read(&record.upgrade()?.lock())).collect()
+    }
+}
+
+/// Lets a worker report results before its step ends. Most workers only return theirs.
+pub struct Step(Arc<Mutex<Record>>);
+
+impl Step {
+    pub fn progressed(&self) {
+        let mut record = self.0.lock();
+        (record.progress, record.failures, record.step_failed) =
+            (Some(Instant::now()), None, false);
+    }
+
+    /// Records a failure, and returns their number since the last progress.
+    ///
+    /// If the step then returns `Ok`, the worker still counts as failing, but has no backoff.
+    pub fn failed(&self, error: impl Display) -> u32 {
+        let text = error.to_string();
+        let text: String = text.chars().filter(|c| !c.is_control()).take(ERROR_CHARS_MAX).collect();
+        let (mut record, now) = (self.0.lock(), Instant::now());
+        let (since, before) = record.failures.unwrap_or((now, 0));
+        let failures = before.saturating_add(1);
+        if record.logged.is_none_or(|at| now - at >= LOG_EVERY) {
+            record.logged = Some(now);
+            tracing::warn!(failures, "worker {} failed: {text}", record.name);
+        }
+        (record.error, record.failures) = (Some((now, text)), Some((since, failures)));
+        record.step_failed = true;
+        failures
+    }
+
+    pub(super) fn begin(&self) {
+        let mut record = self.0.lock();
+        (record.is_busy, record.step_failed) = (true, false);
+    }
+
+    /// Takes the step's result, which is `None` after a panic. Fails with the number of failures.
+    pub(super) fn end(&self, result: Option<WorkResult>) -> Result<Next, u32> {
+        let step_failed = {
+            let mut record = self.0.lock();
+            (record.is_busy, record.panicked) = (false, result.is_none());
+            record.step_failed
+        };
+        let result = result.unwrap_or_else(|| Err("it panicked".into()));
+        if result.is_ok() && !step_failed {
+            self.progressed();
+        }
+        result.map_err(|error| self.failed(error))
+    }
+}
+
+impl Workers {
+    /// Describes all running workers of the node, in the order of their names.
+    pub fn status(&self) -> Vec<WorkerStatus> {
+        let age_ms = |at: Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let mut all = self.registry.collect(|record| {
+            Some(WorkerStatus {
+                name: record.name.clone(),
+                state: match (record.failures, record.is_busy) {
+                    (Some(_), _) => WorkerState::Failing,
+                    (None, true) => WorkerState::Busy,
+                    (None, false) => WorkerState::Idle,
+                },
+                last_progress_age_ms: record.progress.map(age_ms),
+                last_error: record.error.as_ref().map(|(_, text)| text.clone()),
+                last_error_age_ms: record.error.as_ref().map(|(at, _)| age_ms(*at)),
+                consecutive_failures: record.failures.map_or(0, |(_, count)| count),
+                failing_for_ms: record.failures.map(|(since, _)| age_ms(since)),
+            })
+        });
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    /// Describes the workers whose latest step panicked. They make the node unready.
+    pub fn panics(&self) -> Vec<String> {
+        self.registry.collect(|r| r.panicked.then(|| format!("worker {} panicked", r.name)))
+    }
+
+    /// Renders the status in Prometheus's text format.
+    ///
+    /// The process's recorder would keep the series of workers that have ended.
+    pub fn metrics(&self) -> String {
+        fn seconds(ms: Option<u64>) -> Option<f64> {
+            ms.map(|ms| ms as f64 / 1e3)
+        }
+        let gauges: [(_, fn(&WorkerStatus) -> _); 4] = [
+            ("last_progress_age_seconds", |w| seconds(w.last_progress_age_ms)),
+            ("last_error_age_seconds", |w| seconds(w.last_error_age_ms)),
+            ("failing_seconds", |w| seconds(w.failing_for_ms.or(Some(0)))),
+            ("consecutive_failures", |w| Some(w.consecutive_failures.into())),
+        ];
+        let (all, mut text) = (self.status(), String::new());
+        for (gauge, read) in gauges {
+            let _ = writeln!(text, "# TYPE quorate_worker_{gauge} gauge");
+            for (name, value) in all.iter().filter_map(|w| Some((&w.name, read(w)?))) {
+                let _ = writeln!(text, "quorate_worker_{gauge}{{worker=\"{name}\"}} {value}");
+            }
+        }
+        text
+    }
+}
+
+/// Describes the workers that keep failing. Those with the same error share a line.
+pub fn problems(workers: &[WorkerStatus]) -> Vec<String> {
+    let mut by_error = BTreeMap::<&str, Vec<&str>>::new();
+    for worker in workers {
+        if worker.consecutive_failures >= PROBLEM_AFTER.0
+            && worker.failing_for_ms >= Some(PROBLEM_AFTER.1)
+        {
+            let error = worker.last_error.as_deref().unwrap_or_default();
+            by_error.entry(error).or_default().push(&worker.name);
+        }
+    }
+    let describe = |(error, names): (&str, Vec<&str>)| {
+        let shown = names[..names.len().min(NAMES_MAX)].join(", ");
+        match names.len() {
+            1 => format!("worker {shown} keeps failing: {error}"),
+            ..=NAMES_MAX => format!("workers {shown} keep failing: {error}"),
+            all => format!("workers {shown} and {} more keep failing: {error}", all - NAMES_MAX),
+        }
+    };
+    by_error.into_iter().map(describe).collect()
+}
