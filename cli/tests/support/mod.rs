@@ -537,6 +537,7 @@ fn status() -> Status {
         lag: Some(id * 2),
         certificate_expires_ms: Some(4_000_000_000_000),
         runs: None,
+        workers: Vec::new(),
     };
     let cluster = |role: &str, name: &str, available| ClusterStatus {
         role: role.into(),

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// Proofs searched for one receipt.
 const PROOFS_READ_MAX: usize = 1024;
+/// Receipts searched for those of one custodian, in steps of the same size as a page.
+const SEARCH_STEPS_MAX: usize = 64;
 
 /// Receipts with their inclusion proof.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,12 +38,41 @@ pub struct UnprovenReceipt {
 
 /// Receipts without a proof, the oldest first.
 pub fn unproven(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<UnprovenReceipt>> {
-    let found = rows::scan(kv, &[table::UNPROVEN], None, limit, |key, _| {
-        let (place, since_ms) = (key[1..].to_vec(), u64::from_be_bytes(rows::field(key, 1)?));
-        let receipt = rows::get(kv, &rows::key(table::RECEIPT, &[&place]))?;
-        Ok(receipt.map(|receipt| UnprovenReceipt { place, since_ms, receipt }))
-    })?;
+    let found = rows::scan(kv, &[table::UNPROVEN], None, limit, |key, _| load(kv, key))?;
     Ok(found.into_iter().flatten().collect())
+}
+
+/// Returns one custodian's next receipts without a proof, and advances `after`.
+pub fn unproven_of(
+    kv: &dyn KvRead,
+    custodian: &CustodianId,
+    after: &mut Option<Vec<u8>>,
+    limit: usize,
+) -> KvResult<Vec<UnprovenReceipt>> {
+    let (name, mut found) = ([custodian.as_str().as_bytes(), &[0]].concat(), Vec::new());
+    for _ in 0..SEARCH_STEPS_MAX {
+        let keys =
+            rows::scan(kv, &[table::UNPROVEN], after.as_deref(), limit, |key, _| Ok(key.to_vec()))?;
+        for key in &keys {
+            *after = Some(key[1..].to_vec());
+            if key.get(9..).is_some_and(|rest| rest.starts_with(&name)) {
+                found.extend(load(kv, key)?);
+            }
+            if found.len() == limit {
+                return Ok(found);
+            }
+        }
+        if keys.len() < limit {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn load(kv: &dyn KvRead, key: &[u8]) -> KvResult<Option<UnprovenReceipt>> {
+    let (place, since_ms) = (key[1..].to_vec(), u64::from_be_bytes(rows::field(key, 1)?));
+    let receipt = rows::get(kv, &rows::key(table::RECEIPT, &[&place]))?;
+    Ok(receipt.map(|receipt| UnprovenReceipt { place, since_ms, receipt }))
 }
 
 /// Returns the stored proof with a custodian's largest checkpoint.

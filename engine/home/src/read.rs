@@ -314,6 +314,12 @@ pub fn abandoned(kv: &dyn KvRead, custodian: &CustodianId, limit: usize) -> KvRe
     })
 }
 
+/// Returns the earliest time in a table whose keys begin with one, such as [`table::TIMER`].
+pub fn earliest_ms(kv: &dyn KvRead, table: u8) -> KvResult<Option<u64>> {
+    let time = |key: &[u8], _: &[u8]| rows::field(key, 1).map(u64::from_be_bytes);
+    Ok(rows::scan(kv, &[table], None, 1, time)?.pop())
+}
+
 pub fn under_replicated_epochs(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(ChatId, EpochNo)>> {
     rows::scan(kv, &[table::UNDER_REPLICATED], None, limit, |key, _| {
         Ok((ChatId(rows::field(key, 1)?), EpochNo::from_be_bytes(tail(key, 33)?)))

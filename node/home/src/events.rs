@@ -1,6 +1,6 @@
 //! Event streams, served from this node's applied state. Events carry no content.
 //!
-//! [`watch`] polls the shards and wakes the streams whose chats changed. When its connection asks for
+//! A worker wakes the streams whose chats an applied command changed. When its connection asks for
 //! an event, a stream checks its permission and reads what is new. It keeps cursors instead of a
 //! backlog, so a slow reader costs no memory and any node can continue the stream.
 
@@ -11,27 +11,33 @@ use parking_lot::Mutex;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
 use quorate_home::events::{ChatEvent, Cursor, EditRow, Removal, Watcher, latest};
+use quorate_home::rows::table;
 use quorate_http::home_api::{Caller, HomeError, Notification};
+use quorate_net::workers::{
+    ChangedRows, Next, Signal, Step, TICK, Wakeup, WorkResult, Worker, Workers,
+};
 use quorate_protocol::api::events::{EVENT_ID_BYTES_MAX, Event, StreamRenewed};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::sync::broadcast::{self, error::TryRecvError};
 
 /// Streams of one account on one node. `quorate_http` limits the total.
 pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 /// A stream is closed if its events stay unread for this long.
 pub const UNREAD_MS_MAX: u64 = 30_000;
-const POLL_MS: u64 = 50;
-/// Every nth poll checks all chats, including their availability.
-const POLLS_PER_ROUND: u32 = 20;
+/// The tables that [`latest`] reads. Their keys begin with a chat's id.
+const CHAT_TABLES: [u8; 2] = [table::CHAT, table::EDIT];
+/// Pause between two checks whether this node is cut off, while it has streams.
+const CUT_OFF_MS: u64 = 250;
 /// How often a stream's device is looked up again. Equals the feeds' grace period.
 const RECHECK_MS: u64 = 30_000;
 /// Events of one chat that are read at once.
 const AT_ONCE_MAX: usize = 256;
-/// Retry delay while custodians cannot confirm the reader's permission.
+/// Retry delay while the store fails, or custodians cannot confirm the reader's permission.
 const HOLD_BACK_MS: u64 = 500;
 /// Bytes of a chat id that appear in an event id.
 const SHORT_ID_LEN: usize = 8;
@@ -51,7 +57,7 @@ fn stream_name((node, id): (NodeId, StreamId)) -> String {
     format!("{node}.{}", hex::encode(id))
 }
 
-/// The part of a stream that is shared with [`watch`].
+/// The part of a stream that is shared with the [`StreamWaker`].
 struct Subscription {
     id: StreamId,
     account: AccountId,
@@ -77,6 +83,8 @@ struct WatchedChat {
 struct StreamTable {
     by_id: BTreeMap<StreamId, Arc<Subscription>>,
     chats: BTreeMap<ChatId, WatchedChat>,
+    /// Chats that are new here, or that have changed since they were last read.
+    unchecked: BTreeSet<ChatId>,
 }
 
 /// The streams open at this node.
@@ -84,6 +92,7 @@ pub struct Events {
     access: Arc<Access>,
     table: Mutex<StreamTable>,
     closing: AtomicBool,
+    added: Signal,
 }
 
 impl Deref for Events {
@@ -95,7 +104,12 @@ impl Deref for Events {
 
 impl Events {
     pub fn new(access: Arc<Access>) -> Self {
-        Self { access, table: Mutex::default(), closing: AtomicBool::new(false) }
+        Self {
+            access,
+            table: Mutex::default(),
+            closing: AtomicBool::new(false),
+            added: Signal::default(),
+        }
     }
 
     fn add(&self, subscription: &Arc<Subscription>) -> Result<(), String> {
@@ -108,6 +122,8 @@ impl Events {
         for chat in &subscription.chats {
             table.chats.entry(*chat).or_default().streams.push(subscription.clone());
         }
+        table.unchecked.extend(&subscription.chats);
+        self.added.raise();
         Ok(())
     }
 
@@ -160,59 +176,94 @@ impl Events {
     }
 }
 
-/// Wakes the streams whose chats changed, until the node stops.
-pub async fn watch(cx: Arc<Events>) {
-    let mut applied = vec![0; cx.shards.len()];
-    let mut polls = 0;
-    while cx.pause(POLL_MS).await {
-        polls = (polls + 1) % POLLS_PER_ROUND;
-        for (shard, seen) in cx.shards.iter().zip(&mut applied) {
-            let now = shard.applied();
-            // State may become visible after its index does. The next full round catches that.
-            if *seen != now || polls == 0 {
-                *seen = now;
-                poll_shard(&cx, shard.number, polls == 0);
+/// Wakes the streams whose chats have changed or have become unavailable.
+struct StreamWaker {
+    cx: Arc<Events>,
+    /// One for each shard.
+    changes: Vec<broadcast::Receiver<ChangedRows>>,
+    custodian_news: Wakeup,
+    checked_all: tokio::time::Instant,
+}
+
+pub fn start(cx: &Arc<Events>, workers: &Workers) {
+    let signals = || cx.shards.iter().map(|shard| shard.signals());
+    let worker =
+        workers.add("wake-streams").woken_by([cx.added.wakeup(0), cx.custodian_news.wakeup(0)]);
+    worker.woken_by(signals().flat_map(|of| of.tables(&CHAT_TABLES, 0))).spawn(StreamWaker {
+        cx: cx.clone(),
+        changes: signals().map(|of| of.rows()).collect(),
+        custodian_news: cx.custodian_news.wakeup(0),
+        checked_all: tokio::time::Instant::now(),
+    });
+}
+
+impl Worker for StreamWaker {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let (changed, cx) = (self.changed_chats(), &self.cx);
+        let chats = {
+            let StreamTable { chats, unchecked, .. } = &mut *cx.table.lock();
+            match &changed {
+                Some(ids) => unchecked.extend(ids.iter().filter(|id| chats.contains_key(id))),
+                None => unchecked.extend(chats.keys()),
+            }
+            std::mem::take(unchecked)
+        };
+        if changed.is_none() {
+            self.checked_all = tokio::time::Instant::now();
+            close_unread(cx, cx.clock.mono());
+        }
+        let mut result = Ok(());
+        for chat in chats {
+            if let Err(e) = check_chat(cx, &chat) {
+                cx.table.lock().unchecked.insert(chat);
+                result = Err(e);
             }
         }
-        if polls == 0 {
-            close_unread(&cx, cx.clock.mono());
-        }
-        if cx.shards.iter().any(|shard| shard.is_cut_off()) {
-            let table = cx.table.lock();
+        let is_cut_off = cx.shards.iter().any(|shard| shard.is_cut_off());
+        let table = cx.table.lock();
+        if is_cut_off {
             let affected = table.by_id.values().filter(|stream| cx.is_cut_off_from(&stream.chats));
             affected.for_each(|stream| stream.wake.notify_one());
         }
+        result?;
+        Ok(Next::poll_if(!table.by_id.is_empty(), CUT_OFF_MS))
     }
-    cx.close();
 }
 
-fn poll_shard(cx: &Events, shard: u32, check_freezes: bool) {
-    let of_shard = |chat: &ChatId| cx.shard(chat).number == shard;
-    let chats: Vec<ChatId> = cx.table.lock().chats.keys().copied().filter(of_shard).collect();
-    for chat in chats {
-        let Ok(now) = cx.shard(&chat).view(|kv| latest(kv, &chat)) else {
-            continue; // The next poll retries.
-        };
-        let frozen = check_freezes.then(|| is_frozen(cx, &chat));
-        let mut table = cx.table.lock();
-        let Some(watched) = table.chats.get_mut(&chat) else {
-            continue;
-        };
-        let frozen = frozen.unwrap_or(watched.frozen);
-        if (watched.seen, watched.frozen) != (now, frozen) {
-            (watched.seen, watched.frozen) = (now, frozen);
-            let since = cx.clock.mono().max(1);
-            for subscription in &watched.streams {
-                let _ = subscription.unread.compare_exchange(
-                    0,
-                    since,
-                    Ordering::Relaxed,
-                    Ordering::Relaxed,
-                );
-                subscription.wake.notify_one();
+impl StreamWaker {
+    /// Returns the chats that have changed since the last call, or `None` if any may have.
+    fn changed_chats(&mut self) -> Option<Vec<ChatId>> {
+        let mut all = self.custodian_news.take() || self.checked_all.elapsed() >= TICK;
+        let mut chats = Vec::new();
+        for changes in &mut self.changes {
+            loop {
+                match changes.try_recv() {
+                    Ok(ChangedRows::Some(rows)) => {
+                        let of_chats = rows.iter().filter(|row| CHAT_TABLES.contains(&row.0));
+                        chats.extend(of_chats.map(|(_, id)| ChatId(*id)));
+                    }
+                    Ok(ChangedRows::All) | Err(TryRecvError::Lagged(_)) => all = true,
+                    Err(_) => break,
+                }
             }
         }
+        (!all).then_some(chats)
     }
+}
+
+/// Wakes a chat's streams if it differs from what they were last woken for.
+fn check_chat(cx: &Events, chat: &ChatId) -> Result<()> {
+    let now = (cx.shard(chat).view(|kv| latest(kv, chat))?, is_frozen(cx, chat));
+    let mut table = cx.table.lock();
+    if let Some(watched) = table.chats.get_mut(chat).filter(|w| (w.seen, w.frozen) != now) {
+        (watched.seen, watched.frozen) = now;
+        let (since, relaxed) = (cx.clock.mono().max(1), Ordering::Relaxed);
+        for subscription in &watched.streams {
+            let _ = subscription.unread.compare_exchange(0, since, relaxed, relaxed);
+            subscription.wake.notify_one();
+        }
+    }
+    Ok(())
 }
 
 /// Whether a blocking set of custodians has frozen the chat.
@@ -381,8 +432,7 @@ impl Stream {
                 // This node has not yet applied the statement that added the account.
                 false => continue,
             };
-            // A failed read is retried later.
-            let news = news.unwrap_or_default();
+            let Ok(news) = news else { return Ok(Duration::from_millis(HOLD_BACK_MS)) };
             has_more |= news.len() >= AT_ONCE_MAX;
             if news.is_empty() && frozen == state.frozen {
                 continue;
@@ -529,9 +579,9 @@ mod tests {
         let full = open().await;
         assert!(matches!(full, Err(HomeError::Unavailable { .. })));
         let cx = &w.home().events;
-        // The first poll of a chat wakes its streams, although the chat has not changed.
+        // The first check of a chat wakes its streams, although the chat has not changed.
         while cx.table.lock().chats[&chat].seen.is_none() {
-            crate::shard::sleep_ms(POLL_MS).await;
+            crate::shard::sleep_ms(10).await;
         }
         cx.table.lock().by_id.values().for_each(|s| s.unread.store(0, Ordering::Relaxed));
         let late = || cx.clock.mono() + UNREAD_MS_MAX + 1;
@@ -541,7 +591,7 @@ mod tests {
         write.await.unwrap();
         let unread = |l: &Arc<Subscription>| l.unread.load(Ordering::Relaxed) != 0;
         while !cx.table.lock().by_id.values().all(unread) {
-            crate::shard::sleep_ms(POLL_MS).await;
+            crate::shard::sleep_ms(10).await;
         }
         close_unread(cx, late());
         assert!(open().await.is_ok());

@@ -5,6 +5,7 @@
 
 use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
+use crate::admin::maintenance::journal;
 use crate::context::Context;
 use crate::context::availability::while_connected;
 use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
@@ -22,6 +23,7 @@ use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
 use quorate_net::clock::NodeClock;
 use quorate_net::peer::{CallError, PeerIdentity, Service, ServiceError, services};
+use quorate_protocol::api::operator::WorkerStatus;
 use quorate_protocol::peer::ChainId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -45,7 +47,8 @@ pub struct Home {
     pub(crate) parts: Arc<Parts>,
     pub(crate) events: Arc<Events>,
     pub(crate) browsers: BrowserSessions,
-    pub(crate) tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// The task that fetches keys.
+    pub(crate) fetcher: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// A request between nodes of one home.
@@ -65,6 +68,8 @@ pub struct NodeReport {
     /// How many entries each follower lags, for every shard that this node leads.
     pub lags: Vec<(NodeId, Option<u64>)>,
     pub clock_warning: Option<String>,
+    #[serde(default)]
+    pub workers: Vec<WorkerStatus>,
 }
 
 fn own_report(cx: &Context) -> NodeReport {
@@ -74,6 +79,7 @@ fn own_report(cx: &Context) -> NodeReport {
         leads,
         lags: led.flat_map(|shard| shard.lags()).collect(),
         clock_warning: cx.clock.warning(),
+        workers: cx.workers.status(),
     }
 }
 
@@ -114,11 +120,16 @@ impl Home {
         self.events.close();
     }
 
-    /// Ends the tasks and wipes all leases. Call it before the groups stop.
+    /// Ends the workers and wipes all leases. Call it before the groups stop.
     pub async fn shutdown(&self) {
-        self.parts.stop.cancel();
-        let tasks = std::mem::take(&mut *self.tasks.lock());
-        join_all(tasks).await;
+        let _writing = self.parts.receipts.writing.lock().await;
+        self.parts.workers.stop().await;
+        self.events.close();
+        let fetcher = self.fetcher.lock().take();
+        join_all(fetcher).await;
+        if let Err(e) = journal::write(&self.parts).await {
+            tracing::warn!("the last receipts were not journalled: {e}");
+        }
         self.parts.leases.remove_if(|_| true);
     }
 

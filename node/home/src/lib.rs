@@ -8,7 +8,7 @@
 //!                                     ├─ open_records ─▶ leases ◀─ data_keys::fetch ─▶ custodians
 //!                                     ├─ objects ─▶ chunks in files ◀─▶ other home nodes
 //!                                     └─ shard (raft group of `quorate_home`)
-//!  admin::maintenance: lease sweep, outbox delivery, intents left by other leaders
+//!  admin::maintenance: starts the workers; queue: delivers what custodians have not confirmed
 //!  deletion: replaces keys after deletions, and has custodians destroy the old ones
 //!  data_keys::moves: has custodians move the shares of all keys to another policy
 //! ```
@@ -26,6 +26,7 @@ mod events;
 mod forward;
 mod objects;
 mod operations;
+mod queue;
 pub mod shard;
 mod start;
 #[cfg(test)]

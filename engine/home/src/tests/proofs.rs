@@ -42,6 +42,10 @@ fn a_receipt_waits_for_its_proof_and_keeps_it_as_long_as_itself() {
     let all = vec![receipt("ch", 3), receipt("ch", 17), receipt("is", 3)];
     shard.apply(100, Command::Journal(all));
     let open = proofs::unproven(&shard.kv, 9).unwrap();
+    let (custodian, mut after) = (&open[0].receipt.custodian, None);
+    let next = || proofs::unproven_of(&shard.kv, custodian, &mut after, 1).unwrap().pop();
+    let own = open.iter().filter(|one| one.receipt.custodian == *custodian);
+    assert!(std::iter::from_fn(next).eq(own.cloned()));
     assert_eq!((open.len(), open[0].since_ms), (3, 100));
     assert_eq!(proofs::proof(&shard.kv, &id("ch"), 3).unwrap(), None);
 

@@ -9,6 +9,7 @@ use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
 use quorate_home::objects::placement::Placement;
 use quorate_home::rows::Meta;
+use quorate_net::workers::problems;
 use quorate_protocol::api::{ClusterStatus, LeaseStatus, NodeStatus, PolicyStatus, Status};
 use quorate_protocol::peer::FreezeScope;
 use quorate_protocol::program::program_status;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long the status warns about a false share.
 const LIED_MS: u64 = 3_600_000;
 
-/// Who reads a status. Only operators learn which chats are frozen.
+/// Who reads a status. Only operators learn which chats are frozen, and how workers fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     Operator,
@@ -35,7 +36,7 @@ pub fn is_available(cx: &Context) -> bool {
 pub async fn status(home: &Home, audience: Audience) -> Status {
     let cx = &home.parts;
     let mut warnings = Vec::new();
-    let mut clusters = vec![home_cluster(home, &mut warnings).await];
+    let mut clusters = vec![home_cluster(home, audience, &mut warnings).await];
     let descriptors = cx.transport.custodians();
     join_all(descriptors.keys().map(|id| cx.custodians.make_first_contact(id))).await;
     for custodian in descriptors.keys() {
@@ -91,7 +92,11 @@ fn backup_warning(cx: &Context) -> Option<&'static str> {
     )
 }
 
-async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus {
+async fn home_cluster(
+    home: &Home,
+    audience: Audience,
+    warnings: &mut Vec<String>,
+) -> ClusterStatus {
     let cx = &home.parts;
     let nodes = &cx.config.nodes;
     let reports = join_all(nodes.iter().map(|n| home.node_status(*n))).await;
@@ -111,9 +116,15 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         }
         let leads = report.as_ref().map_or_else(Vec::new, |w| w.leads.clone());
         leaderless.retain(|shard| !leads.contains(shard));
+        let up = report.is_some();
+        let shown = report.filter(|_| audience == Audience::Operator);
+        let workers = shown.map(|report| report.workers).unwrap_or_default();
+        warnings
+            .extend(problems(&workers).iter().map(|p| format!("node {node} of this home: {p}")));
         out.push(NodeStatus {
             id: *node,
-            up: report.is_some(),
+            up,
+            workers,
             leads,
             lag: lags.get(node).copied().flatten(),
             runs: None,
@@ -126,7 +137,9 @@ async fn home_cluster(home: &Home, warnings: &mut Vec<String>) -> ClusterStatus 
         warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
     }
     warnings.extend(cx.shards.first().map(|s| s.warnings()).unwrap_or_default());
-    if let Some(ms) = cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s)).max() {
+    if let Some(ms) =
+        cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s).ok()?).max()
+    {
         warnings.push(format!("new messages are dated {} s ahead, or refused, until all nodes of this home answer and agree on the time", ms / 1_000));
     }
     if !leaderless.is_empty() {
@@ -176,6 +189,7 @@ fn custodian_cluster(
             up: standing.up.get(node).copied().unwrap_or(false),
             leads: if leads { vec![0] } else { Vec::new() },
             lag: None,
+            workers: Vec::new(),
             runs: standing.programs.get(node).map(|row| program_status(*node, row)),
             certificate_expires_ms: cx.transport.certificate_ends_ms(&custodian_node(id, *node)),
         }

@@ -10,12 +10,15 @@ use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, KeyId};
 use quorate_home::deletion::Opener;
 use quorate_home::lease::{LeaseLimits, LeaseRefusal, LeaseTable, NewLease};
 use quorate_net::locked::{LockedKey, LockedSlab};
+use quorate_net::workers::Signal;
 use quorate_protocol::peer::{Feed, FreezeScope, KeyRef};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Extra slots for keys that left the table but are still in use.
 const SPARE_SLOTS: usize = 1024;
+/// The longest pause between two updates of the gauges while there are leases.
+const GAUGES_MS: u64 = 1_000;
 
 /// A leased key. Dropping the last clone wipes it.
 #[derive(Clone, Debug)]
@@ -42,6 +45,7 @@ pub struct Leases {
     slab: Arc<LockedSlab>,
     table: Mutex<LeaseTable<LeasedKey>>,
     clock: Clock,
+    pub inserted: Signal,
 }
 
 impl Leases {
@@ -52,7 +56,12 @@ impl Leases {
                 "key memory is not locked: raise RLIMIT_MEMLOCK (`ulimit -l`, LimitMEMLOCK=)"
             );
         }
-        Ok(Self { slab, table: Mutex::new(LeaseTable::new(limits)), clock })
+        Ok(Self {
+            slab,
+            table: Mutex::new(LeaseTable::new(limits)),
+            clock,
+            inserted: Signal::default(),
+        })
     }
 
     pub fn is_locked(&self) -> bool {
@@ -71,6 +80,7 @@ impl Leases {
         let leased = LeasedKey { id: key, key: Arc::new(locked), generated: releases.is_empty() };
         let lease = NewLease { key, epoch, policy, releases, asked, holder: leased.clone() };
         let inserted = self.table.lock().insert(self.clock.mono(), lease);
+        self.inserted.raise();
         Ok(inserted.map(|_evicted| leased).map_err(|(refused, _)| refused))
     }
 
@@ -79,16 +89,18 @@ impl Leases {
         count_dropped("freeze", removed.len());
     }
 
-    /// Drops expired leases and updates the gauges.
-    pub fn sweep(&self) {
+    /// Drops expired leases and updates the gauges. If any are left, returns when to do it again.
+    pub fn sweep(&self) -> Option<u64> {
         let now = self.clock.mono();
         let mut table = self.table.lock();
         let removed = table.sweep(now);
         let (live, oldest) = (table.len(), table.oldest_ms(now));
+        let due_ms = table.next_timeout(now).map_or(GAUGES_MS, |at| at.saturating_sub(now));
         drop(table);
         count_dropped("age", removed.len());
         metrics::gauge!("quorate_home_leases_live").set(live as f64);
         metrics::gauge!("quorate_home_leases_oldest_seconds").set(oldest as f64 / 1000.0);
+        (live > 0).then_some(due_ms.clamp(1, GAUGES_MS))
     }
 
     pub fn remove_retired(&self, key_id: &KeyId) {

@@ -36,12 +36,14 @@ use quorate_home::read;
 use quorate_home::rows::Meta;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::PeerTarget;
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, KeyRef, Receipt, Refusal};
+use quorate_net::workers::{Signal, Workers};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal,
+};
 use receipts::ReceiptQueue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// How long a request waits for custodians' first feeds before the chat counts as unavailable.
@@ -69,6 +71,14 @@ pub struct HomeConfig {
     pub bucket_credentials: PathBuf,
 }
 
+/// What a node knows about a custodian that may change its answers.
+#[derive(PartialEq)]
+pub struct CustodianStanding {
+    answers: bool,
+    freezes: Vec<FreezeScope>,
+    rolled_back_ms: u64,
+}
+
 pub struct Context {
     pub config: HomeConfig,
     pub clock: Clock,
@@ -78,7 +88,10 @@ pub struct Context {
     pub leases: Leases,
     pub receipts: ReceiptQueue,
     pub changes: RwLock<ChangeView>,
-    pub poll_feeds: Notify,
+    pub poll_feeds: Signal,
+    /// Raised when the trusted custodians, or the standing or closed accounts of one, have changed.
+    pub custodian_news: Signal,
+    pub workers: Workers,
     pub stop: CancellationToken,
     /// One for each shard.
     pub move_notes: Vec<Mutex<MoveNotes>>,
@@ -91,6 +104,7 @@ impl Context {
         config: HomeConfig,
         groups: Vec<Arc<dyn ShardGroup>>,
         transport: Arc<dyn Transport>,
+        workers: Workers,
     ) -> std::io::Result<Self> {
         let clock = Clock::default();
         let move_notes = groups.iter().map(|_| Mutex::default()).collect();
@@ -102,8 +116,10 @@ impl Context {
             transport,
             receipts: ReceiptQueue::default(),
             changes: RwLock::default(),
-            poll_feeds: Notify::new(),
-            stop: CancellationToken::new(),
+            poll_feeds: Signal::default(),
+            custodian_news: Signal::default(),
+            stop: workers.stop_token(),
+            workers,
             move_notes,
             active_policy: RwLock::new(Arc::new(ActivePolicy::of_file(&config))),
             policies: Mutex::default(),
@@ -124,6 +140,12 @@ impl Context {
     /// Addresses another node of this home.
     pub fn peer(&self, node: NodeId) -> PeerTarget {
         PeerTarget { role: ClusterRole::Home, cluster: self.config.home.to_string(), node }
+    }
+
+    pub fn standing(&self, id: &CustodianId) -> CustodianStanding {
+        let (answers, freezes) = (self.custodians.answers(id), self.leases.freezes(id));
+        let rolled_back_ms = self.custodians.state(id).rolled_back_ms;
+        CustodianStanding { answers, freezes, rolled_back_ms }
     }
 
     /// Sleeps. Returns false, early, if the node is stopping.
@@ -202,7 +224,7 @@ impl Context {
             if !silent || !policy.satisfied_by(&unfrozen) || self.clock.mono() >= deadline {
                 return Err(self.why_unavailable(policy, chat));
             }
-            self.poll_feeds.notify_waiters();
+            self.poll_feeds.raise();
             sleep_ms(FIRST_FEED_STEP_MS).await;
         }
     }

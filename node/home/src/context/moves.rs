@@ -2,15 +2,14 @@
 
 use crate::context::{Context, HomeConfig};
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
-use futures::StreamExt;
+use crate::shard::Shard;
 use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::moves::decide::{HeldSplit, newer_split};
 use quorate_home::moves::state;
 use quorate_home::read;
+use quorate_net::workers::Signal;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, KeyRef, ReshareRequest};
 use quorate_protocol::reshare::{MovedKey, ReshareReply};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +18,6 @@ use std::sync::Arc;
 /// Keys of each kind that wait in [`MoveNotes`]. Others are noted at their next read.
 const NOTED_KEYS_MAX: usize = 1_024;
 const HOLDINGS_MS_MAX: u64 = 2_000;
-/// Pause between two looks for newly trusted custodians.
-const NEW_CUSTODIANS_MS: u64 = 500;
 
 /// The policy for new epochs: that of the latest move, or else that of the node's file.
 pub struct ActivePolicy {
@@ -81,6 +78,8 @@ pub struct MoveNotes {
     pub proven: NotedKeys,
     /// Those that opened only with their old shares.
     pub disproven: NotedKeys,
+    /// Raised when one of these two gets a key.
+    pub first_read: Signal,
 }
 
 impl Context {
@@ -135,19 +134,6 @@ impl Context {
         active.former = in_use.into_values().collect();
         *self.active_policy.write() = Arc::new(active);
         Ok(())
-    }
-
-    /// Runs `task` for each trusted custodian, also for those added later, until it is cancelled.
-    pub async fn for_each_custodian<F: Future>(&self, task: impl Fn(CustodianId) -> F) {
-        let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
-        loop {
-            let trusted = self.transport.custodians().into_keys();
-            tasks.extend(trusted.filter(|id| known.insert(id.clone())).map(&task));
-            tokio::select! {
-                Some(_) = tasks.next() => {}
-                () = sleep_ms(NEW_CUSTODIANS_MS) => {}
-            }
-        }
     }
 
     pub async fn ask_reshare(

@@ -196,11 +196,9 @@ async fn resume(cx: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) -> Result<()> 
     Ok(())
 }
 
-pub async fn resume_locked(cx: &Arc<DataKeys>, shard: &Shard, chat: ChatId) {
+pub async fn resume_locked(cx: &Arc<DataKeys>, shard: &Shard, chat: ChatId) -> Result<()> {
     let _guard = cx.openings.chats.get(chat).lock_owned().await;
-    if let Err(e) = resume(cx, shard, &chat).await {
-        tracing::debug!(%chat, "could not resume an epoch intent: {e}");
-    }
+    resume(cx, shard, &chat).await
 }
 
 pub type ShareSends = FuturesUnordered<BoxFuture<'static, (CustodianId, Delivery)>>;

@@ -1,11 +1,11 @@
-//! Passes deletions from the requests that record them to the tasks that replace keys.
+//! Passes deletions from the requests that record them to the worker that replaces keys.
 
 use crate::access::AuthorizedCaller;
 use crate::context::locks::LockMap;
 use parking_lot::Mutex;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs};
+use quorate_net::workers::Signal;
 use std::collections::{BTreeMap, HashMap};
-use tokio::sync::watch;
 
 /// Without a remembered grant, the statement's mandate releases the key.
 const GRANTS_MAX: usize = 4_096;
@@ -21,7 +21,8 @@ pub struct Deleters {
     wanted: Mutex<BTreeMap<(ChatId, EpochNo), KeyId>>,
     /// The latest caller who deleted something in each chat.
     callers: Mutex<HashMap<ChatId, AuthorizedCaller>>,
-    news: watch::Sender<()>,
+    /// Raised when a deletion has no collection window, after its caller was inserted.
+    pub urgent: Signal,
 }
 
 impl Deleters {
@@ -53,14 +54,5 @@ impl Deleters {
 
     pub fn remove_expired(&self, now_ms: WallMs) {
         self.callers.lock().retain(|_, who| now_ms < who.grant.expires_ms());
-    }
-
-    /// Tells the tasks that a key is due or was retired.
-    pub fn wake(&self) {
-        self.news.send_replace(());
-    }
-
-    pub fn subscribe(&self) -> watch::Receiver<()> {
-        self.news.subscribe()
     }
 }

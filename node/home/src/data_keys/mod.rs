@@ -13,6 +13,7 @@ mod splits;
 use crate::access::{Access, Author, AuthorizedCaller};
 use crate::context::leases::LeasedKey;
 use crate::error::{Result, not_done};
+use crate::shard::Shard;
 use deleters::Deleters;
 use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
@@ -46,6 +47,9 @@ impl Deref for DataKeys {
         &self.access
     }
 }
+
+/// The state of a worker that runs while this node leads the shard.
+pub type LedShard = (Arc<DataKeys>, Shard);
 
 impl DataKeys {
     /// [`fetch::run`] must serve the other end of the channel.

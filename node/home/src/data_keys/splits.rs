@@ -187,8 +187,10 @@ impl KeySplit {
         let mut notes = cx.move_notes[cx.shard(&self.key.chat).number as usize].lock();
         if self.generation < self.stored.generation {
             notes.disproven.add(self.stored);
+            notes.first_read.raise();
         } else if self.fallback.is_some() && self.generation == self.stored.generation {
             notes.proven.add(self.stored);
+            notes.first_read.raise();
         }
         if notes.since.is_some() {
             notes.in_use.add(self.stored);

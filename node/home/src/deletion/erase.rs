@@ -2,25 +2,24 @@
 
 use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
+use crate::queue::{Queue, Recipient, Sent};
+use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_core::types::{ChatId, CustodianId, EpochNo};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
 use quorate_home::deletion::read::{answer, deletion, erasure, rekey, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
+use quorate_home::rows::table;
+use quorate_net::workers::Workers;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest, KeptReason};
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef};
 use std::collections::BTreeMap;
-use tokio::sync::watch;
 
-/// Shortest pause between two passes over keys that the custodian has not destroyed.
-const RETRY_MS: u64 = 1_000;
-/// Shortest pause between two passes over keys that wait for a purge.
+/// Delay before a key that the custodian has kept is sent again.
+const KEPT_MS: u64 = 1_000;
+/// Pause between two passes over keys that wait for a purge.
 const PURGE_POLL_MS: u64 = 10_000;
-/// The pause as a multiple of the previous pass's duration, which limits polling to 2% of the time.
-const PAUSE_FACTOR: u64 = 50;
-const PAUSE_MS_MAX: u64 = 600_000;
 /// Timeout for one request.
 const ERASE_MS_MAX: u64 = 5_000;
 const IN_FLIGHT_MAX: usize = 64;
@@ -33,26 +32,58 @@ struct Eraser<'a> {
     custodian: CustodianId,
 }
 
-/// Runs until it is cancelled. `news` signals keys that have become erasable.
-pub async fn run(
-    cx: &Context,
-    shard: &Shard,
-    custodian: CustodianId,
-    mut news: watch::Receiver<()>,
-) {
-    let eraser = Eraser { cx, shard, custodian };
-    let new_keys = async {
-        loop {
-            eraser.pass(Some(EraseQueue::Unanswered)).await;
-            tokio::select! {
-                _ = news.changed() => {}
-                () = sleep_ms(RETRY_MS) => {}
-            }
+/// The retired keys in one stage of their destruction.
+struct RetiredKeys {
+    /// With `None`, all keys after each rollback: an old disk may hold any of them again.
+    stage: Option<EraseQueue>,
+    /// The rollback that the current pass is about, and the last one whose pass has finished.
+    rolled_back_ms: (u64, u64),
+}
+
+pub fn start(to: &Recipient, workers: &Workers) {
+    let keys = |stage| RetiredKeys { stage, rolled_back_ms: (0, 0) };
+    let (erasable, kept) = (&[table::ERASE_QUEUE, table::RETIRED], &[table::ERASE_QUEUE]);
+    to.deliver(workers, "erase-keys", (erasable, 0), keys(Some(EraseQueue::Unanswered)));
+    to.deliver(workers, "erase-kept-keys", (kept, KEPT_MS), keys(Some(EraseQueue::Kept)));
+    to.deliver(workers, "confirm-purges", (&[], 0), keys(Some(EraseQueue::Unpurged)));
+    to.deliver(workers, "erase-after-rollback", (&[], 0), keys(None));
+}
+
+impl Queue for RetiredKeys {
+    type Item = RetiredKeyId;
+    type Cursor = Option<RetiredKeyId>;
+    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+
+    fn repeat_ms(&self) -> (u64, u64) {
+        match self.stage {
+            Some(EraseQueue::Unpurged) => (PURGE_POLL_MS, PURGE_POLL_MS),
+            _ => (KEPT_MS, 4 * KEPT_MS),
         }
-    };
-    let kept = eraser.poll(EraseQueue::Kept, RETRY_MS);
-    let unpurged = eraser.poll(EraseQueue::Unpurged, PURGE_POLL_MS);
-    tokio::join!(new_keys, kept, unpurged, eraser.repeat_after_rollbacks());
+    }
+
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<RetiredKeyId>> {
+        if after.is_none() {
+            self.rolled_back_ms.0 = to.cx.custodians.state(&to.custodian).rolled_back_ms;
+        }
+        if self.stage.is_none() && self.rolled_back_ms.0 == self.rolled_back_ms.1 {
+            return Ok(Vec::new());
+        }
+        let of = self.stage.map(|stage| (stage, &to.custodian));
+        let ids = to.shard.view(|kv| retired_ids(kv, of, after.as_ref(), Self::PAGE))?;
+        *after = ids.last().copied().or(*after);
+        Ok(ids)
+    }
+
+    async fn send(&mut self, to: &Recipient, ids: Vec<RetiredKeyId>) -> Result<Sent> {
+        let eraser = Eraser { cx: &to.cx, shard: &to.shard, custodian: to.custodian.clone() };
+        let error = eraser.erase(&ids).await.err();
+        let may_stay = matches!(self.stage, Some(EraseQueue::Kept | EraseQueue::Unpurged));
+        Ok(Sent { left: if may_stay || error.is_some() { ids.len() } else { 0 }, error })
+    }
+
+    fn finished(&mut self) {
+        self.rolled_back_ms.1 = self.rolled_back_ms.0;
+    }
 }
 
 /// The planted fault `erase-before-switch`.
@@ -73,50 +104,6 @@ pub async fn too_early(
 }
 
 impl Eraser<'_> {
-    async fn poll(&self, queue: EraseQueue, pause_ms_min: u64) {
-        loop {
-            let began = self.cx.clock.mono();
-            let keys = self.pass(Some(queue)).await.unwrap_or(0) as u64;
-            // One slow answer about a few keys must not delay the next pass.
-            let busy_ms = (self.cx.clock.mono() - began).min(keys);
-            sleep_ms((busy_ms * PAUSE_FACTOR).clamp(pause_ms_min, PAUSE_MS_MAX)).await;
-        }
-    }
-
-    /// A custodian that was restored from an old disk may hold any retired key again.
-    async fn repeat_after_rollbacks(&self) {
-        let mut handled_ms = 0;
-        loop {
-            sleep_ms(RETRY_MS).await;
-            let rolled_back_ms = self.cx.custodians.state(&self.custodian).rolled_back_ms;
-            if rolled_back_ms != handled_ms && self.pass(None).await.is_some() {
-                handled_ms = rolled_back_ms;
-            }
-        }
-    }
-
-    /// Asks about the keys of a queue, or about all. Returns their number if all were answered.
-    async fn pass(&self, queue: Option<EraseQueue>) -> Option<usize> {
-        let (custodian, mut after) = (&self.custodian, None);
-        let (mut count, mut is_complete) = (0, true);
-        while self.cx.custodians.answers(custodian) {
-            let of = queue.map(|queue| (queue, custodian));
-            let ids = self
-                .shard
-                .view(|kv| retired_ids(kv, of, after.as_ref(), KEYS_PER_REQUEST_MAX))
-                .ok()?;
-            if ids.is_empty() {
-                return is_complete.then_some(count);
-            }
-            (after, count) = (ids.last().copied(), count + ids.len());
-            if let Err(e) = self.erase(&ids).await {
-                tracing::debug!(%custodian, "could not have retired keys destroyed: {e}");
-                is_complete = false;
-            }
-        }
-        None
-    }
-
     /// Sends one request for each chat and cause, and records the answers that are new.
     async fn erase(&self, ids: &[RetiredKeyId]) -> Result<()> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();

@@ -1,74 +1,89 @@
 //! Gives one custodian the deletion statements that no backup has yet.
 
-use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
+use crate::queue::{Queue, Recipient, Sent};
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::{CustodianId, Mono};
+use quorate_core::types::Mono;
 use quorate_home::backup::recent_deletions;
+use quorate_home::rows::table;
+use quorate_net::workers::Workers;
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use std::collections::BTreeMap;
 
-/// Pause between two looks for new statements. A home that is lost takes these last ones with it.
-const POLL_MS: u64 = 200;
-/// Pause after a failure, and before a refused statement is sent again. The latter doubles.
-const RETRY_MS: u64 = 1_000;
-/// With doubling pauses, these attempts take a day and a half.
-const ATTEMPTS_MAX: u32 = 18;
+/// Delay of a request, so that statements share it. A lost home takes these last ones with it.
+const DELAY_MS: u64 = 100;
+/// A refused statement is sent again for a day and a half.
+const REPEAT_FOR_MS: u64 = 36 * 3_600_000;
 const REFUSED_MAX: usize = 4_096;
 const ANSWER_MS_MAX: u64 = 5_000;
 
-struct Unsent {
-    statement: Envelope,
-    attempts: u32,
-    due: Mono,
-}
-
-/// Runs until it is cancelled. A new leader sends all of them again, which changes nothing.
+/// A new leader sends all statements again, which changes nothing.
 ///
 /// A custodian refuses a statement while it lacks the newest members or devices.
-pub async fn run(cx: &Context, shard: &Shard, custodian: CustodianId) {
-    let (mut cursor, mut refused) = (Vec::new(), Vec::<Unsent>::new());
-    loop {
-        let now = cx.clock.mono();
-        let new = shard.view(|kv| recent_deletions(kv, &mut cursor)).unwrap_or_default();
-        let new = new.into_iter().map(|statement| Unsent { statement, attempts: 0, due: now });
-        let mut page = Vec::from_iter(new);
-        let room = DELETIONS_PER_PAGE - page.len();
-        page.extend(refused.extract_if(.., |one| one.due <= now).take(room));
-        if page.is_empty() {
-            sleep_ms(POLL_MS).await;
-            continue;
-        }
-        let kept = loop {
-            match send(cx, &custodian, &page).await {
-                Ok(kept) => break kept,
-                Err(e) => tracing::debug!(%custodian, "could not hand over deletions: {e}"),
+#[derive(Default)]
+struct Statements {
+    /// The last row of the shard's table that was read, and the number of statements up to it.
+    read: (Vec<u8>, u64),
+    /// Those that the custodian has not stored, by number, each with the time it was read.
+    unstored: BTreeMap<u64, (Envelope, Mono)>,
+}
+
+pub fn start(to: &Recipient, workers: &Workers) {
+    let changes = (&[table::RECENT_DELETION][..], DELAY_MS);
+    to.deliver(workers, "hand-over-deletions", changes, Statements::default());
+}
+
+impl Queue for Statements {
+    type Item = u64;
+    type Cursor = u64;
+    const PAGE: usize = DELETIONS_PER_PAGE;
+
+    fn repeat_ms(&self) -> (u64, u64) {
+        (1_000, 3_600_000)
+    }
+
+    fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Vec<u64>> {
+        let Self { read: (row, count), unstored } = self;
+        while unstored.range(*from..).nth(Self::PAGE - 1).is_none() {
+            let mut next = row.clone();
+            for statement in to.shard.view(|kv| recent_deletions(kv, &mut next))? {
+                unstored.insert(*count, (statement, to.cx.clock.mono()));
+                *count += 1;
             }
-            sleep_ms(RETRY_MS).await;
+            if std::mem::replace(row, next) == *row {
+                break;
+            }
+        }
+        let page = Vec::from_iter(unstored.range(*from..).take(Self::PAGE).map(|(n, _)| *n));
+        *from = page.last().map_or(*from, |last| last + 1);
+        Ok(page)
+    }
+
+    async fn send(&mut self, to: &Recipient, page: Vec<u64>) -> Result<Sent> {
+        let Recipient { cx, custodian, .. } = to;
+        let statements = page.iter().map(|number| self.unstored[number].0.clone());
+        let request = CustodianRequest::KeepDeletions(statements.collect());
+        let kept = match cx.custodians.ask(custodian, &request, ANSWER_MS_MAX).await {
+            Ok(CustodianReply::DeletionsKept(kept)) if kept.len() == page.len() => kept,
+            Ok(_) => return Err(not_done("unexpected reply")),
+            Err(e) => return Err(not_done(e)),
         };
-        for (one, _) in page.into_iter().zip(kept).filter(|(_, is_kept)| !is_kept) {
-            let (attempts, due) = (one.attempts + 1, cx.clock.mono() + (RETRY_MS << one.attempts));
-            if attempts < ATTEMPTS_MAX && refused.len() < REFUSED_MAX {
-                refused.push(Unsent { attempts, due, ..one });
-            } else {
+        let count = kept.iter().filter(|is_kept| **is_kept).count() as u64;
+        let labels = [("custodian", custodian.to_string())];
+        metrics::counter!("quorate_home_deletions_handed_over_total", &labels).increment(count);
+        let mut left = 0;
+        for (number, is_kept) in page.iter().zip(kept) {
+            let is_recent = cx.clock.mono() - self.unstored[number].1 < REPEAT_FOR_MS;
+            if !is_kept && is_recent && self.unstored.len() <= REFUSED_MAX {
+                left += 1;
+                continue;
+            }
+            self.unstored.remove(number);
+            if !is_kept {
                 quorate_net::warn_throttled!(%custodian, "it refuses to keep a deletion statement");
             }
         }
-    }
-}
-
-/// Returns for each statement whether the custodian has stored it.
-async fn send(cx: &Context, custodian: &CustodianId, page: &[Unsent]) -> Result<Vec<bool>> {
-    let request =
-        CustodianRequest::KeepDeletions(page.iter().map(|one| one.statement.clone()).collect());
-    match cx.custodians.ask(custodian, &request, ANSWER_MS_MAX).await.map_err(not_done)? {
-        CustodianReply::DeletionsKept(kept) if kept.len() == page.len() => {
-            let count = kept.iter().filter(|is_kept| **is_kept).count() as u64;
-            let labels = [("custodian", custodian.to_string())];
-            metrics::counter!("quorate_home_deletions_handed_over_total", &labels).increment(count);
-            Ok(kept)
-        }
-        _ => Err(not_done("unexpected reply")),
+        Ok(Sent::leaving(left))
     }
 }

@@ -7,95 +7,77 @@ mod erase;
 mod hand_over;
 mod rekey;
 
-use crate::data_keys::DataKeys;
-use crate::error::Result;
-use crate::shard::{Shard, sleep_ms};
+use crate::data_keys::{DataKeys, LedShard};
+use crate::queue::Recipient;
+use crate::shard::Shard;
 use quorate_home::command::{BackupStep, DeletionStep};
 use quorate_home::deletion::read::{backed_up, has_garbage, has_waited, unreplicated};
-use quorate_home::{BATCH_ITEMS_MAX, Command};
-use std::sync::Arc;
-use tokio::sync::watch;
+use quorate_home::rows::table;
+use quorate_home::{BATCH_ITEMS_MAX, Command, read};
+use quorate_net::workers::{Next, WorkResult, Workers};
 
-/// Pause between two looks for work, unless a deletion ends it.
-const IDLE_MS: u64 = 1_000;
-/// Pause between two looks for timers that are due.
+/// Shortest pause between two commands that end timers.
 const TIMERS_MS: u64 = 500;
-/// First delay before the voters' progress is checked again.
-const VOTERS_MS_MIN: u64 = 10;
+/// Shortest and longest pause before the voters' progress is checked again.
+const VOTERS_MS: (u64, u64) = (10, 1_000);
 
-/// Runs until it is cancelled.
-pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
+pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
     // Another node may have led, and retired keys, since this one leased them.
     cx.leases.remove_if(|key| {
         cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
     });
-    let erasable = watch::Sender::new(());
-    let erasers = cx.for_each_custodian(|c| erase::run(cx, shard, c, erasable.subscribe()));
-    let voters = wait_for_voters(cx, shard, &erasable);
-    let statements = cx.for_each_custodian(|c| hand_over::run(cx, shard, c));
-    tokio::join!(
-        rekey::run(cx, shard),
-        voters,
-        erasers,
-        statements,
-        drop_garbage(shard),
-        end_timers(shard)
-    );
+    let signals = shard.signals();
+    let timers = signals.tables(&[table::TIMER], TIMERS_MS);
+    workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);
+    let garbage = signals.tables(&[table::GARBAGE, table::ENDING], 0);
+    workers.add("drop-garbage").woken_by(garbage).spawn_fn(led, drop_garbage);
+    let retired = signals.tables(&[table::UNREPLICATED, table::AWAITS_BACKUP], 0);
+    let backups = signals.tables(&[table::META], VOTERS_MS.1);
+    let worker = workers.add("release-retired-keys").woken_by(retired).woken_by(backups);
+    worker.spawn_fn(led, mark_replicated);
+    rekey::start(led, workers);
 }
 
-async fn end_timers(shard: &Shard) {
-    loop {
-        if let Err(e) = shard.end_timers(0).await {
-            tracing::debug!("could not end timers: {e}");
-        }
-        sleep_ms(TIMERS_MS).await;
-    }
+pub fn start_queues(to: &Recipient, workers: &Workers) {
+    erase::start(to, workers);
+    hand_over::start(to, workers);
 }
 
-async fn drop_garbage(shard: &Shard) {
-    loop {
-        let step = Command::Deletion(DeletionStep::DropGarbage);
-        if !shard.view(has_garbage).unwrap_or(false) || shard.propose(step).await.is_err() {
-            sleep_ms(IDLE_MS).await;
-        }
+async fn end_timers((cx, shard): LedShard) -> WorkResult {
+    shard.end_timers(0).await?;
+    let next = shard.view(|kv| read::earliest_ms(kv, table::TIMER))?;
+    let wait = |at: u64| Next::within_ms(TIMERS_MS.max(at.saturating_sub(cx.clock.wall())));
+    Ok(next.map_or(Next::Idle, wait))
+}
+
+async fn drop_garbage((_, shard): LedShard) -> WorkResult {
+    if !shard.view(has_garbage)? {
+        return Ok(Next::Idle);
     }
+    shard.propose(Command::Deletion(DeletionStep::DropGarbage)).await?;
+    Ok(Next::Again)
 }
 
 /// Lets retired keys be destroyed once a recovery from any single voter would not need them.
-async fn wait_for_voters(cx: &DataKeys, shard: &Shard, erasable: &watch::Sender<()>) {
-    let (mut news, mut pause_ms) = (cx.deleters.subscribe(), VOTERS_MS_MIN);
-    loop {
-        match mark_replicated(cx, shard).await {
-            Ok(true) => {
-                erasable.send_replace(());
-                continue;
-            }
-            Ok(false) => {}
-            Err(e) => tracing::debug!("could not mark retired keys as replicated: {e}"),
-        }
-        pause_ms = tokio::select! {
-            _ = news.changed() => VOTERS_MS_MIN,
-            () = sleep_ms(pause_ms) => IDLE_MS.min(2 * pause_ms),
-        };
-    }
-}
-
-/// Returns whether any key became erasable.
-async fn mark_replicated(cx: &DataKeys, shard: &Shard) -> Result<bool> {
+async fn mark_replicated((cx, shard): LedShard) -> WorkResult {
     if !shard.view(|kv| backed_up(kv, 1))?.is_empty() {
-        return shard.propose(Command::Backup(BackupStep::EndWaits)).await.map(|_| true);
+        shard.propose(Command::Backup(BackupStep::EndWaits)).await?;
+        return Ok(Next::Again);
     }
     let waiting = shard.view(|kv| unreplicated(kv, BATCH_ITEMS_MAX))?;
-    let Some(&(retired_at, since_ms, _)) = waiting.first() else { return Ok(false) };
+    let Some(&(retired_at, since_ms, _)) = waiting.first() else { return Ok(Next::Idle) };
     waiting.iter().for_each(|(_, _, id)| cx.leases.remove_retired(&id.key_id));
-    let index = stored_by_all(cx, shard);
+    let index = stored_by_all(&cx, &shard);
     if retired_at > index && !shard.view(|kv| has_waited(kv, since_ms))? {
-        return Ok(false);
+        // Nothing signals the voters' progress. Waiting as long again doubles the pause.
+        let waited_ms = cx.clock.wall().saturating_sub(since_ms);
+        return Ok(Next::within_ms(waited_ms.clamp(VOTERS_MS.0, VOTERS_MS.1)));
     }
     // Keys that were retired after the read above may still be leased.
     let index = index.min(waiting[waiting.len() - 1].0);
     quorate_net::failpoint!("home::switch_replicated");
-    shard.propose(Command::Deletion(DeletionStep::Replicated { index })).await.map(|_| true)
+    shard.propose(Command::Deletion(DeletionStep::Replicated { index })).await?;
+    Ok(Next::Again)
 }
 
 /// Returns a log index that every voter has on disk.

@@ -2,10 +2,10 @@
 
 use super::{admin_keys, erase};
 use crate::context::blocking;
-use crate::data_keys::DataKeys;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
 use crate::data_keys::create_epoch::{ShareSends, record_late_acks};
 use crate::data_keys::openings::DeliveryGuard;
+use crate::data_keys::{DataKeys, LedShard};
 use crate::error::{Result, not_done, rejected};
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
@@ -22,14 +22,15 @@ use quorate_home::deletion::list::Survivors;
 use quorate_home::deletion::read::{can_switch, deletion, due, rekey, suffice};
 use quorate_home::deletion::rows::PendingRekey;
 use quorate_home::opening::{self, EpochTarget};
-use quorate_home::rows::{EpochRow, LeafState};
+use quorate_home::rows::{EpochRow, LeafState, table};
 use quorate_home::{Command, read};
+use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Pause between two rounds, unless a deletion ends it.
+/// Pause between two rounds while epochs are due, unless an urgent deletion ends it.
 const ROUND_MS: u64 = 1_000;
 /// Epochs that are re-keyed at once. They share commits at the home and at the custodians.
 const JOBS_MAX: usize = 64;
@@ -52,48 +53,81 @@ impl Drop for LeaderGauge {
     }
 }
 
-/// Runs until it is cancelled. Each round starts a job for every due epoch that has none.
-pub async fn run(cx: &Arc<DataKeys>, shard: &Shard) {
-    let (mut news, attempts) = (cx.deleters.subscribe(), &Attempts::default());
+struct Rekeyer {
+    led: LedShard,
+    urgent: Wakeup,
+    attempts: Attempts,
+    overdue: LeaderGauge,
+}
+
+pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
     let labels = [("shard", shard.number.to_string())];
     let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
-    let (mut jobs, mut running) = (FuturesUnordered::new(), HashSet::new());
-    let (mut round_ms, mut after) = (Some(cx.clock.wall()), None);
-    let mut pause = Box::pin(sleep_ms(ROUND_MS));
-    loop {
-        while let Some(now_ms) = round_ms.filter(|_| jobs.len() < JOBS_MAX) {
-            let step =
-                shard.view(|kv| due(kv, now_ms, after, JOBS_MAX - jobs.len())).unwrap_or_default();
-            if after.is_none() {
-                let late_ms = step.first().map_or(0, |(due_ms, ..)| now_ms.saturating_sub(*due_ms));
-                overdue.0.set(late_ms as f64 / 1e3);
-            }
-            after = step.last().copied();
-            round_ms = after.and(round_ms);
-            for (_, chat, epoch) in step {
-                if running.insert((chat, epoch)) {
-                    jobs.push(async move {
-                        (chat, epoch, advance(cx, shard, chat, epoch, attempts).await)
-                    });
+    // The delay lets a request pass on its caller's grant, which saves a release under the mandate.
+    let due = shard.signals().tables(&[table::REKEY_DUE], ROUND_MS);
+    let urgent = || cx.deleters.urgent.wakeup(0);
+    let rekeyer =
+        Rekeyer { led: led.clone(), urgent: urgent(), attempts: Attempts::default(), overdue };
+    workers.add("replace-keys").woken_by(due).woken_by([urgent()]).spawn(rekeyer);
+}
+
+impl Worker for Rekeyer {
+    /// Runs rounds until no job is left. Each round starts a job for every due epoch that has none.
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let Self { led: (cx, shard), urgent, attempts, overdue } = self;
+        let (cx, shard, attempts) = (&*cx, &*shard, &*attempts);
+        let (mut jobs, mut running) = (FuturesUnordered::new(), HashSet::new());
+        let (mut round_ms, mut after) = (Some(cx.clock.wall()), None);
+        let (mut pause, mut error) = (Box::pin(sleep_ms(ROUND_MS)), None);
+        let forget_old = || {
+            cx.deleters.remove_expired(cx.clock.wall());
+            attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
+        };
+        forget_old();
+        urgent.take();
+        loop {
+            while let Some(now_ms) = round_ms.filter(|_| jobs.len() < JOBS_MAX) {
+                let page = shard.view(|kv| due(kv, now_ms, after, JOBS_MAX - jobs.len()))?;
+                if after.is_none() {
+                    let late_ms =
+                        page.first().map_or(0, |(due_ms, ..)| now_ms.saturating_sub(*due_ms));
+                    overdue.0.set(late_ms as f64 / 1e3);
+                }
+                after = page.last().copied();
+                round_ms = after.and(round_ms);
+                for (_, chat, epoch) in page {
+                    if running.insert((chat, epoch)) {
+                        jobs.push(async move {
+                            (chat, epoch, advance(cx, shard, chat, epoch, attempts).await)
+                        });
+                    }
                 }
             }
-        }
-        tokio::select! {
-            Some((chat, epoch, result)) = jobs.next() => {
-                running.remove(&(chat, epoch));
-                if let Err(e) = result {
-                    tracing::debug!(%chat, epoch, "could not replace the key yet: {e}");
+            if jobs.is_empty() {
+                break;
+            }
+            tokio::select! {
+                Some((chat, epoch, result)) = jobs.next() => {
+                    running.remove(&(chat, epoch));
+                    error = result.err().or(error);
+                    continue;
                 }
-                continue;
+                () = urgent.wait(), if round_ms.is_none() => {}
+                () = &mut pause, if round_ms.is_none() => {
+                    pause.set(sleep_ms(ROUND_MS));
+                    forget_old();
+                    error.take().map_or_else(|| step.progressed(), |e| _ = step.failed(e));
+                }
             }
-            _ = news.changed(), if round_ms.is_none() => {}
-            () = &mut pause, if round_ms.is_none() => {
-                pause.set(sleep_ms(ROUND_MS));
-                cx.deleters.remove_expired(cx.clock.wall());
-                attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
-            }
+            round_ms = Some(cx.clock.wall());
         }
-        round_ms = Some(cx.clock.wall());
+        // A backoff for one epoch would delay the deletions in all others.
+        if let Some(e) = error {
+            step.failed(e);
+        }
+        let next = shard.view(|kv| read::earliest_ms(kv, table::REKEY_DUE))?;
+        let wait = |at: u64| Next::within_ms(ROUND_MS.max(at.saturating_sub(cx.clock.wall())));
+        Ok(next.map_or(Next::Idle, wait))
     }
 }
 
@@ -281,7 +315,6 @@ impl RekeyJob<'_> {
         }
         quorate_net::failpoint!("home::after_switch");
         self.cx.leases.remove_retired(&self.old.key_id);
-        self.cx.deleters.wake();
         Ok(())
     }
 }

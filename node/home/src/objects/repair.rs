@@ -13,7 +13,9 @@ use futures::{StreamExt, TryStreamExt};
 use quorate_home::objects::placement::{ChunkPlace, Phase, Placement};
 use quorate_home::objects::{CHUNK_RECORD_MS_MAX, ChunkRef};
 use quorate_home::read;
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Shortest pause between two rounds.
 const ROUND_MS: u64 = 5_000;
@@ -45,18 +47,28 @@ pub async fn restore(
     true
 }
 
-/// Runs until the node stops.
-pub async fn run(cx: Arc<Objects>, shard: Shard) {
-    let (mut checked, mut pause_ms) = (None, ROUND_MS);
-    while cx.pause(pause_ms).await {
-        let began = cx.clock.mono();
-        let round = round(&cx, &shard, &mut checked);
-        if let Some(Err(e)) = cx.stop.run_until_cancelled(round).await {
-            tracing::warn!(shard = shard.number, "could not check all chunks: {e}");
-            // A bucket's timeout must not lengthen the pause.
-            continue;
+struct Scrubber {
+    cx: Arc<Objects>,
+    shard: Shard,
+    checked: Option<ChunkRef>,
+    pause_ms: u64,
+}
+
+pub fn start(cx: &Arc<Objects>, shard: &Shard, workers: &Workers) {
+    let scrubber =
+        Scrubber { cx: cx.clone(), shard: shard.clone(), checked: None, pause_ms: ROUND_MS };
+    workers.add("repair-chunks").start_after(Duration::from_millis(ROUND_MS)).spawn(scrubber);
+}
+
+impl Worker for Scrubber {
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let began = self.cx.clock.mono();
+        match round(&self.cx, &self.shard, &mut self.checked).await {
+            Ok(()) => self.pause_ms = ROUND_MS.max((self.cx.clock.mono() - began) * PAUSE_FACTOR),
+            // A backoff would shorten the pause, and a bucket's timeout must not lengthen it.
+            Err(e) => _ = step.failed(format!("could not check all chunks: {e}")),
         }
-        pause_ms = ((cx.clock.mono() - began) * PAUSE_FACTOR).max(ROUND_MS);
+        Ok(Next::after_ms(self.pause_ms))
     }
 }
 
@@ -138,7 +150,7 @@ async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
 async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
     match replicas::fetch_from_nodes(cx, shard, chunk, &replicas::has_tag(chunk)).await {
         Ok(Some((_, sealed))) => return restore(cx, chunk, sealed, "search").await,
-        Err(e) => tracing::debug!("a chunk is still missing: {e}"),
+        Err(e) => quorate_net::warn_throttled!("a chunk is still missing: {e}"),
         Ok(None) => {
             if matches!(replicas::is_named(shard, &chunk), Ok(true)) {
                 let (blob, index) = (chunk.of.blob, chunk.index);

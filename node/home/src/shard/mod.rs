@@ -18,6 +18,7 @@ use quorate_home::deletion::timers::any_due;
 use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
+use quorate_net::workers::ChangeSignals;
 use quorate_protocol::peer::KeyRef;
 use quorate_raft::store::View;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,8 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn leading(&self) -> Leading;
     /// Waits until [`ShardGroup::leading`] differs from `seen`.
     fn changed(&self, seen: Leading) -> BoxFuture<'_, ()>;
+    /// Returns the signals for applied commands and changes of leadership.
+    fn signals(&self) -> &ChangeSignals;
     /// Returns the last applied index. It may be slightly out of date.
     fn applied(&self) -> u64;
     /// On the leader, returns how many entries each other node lags.

@@ -7,6 +7,7 @@ use quorate_core::planted::planted;
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_http::home_api::HomeError;
+use quorate_net::workers::ChangeSignals;
 use quorate_raft::group::{Group, Leadership, NoSpace, ProposeError, ReadError};
 use quorate_raft::store::View;
 use std::collections::BTreeMap;
@@ -63,6 +64,10 @@ impl ShardGroup for Group {
                 std::future::pending::<()>().await;
             }
         })
+    }
+
+    fn signals(&self) -> &ChangeSignals {
+        self.reader().signals()
     }
 
     fn applied(&self) -> u64 {

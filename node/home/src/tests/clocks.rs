@@ -21,7 +21,7 @@ async fn the_entry_time_is_set_back_once_all_nodes_agree() {
     let chat = w.chat("a").await;
     let cx = &w.home().parts;
     let shard = cx.shard(&chat);
-    assert_eq!(entry_time_ahead_ms(cx, shard), None);
+    assert_eq!(entry_time_ahead_ms(cx, shard).unwrap(), None);
 
     // Four move the time, but the node's own clock objects, so it would delete nothing.
     set_clocks(["is", "sg"], MONTH_MS);
@@ -37,7 +37,8 @@ async fn the_entry_time_is_set_back_once_all_nodes_agree() {
     assert!(w.home().status().await.warnings.iter().any(|text| text.contains("s ahead, or")));
 
     w.net.homes.lock().unwrap().insert(2, absent);
-    until("the entry time is back", WAIT_MS, || entry_time_ahead_ms(cx, shard).is_none()).await;
+    until("the entry time is back", WAIT_MS, || entry_time_ahead_ms(cx, shard).unwrap().is_none())
+        .await;
     let written = w.home().append(caller(), chat, append(&["m1"])).await.unwrap();
     assert!(written.value.messages[0].at_ms < wall() + 2_000);
 }

@@ -18,7 +18,7 @@ use quorate_core::crypto::seal::{
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing;
-use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
+use quorate_core::types::kv::{Kv, KvError, KvRead, Machine, MemKv, Position, Row};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId,
     RequestId, Share, Structure, codec,
@@ -30,6 +30,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerIdentity, PeerTarget, Service, ServiceId, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::descriptor::{Body, PublicKey};
+use quorate_net::workers::{ChangeSignals, ChangedRows, Workers};
 use quorate_protocol::api::{Append, Content, Message, NewMessage};
 use quorate_protocol::erasure::{Attestation, EraseKey, EraseOutcome};
 use quorate_protocol::peer::*;
@@ -478,6 +479,30 @@ pub struct Group {
     pub lag: AtomicU64,
     /// The state that nodes see until the next ReadIndex, like a leader that has not caught up.
     pub stale: Mutex<Option<MemKv>>,
+    signals: ChangeSignals,
+}
+
+/// Notes the keys that a command changes.
+struct RecordingKv<'a>(&'a mut MemKv, BTreeSet<Vec<u8>>);
+
+impl KvRead for RecordingKv<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.0.get(key)
+    }
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize, back: bool) -> Result<Vec<Row>, KvError> {
+        self.0.scan(from, to, limit, back)
+    }
+}
+
+impl Kv for RecordingKv<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
+        self.1.insert(key.to_vec());
+        self.0.put(key, value)
+    }
+    fn delete(&mut self, key: &[u8]) -> Result<(), KvError> {
+        self.1.insert(key.to_vec());
+        self.0.delete(key)
+    }
 }
 
 pub struct MemShard(Arc<Group>, NodeId);
@@ -493,7 +518,9 @@ impl ShardGroup for MemShard {
             let mut held = self.0.kv.lock().unwrap();
             held.1 += 1;
             let at = Position { term, index: held.1 };
-            let reply = HomeMachine.apply(&mut held.0, at, &command).unwrap();
+            let mut kv = RecordingKv(&mut held.0, BTreeSet::new());
+            let reply = HomeMachine.apply(&mut kv, at, &command).unwrap();
+            self.0.signals.report(ChangedRows::of(&kv.1));
             let lose = self
                 .0
                 .lose
@@ -533,6 +560,9 @@ impl ShardGroup for MemShard {
             let _ = watch.wait_for(|now| *now != (seen.leader, seen.term)).await;
         })
     }
+    fn signals(&self) -> &ChangeSignals {
+        &self.0.signals
+    }
     fn applied(&self) -> u64 {
         self.0.kv.lock().unwrap().1
     }
@@ -571,6 +601,7 @@ impl World {
                 lose: AtomicU64::new(0),
                 lag: AtomicU64::new(3),
                 stale: Mutex::default(),
+                signals: ChangeSignals::default(),
             })
         };
         let groups: Vec<Arc<Group>> = (0..SHARDS).map(|_| group()).collect();
@@ -593,7 +624,8 @@ impl World {
             let shards =
                 groups.iter().map(|g| Arc::new(MemShard(g.clone(), node)) as Arc<dyn ShardGroup>);
             let link = Arc::new(Link(net.clone(), node));
-            let home = Home::start(config, shards.collect(), link).unwrap();
+            let workers = Workers::new(Default::default());
+            let home = Home::start(config, shards.collect(), link, workers).unwrap();
             net.homes.lock().unwrap().insert(node, Arc::downgrade(&home));
             homes.push(home);
         }
@@ -608,6 +640,7 @@ impl World {
     pub fn elect(&self, node: NodeId) {
         for group in &self.groups {
             group.leader.send_modify(|l| *l = (Some(node), l.1 + 1));
+            group.signals.leadership.raise();
         }
     }
 

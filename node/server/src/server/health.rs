@@ -10,6 +10,7 @@ const CONFIRMED_TIMEOUTS_MAX: u64 = 2;
 
 pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
     let mut reasons = quorate_net::tasks::failures();
+    reasons.extend(node.workers.panics());
     let confirmed_ms_max = CONFIRMED_TIMEOUTS_MAX * node.config.raft.election_ms_max;
     let status = node.cluster.status();
     match node.cluster.standing() {
@@ -75,7 +76,7 @@ impl HealthApi for NodeState {
     }
 
     fn metrics(&self) -> String {
-        quorate_net::metrics::handle().render()
+        quorate_net::metrics::handle().render() + &self.workers.metrics()
     }
 
     fn state_hash(&self) -> Result<Vec<GroupHash>, String> {

@@ -35,6 +35,8 @@ use quorate_net::pki::rotate::RotateError;
 use quorate_net::pki::trust::TrustError;
 use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, tls};
 use quorate_net::platform::TcpListener;
+use quorate_net::workers::Workers;
+use quorate_protocol::api::operator::WorkerStatus;
 use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions, count_known_nodes};
 use quorate_raft::recover::{self, RecoverError, Recovered};
 use quorate_raft::space::Space;
@@ -147,6 +149,7 @@ impl Node {
         )
         .await?;
         let stop = CancellationToken::new();
+        let workers = Workers::new(stop.clone());
         let role = match config.role {
             ClusterRole::Custodian => Role::Custodian(Custodian::open(
                 &config,
@@ -157,7 +160,7 @@ impl Node {
             )?),
             ClusterRole::Home => {
                 let peers = client.clone();
-                Role::Home(start_home(&config, &trust, &cluster, peers, &server)?)
+                Role::Home(start_home(&config, &trust, &cluster, peers, &server, &workers)?)
             }
             ClusterRole::Authority => return Err(no_node(&config.cluster)),
         };
@@ -192,6 +195,7 @@ impl Node {
             certs,
             trust_sync,
             role,
+            workers,
         });
         let planes = start_planes(&state, &trust, connections, &mut tasks).await?;
         let Config { role, cluster, node, .. } = &state.config;
@@ -213,6 +217,11 @@ impl Node {
 
     pub fn cluster(&self) -> &Cluster {
         &self.state.cluster
+    }
+
+    /// Describes the running workers, as the status does.
+    pub fn workers(&self) -> Vec<WorkerStatus> {
+        self.state.workers.status()
     }
 
     /// Lists the reasons why the node should not get traffic. Empty if it is ready.
@@ -331,6 +340,7 @@ fn start_home(
     cluster: &Cluster,
     client: PeerClient,
     server: &PeerServer,
+    workers: &Workers,
 ) -> Result<Arc<Home>, StartError> {
     let named = policies::of_home(config, trust)?;
     let options = config.home.clone().unwrap_or_default();
@@ -353,6 +363,7 @@ fn start_home(
         },
         cluster.groups().into_iter().map(|g| Arc::new(g) as _).collect(),
         Arc::new(client),
+        workers.scope(""),
     )
     .map_err(StartError::Memory)?;
     server.register(services::HOME, Allow::SameCluster, HOME_IN_FLIGHT_MAX, home.clone());

@@ -4,6 +4,7 @@ use quorate_custodian_node::Custodian;
 use quorate_home_node::{Backups, Home};
 use quorate_net::config::Config;
 use quorate_net::pki::CertSource;
+use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub(super) struct NodeState {
     pub trust_sync: Arc<super::trust::TrustSync>,
     pub role: Role,
     pub backups: Backups,
+    pub workers: Workers,
 }
 
 impl NodeState {

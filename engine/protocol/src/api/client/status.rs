@@ -78,6 +78,9 @@ pub struct NodeStatus {
     /// The program that the node reported at its start. Only for custodians.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<operator::ProgramStatus>,
+    /// The node's background work. Only for a home's nodes, and only for its operators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<operator::WorkerStatus>,
 }
 
 /// The current policy and its remaining fault tolerance.

@@ -2,14 +2,18 @@
 
 use crate::context::Context;
 use crate::context::custodians::custodian_node;
-use crate::shard::{CLOCK_OFF_MS_MAX, Shard, sleep_ms};
+use crate::data_keys::LedShard;
+use crate::error::Result;
+use crate::shard::{CLOCK_OFF_MS_MAX, Shard};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_core::types::CustodianId;
+use quorate_home::rows::table;
 use quorate_home::{Command, read};
 use quorate_net::clock::{ANSWER_WAIT_MAX, Reading, agreed_offset, median_offset};
 use quorate_net::peer::{PeerTarget, services};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rand::seq::IteratorRandom;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,21 +24,30 @@ const PROBATION_MS: u64 = 15_000;
 const AHEAD_MS_MAX: u64 = 2_000;
 const CHECK_ENTRY_TIME_MS: u64 = 1_000;
 
-/// Compares clocks until the node stops.
-pub async fn run(cx: Arc<Context>) {
-    let mut wrong_until = 0;
-    while cx.stop.run_until_cancelled(compare(&cx)).await.is_some() {
+struct Comparison {
+    cx: Arc<Context>,
+    wrong_until: u64,
+}
+
+pub fn start(cx: &Arc<Context>, workers: &Workers) {
+    workers.add("compare-clocks").spawn(Comparison { cx: cx.clone(), wrong_until: 0 });
+}
+
+impl Worker for Comparison {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let cx = &self.cx;
+        compare(cx).await;
         let now = cx.clock.mono();
         if let Some(warning) = cx.clock.warning() {
-            if now >= wrong_until {
+            if now >= self.wrong_until {
                 tracing::error!("node {}: {warning}", cx.config.node);
             }
-            wrong_until = now + PROBATION_MS;
+            self.wrong_until = now + PROBATION_MS;
         }
         for shard in &cx.shards {
-            shard.avoid_leading(now < wrong_until);
+            shard.avoid_leading(now < self.wrong_until);
         }
-        cx.stop.run_until_cancelled(tokio::time::sleep(cx.clock.node.compare_after())).await;
+        Ok(Next::After(cx.clock.node.compare_after()))
     }
 }
 
@@ -86,23 +99,29 @@ async fn offset_of(cx: &Context, peer: PeerTarget, reading: Reading) -> Option<i
 }
 
 /// Returns how far a shard's entry time is in the future, if it is.
-pub fn entry_time_ahead_ms(cx: &Context, shard: &Shard) -> Option<u64> {
-    let entry_ms = shard.view(read::meta).ok()?.time_ms;
-    entry_ms.checked_sub(cx.clock.node.checked()?).filter(|ms| *ms > AHEAD_MS_MAX)
+pub fn entry_time_ahead_ms(cx: &Context, shard: &Shard) -> Result<Option<u64>> {
+    let entry_ms = shard.view(read::meta)?.time_ms;
+    let ahead_ms = cx.clock.node.checked().map(|now| entry_ms.saturating_sub(now));
+    Ok(ahead_ms.filter(|ms| *ms > AHEAD_MS_MAX))
 }
 
-/// Sets the entry time back whenever it is ahead and all voters agree. Runs on the leader.
-pub async fn repair_entry_time(cx: &Context, shard: &Shard) {
-    loop {
-        sleep_ms(CHECK_ENTRY_TIME_MS).await;
-        if let Some(ahead_ms) = entry_time_ahead_ms(cx, shard)
-            && let Some(now) = cx.clock.undisputed()
-            && voters_agree(cx, shard, Reading::new(now)).await
-            && shard.propose(Command::SetTimeBack).await.is_ok()
-        {
-            tracing::warn!(shard = shard.number, ahead_ms, "set the entry time back");
-        }
+pub fn start_repair(led: &LedShard, workers: &Workers) {
+    let changes = led.1.signals().tables(&[table::META], CHECK_ENTRY_TIME_MS);
+    workers.add("repair-entry-time").woken_by(changes).spawn_fn(led, repair_entry_time);
+}
+
+/// Sets the entry time back if it is ahead and all voters agree.
+async fn repair_entry_time((cx, shard): LedShard) -> WorkResult {
+    let Some(ahead_ms) = entry_time_ahead_ms(&cx, &shard)? else {
+        return Ok(Next::poll_if(cx.clock.undisputed().is_none(), CHECK_ENTRY_TIME_MS));
+    };
+    if let Some(now) = cx.clock.undisputed()
+        && voters_agree(&cx, &shard, Reading::new(now)).await
+    {
+        shard.propose(Command::SetTimeBack).await?;
+        tracing::warn!(shard = shard.number, ahead_ms, "set the entry time back");
     }
+    Ok(Next::after_ms(CHECK_ENTRY_TIME_MS))
 }
 
 async fn voters_agree(cx: &Context, shard: &Shard, reading: Reading) -> bool {

@@ -1,14 +1,17 @@
 //! Applies to a shard the closings of accounts that enough custodians report.
 
 use crate::context::Context;
+use crate::data_keys::LedShard;
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
+use crate::shard::Shard;
 use quorate_authz::identity::agree_to_close;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_home::{Command, read};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, CustodianReply, CustodianRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Pause between two rounds while a list has unread accounts.
 const POLL_MS: u64 = 500;
 const ANSWER_MS_MAX: u64 = 2_000;
 const PAGES_PER_ROUND: usize = 16;
@@ -26,16 +29,25 @@ struct Reported {
 
 type Reports = BTreeMap<CustodianId, Reported>;
 
-/// Runs until it is cancelled. Each leader reads all lists, which also repairs a restored shard.
-pub async fn apply(cx: &Context, shard: &Shard) {
-    let mut reports = Reports::new();
-    loop {
-        sleep_ms(POLL_MS).await;
+/// Each leader reads all lists, which also repairs a restored shard.
+struct Closures(LedShard, Reports);
+
+pub fn start(led: &LedShard, workers: &Workers) {
+    let worker = workers.add("close-accounts").woken_by([led.0.custodian_news.wakeup(0)]);
+    worker.spawn(Closures(led.clone(), Reports::new()));
+}
+
+impl Worker for Closures {
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let (Self((cx, shard), reports), mut has_unread) = (self, false);
         for custodian in cx.current_policy().custodians() {
-            if let Err(e) = catch_up(cx, shard, &custodian, &mut reports).await {
-                tracing::debug!(%custodian, "could not apply closed accounts: {e}");
+            // One custodian's failure must not delay the reports of the others.
+            if let Err(e) = catch_up(cx, shard, &custodian, reports).await {
+                step.failed(e);
             }
+            has_unread |= reports[&custodian].count < cx.changes.read().closed_accounts(&custodian);
         }
+        Ok(Next::poll_if(has_unread, POLL_MS))
     }
 }
 

@@ -1,9 +1,9 @@
 //! Polls custodians for their freezes, changed chains, and the health of their nodes.
 
-use crate::context::Context;
+use crate::context::{Context, CustodianStanding};
 use quorate_core::types::CustodianId;
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,55 +17,56 @@ const NODES_EVERY: u64 = 8;
 /// Timeout for probing one node.
 const NODE_WAIT_MS: u64 = 1_000;
 
-/// Starts a polling task for each trusted custodian, including those added later.
-///
-/// Returns if one of them ends, so that all are restarted.
-pub async fn poll_all(cx: Arc<Context>) {
-    let (mut polled, mut tasks) = (BTreeSet::new(), tokio::task::JoinSet::new());
-    loop {
-        for custodian in cx.transport.custodians().into_keys() {
-            if polled.insert(custodian.clone()) {
-                tasks.spawn(poll_feed(cx.clone(), custodian));
-            }
+struct FeedPoller {
+    cx: Arc<Context>,
+    custodian: CustodianId,
+    turn: u64,
+    /// The position of the latest feed, or 0 after a failure.
+    seen: u64,
+    /// The standing and the number of closed accounts that other workers were last told of.
+    told: Option<(CustodianStanding, u64)>,
+}
+
+pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
+    let worker = workers.add("poll-feed").woken_by([cx.poll_feeds.wakeup(0)]);
+    let poller = FeedPoller { cx: cx.clone(), custodian, turn: 0, seen: 0, told: None };
+    worker.backoff_max(Duration::from_millis(FEED_MS)).spawn(poller);
+}
+
+impl Worker for FeedPoller {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let asked = self.cx.clock.mono();
+        let polled = self.poll(asked).await;
+        let Self { cx, custodian, turn, told, .. } = self;
+        let closed_accounts = cx.changes.read().closed_accounts(custodian);
+        let news = Some((cx.standing(custodian), closed_accounts));
+        if *told != news {
+            *told = news;
+            cx.custodian_news.raise();
         }
-        if !cx.pause(5 * FEED_MS).await || tasks.try_join_next().is_some() {
-            return tasks.shutdown().await;
+        if turn.is_multiple_of(NODES_EVERY) {
+            cx.custodians.probe(custodian, NODE_WAIT_MS).await;
         }
+        *turn += 1;
+        polled.map(|()| Next::within_ms((asked + FEED_MS).saturating_sub(cx.clock.mono())))
     }
 }
 
-async fn poll_feed(cx: Arc<Context>, custodian: CustodianId) {
-    let mut turn: u64 = 0;
-    let mut seen: u64 = 0;
-    loop {
-        let since = if turn.is_multiple_of(PROMPT_EVERY) { 0 } else { seen };
+impl FeedPoller {
+    async fn poll(&mut self, asked: u64) -> WorkResult<()> {
+        let (cx, custodian, seen) = (&self.cx, &self.custodian, std::mem::take(&mut self.seen));
+        let since = if self.turn.is_multiple_of(PROMPT_EVERY) { 0 } else { seen };
         let request = CustodianRequest::Feed { since };
-        let asked = cx.clock.mono();
-        let next = tokio::time::Instant::now() + Duration::from_millis(FEED_MS);
-        let reply = tokio::select! {
-            () = cx.stop.cancelled() => return,
-            reply = cx.custodians.ask(&custodian, &request, FEED_WAIT_MS) => reply,
+        let CustodianReply::Feed(feed) =
+            cx.custodians.ask(custodian, &request, FEED_WAIT_MS).await?
+        else {
+            return Err("unexpected reply".into());
         };
-        seen = 0;
-        match reply {
-            Ok(CustodianReply::Feed(feed)) => {
-                cx.leases.on_feed(&custodian, &feed);
-                cx.custodians.state(&custodian).rolled_back_ms = feed.rolled_back_ms;
-                let mut changes = cx.changes.write();
-                changes.on_feed(asked, cx.clock.mono(), &custodian, &feed);
-                seen = changes.position(&custodian).unwrap_or(feed.position);
-            }
-            Ok(_) => tracing::warn!(%custodian, "unexpected reply to a feed request"),
-            Err(e) => tracing::debug!("feed request failed: {e}"),
-        }
-        if turn.is_multiple_of(NODES_EVERY) {
-            cx.custodians.probe(&custodian, NODE_WAIT_MS).await;
-        }
-        turn += 1;
-        tokio::select! {
-            () = cx.stop.cancelled() => return,
-            () = cx.poll_feeds.notified() => {}
-            () = tokio::time::sleep_until(next) => {}
-        }
+        cx.leases.on_feed(custodian, &feed);
+        cx.custodians.state(custodian).rolled_back_ms = feed.rolled_back_ms;
+        let mut changes = cx.changes.write();
+        changes.on_feed(asked, cx.clock.mono(), custodian, &feed);
+        self.seen = changes.position(custodian).unwrap_or(feed.position);
+        Ok(())
     }
 }

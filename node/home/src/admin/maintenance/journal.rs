@@ -5,24 +5,29 @@
 
 use crate::context::Context;
 use quorate_home::Command;
+use quorate_net::workers::{Next, WorkResult, Workers};
 use std::sync::Arc;
 
-/// Pause between commands, so that many receipts share one raft entry.
-const PAUSE_MS: u64 = 200;
+/// Delay of a command, so that many receipts share one raft entry.
+const DELAY_MS: u64 = 200;
 
-/// Commits queued receipts periodically, and once more when the node stops.
-pub async fn run(cx: Arc<Context>) {
-    loop {
-        let stopping = !cx.pause(PAUSE_MS).await;
-        for (shard, receipts) in cx.receipts.take() {
-            let count = receipts.len() as u64;
-            if let Err(e) = cx.shards[shard as usize].propose(Command::Journal(receipts)).await {
-                tracing::debug!("receipts were not journalled: {e}");
-                metrics::counter!("quorate_home_receipts_dropped_total").increment(count);
-            }
-        }
-        if stopping {
-            return;
+pub fn start(cx: &Arc<Context>, workers: &Workers) {
+    let worker = workers.add("journal-receipts").woken_by([cx.receipts.added.wakeup(DELAY_MS)]);
+    worker.spawn_fn(cx, |cx| async move {
+        let _writing = cx.receipts.writing.lock().await;
+        write(&cx).await
+    });
+}
+
+/// Commits the queued receipts. Those of a command that fails are dropped.
+pub async fn write(cx: &Context) -> WorkResult {
+    let mut result = Ok(Next::Idle);
+    for (shard, receipts) in cx.receipts.take() {
+        let count = receipts.len() as u64;
+        if let Err(e) = cx.shards[shard as usize].propose(Command::Journal(receipts)).await {
+            metrics::counter!("quorate_home_receipts_dropped_total").increment(count);
+            result = Err(e.into());
         }
     }
+    result
 }

@@ -5,8 +5,8 @@
 
 use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
-use futures::future::join_all;
+use crate::queue::{Queue, Recipient, Sent};
+use crate::shard::Shard;
 use quorate_core::types::CustodianId;
 use quorate_home::Command;
 use quorate_home::command::Prove;
@@ -17,57 +17,31 @@ use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, LogProof, ProveRequest, Receipt,
 };
 use quorate_review::{ReceiptLine, ReceiptProof};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// A custodian must prove a receipt within this time.
 pub const PROOF_MS_MAX: u64 = 60_000;
-/// Pause between rounds, so that receipts share checkpoints and paths.
+/// Pause before a receipt that the newest cosigned checkpoint lacks is sent again.
 const PAUSE_MS: u64 = 10_000;
 /// Timeout for one answer.
 const ANSWER_MS: u64 = 3_000;
-/// Receipts handled in one round.
-const ROUND_MAX: usize = 16_384;
 
-/// Runs until it is cancelled.
-pub async fn prove(cx: &Arc<Context>, shard: &Shard) {
-    loop {
-        sleep_ms(PAUSE_MS).await;
-        // A busy shard collects more receipts during the pause than one round takes.
-        let report = |e: &_| tracing::debug!("could not prove receipts: {e}");
-        while let Ok(true) = round(cx, shard).await.inspect_err(report) {}
+pub struct UnprovenReceipts;
+
+impl Queue for UnprovenReceipts {
+    type Item = UnprovenReceipt;
+    type Cursor = Option<Vec<u8>>;
+    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+
+    fn repeat_ms(&self) -> (u64, u64) {
+        (PAUSE_MS, PAUSE_MS)
     }
-}
 
-/// Returns whether the round was full and proved its oldest receipt.
-async fn round(cx: &Arc<Context>, shard: &Shard) -> Result<bool> {
-    let open = shard.view(|kv| proofs::unproven(kv, ROUND_MAX))?;
-    let (full, oldest) = (open.len() == ROUND_MAX, open.first().map(|one| one.place.clone()));
-    let mut by: BTreeMap<CustodianId, Vec<UnprovenReceipt>> = BTreeMap::new();
-    for one in open {
-        by.entry(one.receipt.custodian.clone()).or_default().push(one);
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<UnprovenReceipt>> {
+        to.shard.view(|kv| proofs::unproven_of(kv, &to.custodian, after, Self::PAGE))
     }
-    let each = by.iter().map(|(custodian, open)| async move {
-        if let Err(why) = prove_some(cx, shard, custodian, open).await {
-            tracing::debug!(%custodian, "could not prove receipts: {why}");
-        }
-    });
-    join_all(each).await;
-    let left = shard.view(|kv| proofs::unproven(kv, 1))?;
-    let since = left.first().map(|one| one.since_ms);
-    let age_ms = since.map_or(0, |at| cx.clock.wall().saturating_sub(at));
-    let labels = [("shard", shard.number.to_string())];
-    metrics::gauge!("quorate_home_receipts_unproven_seconds", &labels).set(age_ms as f64 / 1e3);
-    Ok(full && left.first().map(|one| &one.place) != oldest.as_ref())
-}
 
-async fn prove_some(
-    cx: &Arc<Context>,
-    shard: &Shard,
-    custodian: &CustodianId,
-    open: &[UnprovenReceipt],
-) -> Result<()> {
-    for some in open.chunks(KEYS_PER_REQUEST_MAX) {
+    async fn send(&mut self, to: &Recipient, some: Vec<UnprovenReceipt>) -> Result<Sent> {
+        let Recipient { cx, shard, custodian } = to;
         let request = CustodianRequest::Prove(ProveRequest {
             home: cx.config.home.clone(),
             deployment: cx.config.deployment,
@@ -94,12 +68,22 @@ async fn prove_some(
                 }
             }
         }
-        if receipts.is_empty() {
-            continue;
+        let sent = Sent::leaving(some.len() - receipts.len());
+        if !receipts.is_empty() {
+            let LogProof { note, hashes, .. } = proof;
+            let prove = Prove { custodian: custodian.clone(), note, size, hashes, receipts };
+            shard.propose(Command::Prove(prove)).await?;
         }
-        let LogProof { note, hashes, .. } = proof;
-        let prove = Prove { custodian: custodian.clone(), note, size, hashes, receipts };
-        shard.propose(Command::Prove(prove)).await?;
+        Ok(sent)
+    }
+}
+
+pub fn update_gauges(cx: &Context) -> Result<()> {
+    for shard in &cx.shards {
+        let oldest = shard.view(|kv| proofs::unproven(kv, 1))?.pop();
+        let age_ms = oldest.map_or(0, |one| cx.clock.wall().saturating_sub(one.since_ms));
+        let labels = [("shard", shard.number.to_string())];
+        metrics::gauge!("quorate_home_receipts_unproven_seconds", &labels).set(age_ms as f64 / 1e3);
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 mod batch;
 mod retire;
 
-use crate::context::Context;
-use crate::data_keys::DataKeys;
+use crate::data_keys::LedShard;
 use crate::error::Result;
+use crate::queue::Recipient;
 use crate::shard::{Shard, sleep_ms};
 use batch::{Candidate, Mover};
 use futures::future::join_all;
@@ -13,12 +13,14 @@ use parking_lot::Mutex;
 use quorate_core::types::{KeyId, Mono};
 use quorate_home::command::MoveStep;
 use quorate_home::moves::state::{self, MoveRow};
+use quorate_home::rows::table;
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::api::moves::MoveState;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::collections::HashSet;
 
-/// Pause between two looks at the state of the move.
+/// Pause between two looks at the state of a running move.
 const POLL_MS: u64 = 250;
 /// Batches in flight. More than one hide the round trips to the custodians.
 const BATCHES_MAX: usize = 8;
@@ -26,59 +28,78 @@ const BATCHES_MAX: usize = 8;
 const BACKOFF_MS_MAX: u64 = 16_000;
 /// Pause after reading rows of which none has to move.
 const SCAN_PAUSE_MS: u64 = 2;
+/// Delay of a command about first reads, so that many share it.
+const FIRST_READS_MS: u64 = 1_000;
 
-/// Runs until it is cancelled.
-pub async fn run(cx: &DataKeys, shard: &Shard) {
-    tokio::join!(follow_commands(cx, shard), retire::run(cx, shard), record_first_reads(cx, shard));
+pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
+    let commands = shard.signals().tables(&[table::MOVE, table::KEY_COUNT], POLL_MS);
+    workers.add("move-shares").woken_by(commands).spawn(MoveRunner(led.clone()));
+    let read = cx.move_notes[shard.number as usize].lock().first_read.wakeup(FIRST_READS_MS);
+    workers.add("record-first-reads").woken_by([read]).spawn_fn(led, record_first_reads);
+    let queued = shard.signals().tables(&[table::RETIRE_QUEUE], POLL_MS);
+    workers.add("give-up-lost-shares").woken_by(queued).spawn_fn(led, retire::give_up_lost);
+}
+
+pub fn start_queue(to: &Recipient, workers: &Workers) {
+    let changes = (&[table::RETIRE_QUEUE, table::MOVE][..], POLL_MS);
+    to.deliver(workers, "retire-shares", changes, retire::OldShares::default());
 }
 
 /// Returns the move and its number, if it has keys left and is not paused.
-fn running(shard: &Shard) -> Option<(MoveRow, u32)> {
-    let found = shard.view(|kv| {
+fn running(shard: &Shard) -> Result<Option<(MoveRow, u32)>> {
+    shard.view(|kv| {
         let is_moving = state::progress(kv)?.state == MoveState::Moving;
         Ok(state::latest(kv)?.zip(is_moving.then_some(read::meta(kv)?.move_number)))
-    });
-    found.ok()?
+    })
 }
 
-async fn follow_commands(cx: &DataKeys, shard: &Shard) {
-    loop {
-        let (job, notes) = (running(shard), &cx.move_notes[shard.number as usize]);
+struct MoveRunner(LedShard);
+
+impl Worker for MoveRunner {
+    /// Moves keys until the move ends, pauses or is replaced.
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let (cx, shard) = &self.0;
+        let (job, notes) = (running(shard)?, &cx.move_notes[shard.number as usize]);
         notes.lock().since = job.as_ref().map(|(job, _)| (cx.clock.mono(), job.moved));
         notes.lock().waits_for = None;
-        if let Some((job, number)) = job
-            && let Ok(mover) = Mover::new(cx, shard, &job, number)
-        {
-            let changed = async {
-                while running(shard).is_some_and(|(now, _)| now.start == job.start) {
-                    sleep_ms(POLL_MS).await;
-                }
-            };
-            let walk = Walk::new(mover, &job);
-            tokio::select! {
-                () = changed => {}
-                _ = join_all(Vec::from_iter((0..BATCHES_MAX).map(|_| walk.work()))) => {}
+        let Some((job, number)) = job else { return Ok(Next::Idle) };
+        let changed = async {
+            while running(shard)?.is_some_and(|(now, _)| now.start == job.start) {
+                sleep_ms(POLL_MS).await;
             }
+            Ok(Next::Again)
+        };
+        let walk = Walk::new(Mover::new(cx, shard, &job, number)?, &job, step);
+        tokio::select! {
+            next = changed => next,
+            _ = join_all(Vec::from_iter((0..BATCHES_MAX).map(|_| walk.work()))) => Ok(Next::Again),
         }
-        sleep_ms(POLL_MS).await;
     }
 }
 
 /// Goes through all keys of a shard again and again, at a limited rate.
 struct Walk<'a> {
     mover: Mover<'a>,
+    step: &'a Step,
     keys_per_second: u64,
-    /// The cursor, and the earliest time of the next batch. Held while a worker waits for that.
+    /// The cursor, and the earliest time of the next batch. Held while a batch waits for that.
     turn: tokio::sync::Mutex<(Vec<u8>, Mono)>,
     in_flight: Mutex<HashSet<KeyId>>,
     backoff_ms: Mutex<u64>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(mover: Mover<'a>, job: &MoveRow) -> Self {
+    fn new(mover: Mover<'a>, job: &MoveRow, step: &'a Step) -> Self {
         let (in_flight, backoff_ms) = Default::default();
         let keys_per_second = job.start.keys_per_second.max(1).into();
-        Self { mover, keys_per_second, turn: (job.cursor.clone(), 0).into(), in_flight, backoff_ms }
+        Self {
+            mover,
+            step,
+            keys_per_second,
+            turn: (job.cursor.clone(), 0).into(),
+            in_flight,
+            backoff_ms,
+        }
     }
 
     async fn work(&self) {
@@ -87,6 +108,11 @@ impl<'a> Walk<'a> {
             let ids = Vec::from_iter(keys.iter().map(|one| one.key.key_id));
             let moved = self.mover.move_keys(keys, &cursor).await;
             ids.iter().for_each(|id| _ = self.in_flight.lock().remove(id));
+            let notes = &self.mover.cx.move_notes[self.mover.shard.number as usize];
+            match notes.lock().waits_for.as_ref().filter(|_| !moved) {
+                Some(why) => _ = self.step.failed(why),
+                None => self.step.progressed(),
+            }
             let mut backoff_ms = self.backoff_ms.lock();
             *backoff_ms = if moved { 0 } else { (2 * *backoff_ms).clamp(POLL_MS, BACKOFF_MS_MAX) };
         }
@@ -103,6 +129,7 @@ impl<'a> Walk<'a> {
         loop {
             if let Err(e) = self.add_keys(&mut keys, cursor, size) {
                 self.mover.wait_for(&e);
+                self.step.failed(e);
                 sleep_ms(BACKOFF_MS_MAX).await;
             }
             if 2 * keys.len() >= size || (cursor.is_empty() && !keys.is_empty()) {
@@ -141,23 +168,19 @@ impl<'a> Walk<'a> {
 }
 
 /// Records how keys opened that had moved without redundancy.
-async fn record_first_reads(cx: &Context, shard: &Shard) {
+async fn record_first_reads((cx, shard): LedShard) -> WorkResult {
     let notes = &cx.move_notes[shard.number as usize];
-    loop {
-        sleep_ms(4 * POLL_MS).await;
-        let proven = notes.lock().proven.take(BATCH_ITEMS_MAX);
-        let disproven = notes.lock().disproven.take(BATCH_ITEMS_MAX);
-        let mut steps = Vec::from_iter(disproven.into_iter().map(MoveStep::Revert));
-        if !steps.is_empty() {
-            let text = "keys that moved without redundancy opened only with their old shares: a custodian lied";
-            tracing::error!(keys = steps.len(), "{text}");
-            steps.push(MoveStep::Finding(text.into()));
-        }
-        steps.extend((!proven.is_empty()).then_some(MoveStep::Proven(proven)));
-        for step in steps {
-            if let Err(e) = shard.propose(Command::Move(step)).await {
-                tracing::debug!("could not record first reads: {e}");
-            }
-        }
+    let proven = notes.lock().proven.take(BATCH_ITEMS_MAX);
+    let disproven = notes.lock().disproven.take(BATCH_ITEMS_MAX);
+    let mut steps = Vec::from_iter(disproven.into_iter().map(MoveStep::Revert));
+    if !steps.is_empty() {
+        let text = "keys that moved without redundancy opened only with their old shares: a custodian lied";
+        tracing::error!(keys = steps.len(), "{text}");
+        steps.push(MoveStep::Finding(text.into()));
     }
+    steps.extend((!proven.is_empty()).then_some(MoveStep::Proven(proven)));
+    for step in steps {
+        shard.propose(Command::Move(step)).await?;
+    }
+    Ok(Next::Idle)
 }

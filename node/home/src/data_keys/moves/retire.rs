@@ -1,51 +1,39 @@
 //! Asks custodians to destroy the old shares of moved keys, until they attest it.
 
 use crate::context::Context;
+use crate::data_keys::LedShard;
 use crate::error::{Result, not_done};
-use crate::shard::{Shard, sleep_ms};
+use crate::queue::{Queue, Recipient, Sent};
+use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_core::types::CustodianId;
-use quorate_home::command::{MoveStep, RetireAnswer};
+use quorate_home::command::{MoveStep, RetireAnswer, StartMove};
 use quorate_home::moves::state::{self, retire_queue, retire_request};
 use quorate_home::{BATCH_ITEMS_MAX, Command};
+use quorate_net::workers::{Next, WorkResult};
 use quorate_protocol::peer::{KeyRef, ReshareRequest};
 use quorate_protocol::reshare::{Generation, MoveRefusal, ReshareReply};
 use std::collections::BTreeSet;
 
-/// Pause between two looks for new batches.
-const POLL_MS: u64 = 250;
-/// Longest pause before a custodian is asked again for shares that it kept.
-const REPEAT_MS_MAX: u64 = 600_000;
+/// Pause between two looks for lost custodians, while any custodian has old shares.
+const POLL_MS: u64 = 500;
 const RETIRE_MS_MAX: u64 = 15_000;
-/// Batches whose answers share one command.
-const STEP: usize = 16;
 const IN_FLIGHT_MAX: usize = 4;
 const REASON_CHARS_MAX: usize = 300;
 
-/// Runs until it is cancelled.
-pub async fn run(cx: &Context, shard: &Shard) {
-    let lost = async {
-        loop {
-            sleep_ms(POLL_MS).await;
-            if let Err(e) = give_up_lost(cx, shard).await {
-                tracing::debug!("could not give up the shares of lost custodians: {e}");
-            }
-        }
-    };
-    tokio::join!(lost, cx.for_each_custodian(|id| follow_queue(cx, shard, id)));
-}
-
 /// A lost custodian that still answers is asked once, like any other.
-async fn give_up_lost(cx: &Context, shard: &Shard) -> Result<()> {
-    for id in shard.view(state::retiring)? {
-        let is_lost = cx.active_policy().lost.contains(&id) || has_left(cx, &id);
-        if is_lost && !cx.custodians.answers(&id) {
-            let batches = shard.view(|kv| retire_queue(kv, &id, 0, BATCH_ITEMS_MAX))?;
+pub async fn give_up_lost(led: LedShard) -> WorkResult {
+    let (cx, shard) = &led;
+    let retiring = shard.view(state::retiring)?;
+    for id in &retiring {
+        let is_lost = cx.active_policy().lost.contains(id) || has_left(cx, id);
+        if is_lost && !cx.custodians.answers(id) {
+            let batches = shard.view(|kv| retire_queue(kv, id, 0, BATCH_ITEMS_MAX))?;
             record(shard, batches.into_iter().map(|batch| (id.clone(), batch, None)).collect())
                 .await?;
         }
     }
-    Ok(())
+    Ok(Next::poll_if(!retiring.is_empty(), POLL_MS))
 }
 
 fn has_left(cx: &Context, id: &CustodianId) -> bool {
@@ -66,60 +54,64 @@ async fn record(shard: &Shard, answers: Vec<RetireAnswer>) -> Result<()> {
     Ok(())
 }
 
-/// Asks about new batches at once, and about earlier ones with a backoff.
-async fn follow_queue(cx: &Context, shard: &Shard, id: CustodianId) {
-    let (mut after, mut repeat_at, mut pause_ms, mut failed) = (0, 0, POLL_MS, false);
-    let mut circumstances = None;
-    loop {
-        let (now, answers) = (cx.clock.mono(), cx.custodians.answers(&id));
-        let job = shard.view(state::latest).ok().flatten().filter(|job| !job.paused && answers);
-        // A thaw, a restart or an operator's command ends the backoff.
-        let current = job.as_ref().map(|job| (job.start.id, cx.leases.freezes(&id)));
-        if current != circumstances {
-            (circumstances, after, repeat_at, pause_ms) = (current, 0, 0, POLL_MS);
-            cx.move_notes[shard.number as usize].lock().unretired.remove(&id);
-        }
-        let batches =
-            job.as_ref().and_then(|_| shard.view(|kv| retire_queue(kv, &id, after, STEP)).ok());
-        let batches = batches.unwrap_or_default();
-        if let Some(&last) = batches.last() {
-            let is_lost = job.is_some_and(|job| job.start.lost.contains(&id));
-            after = last;
-            failed |= !retire_all(cx, shard, &id, batches, is_lost).await;
-            continue;
-        }
-        if now >= repeat_at {
-            pause_ms = if failed { REPEAT_MS_MAX.min(2 * pause_ms) } else { POLL_MS };
-            (after, repeat_at, failed) = (0, now + pause_ms, false);
-        }
-        sleep_ms(POLL_MS).await;
-    }
+/// The batches of which a custodian may have old shares.
+#[derive(Default)]
+pub struct OldShares {
+    /// The command that started the move, unless that is paused.
+    running: Option<StartMove>,
 }
 
-/// Returns whether the custodian destroyed all that it was asked to.
-async fn retire_all(
-    cx: &Context,
-    shard: &Shard,
-    id: &CustodianId,
-    batches: Vec<Generation>,
-    is_lost: bool,
-) -> bool {
-    let ask = |batch| async move { (batch, retire(cx, shard, id, batch).await) };
-    let mut replies = futures::stream::iter(batches).map(ask).buffer_unordered(IN_FLIGHT_MAX);
-    let (mut answers, mut is_complete) = (Vec::new(), true);
-    while let Some((batch, reply)) = replies.next().await {
-        is_complete &= matches!(reply, Ok((_, true)));
-        match reply {
-            Ok((answer, complete)) if complete || !is_lost => answers.push(answer),
-            Err(e) if !is_lost => {
-                tracing::warn!(custodian = %id, "old shares were not destroyed: {e}");
-                note_reason(cx, shard, id, &e.to_string());
-            }
-            _ => answers.push((id.clone(), batch, None)),
-        }
+impl Queue for OldShares {
+    type Item = Generation;
+    type Cursor = Generation;
+    /// The answers about a page share one command.
+    const PAGE: usize = 16;
+
+    fn repeat_ms(&self) -> (u64, u64) {
+        (500, 600_000)
     }
-    quorate_net::failpoint!("home::move_retired");
-    record(shard, answers).await.is_ok() && is_complete
+
+    /// An operator's command also ends the pause.
+    fn restarts(&mut self, to: &Recipient, standing_changed: bool) -> Result<bool> {
+        let running = to.shard.view(state::latest)?.filter(|job| !job.paused).map(|job| job.start);
+        let restarts = standing_changed || running != self.running;
+        if restarts {
+            self.running = running;
+            to.cx.move_notes[to.shard.number as usize].lock().unretired.remove(&to.custodian);
+        }
+        Ok(restarts)
+    }
+
+    fn read(&mut self, to: &Recipient, after: &mut Generation) -> Result<Vec<Generation>> {
+        let job = to.shard.view(state::latest)?.filter(|job| !job.paused);
+        if job.is_none_or(|job| Some(job.start) != self.running) {
+            return Ok(Vec::new());
+        }
+        let batches = to.shard.view(|kv| retire_queue(kv, &to.custodian, *after, Self::PAGE))?;
+        *after = batches.last().copied().unwrap_or(*after);
+        Ok(batches)
+    }
+
+    async fn send(&mut self, to: &Recipient, batches: Vec<Generation>) -> Result<Sent> {
+        let Recipient { cx, shard, custodian: id } = to;
+        let is_lost = self.running.as_ref().is_some_and(|start| start.lost.contains(id));
+        let ask = |batch| async move { (batch, retire(cx, shard, id, batch).await) };
+        let mut replies = futures::stream::iter(batches).map(ask).buffer_unordered(IN_FLIGHT_MAX);
+        let (mut answers, mut sent) = (Vec::new(), Sent::default());
+        while let Some((batch, reply)) = replies.next().await {
+            sent.left += usize::from(!matches!(reply, Ok((_, true))));
+            match reply {
+                Ok((answer, complete)) if complete || !is_lost => answers.push(answer),
+                Err(e) if !is_lost => {
+                    note_reason(cx, shard, id, &e.to_string());
+                    sent.error = Some(e);
+                }
+                _ => answers.push((id.clone(), batch, None)),
+            }
+        }
+        quorate_net::failpoint!("home::move_retired");
+        record(shard, answers).await.map(|()| sent)
+    }
 }
 
 /// Returns the answer, and whether the custodian kept only what the home still needs.

@@ -134,7 +134,7 @@ pub fn follow_up(
         cx.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, Reason::Write);
     }
     if now || d.what.ends_epochs() {
-        cx.deleters.wake();
+        cx.deleters.urgent.raise();
     }
 }
 

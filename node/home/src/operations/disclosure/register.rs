@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::error::{Result, invalid, not_done, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::queue::{Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_core::types::CustodianId;
@@ -14,10 +15,7 @@ use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, DisclosureRequest, DisclosureSeen, DisclosureTip,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
-/// Retry interval for custodians that lack an entry.
-const SYNC_EVERY_MS: u64 = 10_000;
 /// Timeout for one custodian's answer.
 const SYNC_MS_MAX: u64 = 3_000;
 /// Entries sent to one custodian in one round.
@@ -41,7 +39,9 @@ impl LeaderOperation for EnterDisclosure {
             Reply::Invalid { reason } => return Err(invalid(reason)),
             other => return Err(rejected("disclosure", other)),
         }
-        sync_all(leader, &leader.shard).await;
+        // The queue retries, and reports failures.
+        let custodians = leader.transport.custodians();
+        join_all(custodians.keys().map(|custodian| sync(leader, &leader.shard, custodian))).await;
         Ok((index, ()))
     }
 }
@@ -65,33 +65,29 @@ impl LeaderOperation for ListDisclosures {
     }
 }
 
-/// Sends missing entries to custodians until the node stops.
-pub async fn run(cx: Arc<Context>) {
-    loop {
-        if let Some(shard) = cx.shards.first().filter(|s| s.leading().here) {
-            sync_all(&cx, shard).await;
-        }
-        if !cx.pause(SYNC_EVERY_MS).await {
-            return;
-        }
+/// The entries that a custodian lacks. They are one item, because it says where to continue.
+pub struct MissingEntries;
+
+impl Queue for MissingEntries {
+    type Item = ();
+    type Cursor = ();
+    const PAGE: usize = usize::MAX;
+
+    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Vec<()>> {
+        let (newest, seen) = to.shard.view(|kv| Ok((register_tip(kv)?.0, register_seen(kv)?)))?;
+        let lacks_any = seen.get(&to.custodian).map_or(0, |seen| seen.number) < newest;
+        Ok(Vec::from_iter(lacks_any.then_some(())))
+    }
+
+    async fn send(&mut self, to: &Recipient, _: Vec<()>) -> Result<Sent> {
+        sync(&to.cx, &to.shard, &to.custodian).await?;
+        Ok(Sent::leaving(self.read(to, &mut ())?.len()))
     }
 }
 
-async fn sync_all(cx: &Context, shard: &Shard) {
-    let state = shard.view(|kv| Ok((register_tip(kv)?.0, register_seen(kv)?)));
-    let Ok((number, seen)) = state else { return };
-    let all = cx.transport.custodians().into_keys();
-    let lacking = all.filter(|c| seen.get(c).map_or(0, |s| s.number) < number);
-    let told = lacking.map(|c| async move {
-        if let Err(why) = sync_one(cx, shard, &c, number).await {
-            tracing::warn!(custodian = %c, "could not send the register of metadata disclosures: {why}");
-        }
-    });
-    join_all(told).await;
-}
-
 /// Sends entries one by one, because each must extend the custodian's newest.
-async fn sync_one(cx: &Context, shard: &Shard, custodian: &CustodianId, newest: u64) -> Result<()> {
+async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<()> {
+    let newest = shard.view(register_tip)?.0;
     let mut seen = ask(cx, custodian, None).await?;
     for _ in 0..ENTRIES_PER_ROUND_MAX {
         let have = seen.map_or(0, |s| s.number);

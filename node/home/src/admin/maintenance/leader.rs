@@ -1,0 +1,150 @@
+//! Starts a shard's workers when this node begins to lead it, and stops them when that ends.
+
+use super::{PerCustodian, clocks, closures, outbox, proofs};
+use crate::context::Context;
+use crate::data_keys::{LedShard, create_epoch, moves};
+use crate::deletion;
+use crate::error::{Result, rejected};
+use crate::operations::disclosure::register;
+use crate::operations::leader::Parts;
+use crate::queue::Recipient;
+use crate::shard::{Leading, Shard};
+use futures::future::join_all;
+use quorate_home::command::{Reply, SetPolicy};
+use quorate_home::rows::table;
+use quorate_home::{Command, read};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Usually the request that opens an epoch also delivers its shares within this time.
+const OPENING_MS: u64 = 1_000;
+/// Intents resumed at once.
+const INTENTS_MAX: usize = 128;
+const SWEEP_ROWS_EVERY: Duration = Duration::from_secs(60);
+const TAKE_OVER_BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// Delay before the begin or end of a restore is noticed.
+const RESTORE_MS: u64 = 200;
+
+/// Follows the leadership. It never waits for other nodes, so it notices each change at once.
+struct Leadership {
+    cx: Arc<Parts>,
+    shard: Shard,
+    workers: Workers,
+    /// The leadership, and whether the shard is being restored.
+    seen: (Leading, bool),
+    term: Option<Workers>,
+}
+
+pub fn start(cx: &Arc<Parts>, shard: &Shard, workers: &Workers) {
+    let signals = shard.signals();
+    let worker = workers.add("follow-leadership").woken_by([signals.leadership.wakeup(0)]);
+    worker.woken_by(signals.tables(&[table::META], RESTORE_MS)).spawn(Leadership {
+        cx: cx.clone(),
+        shard: shard.clone(),
+        workers: workers.clone(),
+        seen: Default::default(),
+        term: None,
+    });
+}
+
+impl Worker for Leadership {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let Self { cx, shard, .. } = &*self;
+        let now @ (leading, is_restoring) = (shard.leading(), shard.is_restoring());
+        if now == self.seen {
+            return Ok(Next::Idle);
+        }
+        if let Some(term) = &self.term {
+            term.stop().await;
+        }
+        if !leading.here {
+            cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
+        }
+        if self.seen.0.here {
+            cx.sessions.clear(shard.number).await;
+        }
+        if leading.here {
+            // Statements may have been added or undone under another leader.
+            cx.directory.clear();
+            cx.chains.retain(|_| false);
+        }
+        self.term = (leading.here && !is_restoring).then(|| {
+            let term = self.workers.scope("");
+            let state = ((cx.keys.clone(), shard.clone()), term.clone());
+            term.add("take-over").backoff_max(TAKE_OVER_BACKOFF_MAX).spawn_fn(&state, take_over);
+            term
+        });
+        self.seen = now;
+        Ok(Next::Idle)
+    }
+}
+
+/// Starts the workers of a term.
+async fn take_over((led, workers): (LedShard, Workers)) -> WorkResult {
+    let (cx, shard) = &led;
+    // The workers must not read state from before this term.
+    shard.read_index().await?;
+    set_policy(cx, shard).await?;
+    let new_intents = shard.signals().tables(&[table::INTENT], OPENING_MS);
+    workers.add("resume-intents").woken_by(new_intents).spawn_fn(&led, resume_intents);
+    workers.add("sweep-rows").start_after(SWEEP_ROWS_EVERY).spawn_fn(&led, sweep_rows);
+    clocks::start_repair(&led, &workers);
+    closures::start(&led, &workers);
+    deletion::start(&led, &workers);
+    moves::start(&led, &workers);
+    let (worker, cx) = (workers.add("start-queues"), cx.clone());
+    let worker = worker.woken_by([cx.custodian_news.wakeup(0)]);
+    worker.spawn(PerCustodian::new(&cx, &workers, move |custodian, workers| {
+        let (cx, shard) = led.clone();
+        start_queues(&Recipient { cx, shard, custodian }, workers);
+    }));
+    Ok(Next::Done)
+}
+
+fn start_queues(to: &Recipient, workers: &Workers) {
+    to.deliver(workers, "deliver-shares", (&[table::OUTBOX], OPENING_MS), outbox::Shares);
+    to.deliver(workers, "abandon-keys", (&[table::ABANDONED], 0), outbox::Abandonments);
+    // Only the tick starts these two: receipts should share proofs, and requests send the register.
+    to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
+    if to.shard.number == 0 {
+        to.deliver(workers, "send-register", (&[], 0), register::MissingEntries);
+    }
+    deletion::start_queues(to, workers);
+    moves::start_queue(to, workers);
+}
+
+async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
+    let (policy, margins) = (&cx.config.policy, cx.config.margins);
+    let current = shard.view(read::current_policy)?;
+    if current.is_some_and(|(p, m)| (p.id(), m) == (policy.id(), margins)) {
+        return Ok(());
+    }
+    let command = Command::SetPolicy(SetPolicy { canonical: policy.canonical(), margins });
+    // The clock may be unchecked. Time 0 leaves the entry time unchanged.
+    match shard.propose_at(0, command).await?.1 {
+        Reply::Done if shard.view(read::meta)?.policy != Some(policy.id()) => {
+            tracing::warn!("a move has replaced the policy in policy.toml; install the new file");
+        }
+        Reply::Done => tracing::info!(shard = shard.number, policy = %policy.id(), "policy set"),
+        other => return Err(rejected("policy", other)),
+    }
+    Ok(())
+}
+
+/// Completes or abandons the intents that this node is not already working on.
+async fn resume_intents((cx, shard): LedShard) -> WorkResult {
+    let found = shard.view(|kv| read::pending_intents(kv, None, INTENTS_MAX))?;
+    let left = found.iter().filter(|intent| !cx.openings.is_running(&intent.key().key_id));
+    let resumed = left.map(|intent| create_epoch::resume_locked(&cx, &shard, intent.key().chat));
+    join_all(resumed).await.into_iter().collect::<Result<()>>()?;
+    Ok(Next::poll_if(!found.is_empty(), OPENING_MS))
+}
+
+/// Deletes expired rows.
+async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
+    if let Some(now) = cx.clock.undisputed() {
+        shard.propose_at(now, Command::Sweep).await?;
+    }
+    Ok(Next::After(SWEEP_ROWS_EVERY))
+}

@@ -1,0 +1,89 @@
+//! The queues of shares and of abandoned keys that a custodian has not confirmed.
+
+use crate::error::{Result, not_done};
+use crate::queue::{Queue, Recipient, Sent};
+use futures::future::join_all;
+use quorate_core::types::{KeyId, SessionId};
+use quorate_home::command::EpochAck;
+use quorate_home::read::OutboxItem;
+use quorate_home::{Command, read};
+use quorate_protocol::peer::{
+    AbandonRequest, CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome,
+};
+use std::sync::Arc;
+
+/// Timeout for an `Abandon` request.
+const ABANDON_MS_MAX: u64 = 2_000;
+
+pub struct Shares;
+
+impl Queue for Shares {
+    type Item = OutboxItem;
+    type Cursor = Option<(SessionId, KeyId)>;
+    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<OutboxItem>> {
+        let page = to.shard.view(|kv| read::outbox(kv, &to.custodian, *after, Self::PAGE))?;
+        *after = page.last().map(|last| (last.session, last.item.key_id)).or(*after);
+        Ok(page)
+    }
+
+    async fn send(&mut self, to: &Recipient, page: Vec<OutboxItem>) -> Result<Sent> {
+        let Recipient { cx, shard, custodian } = to;
+        let (mut sent, mut sends) = (Sent::leaving(page.len()), Vec::new());
+        for OutboxItem { session, item, .. } in page {
+            if !cx.openings.is_running(&item.key_id)
+                && let Some(session) = shard.view(|kv| read::session(kv, &session))?
+            {
+                let key = KeyRef { chat: item.chat, key_id: item.key_id };
+                sends.push(async move {
+                    (key, cx.stores.send(cx, shard.number, Arc::new(session), item).await)
+                });
+            }
+        }
+        let (count, mut acks) = (sends.len(), Vec::new());
+        for (key, outcome) in join_all(sends).await {
+            let Some(outcome) = outcome else { continue };
+            match outcome {
+                StoreOutcome::Stored | StoreOutcome::AlreadyStored => sent.left -= 1,
+                _ => sent.error = Some(not_done(format!("custodian {custodian} refuses shares"))),
+            }
+            let mut ack = EpochAck::new(key);
+            ack.add(custodian.clone(), outcome);
+            acks.push(ack);
+        }
+        let is_answered = acks.len() == count;
+        if !acks.is_empty() {
+            shard.propose(Command::EpochAcks(acks)).await?;
+        }
+        let silent = || not_done(format!("custodian {custodian} did not confirm its shares"));
+        is_answered.then_some(sent).ok_or_else(silent)
+    }
+}
+
+pub struct Abandonments;
+
+impl Queue for Abandonments {
+    type Item = KeyRef;
+    /// Each answer removes its page, so the next one is at the start.
+    type Cursor = ();
+    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+
+    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Vec<KeyRef>> {
+        to.shard.view(|kv| read::abandoned(kv, &to.custodian, Self::PAGE))
+    }
+
+    async fn send(&mut self, to: &Recipient, keys: Vec<KeyRef>) -> Result<Sent> {
+        let Recipient { cx, shard, custodian } = to;
+        let acks = Vec::from_iter(keys.iter().map(|key| (custodian.clone(), key.key_id)));
+        let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
+        let request = CustodianRequest::Abandon(AbandonRequest { home, deployment, keys });
+        match cx.custodians.ask(custodian, &request, ABANDON_MS_MAX).await.map_err(not_done)? {
+            // A permanent refusal also ends delivery: only a shred can remove that share.
+            CustodianReply::Abandon(outcomes) if outcomes.len() == acks.len() => {
+                shard.propose(Command::AbandonAcks(acks)).await.map(|_| Sent::default())
+            }
+            _ => Err(not_done("unexpected reply")),
+        }
+    }
+}
