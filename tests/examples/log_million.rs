@@ -36,6 +36,7 @@ use quorate_log::{
     inclusion_proof, leaf_hash, verify_inclusion,
 };
 use quorate_net::clock::system_clock;
+use quorate_net::workers::{ChangeSignals, Workers};
 use quorate_raft::store::{self, Changes, Store, StoreKind, Txn};
 use quorate_raft::wal::{EntryKind, GroupWal, LogPos, Wal, WalOptions, WriteCallback};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,8 @@ fn policy() -> Policy {
 
 /// A permanent leader that drives the real log and state store directly.
 struct OneNode {
+    /// Never raised, so that workers do not disturb the measurement.
+    signals: ChangeSignals,
     log: GroupWal,
     store: Arc<dyn Store>,
     machine: Custody,
@@ -110,6 +113,9 @@ impl OneNode {
 impl Consensus for OneNode {
     fn node(&self) -> NodeId {
         1
+    }
+    fn signals(&self) -> &ChangeSignals {
+        &self.signals
     }
     fn lead(&self) -> Lead {
         Lead { leader: Some(1), term: 1, is_leader: true }
@@ -216,7 +222,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
             ..CustodianOptions::default()
         },
     };
-    let custodian = Custodian::start(parts, stop.clone());
+    let custodian = Custodian::start(parts, &Workers::new(stop.clone()));
     loop {
         let status = custodian.status().unwrap();
         let ready = status.overview.wrapping.is_some() && !status.overview.policies.is_empty();
@@ -348,6 +354,7 @@ fn main() {
     let entries: u64 = args.next().map_or(1_000_000, |n| n.parse().unwrap());
     let log = Wal::open(&dir.path().join("log"), WalOptions::default()).unwrap();
     let node = Arc::new(OneNode {
+        signals: ChangeSignals::default(),
         log: log.group(0),
         store: store::open(StoreKind::Redb, &dir.path().join("state"), CACHE_BYTES).unwrap(),
         machine: Custody::new(id("ch"), [2; 32]).serving(DEPLOYMENT),

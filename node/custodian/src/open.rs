@@ -33,13 +33,13 @@ use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::files::{self, FileError};
+use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// A custodian's only raft group.
 pub const GROUP: quorate_raft::GroupId = 0;
@@ -123,26 +123,15 @@ pub struct Parts {
 const FEEDS_HELD_MAX: usize = 256;
 
 impl Custodian {
-    /// Keeps `task` running until `stop` cancels it.
-    fn supervise<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        name: &'static str,
-        stop: &CancellationToken,
-        task: impl Fn(Self) -> F + Send + 'static,
-    ) {
-        let until = stop.clone();
-        let run = move |this| until.clone().run_until_cancelled_owned(task(this));
-        quorate_net::tasks::supervise(name, stop, self, run);
-    }
-
-    /// Starts the custodian. Its background tasks run until `stop` is cancelled.
-    pub fn start(parts: Parts, stop: CancellationToken) -> Self {
+    /// Starts the custodian. Its background work runs until `workers` are stopped.
+    pub fn start(parts: Parts, workers: &Workers) -> Self {
         metrics::describe();
         let ring = Arc::new(Ring::of(&parts.vault));
         let open = parts.vault.is_open();
         parts.consensus.may_lead(open);
         let metrics = Metrics::new(&parts.place.custodian, parts.consensus.node());
-        let batcher = Batcher::start(parts.consensus.clone(), metrics.clone(), stop.clone());
+        let batcher =
+            Batcher::start(parts.consensus.clone(), metrics.clone(), workers.stop_token());
         let custodian = Self(Arc::new(Inner {
             place: parts.place,
             signing: parts.signing,
@@ -177,19 +166,14 @@ impl Custodian {
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),
         }));
-        custodian.supervise("key-maintenance", &stop, key_versions::maintenance::run);
-        custodian.supervise("statement-exchange", &stop, statements::exchange::run);
-        custodian.supervise("close-accounts", &stop, statements::closing::run);
-        custodian.supervise("publish-log", &stop, log::publish::run);
-        custodian.supervise("cosigning", &stop, log::cosigning::run);
+        key_versions::maintenance::start(&custodian, workers);
+        statements::exchange::start(&custodian, workers);
+        statements::closing::start(&custodian, workers);
+        log::cosigning::start(&custodian, workers);
+        consensus::clock::start(&custodian, workers);
         if let Some(config) = parts.config {
-            custodian.supervise("record-start", &stop, move |custodian| async move {
-                log::started::run(custodian, config).await;
-                // The work is done, so only a panic needs a restart.
-                std::future::pending().await
-            });
+            log::started::start(&custodian, workers, config);
         }
-        custodian.supervise("clocks", &stop, consensus::clock::run);
         custodian
     }
 
@@ -211,7 +195,7 @@ impl Custodian {
         cluster: &Cluster,
         client: PeerClient,
         server: &PeerServer,
-        stop: CancellationToken,
+        workers: &Workers,
     ) -> Result<Self, OpenProblem> {
         let trust = client.trust().clone();
         let own = trust.own();
@@ -259,11 +243,10 @@ impl Custodian {
             options,
             config: Some(config.file_hash),
         };
-        let custodian = Self::start(parts, stop.clone());
+        let custodian = Self::start(parts, workers);
         custodian.register(server);
         if let Some(webhook) = webhook {
-            let webhook = Arc::new(webhook);
-            custodian.supervise("webhook", &stop, move |this| webhook::run(this, webhook.clone()));
+            webhook::start(&custodian, workers, webhook);
         }
         Ok(custodian)
     }

@@ -1,6 +1,6 @@
-//! The in-memory state of the background tasks. None of it is replicated or stored.
+//! The in-memory state of the workers. None of it is replicated or stored.
 //!
-//! It is defined apart from the tasks, which all depend on the `Custodian` that holds it.
+//! It is defined apart from the workers, which all depend on the `Custodian` that holds it.
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -11,12 +11,13 @@ use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyI
 use quorate_custody::KeyEvent;
 use quorate_custody::unlock::{Gathering, Rekey};
 use quorate_log::publish::{Checkpoint, Note, Tile};
+use quorate_net::workers::Signal;
 use quorate_protocol::api::keys::Purpose;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Instant;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 
 /// The result of a clock comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +50,7 @@ pub(crate) struct Exchange {
     /// For each peer, the log index before which all changed chains have been compared.
     pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
     /// Starts the next round early.
-    pub wanted: AtomicBool,
+    pub wanted: Signal,
     /// The old policies of approved moves. The approvals have only their ids.
     pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
     /// When each peer last told of a freeze. Locked while a report and its effects are committed.
@@ -75,11 +76,11 @@ pub(crate) struct WitnessState {
     pub failed: Option<(tokio::time::Instant, String, usize)>,
 }
 
-/// Connects the requests that wait for cosignatures with the task that collects them.
+/// Connects the requests that wait for cosignatures with the worker that collects them.
 #[derive(Default)]
 pub(crate) struct CosignatureWaiters {
     pub waiting: AtomicUsize,
-    pub asked: Notify,
+    pub asked: Signal,
     pub rounds: watch::Sender<u64>,
 }
 

@@ -17,15 +17,16 @@ use quorate_core::types::OrderId;
 use quorate_net::config;
 use quorate_net::pki::files::{self, FileError};
 use quorate_net::pki::tls;
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-const EVERY: Duration = Duration::from_secs(2);
+/// The delay from a new log entry to the next look at the orders.
+const DELAY_MS: u64 = 1_000;
 /// The timeout for one delivery, including the connection setup.
 const POST_MAX: Duration = Duration::from_secs(10);
 /// The first retry delay. It doubles up to [`RETRY_MAX`].
@@ -106,25 +107,40 @@ struct Delivery {
     tries: u32,
     /// `None` after success or after the last attempt.
     next_try: Option<Instant>,
+    /// Why the last attempt failed.
+    error: Option<String>,
 }
 
-pub(crate) async fn run(custodian: Custodian, webhook: Arc<Webhook>) {
-    let mut deliveries: BTreeMap<OrderId, Delivery> = BTreeMap::new();
-    loop {
-        match if custodian.serves() { custodian.open_orders() } else { Ok(Vec::new()) } {
-            Ok(orders) => {
-                deliveries.retain(|id, _| orders.iter().any(|o| o.id() == *id));
-                for order in &orders {
-                    let new = Delivery { tries: 0, next_try: Some(Instant::now()) };
-                    let delivery = deliveries.entry(order.id()).or_insert(new);
-                    if delivery.next_try.is_some_and(|at| at <= Instant::now()) {
-                        *delivery = deliver(&custodian, &webhook, order, delivery.tries + 1).await;
-                    }
-                }
+struct Notifier {
+    custodian: Custodian,
+    webhook: Webhook,
+    deliveries: BTreeMap<OrderId, Delivery>,
+}
+
+pub(crate) fn start(custodian: &Custodian, workers: &Workers, webhook: Webhook) {
+    let signals = custodian.0.consensus.signals();
+    let worker = workers.add("notify-officers").woken_by([signals.leadership.wakeup(DELAY_MS)]);
+    let notifier = Notifier { custodian: custodian.clone(), webhook, deliveries: BTreeMap::new() };
+    worker.woken_by(signals.tables(&[quorate_log::TABLE_HEAD], DELAY_MS)).spawn(notifier);
+}
+
+impl Worker for Notifier {
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let Self { custodian, webhook, deliveries } = self;
+        let orders = if custodian.serves() { custodian.open_orders()? } else { Vec::new() };
+        deliveries.retain(|id, _| orders.iter().any(|o| o.id() == *id));
+        for order in &orders {
+            let new = Delivery { tries: 0, next_try: Some(Instant::now()), error: None };
+            let delivery = deliveries.entry(order.id()).or_insert(new);
+            if delivery.next_try.is_some_and(|at| at <= Instant::now()) {
+                *delivery = deliver(custodian, webhook, order, delivery.tries + 1).await;
             }
-            Err(e) => tracing::warn!("cannot read the open orders: {e}"),
+            if let Some(why) = &delivery.error {
+                step.failed(format!("cannot notify the officers of order {}: {why}", order.id()));
+            }
         }
-        tokio::time::sleep(EVERY).await;
+        let next = deliveries.values().filter_map(|delivery| delivery.next_try).min();
+        Ok(next.map_or(Next::Idle, |at| Next::Within(at.saturating_duration_since(Instant::now()))))
     }
 }
 
@@ -143,20 +159,20 @@ async fn deliver(
     };
     let body = serde_json::to_vec(&note).expect("strings and a number");
     let sent = tokio::time::timeout(POST_MAX, webhook.post(body.into())).await;
-    let (outcome, next_try) = match sent.unwrap_or_else(|_| Err("timed out".into())) {
-        Ok(()) => ("sent", None),
-        Err(why) if tries >= TRIES_MAX => {
+    let error = sent.unwrap_or_else(|_| Err("timed out".into())).err().map(|e| e.to_string());
+    let (outcome, next_try) = match &error {
+        None => ("sent", None),
+        Some(why) if tries >= TRIES_MAX => {
             tracing::error!(order = %order.id(), tries, "gave up notifying the officers: {why}");
             ("given_up", None)
         }
-        Err(why) => {
-            tracing::warn!(order = %order.id(), "cannot notify the officers, will retry: {why}");
+        Some(_) => {
             let wait = RETRY_MIN.saturating_mul(1 << (tries - 1).min(16)).min(RETRY_MAX);
             ("failed", Some(Instant::now() + wait))
         }
     };
     metrics::counter!(NOTES, "outcome" => outcome).increment(1);
-    Delivery { tries, next_try }
+    Delivery { tries, next_try, error }
 }
 
 impl Custodian {

@@ -10,6 +10,7 @@ use crate::task_state::ClockState;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_net::clock::{Reading, agreed_offset, median_offset};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::time::{Duration, Instant};
 
 /// A leader that is further from its peers' median proposes nothing but freezes.
@@ -81,19 +82,33 @@ impl Custodian {
     }
 }
 
-pub(crate) async fn run(custodian: Custodian) {
-    let mut warned_alone = false;
-    let mut handed_over: Option<Instant> = None;
-    loop {
+struct Comparison {
+    custodian: Custodian,
+    warned_alone: bool,
+    handed_over: Option<Instant>,
+}
+
+pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
+    let custodian = custodian.clone();
+    workers.add("compare-clocks").spawn(Comparison {
+        custodian,
+        warned_alone: false,
+        handed_over: None,
+    });
+}
+
+impl Worker for Comparison {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let Self { custodian, warned_alone, handed_over } = self;
         let state = custodian.compare_clocks().await;
         if custodian.0.consensus.lead().is_leader {
-            if state.alone && !warned_alone {
-                warned_alone = true;
+            if state.alone && !*warned_alone {
+                *warned_alone = true;
                 tracing::warn!("a single-node cluster cannot check its clock");
             }
             let due = handed_over.is_none_or(|at| at.elapsed() > HAND_OVER_EVERY);
             if state.out() && (state.peers > 1 || due) {
-                handed_over = Some(Instant::now());
+                *handed_over = Some(Instant::now());
                 tracing::error!(
                     off_ms = state.off_ms,
                     "the clock is off its peers' median, so only freezes are accepted; correct it"
@@ -101,6 +116,6 @@ pub(crate) async fn run(custodian: Custodian) {
                 custodian.0.consensus.hand_over().await;
             }
         }
-        tokio::time::sleep(custodian.0.clock.compare_after()).await;
+        Ok(Next::After(custodian.0.clock.compare_after()))
     }
 }

@@ -10,6 +10,7 @@ use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_custody::{Effect, RequestError};
 use quorate_net::peer::{PeerClient, PeerTarget, services};
+use quorate_net::workers::ChangeSignals;
 use quorate_raft::cluster::WeakCluster;
 use quorate_raft::group::{Group, ProposeError, ReadError};
 use std::collections::BTreeSet;
@@ -71,6 +72,8 @@ pub(crate) fn unexpected(effect: Effect) -> SubmitError {
 pub trait Consensus: Send + Sync + 'static {
     fn node(&self) -> NodeId;
     fn lead(&self) -> Lead;
+    /// Returns the signals for applied commands and changes of leadership.
+    fn signals(&self) -> &ChangeSignals;
     /// Commits a command. Returns its position and the state machine's reply.
     fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(Position, Vec<u8>), SubmitError>>;
     /// Confirms leadership and waits until all earlier commits are applied.
@@ -131,6 +134,9 @@ impl From<ProposeError> for SubmitError {
 impl Consensus for GroupConsensus {
     fn node(&self) -> NodeId {
         self.group.node()
+    }
+    fn signals(&self) -> &ChangeSignals {
+        self.group.reader().signals()
     }
     fn lead(&self) -> Lead {
         let l = *self.group.leadership().borrow();

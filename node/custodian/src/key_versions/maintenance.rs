@@ -17,14 +17,15 @@ use quorate_custody::{
     AttestKey, Command, DropVersion, Effect, ExpireShares, KeyKind, Overview, SEALING_LIFE_MS_MAX,
     UseVersion, VersionRow, VersionState, Voters,
 };
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How often to check for a change of leadership.
-const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The pause between the rounds of a new leader that does not serve yet.
+const FRESH_EVERY: Duration = Duration::from_millis(50);
 /// A leader that still lacks keys after this time transfers leadership.
 const LACKING_MAX: Duration = Duration::from_secs(5);
 /// Limit for expiry commands in one round.
@@ -59,40 +60,42 @@ fn expired(row: &VersionRow, now_ms: u64, grace_ms: u64) -> bool {
     statement.is_some_and(|s| s.expires_ms.saturating_add(grace_ms) <= now_ms)
 }
 
-pub(crate) async fn run(custodian: Custodian) {
-    let mut last_round: Option<Instant> = None;
-    let mut lacking: Option<Instant> = None;
-    let mut last_error = String::new();
-    loop {
+struct Maintenance {
+    custodian: Custodian,
+    /// Since when the rounds have failed.
+    lacking: Option<Instant>,
+}
+
+pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
+    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
+    let maintenance = Maintenance { custodian: custodian.clone(), lacking: None };
+    workers.add("maintain-keys").woken_by([leadership]).spawn(maintenance);
+}
+
+impl Worker for Maintenance {
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let (custodian, began) = (&self.custodian, Instant::now());
         let lead = custodian.0.consensus.lead();
         if lead.is_leader {
             custodian.0.gate.leads(lead.term);
         }
-        let fresh = lead.is_leader && custodian.0.ready_term.load(Ordering::Acquire) != lead.term;
-        let tick = custodian.0.options.tick;
-        let fresh_open = fresh && custodian.unlocked();
-        if fresh_open || last_round.is_none_or(|at| at.elapsed() >= tick) {
-            last_round = Some(Instant::now());
-            match custodian.maintain(lead, fresh).await.map_err(|e| e.to_string()) {
-                Ok(()) => {
-                    lacking = None;
-                    last_error.clear();
-                }
-                Err(why) => {
-                    // Log an error only when it changes.
-                    if why != last_error {
-                        tracing::warn!(node = custodian.0.consensus.node(), "keys: {why}");
-                        last_error = why;
-                    }
-                    let since = *lacking.get_or_insert_with(Instant::now);
-                    if fresh && custodian.unlocked() && since.elapsed() > LACKING_MAX {
-                        lacking = None;
-                        custodian.0.consensus.hand_over().await;
-                    }
+        let is_fresh =
+            || lead.is_leader && custodian.0.ready_term.load(Ordering::Acquire) != lead.term;
+        let fresh = is_fresh();
+        match custodian.maintain(lead, fresh).await {
+            Ok(()) => self.lacking = None,
+            // No backoff: the other duties of a round must keep their pace.
+            Err(why) => {
+                step.failed(why);
+                let since = *self.lacking.get_or_insert_with(Instant::now);
+                if fresh && custodian.unlocked() && since.elapsed() > LACKING_MAX {
+                    self.lacking = None;
+                    custodian.0.consensus.hand_over().await;
                 }
             }
         }
-        tokio::time::sleep(POLL_EVERY).await;
+        let rest = custodian.0.options.tick.saturating_sub(began.elapsed());
+        Ok(Next::Within(if is_fresh() && custodian.unlocked() { FRESH_EVERY } else { rest }))
     }
 }
 
@@ -124,16 +127,15 @@ impl Custodian {
         self.attest_held(&state).await;
         // Stop here if keys are missing, or their shares would be reported as damaged.
         lacking?;
-        if let Err(e) = self.scrub().await {
-            tracing::warn!("cannot verify the stored shares: {e}");
-        }
+        let scrubbed = self.scrub().await.map_err(|e| format!("cannot verify the shares: {e}"));
         if !lead.is_leader {
-            return Ok(());
+            return Ok(scrubbed?);
         }
         if fresh {
             self.0.ready_term.store(lead.term, Ordering::Release);
         }
-        self.maintain_as_leader().await
+        self.maintain_as_leader().await?;
+        Ok(scrubbed?)
     }
 
     fn snapshot(&self) -> TaskResult<Snapshot> {
@@ -234,7 +236,7 @@ impl Custodian {
                 && ring.fingerprint(kind, version) == Some(row.fingerprint)
                 && let Err(e) = self.report(Report::Attested(attestation)).await
             {
-                tracing::debug!("cannot record the attestation yet: {e}");
+                quorate_net::warn_throttled!("cannot record the attestation yet: {e}");
             }
         }
     }

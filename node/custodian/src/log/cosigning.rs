@@ -26,6 +26,7 @@ use quorate_log::publish::{
     Checkpoint, Note, SignatureLine, Submission, WitnessRefusal, log_vkey, signature_lines,
 };
 use quorate_log::{Log, NodeRows, consistency_proof};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -37,7 +38,10 @@ pub const COSIGN_EVERY: Duration = Duration::from_secs(1);
 pub const COSIGNING_LAG_WARN: Duration = Duration::from_secs(60);
 /// The interval between rounds while a caller waits for cosignatures.
 const ASKED_EVERY: Duration = Duration::from_millis(20);
+/// The pause of a reader that waits for cosignatures.
 const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The delay from a new entry to its round, and from any command to the update of the gauges.
+const DELAY_MS: (u64, u64) = (50, 500);
 /// The timeout for one witness in a round.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 /// The retry delay after a witness refused or did not answer.
@@ -82,31 +86,47 @@ pub struct WitnessLag {
     pub why: Option<String>,
 }
 
-pub(crate) async fn run(custodian: Custodian) {
-    let mut round: Option<Instant> = None;
-    let mut counted: Option<Instant> = None;
-    loop {
-        let lead = custodian.0.consensus.lead();
-        let fresh = lead.is_leader && !custodian.0.cosigning.compared(lead.term);
-        let every = if custodian.0.cosigning.asked.any() { ASKED_EVERY } else { COSIGN_EVERY };
-        if fresh || (lead.is_leader && round.is_none_or(|at| at.elapsed() >= every)) {
-            let began = Instant::now();
-            match custodian.cosign_round(lead.term, fresh).await {
-                Ok(true) => round = Some(began),
-                Ok(false) => {}
-                Err(e) => tracing::debug!("a cosigning round failed: {e}"),
+struct Collector {
+    custodian: Custodian,
+    /// When the last round that asked a witness began.
+    round: Option<Instant>,
+}
+
+pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
+    let signals = custodian.0.consensus.signals();
+    let urgent = [signals.leadership.wakeup(0), custodian.0.cosigning.asked.asked.wakeup(0)];
+    let grown = signals.tables(&[quorate_log::TABLE_HEAD], DELAY_MS.0);
+    let collector = Collector { custodian: custodian.clone(), round: None };
+    let worker = workers.add("collect-cosignatures").woken_by(urgent).woken_by(grown);
+    // A new leader releases nothing until a round has succeeded.
+    worker.backoff_max(POLL_EVERY).spawn(collector);
+    let worker = workers.add("update-gauges").woken_by([signals.applied.wakeup(DELAY_MS.1)]);
+    worker.spawn_fn(custodian, |custodian| async move {
+        custodian.update_cosigning_metrics()?;
+        Ok(Next::Idle)
+    });
+}
+
+impl Worker for Collector {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let (lead, cosigning) = (self.custodian.0.consensus.lead(), &self.custodian.0.cosigning);
+        if !lead.is_leader {
+            return Ok(Next::Idle);
+        }
+        let rest = |round: Option<Instant>| {
+            let every = if cosigning.asked.any() { ASKED_EVERY } else { COSIGN_EVERY };
+            round.map_or(Duration::ZERO, |at| every.saturating_sub(at.elapsed()))
+        };
+        let (fresh, began) = (!cosigning.compared(lead.term), Instant::now());
+        if fresh || rest(self.round).is_zero() {
+            if !self.custodian.cosign_round(lead.term, fresh).await? {
+                let any_failed = cosigning.others.lock().values().any(|of| of.failed.is_some());
+                let pause = if cosigning.asked.any() { POLL_EVERY } else { COSIGN_EVERY };
+                return Ok(Next::poll_if(any_failed, ms(pause)));
             }
+            self.round = Some(began);
         }
-        if counted.is_none_or(|at| at.elapsed() >= COSIGN_EVERY) {
-            counted = Some(Instant::now());
-            if let Err(e) = custodian.update_cosigning_metrics() {
-                tracing::debug!("cannot update the cosigning metrics: {e}");
-            }
-        }
-        tokio::select! {
-            () = custodian.0.cosigning.asked.next() => {}
-            () = tokio::time::sleep(POLL_EVERY) => {}
-        }
+        Ok(Next::Within(rest(self.round)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Publishes the log: signed checkpoints, tiles and disclosed fields.
 //!
-//! Each node publishes its own applied state, so releases never wait for this. All nodes apply the
+//! Each node signs its own applied state on demand, so releases never wait for this. All nodes apply the
 //! same log and Ed25519 is deterministic, so their signatures never conflict. A lagging node just
 //! publishes a smaller tree.
 
@@ -25,26 +25,9 @@ use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrder
 use quorate_protocol::api::registry::AccountTip;
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
 use std::sync::Arc;
-use std::time::Duration;
 
-pub const PUBLISH_EVERY: Duration = Duration::from_millis(250);
 /// Full tiles kept in memory, 8 KiB each.
 const TILES_KEPT_MAX: usize = 1_024;
-
-pub(crate) async fn run(custodian: Custodian) {
-    let mut last_error = String::new();
-    loop {
-        match custodian.publish() {
-            Ok(_) => last_error.clear(),
-            Err(e) if e.0 != last_error => {
-                tracing::error!("cannot publish the log: {e}");
-                last_error = e.0;
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(PUBLISH_EVERY).await;
-    }
-}
 
 impl Custodian {
     /// Returns the newest checkpoint, signing a new one if the log has grown.

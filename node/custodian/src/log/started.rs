@@ -3,12 +3,13 @@
 use crate::consensus::internal::Report;
 use crate::custodian::Custodian;
 use quorate_custody::{FileHash, NodeStarted, Program, StartedRow};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::fs::File;
 use std::io::Read;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const PART_BYTES: usize = 1 << 20;
 
 /// Returns the SHA-256 of the running executable, even if its file was replaced.
@@ -31,28 +32,34 @@ fn running_binary() -> Result<[u8; 32], String> {
     HASH.get_or_init(read).clone()
 }
 
-/// Retries until the start is recorded. `config` is the configuration file's SHA-256.
-pub(crate) async fn run(custodian: Custodian, config: [u8; 32]) {
-    let binary = match quorate_net::platform::spawn_blocking(running_binary).await {
-        Ok(Ok(binary)) => binary,
-        Ok(Err(e)) => return tracing::error!("cannot record this start: {e}"),
-        Err(_) => return, // Shutdown.
-    };
-    let started = NodeStarted {
-        node: custodian.0.consensus.node(),
-        run: rand::random(),
-        program: Program {
-            version: quorate_core::version::Build::current().version.to_string(),
-            binary,
-            config,
-        },
-    };
-    // Check the state, because the reply to a successful attempt may have been lost.
-    let same = |(node, row): &(_, StartedRow)| *node == started.node && row.run == started.run;
-    while !custodian.view(quorate_custody::programs).is_ok_and(|rows| rows.iter().any(same)) {
-        if let Err(e) = custodian.report(Report::Started(started.clone())).await {
-            tracing::debug!("this start is not recorded yet: {e}");
+struct Recorder {
+    custodian: Custodian,
+    config: [u8; 32],
+    run: u64,
+}
+
+/// Records this start. `config` is the configuration file's SHA-256.
+pub(crate) fn start(custodian: &Custodian, workers: &Workers, config: [u8; 32]) {
+    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
+    let recorder = Recorder { custodian: custodian.clone(), config, run: rand::random() };
+    workers.add("record-start").woken_by([leadership]).backoff_max(BACKOFF_MAX).spawn(recorder);
+}
+
+impl Worker for Recorder {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let Self { ref custodian, config, run } = *self;
+        let binary = quorate_net::platform::spawn_blocking(running_binary).await??;
+        let node = custodian.0.consensus.node();
+        // Check the state, because the reply to a successful attempt may have been lost.
+        let same = |(of, row): &(_, StartedRow)| *of == node && row.run == run;
+        if custodian.view(quorate_custody::programs)?.iter().any(same) {
+            return Ok(Next::Done);
         }
-        tokio::time::sleep(RETRY_AFTER).await;
+        if custodian.0.consensus.lead().leader.is_some() {
+            let version = quorate_core::version::Build::current().version.to_string();
+            let program = Program { version, binary, config };
+            custodian.report(Report::Started(NodeStarted { node, run, program })).await?;
+        }
+        Ok(Next::Within(BACKOFF_MAX))
     }
 }

@@ -29,16 +29,12 @@ impl Drop for WaitGuard<'_> {
 impl CosignatureWaiters {
     fn ask(&self) -> WaitGuard<'_> {
         self.waiting.fetch_add(1, Ordering::AcqRel);
-        self.asked.notify_one();
+        self.asked.raise();
         WaitGuard(self)
     }
     /// Returns whether any request is waiting.
     pub(crate) fn any(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
-    }
-    /// Waits until a request starts waiting.
-    pub(crate) async fn next(&self) {
-        self.asked.notified().await;
     }
     /// Wakes the waiting requests after cosignatures were stored.
     pub(crate) fn told(&self) {

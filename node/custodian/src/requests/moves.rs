@@ -9,7 +9,6 @@ use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest};
 use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, ReshareReply};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a check waits for the dealers' newest statements about accounts and chats.
@@ -172,7 +171,9 @@ impl Custodian {
                     || ends.get(&d.custodian).copied().unwrap_or(0) >= d.body.chains_end
             });
             let enough = route.from.satisfied_by(&known.map(|d| d.custodian.clone()).collect());
-            exchange.wanted.fetch_or(!enough, Ordering::Relaxed);
+            if !enough {
+                exchange.wanted.raise();
+            }
             enough
         });
         if tokio::time::timeout(CHAINS_WAIT_MAX, caught_up).await.is_err() {

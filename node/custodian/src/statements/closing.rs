@@ -5,29 +5,42 @@
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
-use crate::statements::exchange::{EXCHANGE_EVERY, ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
 use quorate_custody::{CloseAccount, Command};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeSet;
 
-pub(crate) async fn run(custodian: Custodian) {
-    let mut cursor = Vec::new();
-    loop {
-        tokio::time::sleep(EXCHANGE_EVERY / 2).await;
-        if custodian.0.consensus.lead().is_leader
-            && let Err(e) = close_next(&custodian, &mut cursor).await
-        {
-            tracing::debug!("could not close accounts: {e}");
-        }
+/// Pause between two pages of accounts, while any are due.
+const PAGE_MS: u64 = 1_000;
+
+struct Closer {
+    custodian: Custodian,
+    cursor: Vec<u8>,
+}
+
+pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
+    let leadership = custodian.0.consensus.signals().leadership.wakeup(PAGE_MS);
+    let closer = Closer { custodian: custodian.clone(), cursor: Vec::new() };
+    workers.add("close-accounts").woken_by([leadership]).spawn(closer);
+}
+
+impl Worker for Closer {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let is_leader = self.custodian.0.consensus.lead().is_leader;
+        let any_due = is_leader && close_next(&self.custodian, &mut self.cursor).await?;
+        Ok(Next::poll_if(any_due || (is_leader && !self.cursor.is_empty()), PAGE_MS))
     }
 }
 
-async fn close_next(custodian: &Custodian, cursor: &mut Vec<u8>) -> RequestResult<()> {
+/// Returns whether any account of the next page was due here.
+async fn close_next(custodian: &Custodian, cursor: &mut Vec<u8>) -> RequestResult<bool> {
     let due = custodian.view(|kv| quorate_custody::due_to_close(kv, custodian.now(), cursor))?;
+    let any_due = !due.is_empty();
     let due = custodian.due_among(due)?;
     if due.is_empty() {
-        return Ok(());
+        return Ok(any_due);
     }
     let (peers, request) = (custodian.approved_peers(), &ExchangeRequest::DueToClose(due.clone()));
     let ask = |peer| async move { custodian.ask_leader(peer, &mut None, request).await };
@@ -45,5 +58,6 @@ async fn close_next(custodian: &Custodian, cursor: &mut Vec<u8>) -> RequestResul
                 .push(custodian.submit(Command::CloseAccount(CloseAccount { account, agreed })));
         }
     }
-    join_all(commands).await.into_iter().try_for_each(|result| result.map(drop))
+    join_all(commands).await.into_iter().try_for_each(|result| result.map(drop))?;
+    Ok(true)
 }

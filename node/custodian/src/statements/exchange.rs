@@ -26,6 +26,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
+use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,8 +35,8 @@ use std::time::Duration;
 
 const FORMAT: u8 = 1;
 pub const EXCHANGE_EVERY: Duration = Duration::from_secs(2);
-/// How often to check for a change of leadership.
-const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The delay of a round that a request waits for.
+const WANTED_MS: u64 = 25;
 /// The timeout for all of one peer's tips in a round.
 const TIPS_WAIT_MAX: Duration = Duration::from_secs(1);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -168,18 +169,19 @@ type Origin = (Source, Senders);
 /// The tips that each peer reported, by chain.
 type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
 
-pub(crate) async fn run(custodian: Custodian) {
-    let mut done: Option<(u64, tokio::time::Instant)> = None;
-    loop {
+pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
+    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
+    let wanted = custodian.0.exchange.wanted.wakeup(WANTED_MS);
+    let worker = workers.add("exchange-statements").woken_by([leadership, wanted]);
+    worker.backoff_max(EXCHANGE_EVERY).spawn_fn(custodian, |custodian| async move {
         let lead = custodian.0.consensus.lead();
-        let due = done.is_none_or(|(term, at)| term != lead.term || at.elapsed() >= EXCHANGE_EVERY);
-        if lead.is_leader && (custodian.0.exchange.wanted.swap(false, Ordering::Relaxed) || due) {
-            custodian.exchange_round().await;
-            custodian.0.exchange.term.store(lead.term, Ordering::Release);
-            done = Some((lead.term, tokio::time::Instant::now()));
+        if !lead.is_leader {
+            return Ok(Next::Idle);
         }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+        let result = custodian.exchange_round().await;
+        custodian.0.exchange.term.store(lead.term, Ordering::Release);
+        result.map(|()| Next::Within(EXCHANGE_EVERY))
+    });
 }
 
 impl Custodian {
@@ -257,13 +259,11 @@ impl Custodian {
     }
 
     /// Polls every peer once and catches up with the reported tips.
-    pub(crate) async fn exchange_round(&self) {
+    pub(crate) async fn exchange_round(&self) -> WorkResult<()> {
         let others = self.approved_peers();
         let asked = join_all(others.iter().map(|n| self.changed(n)));
         let (asked, freezes) = tokio::join!(asked, self.poll_freezes(&others));
-        if let Err(e) = freezes {
-            tracing::debug!("could not update the inherited freezes: {e}");
-        }
+        let mut result = freezes.map_err(|e| format!("cannot update the inherited freezes: {e}"));
         let mut tips = Tips::new();
         for (other, reported) in others.iter().zip(asked) {
             for head in reported {
@@ -272,8 +272,10 @@ impl Custodian {
         }
         // Ask all peers about the chains that were behind or disputed in the last round.
         let mut open = self.0.exchange.open();
-        let settling = self.view(quorate_custody::settling_chats).unwrap_or_default();
-        open.extend(settling.into_iter().map(ChainId::Chat));
+        match self.view(quorate_custody::settling_chats) {
+            Ok(settling) => open.extend(settling.into_iter().map(ChainId::Chat)),
+            Err(e) => result = Err(e.to_string()),
+        }
         for chain in open {
             let reported = tips.entry(chain).or_default();
             if matches!(chain, ChainId::Account(_)) {
@@ -292,15 +294,16 @@ impl Custodian {
             };
             match compared {
                 Ok(current) => self.0.exchange.behind(chain, !current),
-                Err(e) => tracing::warn!("cannot compare a chain: {}", e.0),
+                Err(e) => result = Err(format!("cannot compare a chain: {e}")),
             }
         }
         let ends = self.0.exchange.at.lock().iter().map(|(id, at)| (id.clone(), at.0)).collect();
         self.0.exchange.compared_to.send_replace(ends);
         self.0.metrics.set(BEHIND, self.0.exchange.behind.lock().len() as f64);
-        let chats = self.view(quorate_custody::forks).map_or(0, |all| all.len());
-        let accounts = self.view(quorate_custody::disputed_accounts).map_or(0, |all| all.len());
+        let chats = self.view(quorate_custody::forks)?.len();
+        let accounts = self.view(quorate_custody::disputed_accounts)?.len();
         self.0.metrics.set(FORKED, (chats + accounts) as f64);
+        Ok(result?)
     }
 
     /// Fetches the tips that changed at `other` since the last round.
@@ -608,7 +611,9 @@ impl Custodian {
                     return true;
                 }
                 Err(e) => {
-                    tracing::debug!("a statement of another custodian was not proposed: {e}");
+                    quorate_net::warn_throttled!(
+                        "a statement of another custodian was not proposed: {e}"
+                    );
                     exchange.dispute(*chain, hash, Duration::ZERO);
                     return !vouched;
                 }

@@ -245,7 +245,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     // The first round of a new custodian runs before its officers have approved any peer.
     ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
-    ch.c.exchange_round().await;
+    ch.c.exchange_round().await.unwrap();
     assert_eq!(ch.head(ChainId::Chat(chat)), None);
     assert_eq!(ch.c.why_behind([chat], None), None);
     let release = ReleaseRequest {
@@ -258,11 +258,11 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     let reply = ask().await;
     assert!(matches!(reply, CustodianReply::Busy { .. }), "{reply:?}");
     let before = ch.bench.log_size();
-    ch.c.exchange_round().await;
+    ch.c.exchange_round().await.unwrap();
     assert_eq!(ch.bench.log_size(), before, "not proposed round after round");
 
     world.cut.write().unwrap().clear();
-    ch.c.exchange_round().await;
+    ch.c.exchange_round().await.unwrap();
     assert_eq!(ch.head(ChainId::Chat(chat)), Some((1, false)));
     assert_eq!(ch.c.why_behind([chat], None), None);
     let reply = ask().await;
@@ -339,7 +339,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     let check = || ch.c.answer(&home, CustodianRequest::Reshare(request.clone()));
     let refused = ReshareReply::Refused(MoveRefusal::NotApproved);
     assert_eq!(check().await, CustodianReply::Reshare(refused.into()));
-    ch.c.exchange_round().await;
+    ch.c.exchange_round().await.unwrap();
     let chain = ChainId::Chat(chat_id(&chat_of(1)));
     assert_eq!(ch.head(chain), None);
 
@@ -395,7 +395,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
     for _ in 0..3 {
-        ch.c.exchange_round().await;
+        ch.c.exchange_round().await.unwrap();
         assert_eq!(ch.c.why_behind([chat], None), None);
     }
     assert_eq!(ch.bench.log_size(), before);
@@ -532,7 +532,7 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     let bench = Bench::of(place().custodian, 1, Arc::new(Liar));
     bench.start(1);
     bench.elect(1).await;
-    bench.node(1).exchange_round().await;
+    bench.node(1).exchange_round().await.unwrap();
     assert_eq!(bench.node(1).why_behind([ChatId([5; 32])], None), None);
 }
 

@@ -80,7 +80,7 @@ impl Scene {
         let statements = statements.iter().copied().cloned().collect();
         self.peers.0.write().unwrap().push((peer.clone(), tip, statements));
         let exchange = &self.ch.c.0.exchange;
-        exchange.wanted.store(true, Ordering::Relaxed);
+        exchange.wanted.raise();
         self.ch.bench.until(|| exchange.compared_to.borrow().get(&peer) > Some(&entry)).await;
     }
 

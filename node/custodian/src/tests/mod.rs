@@ -36,6 +36,7 @@ use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
+use quorate_net::workers::{ChangeSignals, ChangedRows, Workers};
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -62,6 +63,7 @@ struct Shared {
     proposals: AtomicUsize,
     handed_over: AtomicUsize,
     slow: Duration,
+    signals: ChangeSignals,
 }
 
 struct OneLog(NodeId, Arc<Shared>);
@@ -69,6 +71,9 @@ struct OneLog(NodeId, Arc<Shared>);
 impl Consensus for OneLog {
     fn node(&self) -> NodeId {
         self.0
+    }
+    fn signals(&self) -> &ChangeSignals {
+        &self.1.signals
     }
     fn lead(&self) -> Lead {
         let (leader, term) = *self.1.lead.read().unwrap();
@@ -86,6 +91,7 @@ impl Consensus for OneLog {
             *index += 1;
             let at = Position { term, index: *index };
             let reply = self.1.machine.apply(kv, at, &command);
+            self.1.signals.report(ChangedRows::All);
             Ok((at, reply.unwrap()))
         })
     }
@@ -114,6 +120,7 @@ impl Consensus for OneLog {
             let mut lead = self.1.lead.write().unwrap();
             if lead.0 == Some(self.0) {
                 *lead = (Some(node), lead.1 + 1);
+                self.1.signals.leadership.raise();
             }
         })
     }
@@ -252,6 +259,7 @@ impl Bench {
         let identity = policy().identities()[&custodian];
         let place = Place { custodian, ..place() };
         let shared = Shared {
+            signals: ChangeSignals::default(),
             state: Mutex::default(),
             lead: RwLock::new((None, 0)),
             members: RwLock::new((1..=nodes).collect()),
@@ -357,7 +365,7 @@ impl Bench {
         };
         let stop = self.stop.child_token();
         self.stops.lock().unwrap().insert(node, stop.clone());
-        let custodian = Custodian::start(parts, stop);
+        let custodian = Custodian::start(parts, &Workers::new(stop));
         self.wire.nodes.write().unwrap().insert(node, custodian);
     }
 
@@ -367,11 +375,13 @@ impl Bench {
 
     fn depose(&self) {
         self.shared.lead.write().unwrap().0 = None;
+        self.shared.signals.leadership.raise();
     }
 
     fn lead(&self, node: NodeId) {
         let mut lead = self.shared.lead.write().unwrap();
         *lead = (Some(node), lead.1 + 1);
+        self.shared.signals.leadership.raise();
     }
 
     /// Makes `node` the leader and waits until it serves with all keys in use.

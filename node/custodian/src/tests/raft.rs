@@ -10,6 +10,7 @@ use quorate_net::peer::{
 use quorate_net::pki::Entity;
 use quorate_net::pki::approvals;
 use quorate_net::pki::testkit::{certs, entity, trust};
+use quorate_net::workers::Workers;
 use quorate_raft::cluster::{Cluster, ClusterOptions};
 use quorate_raft::storage::{Storage, StorageOptions};
 use quorate_raft::store::StoreKind;
@@ -74,7 +75,8 @@ async fn node(
     };
     let started = Cluster::start(options, vec![(GROUP, group)], client.clone(), &server).await;
     let cluster = started.unwrap();
-    let custodian = Custodian::open(&config, &cluster, client, &server, stop.clone()).unwrap();
+    let custodian =
+        Custodian::open(&config, &cluster, client, &server, &Workers::new(stop.clone())).unwrap();
     Node { cluster, custodian, stop, _storage: storage }
 }
 

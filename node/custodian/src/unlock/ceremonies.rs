@@ -74,7 +74,7 @@ impl Custodian {
         loop {
             let Some(event) = self.0.ceremonies.lock().events.front().cloned() else { return };
             if let Err(e) = self.report(Report::Event(event)).await {
-                return tracing::debug!("a key event was not recorded yet: {e}");
+                return quorate_net::warn_throttled!("a key event was not recorded yet: {e}");
             }
             self.0.ceremonies.lock().events.pop_front();
         }

@@ -292,7 +292,7 @@ pub async fn record_late_acks(
     if ack != EpochAck::new(key)
         && let Err(e) = shard.propose(Command::EpochAcks(vec![ack])).await
     {
-        tracing::debug!("could not record late acknowledgements: {e}");
+        quorate_net::warn_throttled!("could not record late acknowledgements: {e}");
     }
 }
 

@@ -119,7 +119,7 @@ async fn request(
     let outcomes = match reply {
         Ok(CustodianReply::Store(outcomes)) if outcomes.len() == items.len() => outcomes,
         Ok(_) => return tracing::warn!(%custodian, "unexpected reply to a store request"),
-        Err(e) => return tracing::debug!("a share was not delivered: {e}"),
+        Err(e) => return quorate_net::warn_throttled!("a share was not delivered: {e}"),
     };
     if outcomes.contains(&StoreOutcome::SealingKeyGone) {
         cx.custodians.forget_sealing_key(custodian);

@@ -6,6 +6,7 @@
 use super::ca::{PkiError, not_after_der};
 use super::files::{self, FileError};
 use super::identity::{CertIdentity, IdentityError};
+use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use parking_lot::{Mutex, RwLock};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -147,23 +148,9 @@ impl CertSource {
     }
 
     /// Reloads in the background, and warns from `warn_days` before expiry.
-    pub fn watch(self: &Arc<Self>, warn_days: u64) -> tokio::task::JoinHandle<()> {
-        let mut warned: Option<tokio::time::Instant> = None;
-        poll(self, move |source| {
-            let certificate = source.label;
-            match source.reload() {
-                Ok(true) => {
-                    tracing::info!(certificate, identity = %source.identity(), "certificate rotated");
-                }
-                Ok(false) => {}
-                Err(e) => tracing::warn!(certificate, "keeping the old certificate: {e}"),
-            }
-            let days_left = source.publish_expiry().as_secs() / 86_400;
-            if days_left < warn_days && warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-                tracing::warn!(certificate, days_left, "certificate expires soon; issue a new one");
-                warned = Some(tokio::time::Instant::now());
-            }
-        })
+    pub fn watch(self: &Arc<Self>, workers: &Workers, warn_days: u64) {
+        let reloader = Reloader { source: self.clone(), warn_days, warned: None, error: None };
+        workers.scope(&self.label.replace(' ', "-")).add("reload-certificate").spawn(reloader);
     }
 
     pub(super) fn certified(&self) -> Arc<CertifiedKey> {
@@ -171,21 +158,38 @@ impl CertSource {
     }
 }
 
-/// Calls `reload` every [`POLL`] until `target` is dropped.
-pub(super) fn poll<T: Send + Sync + 'static>(
-    target: &Arc<T>,
-    mut reload: impl FnMut(Arc<T>) + Send + 'static,
-) -> tokio::task::JoinHandle<()> {
-    let weak = Arc::downgrade(target);
-    tokio::spawn(async move {
-        let _task = crate::tasks::essential("reload-files");
-        while let Some(target) = weak.upgrade() {
-            // A few stat calls and small reads are not worth a blocking thread.
-            reload(target);
-            tokio::time::sleep(POLL).await;
-        }
-    })
+struct Reloader {
+    source: Arc<CertSource>,
+    warn_days: u64,
+    warned: Option<tokio::time::Instant>,
+    /// Why the files are not in use. `reload` says that only once.
+    error: Option<RotateError>,
 }
+
+impl Worker for Reloader {
+    async fn work(&mut self, step: &Step) -> WorkResult {
+        let (source, certificate) = (&self.source, self.source.label);
+        // A few stat calls and small reads are not worth a blocking thread.
+        match source.reload() {
+            Ok(true) => {
+                tracing::info!(certificate, identity = %source.identity(), "certificate rotated");
+                self.error = None;
+            }
+            Ok(false) => {}
+            Err(e) => self.error = Some(e),
+        }
+        if let Some(e) = &self.error {
+            step.failed(format!("keeping the old certificate: {e}"));
+        }
+        let days_left = source.publish_expiry().as_secs() / 86_400;
+        if days_left < self.warn_days && self.warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+            tracing::warn!(certificate, days_left, "certificate expires soon; issue a new one");
+            self.warned = Some(tokio::time::Instant::now());
+        }
+        Ok(Next::After(POLL))
+    }
+}
+
 impl ResolvesServerCert for CertSource {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.certified())

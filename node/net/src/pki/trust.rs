@@ -4,6 +4,7 @@ use super::bundle::Bundle;
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::FileError;
 use crate::config::ClusterRole;
+use crate::workers::{Next, Workers};
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
@@ -260,13 +261,14 @@ impl TrustStore {
         Ok(())
     }
 
-    /// Reloads in the background until the store is dropped.
-    pub fn watch(self: &Arc<Self>) -> tokio::task::JoinHandle<()> {
-        super::rotate::poll(self, |store| match store.reload() {
-            Ok(true) => tracing::info!("reloaded the trusted descriptors"),
-            Ok(false) => {}
-            Err(e) => tracing::warn!("keeping the old trusted descriptors: {e}"),
-        })
+    /// Reloads in the background.
+    pub fn watch(self: &Arc<Self>, workers: &Workers) {
+        workers.add("reload-trust").spawn_fn(self, |store| async move {
+            if store.reload().map_err(|e| format!("keeping the old trusted descriptors: {e}"))? {
+                tracing::info!("reloaded the trusted descriptors");
+            }
+            Ok(Next::After(super::rotate::POLL))
+        });
     }
 
     pub(crate) fn entries(&self) -> Arc<Entries> {

@@ -9,8 +9,8 @@ use quorate_raft::group::NoSpace;
 const CONFIRMED_TIMEOUTS_MAX: u64 = 2;
 
 pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
-    let mut reasons = quorate_net::tasks::failures();
-    reasons.extend(node.workers.panics());
+    let mut reasons = node.workers.panics();
+    reasons.extend(quorate_net::tasks::failure());
     let confirmed_ms_max = CONFIRMED_TIMEOUTS_MAX * node.config.raft.election_ms_max;
     let status = node.cluster.status();
     match node.cluster.standing() {

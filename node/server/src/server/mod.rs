@@ -106,7 +106,6 @@ pub struct Node {
     planes: Vec<Listener>,
     peer_stop: CancellationToken,
     peer_task: tokio::task::JoinHandle<()>,
-    tasks: Vec<tokio::task::JoinHandle<()>>,
     storage: Storage,
 }
 
@@ -156,7 +155,7 @@ impl Node {
                 &cluster,
                 client.clone(),
                 &server,
-                stop.clone(),
+                &workers,
             )?),
             ClusterRole::Home => {
                 let peers = client.clone();
@@ -182,12 +181,10 @@ impl Node {
             trust::IN_FLIGHT_MAX,
             trust_sync.clone(),
         );
-        let until = stop.clone();
-        quorate_net::tasks::supervise("fetch-trust", &stop, &trust_sync, move |sync| {
-            until.clone().run_until_cancelled_owned(sync.run())
-        });
+        trust_sync.start(&workers);
         let peer_task = server.serve(listener, stop.clone());
-        let mut tasks = vec![certs.watch(config.limits.cert_warn_days), trust.watch()];
+        certs.watch(&workers, config.limits.cert_warn_days);
+        trust.watch(&workers);
         let state = Arc::new(NodeState {
             backups: Default::default(),
             config,
@@ -197,10 +194,10 @@ impl Node {
             role,
             workers,
         });
-        let planes = start_planes(&state, &trust, connections, &mut tasks).await?;
+        let planes = start_planes(&state, &trust, connections).await?;
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
-        Ok(Self { state, peers: client, planes, peer_stop: stop, peer_task, tasks, storage })
+        Ok(Self { state, peers: client, planes, peer_stop: stop, peer_task, storage })
     }
 
     pub fn home(&self) -> Option<&Arc<Home>> {
@@ -244,9 +241,7 @@ impl Node {
         self.peer_stop.cancel();
         // An aborted accept loop has ended, too.
         let _ = self.peer_task.await;
-        for task in self.tasks {
-            task.abort();
-        }
+        self.state.workers.stop().await;
         self.storage.close()
     }
 }
@@ -382,7 +377,6 @@ async fn start_planes(
     node: &Arc<NodeState>,
     trust: &Arc<TrustStore>,
     connections: ConnectionLimits,
-    tasks: &mut Vec<tokio::task::JoinHandle<()>>,
 ) -> Result<Vec<Listener>, StartError> {
     let NodeState { config, certs, .. } = &**node;
     let listen = &config.listen;
@@ -407,7 +401,7 @@ async fn start_planes(
             ));
         };
         let source = CertSource::load("client plane", cert, key)?;
-        tasks.push(source.watch(config.limits.cert_warn_days));
+        source.watch(&node.workers, config.limits.cert_warn_days);
         let limits =
             Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
         let router = quorate_home_node::client_plane().router(home.clone(), limits);

@@ -8,6 +8,7 @@ use quorate_core::types::WallMs;
 use quorate_net::peer::{PeerClient, PeerIdentity, Service, ServiceError, services};
 use quorate_net::pki::bundle::{ACCEPTED_FILE, Bundle};
 use quorate_net::pki::{TrustError, files};
+use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_raft::cluster::WeakCluster;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -56,20 +57,21 @@ impl TrustSync {
         }
     }
 
-    pub async fn run(self: Arc<Self>) {
-        let own = self.peers.own();
-        loop {
-            tokio::time::sleep(FETCH_EVERY).await;
-            let group = self.cluster.upgrade().and_then(|cluster| cluster.group(0));
-            let voters = group.map(|group| group.status().voters).unwrap_or_default();
-            for node in voters.into_keys() {
-                if node != own.node
-                    && let Err(e) = self.fetch_from(&PeerIdentity { node, ..own.clone() }).await
-                {
-                    tracing::warn!(node, "cannot use this peer's trust bundle: {e}");
-                }
+    pub fn start(self: &Arc<Self>, workers: &Workers) {
+        let worker = workers.add("fetch-trust").start_after(FETCH_EVERY).backoff_max(FETCH_EVERY);
+        worker.spawn_fn(self, Self::fetch);
+    }
+
+    async fn fetch(self: Arc<Self>) -> WorkResult {
+        let (own, mut result) = (self.peers.own(), Ok(Next::After(FETCH_EVERY)));
+        let group = self.cluster.upgrade().and_then(|cluster| cluster.group(0));
+        let voters = group.map(|group| group.status().voters).unwrap_or_default();
+        for node in voters.into_keys().filter(|node| *node != own.node) {
+            if let Err(e) = self.fetch_from(&PeerIdentity { node, ..own.clone() }).await {
+                result = Err(format!("cannot use the trust bundle of node {node}: {e}").into());
             }
         }
+        result
     }
 }
 

@@ -30,11 +30,11 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
     for (name, output) in [(&home, blocked), (&ch, closed), (&is, full)] {
         world.d.start_node_logging_to(name, &[], output).unwrap();
     }
-    world.d.start_node_with(&sg, &[("FAILPOINTS", "task::cosigning=2*return")]).unwrap();
+    world.d.start_node_with(&sg, &[("FAILPOINTS", "task::collect-cosignatures=2*return")]).unwrap();
     world.wait_ready();
     let chat = world.chat("no log");
     world.send(&chat, &["written".into()]);
-    assert_eq!(world.metric(&sg, "quorate_task_restarts_total"), 2.0);
+    assert_eq!(world.metric(&sg, "quorate_worker_panics_total"), 2.0);
     assert!(world.metric(&ch, DROPPED) > 0.0 && world.metric(&is, DROPPED) > 0.0);
     assert_eq!(world.metric(&sg, DROPPED), 0.0, "control");
 
@@ -51,12 +51,12 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
     }
     world.d.stop(&home).unwrap();
 
-    // A task that keeps ending keeps the node unready.
-    world.d.start_node_with(&home, &[("FAILPOINTS", "task::feeds=return")]).unwrap();
+    // A worker that keeps panicking keeps the node unready.
+    world.d.start_node_with(&home, &[("FAILPOINTS", "task::start-feeds=return")]).unwrap();
     let reported = eventually(WAIT, || {
         let (status, body) = http_get(&world.d.node(&home).health.to_string(), "/readyz")?;
-        ensure!(status == 503 && body.contains("background task feeds ended"), "{body}");
-        ensure!(tail(&world.d.log_of(&home)).contains("background task feeds ended"));
+        ensure!(status == 503 && body.contains("worker start-feeds panicked"), "{body}");
+        ensure!(tail(&world.d.log_of(&home)).contains("worker start-feeds failed: it panicked"));
         Ok(())
     });
     reported.unwrap();
