@@ -6,3 +6,4 @@ pub mod moves;
 pub mod policy;
 pub mod status;
 pub mod trust;
+pub mod workers;

@@ -1,5 +1,6 @@
 //! `quorate status [--watch]`.
 
+use super::workers::WorkersArg;
 use crate::commands::Context;
 use crate::output::{remark, table, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
@@ -20,6 +21,8 @@ pub struct StatusArgs {
     /// Seconds between refreshes
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600), requires = "watch")]
     interval: u64,
+    #[command(flatten)]
+    workers: WorkersArg,
 }
 
 /// A client of the home with the best credential that the user has.
@@ -70,9 +73,9 @@ impl Report {
         }
     }
 
-    fn text(&self) -> String {
+    fn text(&self, workers: WorkersArg) -> String {
         match self {
-            Self::Full(status) => text(status, now_ms()),
+            Self::Full(status) => text(status, workers, now_ms()),
             Self::Public(public) if public.available => "The service is available.".into(),
             Self::Public(_) => "The service is not available.".into(),
         }
@@ -93,7 +96,7 @@ async fn print(args: StatusArgs, context: &Context) -> CommandResult {
                 if args.watch && !context.output.json {
                     context.output.line(&"\x1b[2J\x1b[H")?;
                 }
-                context.show(&status, || status.text())?;
+                context.show(&status, || status.text(args.workers))?;
                 if !args.watch {
                     return Ok(if status.is_available() { Exit::Ok } else { Exit::NoQuorum });
                 }
@@ -105,7 +108,7 @@ async fn print(args: StatusArgs, context: &Context) -> CommandResult {
     }
 }
 
-fn span(ms: u64) -> String {
+pub(super) fn span(ms: u64) -> String {
     match ms / 1000 {
         s if s >= 2 * 86_400 => format!("{} d", s / 86_400),
         s if s >= 2 * 3600 => format!("{} h", s / 3600),
@@ -114,7 +117,7 @@ fn span(ms: u64) -> String {
     }
 }
 
-fn text(s: &Status, now: u64) -> String {
+fn text(s: &Status, workers: WorkersArg, now: u64) -> String {
     let Status { deployment, node, release_authority, policy: p, leases: l, .. } = s;
     let mut lines = vec![
         format!("deployment {deployment}, seen from {node}"),
@@ -149,6 +152,8 @@ fn text(s: &Status, now: u64) -> String {
     let backup = s.backup_age_ms.map_or_else(|| "none".into(), |ms| format!("{} old", span(ms)));
     lines.push(format!("newest backup: {backup}"));
     lines.extend(s.clusters.iter().filter(|c| c.role == "custodian").flat_map(programs));
+    let nodes = s.clusters.iter().flat_map(|c| &c.nodes);
+    lines.extend(workers.text(nodes.map(|n| (n.id, &n.workers[..]))));
     lines.extend(s.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
 }

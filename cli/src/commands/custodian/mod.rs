@@ -9,6 +9,7 @@ use super::entity::{self, EntityCommand};
 use super::officers::{propose::Proposer, statements::submit_and_show};
 use super::operator::operate;
 use crate::commands::Context;
+use crate::commands::admin::workers::WorkersArg;
 use keys::KeysCommand;
 use quorate_authz::officers::Action;
 use quorate_client::exit::CommandResult;
@@ -26,6 +27,8 @@ pub enum CustodianCommand {
     Status {
         /// The custodian
         custodian: String,
+        #[command(flatten)]
+        workers: WorkersArg,
     },
     /// Stop a custodian from releasing and erasing shares, of one chat or of all
     ///
@@ -92,7 +95,9 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
         CustodianCommand::Unlock(args) => keys::open(args, Purpose::Unlock, context).await,
         CustodianCommand::Lock(args) => keys::lock(args, context).await,
         CustodianCommand::Keys(command) => keys::run(command, context).await,
-        CustodianCommand::Status { custodian } => status::show(&custodian, context).await,
+        CustodianCommand::Status { custodian, workers } => {
+            status::show(&custodian, workers, context).await
+        }
         CustodianCommand::Hold { at, chat, end, by } => {
             let action = if end { Action::EndHold { chat } } else { Action::Hold { chat } };
             submit_and_show(&at.custodian, &by.sign(&at, action, context)?, context).await

@@ -1,6 +1,7 @@
 //! `quorate custodian status`.
 
 use crate::commands::Context;
+use crate::commands::admin::workers::WorkersArg;
 use crate::commands::operator::ask_each;
 use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit};
@@ -9,12 +10,13 @@ use quorate_protocol::api::operator::{
 };
 
 /// Prints each node's status, and names the nodes that do not answer.
-pub(crate) async fn show(cluster: &str, context: &Context) -> CommandResult {
+pub(crate) async fn show(cluster: &str, workers: WorkersArg, context: &Context) -> CommandResult {
     let (answers, missing) = ask_each::<OperatorStatus>(cluster, "/v1/status", context).await?;
     let all: Vec<OperatorStatus> = answers.into_iter().map(|(_, status)| status).collect();
     context.show(&all, || {
         let missing = missing.iter().map(|f| format!("Not reached: {}", f.what));
-        all.iter().map(node).chain(missing).collect::<Vec<_>>().join("\n")
+        let workers = workers.text(all.iter().map(|s| (s.node, &s.workers[..])));
+        all.iter().map(node).chain(workers).chain(missing).collect::<Vec<_>>().join("\n")
     })?;
     Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
 }

@@ -1,8 +1,9 @@
-//! Nodes whose log cannot be written, and background tasks that end.
+//! Nodes whose log cannot be written, and background work that fails.
 
 use crate::world::{HOME, World, eventually, node, topology};
 use anyhow::ensure;
 use quorate_tests::deployment::{http_get, tail};
+use serde_json::Value;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -67,4 +68,48 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
     let process = world.d.running.get_mut(&home).unwrap();
     assert_eq!(process.wait(WAIT).unwrap(), Some(71));
     assert!(tail(&process.log).contains("fetch-keys failed"), "{}", tail(&process.log));
+}
+
+#[test]
+fn status_and_metrics_show_a_worker_that_keeps_failing() {
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let [home, ch, is, sg] = [HOME, "ch", "is", "sg"].map(|cluster| node(cluster, 1));
+    let failing = [("FAILPOINTS", "worker::close-accounts=return")];
+    for (name, env) in [(&home, &failing[..]), (&ch, &failing), (&is, &[]), (&sg, &[])] {
+        world.d.start_node_with(name, env).unwrap();
+    }
+    world.wait_ready();
+    let commands: [(&[&str], _, _); 2] = [
+        (&["status"], &home, "close-accounts/shard-0"),
+        (&["custodian", "status", "ch"], &ch, "close-accounts"),
+    ];
+    for (command, name, worker) in commands {
+        let reported = eventually(WAIT, || {
+            let text = world.quorate(command).out;
+            let is_warning = |line: &&str| line.contains("warning: ") && line.contains(worker);
+            let warning = text.lines().find(is_warning).unwrap_or_default();
+            ensure!(warning.ends_with(" failing: a failpoint is set"), "{text}");
+            ensure!(text.contains("FAILING") && !text.contains("compare-clocks"), "{text}");
+            Ok(())
+        });
+        reported.unwrap();
+        assert!(world.quorate(&[command, &["--workers"]].concat()).out.contains("compare-clocks"));
+        let series = |gauge, worker| format!("quorate_worker_{gauge}{{worker=\"{worker}\"}}");
+        assert!(world.metric(name, &series("failing_seconds", worker)) >= 10.0);
+        assert!(world.metric(name, &series("consecutive_failures", worker)) >= 3.0);
+        let log = std::fs::read_to_string(world.d.log_of(name)).unwrap();
+        assert!(log.contains(&format!("worker {worker} failed: a failpoint is set")));
+    }
+    assert!(
+        !world.quorate_ok(&["custodian", "status", "is"]).contains("close-accounts"),
+        "control"
+    );
+
+    let status: Value = serde_json::from_str(&world.quorate(&["--json", "status"]).out).unwrap();
+    let workers = status["clusters"][0]["nodes"][0]["workers"].as_array().unwrap();
+    let find = |name| workers.iter().find(|worker| worker["name"] == name).unwrap();
+    let (failing, healthy) = (find("close-accounts/shard-0"), find("expire-leases"));
+    assert!(failing["state"] == "failing" && failing["last_progress_age_ms"].is_null());
+    assert_eq!(failing["last_error"], "a failpoint is set");
+    assert!(healthy["last_error"].is_null() && healthy["last_progress_age_ms"].is_u64());
 }

@@ -6,6 +6,7 @@ use axum::Json;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
+use quorate_net::workers::problems;
 use quorate_protocol::api::operator::*;
 use quorate_protocol::program::program_status;
 use quorate_raft::acknowledged::advice;
@@ -24,9 +25,11 @@ pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
         unlocked: node.custodian().is_none_or(|custodian| custodian.unlocked()),
         groups: node.cluster.status().groups.iter().map(group_status).collect(),
         certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
+        workers: node.workers.status(),
         warnings: warnings(&node),
         ..OperatorStatus::default()
     };
+    out.warnings.extend(problems(&out.workers));
     match node.custodian().map(|custodian| (custodian, custodian.status())) {
         Some((custodian, Ok(status))) => add_custodian(&mut out, custodian, status),
         Some((_, Err(e))) => out.warnings.push(format!("the state cannot be read: {e}")),
