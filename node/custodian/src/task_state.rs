@@ -5,18 +5,19 @@
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::chain::ChainId;
+use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyId};
-use quorate_custody::KeyEvent;
 use quorate_custody::unlock::{Gathering, Rekey};
+use quorate_custody::{ChainTip, KeyEvent};
 use quorate_log::publish::{Checkpoint, Note, Tile};
 use quorate_net::workers::Signal;
 use quorate_protocol::api::keys::Purpose;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
 /// The result of a clock comparison.
@@ -40,13 +41,16 @@ pub(crate) struct Exchange {
     /// Statements that a peer accepted and this custodian refused, with the time of the next try.
     pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
     /// Accounts with statements that only peers have: when to compare again, and the last delay.
-    pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, std::time::Duration)>>,
+    pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, Duration)>>,
     /// Chat statements that only a peer has, with a description of each.
     pub branches: Mutex<BTreeMap<CustodianId, BTreeMap<ChatId, (ChatBranch, Vec<String>)>>>,
     /// Items of the trust directory that were refused.
     pub refused: Mutex<BTreeSet<String>>,
     /// For each peer, the next log entry to ask for and its last known leader.
     pub at: Mutex<BTreeMap<CustodianId, (u64, Option<NodeId>)>>,
+    /// The tips of skipped peers. Locked during a round.
+    pub unfinished: tokio::sync::Mutex<Tips>,
+    pub budgets: Mutex<PeerBudgets>,
     /// For each peer, the log index before which all changed chains have been compared.
     pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
     /// Starts the next round early.
@@ -55,6 +59,48 @@ pub(crate) struct Exchange {
     pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
     /// When each peer last told of a freeze. Locked while a report and its effects are committed.
     pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
+}
+
+/// The tips that each peer reported, by chain.
+pub(crate) type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
+
+/// The time that peers have cost the current round of the exchange.
+#[derive(Default)]
+pub(crate) struct PeerBudgets {
+    pub spent: BTreeMap<(CustodianId, Cause), Duration>,
+    pub turn: ChainTurn,
+    pub saved: BTreeMap<CustodianId, SavedPages>,
+}
+
+/// Why a chain is compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    Report(CustodianId),
+    /// An earlier round left it behind, disputed or postponed.
+    Recheck {
+        of_chat: bool,
+    },
+}
+
+/// The comparison of one chain.
+#[derive(Default)]
+pub(crate) struct ChainTurn {
+    pub reporters: BTreeSet<CustodianId>,
+    pub skipped: BTreeSet<CustodianId>,
+    /// The sum of the waits for answers.
+    pub waited: Duration,
+    /// The size of each peer's statements.
+    pub bytes: BTreeMap<CustodianId, usize>,
+}
+
+/// One peer's answers about one chain, by their first position.
+pub(crate) struct SavedPages {
+    pub chain: ChainId,
+    pub pages: BTreeMap<u64, Vec<Envelope>>,
+    pub bytes: usize,
+    /// When the last one arrived.
+    pub at: tokio::time::Instant,
+    pub is_interrupted: bool,
 }
 
 pub(crate) struct Cosigning {

@@ -38,11 +38,14 @@ impl Custodian {
         if peers.is_empty() {
             return Ok(true);
         }
-        if !retry {
+        if !retry && self.is_ahead_elsewhere(chain, reported, others)? {
             exchange.behind(chain, true);
         }
         let lists = join_all(peers.iter().map(|peer| self.fetch_statements(peer, chain, 0))).await;
-        let unanswered = lists.iter().any(Vec::is_empty);
+        // The next round compares a skipped peer's report anyway.
+        let unanswered = peers.iter().zip(&lists).any(|(peer, list)| {
+            if exchange.budgets.lock().is_skipped(&peer.id) { retry } else { list.is_empty() }
+        });
 
         let history = self.view(|kv| quorate_custody::account_history(kv, &account))?;
         let mut held: BTreeSet<_> = history.iter().flat_map(|h| h.hashes()).map(|h| h.0).collect();

@@ -1,7 +1,7 @@
 //! Finds where a peer's statements about a chat differ, so that officers can choose a branch.
 
 use super::chains::{Kind, Senders};
-use super::exchange::{ExchangeReply, ExchangeRequest, linked};
+use super::exchange::linked;
 use crate::custodian::Custodian;
 use crate::trust::PeerCustodian;
 use quorate_authz::chain::{ChainId, Source};
@@ -36,6 +36,9 @@ impl Custodian {
         for other in others {
             let Some(tip) = reported.get(&other.id) else { continue };
             let branch = self.branch_of(other, chat, tip).await?;
+            if self.0.exchange.budgets.lock().is_skipped(&other.id) {
+                continue;
+            }
             let mut all = self.0.exchange.branches.lock();
             let of_peer = all.entry(other.id.clone()).or_default();
             of_peer.remove(&chat);
@@ -87,14 +90,7 @@ impl Custodian {
         let (Some(head), false) = (head, own(tip.number)? == Some(tip.hash)) else {
             return Ok(None);
         };
-        let leader = self.0.exchange.at.lock().get(&other.id).and_then(|(_, leader)| *leader);
-        let page = |from| async move {
-            let ask = ExchangeRequest::Statements { chain: ChainId::Chat(chat), from };
-            match self.ask_leader(other, &mut { leader }, &ask).await {
-                Some(ExchangeReply::Statements(page)) => page,
-                _ => Vec::new(),
-            }
-        };
+        let page = |from| self.fetch_page(other, ChainId::Chat(chat), from);
         // Each statement has the hash of the one before, so the common ones are a prefix.
         let (mut common, mut from) = (0, tip.number.min(head.head.number + 1));
         let mut next = from.saturating_sub(1);

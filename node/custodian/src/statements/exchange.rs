@@ -5,7 +5,7 @@
 //! fork. `accounts.rs` merges accounts.
 //!
 //! A peer may lie. So the leader stops a chat's releases only while it lacks a statement that a
-//! blocking set of peers has.
+//! blocking set of peers has. A peer may also be slow, so `budget.rs` limits the time for each.
 
 use crate::consensus::{RequestResult, SubmitError, busy};
 use crate::custodian::Custodian;
@@ -47,7 +47,7 @@ const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
 const STATEMENTS_MAX: usize = 2 * ACCOUNT_STATEMENTS_MAX;
 /// Bytes of their payloads.
-const PAYLOADS_BYTES_MAX: usize = 64 << 20;
+pub(super) const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 /// The retry delay for a statement that a peer accepted and this custodian refused.
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
@@ -166,9 +166,6 @@ impl Service for ExchangeService {
 /// Whether a blocking set vouches for a statement, and the peers that have it.
 type Origin = (Source, Senders);
 
-/// The tips that each peer reported, by chain.
-type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
-
 pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
     let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
     let wanted = custodian.0.exchange.wanted.wakeup(WANTED_MS);
@@ -260,50 +257,106 @@ impl Custodian {
 
     /// Polls every peer once and catches up with the reported tips.
     pub(crate) async fn exchange_round(&self) -> WorkResult<()> {
-        let others = self.approved_peers();
-        let asked = join_all(others.iter().map(|n| self.changed(n)));
+        let (exchange, others) = (&self.0.exchange, self.approved_peers());
+        let mut unfinished = exchange.unfinished.lock().await;
+        exchange.budgets.lock().begin_round();
+        let mut tips = std::mem::take(&mut *unfinished);
+        for reported in tips.values_mut() {
+            reported.retain(|id, _| others.iter().any(|peer| peer.id == *id));
+        }
+        // A peer's next tips wait for its last ones, which limits their number.
+        let busy = BTreeSet::from_iter(tips.values().flat_map(BTreeMap::keys));
+        let polled = Vec::from_iter(others.iter().filter(|peer| !busy.contains(&peer.id)));
+        let asked = join_all(polled.iter().map(|peer| self.changed(peer)));
         let (asked, freezes) = tokio::join!(asked, self.poll_freezes(&others));
         let mut result = freezes.map_err(|e| format!("cannot update the inherited freezes: {e}"));
-        let mut tips = Tips::new();
-        for (other, reported) in others.iter().zip(asked) {
+        for (other, reported) in polled.iter().zip(asked) {
             for head in reported {
                 tips.entry(head.chain).or_default().insert(other.id.clone(), head);
             }
         }
-        // Ask all peers about the chains that were behind or disputed in the last round.
-        let mut open = self.0.exchange.open();
+        let mut open = exchange.open();
         match self.view(quorate_custody::settling_chats) {
             Ok(settling) => open.extend(settling.into_iter().map(ChainId::Chat)),
             Err(e) => result = Err(e.to_string()),
         }
-        for chain in open {
-            let reported = tips.entry(chain).or_default();
-            if matches!(chain, ChainId::Account(_)) {
-                continue;
-            }
-            let silent = others.iter().filter(|n| !reported.contains_key(&n.id));
-            let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
-            reported.extend(asked.into_iter().flatten());
-        }
-        for (chain, reported) in tips {
+        open.iter().for_each(|chain| _ = tips.entry(*chain).or_default());
+        // Accounts go first, because chats need their signers. Chains that nobody reported have no
+        // fixed order, or the same ones would always exceed the budget.
+        let mut tips = Vec::from_iter(tips);
+        tips.sort_by_cached_key(|(chain, reported)| {
+            (matches!(chain, ChainId::Chat(_)), reported.is_empty().then(rand::random::<u64>))
+        });
+        for (chain, mut reported) in tips {
             // Most comparisons never wait, and there may be thousands.
             tokio::task::consume_budget().await;
-            let compared = match chain {
-                ChainId::Account(account) => self.merge_account(account, &reported, &others).await,
-                ChainId::Chat(chat) => self.compare_chat(chat, reported, &others).await,
-            };
-            match compared {
-                Ok(current) => self.0.exchange.behind(chain, !current),
-                Err(e) => result = Err(format!("cannot compare a chain: {e}")),
+            match self.compare_chain(chain, &reported, open.contains(&chain), &others).await {
+                Ok(skipped) => reported.retain(|id, _| skipped.contains(id)),
+                Err(e) => {
+                    result = Err(format!("cannot compare a chain: {e}"));
+                    continue;
+                }
             }
+            unfinished.extend((!reported.is_empty()).then_some((chain, reported)));
         }
-        let ends = self.0.exchange.at.lock().iter().map(|(id, at)| (id.clone(), at.0)).collect();
-        self.0.exchange.compared_to.send_replace(ends);
+        let mut ends =
+            BTreeMap::from_iter(exchange.at.lock().iter().map(|(id, at)| (id.clone(), at.0)));
+        for (id, tip) in unfinished.values().flatten() {
+            ends.entry(id.clone()).and_modify(|end| *end = tip.entry.min(*end));
+        }
+        exchange.compared_to.send_replace(ends);
         self.0.metrics.set(BEHIND, self.0.exchange.behind.lock().len() as f64);
         let chats = self.view(quorate_custody::forks)?.len();
         let accounts = self.view(quorate_custody::disputed_accounts)?.len();
         self.0.metrics.set(FORKED, (chats + accounts) as f64);
         Ok(result?)
+    }
+
+    /// Compares one chain, and notes whether it is behind. Returns the peers that were skipped.
+    async fn compare_chain(
+        &self,
+        chain: ChainId,
+        reported: &BTreeMap<CustodianId, ChainTip>,
+        is_open: bool,
+        others: &[PeerCustodian],
+    ) -> Result<BTreeSet<CustodianId>, KvError> {
+        let (exchange, began) = (&self.0.exchange, tokio::time::Instant::now());
+        exchange.budgets.lock().begin_chain(reported.keys().cloned());
+        let (mut tips, was_behind) = (reported.clone(), exchange.behind.lock().contains(&chain));
+        let compared = match chain {
+            ChainId::Account(account) => self.merge_account(account, &tips, others).await,
+            ChainId::Chat(chat) => {
+                // Ask all peers about a chat that was behind or disputed in the last round.
+                let silent = others.iter().filter(|n| is_open && !reported.contains_key(&n.id));
+                let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
+                tips.extend(asked.into_iter().flatten());
+                self.compare_chat(chat, tips.clone(), others).await
+            }
+        };
+        let skipped = exchange.budgets.lock().end_chain(chain, began.elapsed());
+        // Lack of time must not end a wait for a blocking set. One slow peer is not such a set.
+        let blocks = |policy: &Policy| !policy.satisfied_by(&(&policy.custodians() - &skipped));
+        let is_unfinished = !skipped.is_empty()
+            && (self.is_ahead_elsewhere(chain, &tips, others)?
+                || (was_behind && self.can_vouch(blocks)?));
+        exchange.behind(chain, !compared? || is_unfinished);
+        Ok(skipped)
+    }
+
+    /// Returns whether the tips of a blocking set may include statements that are missing here.
+    pub(super) fn is_ahead_elsewhere(
+        &self,
+        chain: ChainId,
+        reported: &BTreeMap<CustodianId, ChainTip>,
+        others: &[PeerCustodian],
+    ) -> Result<bool, KvError> {
+        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+        let is_ahead = |tip: &ChainTip| match (chain, own) {
+            (_, None) => true,
+            (ChainId::Account(_), Some(own)) => tip.digest != own.digest,
+            (ChainId::Chat(_), Some(own)) => tip.number >= own.number && tip.hash != own.hash,
+        };
+        Ok(self.blocking_set(reported, others, is_ahead)?.is_some())
     }
 
     /// Fetches the tips that changed at `other` since the last round.
@@ -397,12 +450,9 @@ impl Custodian {
         from: u64,
     ) -> Vec<Envelope> {
         let mut out: Vec<Envelope> = Vec::new();
-        let mut leader = self.0.exchange.at.lock().get(&other.id).and_then(|(_, leader)| *leader);
         let mut bytes = 0;
         while out.len() < STATEMENTS_MAX && bytes < PAYLOADS_BYTES_MAX {
-            let ask = ExchangeRequest::Statements { chain, from: from + out.len() as u64 };
-            let reply = self.ask_leader(other, &mut leader, &ask).await;
-            let Some(ExchangeReply::Statements(more)) = reply else { break };
+            let more = self.fetch_page(other, chain, from + out.len() as u64).await;
             if more.is_empty() || more.last() == out.last() {
                 break;
             }
@@ -444,7 +494,9 @@ impl Custodian {
                 let shown = self.fetch_statements(other, chain, from).await;
                 match linked(&chain, own.map(|h| (h.number, h.hash.0)), shown.clone()) {
                     Ok(statements) if statements.is_empty() => {
-                        tracing::warn!(custodian = %id, "peer claims a tip but sends no statements");
+                        if !self.0.exchange.budgets.lock().is_skipped(id) {
+                            quorate_net::warn_throttled!(custodian = %id, "peer claims a tip but sends no statements");
+                        }
                     }
                     Ok(statements) => {
                         // A long chain takes several rounds.

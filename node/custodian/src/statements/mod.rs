@@ -2,6 +2,7 @@
 
 mod accounts;
 mod branches;
+mod budget;
 pub(crate) mod chains;
 pub(crate) mod closing;
 pub(crate) mod exchange;

@@ -13,7 +13,17 @@ use quorate_custody::ChainTip;
 
 /// Peers `br` and `is`. Each report has a peer, its tip, and its statements from number 0 on.
 #[derive(Default)]
-struct ScriptedPeers(RwLock<Vec<(CustodianId, ChainTip, Vec<Envelope>)>>);
+struct ScriptedPeers(RwLock<Vec<(CustodianId, ChainTip, Vec<Envelope>)>>, RwLock<Slowness>);
+
+/// Peers that send one statement at a time, each just before the timeout.
+#[derive(Default)]
+struct Slowness {
+    peers: BTreeSet<CustodianId>,
+    /// They repeat the statements of a chain for ever.
+    is_endless: bool,
+}
+
+const SLOW_ANSWER: Duration = Duration::from_millis(700);
 
 impl TrustDirectory for ScriptedPeers {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
@@ -33,6 +43,7 @@ impl TrustDirectory for ScriptedPeers {
     ) -> BoxFuture<'_, Result<Vec<u8>, String>> {
         let reports = self.0.read().unwrap();
         let mut reports = reports.iter().filter(|(id, ..)| id == peer);
+        let (slow, mut delay) = (self.1.read().unwrap(), Duration::ZERO);
         let reply = match codec::decode("request", 1, &body).unwrap() {
             ExchangeRequest::Changed { since } => {
                 let tips = reports.map(|(_, tip, _)| *tip);
@@ -41,11 +52,22 @@ impl TrustDirectory for ScriptedPeers {
             ExchangeRequest::Statements { chain, from } => {
                 let newest = reports.rfind(|(_, tip, _)| tip.chain == chain);
                 let all = newest.into_iter().flat_map(|(.., statements)| statements);
-                ExchangeReply::Statements(all.skip(from as usize).cloned().collect())
+                ExchangeReply::Statements(if slow.peers.contains(peer) {
+                    delay = SLOW_ANSWER;
+                    let count = if slow.is_endless { usize::MAX } else { all.clone().count() };
+                    all.cycle().take(count).skip(from as usize).take(1).cloned().collect()
+                } else {
+                    all.skip(from as usize).cloned().collect()
+                })
             }
             _ => ExchangeReply::Busy("not now".into()),
         };
-        Box::pin(async move { Ok(codec::encode(1, &reply)) })
+        Box::pin(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(codec::encode(1, &reply))
+        })
     }
 }
 
@@ -70,15 +92,21 @@ impl Scene {
         Self { ch, peers }
     }
 
-    /// Lets `peer` report a chain, and waits until the custodian has compared it.
-    async fn report(&self, peer: &str, kind: Kind, statements: &[&Envelope]) {
+    /// Lets `peer` report a chain. Returns the report's position.
+    fn announce(&self, peer: &str, kind: Kind, statements: &[&Envelope]) -> u64 {
         let (peer, last) = (custodian_id(peer), statements.last().unwrap());
         let (position, digest) = (position_of(kind, last).unwrap(), last.hash());
         let (chain, number, hash) = (position.chain, position.number, StatementHash(digest));
         let entry = self.peers.0.read().unwrap().len() as u64;
         let tip = ChainTip { chain, number, hash, entry, time_ms: T0, forked: false, digest };
         let statements = statements.iter().copied().cloned().collect();
-        self.peers.0.write().unwrap().push((peer.clone(), tip, statements));
+        self.peers.0.write().unwrap().push((peer, tip, statements));
+        entry
+    }
+
+    /// Lets `peer` report a chain, and waits until the custodian has compared it.
+    async fn report(&self, peer: &str, kind: Kind, statements: &[&Envelope]) {
+        let (entry, peer) = (self.announce(peer, kind, statements), custodian_id(peer));
         let exchange = &self.ch.c.0.exchange;
         exchange.wanted.raise();
         self.ch.bench.until(|| exchange.compared_to.borrow().get(&peer) > Some(&entry)).await;
@@ -106,6 +134,50 @@ fn join(account: AccountId, device: u8, number: u64, after: &Envelope) -> Envelo
         change: ChatChange::Join { invite: None, from_epoch: 0 },
     };
     signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[device])
+}
+
+#[tokio::test]
+async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
+    let (s, genesis, account) = (Scene::start().await, chat_of(1), account_of(1));
+    *s.peers.1.write().unwrap() = Slowness { peers: [custodian_id("is")].into(), is_endless: true };
+    s.announce("is", Kind::Account, &[&founded(2), &founded(1)]);
+    s.peers.0.write().unwrap()[0].1.digest = [9; 32];
+    s.announce("br", Kind::Chat, &[&genesis, &added(2)]);
+    s.ch.c.0.exchange.wanted.raise();
+    let has_learnt = || {
+        assert!(!s.ch.c.0.exchange.behind.lock().contains(&ChainId::Account(account)));
+        s.tip() == (1, false)
+    };
+    s.ch.bench.until(has_learnt).await;
+
+    s.ch.bench.elect(1).await;
+    assert!(s.ch.c.require_current([chat()], Some(account)).is_ok());
+    let compared_to = s.ch.c.0.exchange.compared_to.borrow()[&custodian_id("is")];
+    assert_eq!(compared_to, 0, "its report is still unfinished");
+}
+
+#[tokio::test]
+async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_them() {
+    let (s, genesis, first) = (Scene::start().await, chat_of(1), added(2));
+    let second = of_chat(&genesis, &first, 2, adds(3, 0));
+    s.peers.1.write().unwrap().peers = ["br", "is"].map(custodian_id).into();
+    // Fetching this account takes more than one budget, so the chat has to wait for its turn.
+    let account = founded(4);
+    let round = s.ch.c.0.exchange.unfinished.lock().await;
+    for peer in ["br", "is"] {
+        s.announce(peer, Kind::Account, &[&founded(1), &founded(2), &account]);
+        s.announce(peer, Kind::Chat, &[&genesis, &first, &second]);
+    }
+    drop(round);
+    let mut rounds = s.ch.c.0.exchange.compared_to.subscribe();
+    rounds.changed().await.unwrap();
+    assert_eq!((s.tip(), s.is_behind()), ((0, false), true));
+    while !rounds.borrow_and_update().values().all(|end| *end > 1) {
+        s.ch.c.0.exchange.wanted.raise();
+        rounds.changed().await.unwrap();
+    }
+    assert_eq!((s.tip(), s.is_behind()), ((2, false), false));
+    assert!(s.ch.head(ChainId::Account(account_id(&account))).is_some());
 }
 
 #[tokio::test]

@@ -1,0 +1,115 @@
+//! Limits the time that each peer can cost a round of the exchange.
+//!
+//! A peer whose budget is spent is *skipped*: it is not asked, and its remaining tips wait for the
+//! next round. Budgets are kept by peer and cause, so that one peer's reports cannot use up the
+//! time for another's.
+
+use super::exchange::{ExchangeReply, ExchangeRequest, PAYLOADS_BYTES_MAX};
+use crate::custodian::Custodian;
+use crate::task_state::{Cause, PeerBudgets, SavedPages};
+use crate::trust::PeerCustodian;
+use quorate_authz::chain::ChainId;
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::{CustodianId, codec};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const BUDGET: Duration = Duration::from_secs(2);
+/// How long the pages of an interrupted comparison are used after the last one arrived.
+const SAVED_FOR: Duration = Duration::from_secs(60);
+
+impl PeerBudgets {
+    pub(super) fn begin_round(&mut self) {
+        self.spent.clear();
+        self.saved.retain(|_, saved| saved.is_interrupted && saved.at.elapsed() < SAVED_FOR);
+    }
+
+    pub(super) fn begin_chain(&mut self, reporters: impl Iterator<Item = CustodianId>) {
+        self.turn = Default::default();
+        self.turn.reporters = reporters.collect();
+    }
+
+    /// Charges the time for processing statements to their senders. Returns the skipped peers.
+    pub(super) fn end_chain(&mut self, chain: ChainId, took: Duration) -> BTreeSet<CustodianId> {
+        let own_time = took.saturating_sub(self.turn.waited);
+        let all_bytes: usize = self.turn.bytes.values().sum();
+        for (peer, bytes) in std::mem::take(&mut self.turn.bytes) {
+            *self.spent_on(&peer, chain) += own_time.mul_f64(bytes as f64 / all_bytes as f64);
+        }
+        let skipped = std::mem::take(&mut self.turn.skipped);
+        self.saved.retain(|peer, saved| {
+            saved.is_interrupted |= skipped.contains(peer);
+            saved.chain != chain || (saved.is_interrupted && !skipped.is_empty())
+        });
+        skipped
+    }
+
+    /// Returns whether a question to `peer` about the current chain was cut short or left out.
+    pub(super) fn is_skipped(&self, peer: &CustodianId) -> bool {
+        self.turn.skipped.contains(peer)
+    }
+
+    fn spent_on(&mut self, peer: &CustodianId, chain: ChainId) -> &mut Duration {
+        let key = |reporter: &CustodianId| (peer.clone(), Cause::Report(reporter.clone()));
+        let reporters = &self.turn.reporters;
+        let least_spent = || reporters.iter().map(key).min_by_key(|key| self.spent.get(key));
+        let key = reporters.get(peer).map(key).or_else(least_spent);
+        let recheck =
+            || (peer.clone(), Cause::Recheck { of_chat: matches!(chain, ChainId::Chat(_)) });
+        self.spent.entry(key.unwrap_or_else(recheck)).or_default()
+    }
+
+    fn save(&mut self, peer: &CustodianId, (chain, from): (ChainId, u64), page: &[Envelope]) {
+        let (bytes, at) = (codec::encode(0, &page).len(), Instant::now());
+        *self.turn.bytes.entry(peer.clone()).or_default() += bytes;
+        let empty =
+            SavedPages { chain, pages: Default::default(), bytes: 0, at, is_interrupted: false };
+        let saved = self.saved.entry(peer.clone()).or_insert(empty);
+        if saved.chain == chain && saved.bytes < PAYLOADS_BYTES_MAX {
+            saved.pages.insert(from, page.to_vec());
+            (saved.bytes, saved.at) = (saved.bytes + bytes, at);
+        }
+    }
+}
+
+impl Custodian {
+    /// Fetches a page of statements within the peer's budget. It is empty if there is no answer.
+    ///
+    /// The pages of an interrupted comparison are saved, so that a long chain ends some time.
+    pub(super) async fn fetch_page(
+        &self,
+        peer: &PeerCustodian,
+        chain: ChainId,
+        from: u64,
+    ) -> Vec<Envelope> {
+        let (exchange, id, began) = (&self.0.exchange, &peer.id, Instant::now());
+        let left = {
+            let mut budgets = exchange.budgets.lock();
+            let saved = budgets.saved.get(id).filter(|saved| saved.chain == chain);
+            if let Some(page) = saved.and_then(|saved| saved.pages.get(&from)) {
+                return page.clone();
+            }
+            BUDGET.saturating_sub(*budgets.spent_on(id, chain))
+        };
+        let mut leader = exchange.at.lock().get(id).and_then(|(_, leader)| *leader);
+        let request = ExchangeRequest::Statements { chain, from };
+        let reply = match left.is_zero() {
+            true => None,
+            false => timeout(left, self.ask_leader(peer, &mut leader, &request)).await.ok(),
+        };
+        exchange.at.lock().entry(id.clone()).or_default().1 = leader;
+        let mut budgets = exchange.budgets.lock();
+        *budgets.spent_on(id, chain) += began.elapsed();
+        budgets.turn.waited += began.elapsed();
+        match reply {
+            Some(Some(ExchangeReply::Statements(page))) if !page.is_empty() => {
+                budgets.save(id, (chain, from), &page);
+                return page;
+            }
+            Some(_) => {}
+            None => _ = budgets.turn.skipped.insert(id.clone()),
+        }
+        Vec::new()
+    }
+}
