@@ -25,6 +25,7 @@ use quorate_core::version::Build;
 use quorate_net::config::{Config, RaftOptions, StoreKind};
 use quorate_net::peer::{Allow, CallError, PeerClient, PeerServer, ServiceError, services};
 use quorate_net::pki::Descriptor;
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -77,6 +78,8 @@ pub struct ClusterOptions {
     pub ended: Fatal,
     /// Called when another process keeps running as this node.
     pub duplicate: Fatal,
+    /// The node's workers, to which the cluster adds its own.
+    pub workers: Workers,
     /// Tests set this to false to skip the rollback check at start.
     #[cfg(debug_assertions)]
     pub asks: bool,
@@ -95,6 +98,7 @@ impl ClusterOptions {
             data_dir: durable.then(|| config.data_dir.clone()),
             ended: Fatal::consensus(),
             duplicate: Fatal::duplicate(),
+            workers: Workers::new(CancellationToken::new()),
             #[cfg(debug_assertions)]
             asks: true,
         }
@@ -144,6 +148,41 @@ pub(super) struct ClusterState {
     pub(super) groups: Groups,
     recovered: Option<Recovered>,
     stop: CancellationToken,
+}
+
+/// Keeps disks, addresses, metrics and the spread of leaders up to date.
+struct Maintenance {
+    cluster: WeakCluster,
+    leader_since: BTreeMap<GroupId, Instant>,
+    members: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    warned: Vec<String>,
+}
+
+impl Worker for Maintenance {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let Self { cluster, leader_since, members, warned } = self;
+        let Some(cluster) = cluster.upgrade() else { return Ok(Next::Done) };
+        if matches!(cluster.standing(), Standing::RolledBack(_)) {
+            rejoin::exclude(&cluster.0.groups, &cluster.0.router);
+        }
+        let warnings = cluster.warnings();
+        for warning in warnings.iter().filter(|warning| !warned.contains(*warning)) {
+            tracing::error!("{warning}");
+        }
+        *warned = warnings;
+        metrics::gauge!("quorate_feature_level").set(cluster.feature_level());
+        metrics::gauge!("quorate_feature_level_max").set(Build::current().level_max);
+        cluster.maintain_disk().await;
+        for group in cluster.groups() {
+            rejoin::broadcast_acknowledged(&group, &cluster.0.router);
+            let status = group.status();
+            publish_metrics(&cluster.0.options.name, &status, group.rolled_back().len());
+            cluster.update_addresses(&status);
+            cluster.note_removals(&group, members);
+            cluster.spread(&group, &status, leader_since).await;
+        }
+        Ok(Next::After(MAINTAIN_EVERY))
+    }
 }
 
 impl Drop for ClusterState {
@@ -238,7 +277,8 @@ impl Cluster {
             running.write().insert(id, Arc::new(member));
         }
         let recovered = options.data_dir.as_deref().and_then(recover::note);
-        let stop = CancellationToken::new();
+        let workers = options.workers.scope("");
+        let stop = workers.stop_token();
         let cluster = Self(Arc::new(ClusterState {
             options,
             router,
@@ -256,11 +296,17 @@ impl Cluster {
             options.duplicate.clone(),
         ));
         cluster.initialise();
-        cluster.maintain();
+        let maintenance = Maintenance {
+            cluster: cluster.downgrade(),
+            leader_since: BTreeMap::new(),
+            members: BTreeMap::new(),
+            warned: Vec::new(),
+        };
+        workers.add("maintain-cluster").start_after(MAINTAIN_EVERY).spawn(maintenance);
         cluster.watch();
         for group in cluster.groups() {
             let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
-            cluster.spawn(super::group::finish_voter_changes(group.clone()));
+            super::group::finish_voter_changes(&group, &workers);
             cluster.spawn(partition::watch(group, router, options));
         }
         Ok(cluster)
@@ -380,39 +426,6 @@ impl Cluster {
             let first = ids[group.id() as usize % ids.len()] == self.node();
             self.spawn(async move { form(&group, &nodes, &router, first).await });
         }
-    }
-
-    fn maintain(&self) {
-        let weak = Arc::downgrade(&self.0);
-        self.spawn(async move {
-            let mut leader_since: BTreeMap<GroupId, Instant> = BTreeMap::new();
-            let mut members: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
-            let mut warned = Vec::new();
-            loop {
-                tokio::time::sleep(MAINTAIN_EVERY).await;
-                let Some(inner) = weak.upgrade() else { return };
-                let cluster = Cluster(inner);
-                if matches!(cluster.standing(), Standing::RolledBack(_)) {
-                    rejoin::exclude(&cluster.0.groups, &cluster.0.router);
-                }
-                let warnings = cluster.warnings();
-                for warning in warnings.iter().filter(|warning| !warned.contains(*warning)) {
-                    tracing::error!("{warning}");
-                }
-                warned = warnings;
-                metrics::gauge!("quorate_feature_level").set(cluster.feature_level());
-                metrics::gauge!("quorate_feature_level_max").set(Build::current().level_max);
-                cluster.maintain_disk().await;
-                for group in cluster.groups() {
-                    rejoin::broadcast_acknowledged(&group, &cluster.0.router);
-                    let status = group.status();
-                    publish_metrics(&cluster.0.options.name, &status, group.rolled_back().len());
-                    cluster.update_addresses(&status);
-                    cluster.note_removals(&group, &mut members);
-                    cluster.spread(&group, &status, &mut leader_since).await;
-                }
-            }
-        });
     }
 
     /// Keeps the logs short, and gives up all leaderships if only this node is out of space.

@@ -57,6 +57,7 @@ async fn node(
     let machine = Arc::new(machine(&ch.descriptor).unwrap());
     let group = storage.group(GROUP, machine).unwrap();
     let options = ClusterOptions {
+        workers: quorate_net::workers::Workers::new(Default::default()),
         name: "ch".into(),
         node: n,
         nodes: all.clone(),

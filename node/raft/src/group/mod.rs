@@ -17,7 +17,7 @@ use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::{BasicNode, ChangeMembers, Raft};
 use quorate_core::types::kv::{KvError, KvRead, Position};
 use quorate_core::types::{NodeId, Outcome};
-use quorate_net::workers::ChangeSignals;
+use quorate_net::workers::{ChangeSignals, Next, Step, WorkResult, Worker, Workers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -454,30 +454,38 @@ impl Group {
 /// Completes changes of voters whose caller or leader stopped between their two log entries.
 ///
 /// Until then, the group needs a majority of both the old and the new voters.
-pub(super) async fn finish_voter_changes(group: Group) {
-    const CHECK_EVERY: Duration = Duration::from_secs(5);
-    let mut previous = Vec::new();
-    loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+pub(super) fn finish_voter_changes(group: &Group, workers: &Workers) {
+    let finisher = VoterChanges { group: group.clone(), previous: Vec::new() };
+    workers.scope(&format!("group-{}", group.id())).add("finish-voter-change").spawn(finisher);
+}
+
+struct VoterChanges {
+    group: Group,
+    /// The sets of voters at the last step.
+    previous: Vec<BTreeSet<NodeId>>,
+}
+
+impl Worker for VoterChanges {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        const CHECK_EVERY: Duration = Duration::from_secs(5);
+        let Self { group, previous } = self;
         let configs: Vec<BTreeSet<NodeId>> = {
             let receiver = group.raft().metrics();
             let metrics = receiver.borrow_watched();
             metrics.membership_config.membership().get_joint_config().to_vec()
         };
-        let is_stalled = configs.len() > 1 && configs == previous && group.is_leader();
+        let is_stalled = configs.len() > 1 && configs == *previous && group.is_leader();
         let stays = configs.last().is_some_and(|voters| voters.contains(&group.node()));
-        previous = configs;
-        let id = group.id();
+        *previous = configs;
         if is_stalled && stays {
-            tracing::warn!(group = id, "finishing an interrupted change of voters");
+            tracing::warn!(group = group.id(), "finishing an interrupted change of voters");
             // An empty change leads to the newer set of voters.
             let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
-            if let Err(error) = group.raft().change_membership(nobody, false).await {
-                tracing::warn!(group = id, "cannot finish the change of voters: {error}");
-            }
+            group.raft().change_membership(nobody, false).await?;
         } else if is_stalled {
-            tracing::warn!(group = id, "this node is half removed; repeat `cluster remove-node`");
+            return Err("this node is half removed; repeat `cluster remove-node`".into());
         }
+        Ok(Next::After(CHECK_EVERY))
     }
 }
 

@@ -149,6 +149,7 @@ impl World {
             .map(|g| (g, storage.group(g, Arc::new(ClusterCounter)).unwrap()))
             .collect();
         let options = ClusterOptions {
+            workers: quorate_net::workers::Workers::new(Default::default()),
             name: "ch".into(),
             node: id,
             nodes,

@@ -140,15 +140,15 @@ impl Node {
         for id in 0..config.groups() {
             groups.push((id, storage.group(id, machine.clone())?));
         }
+        let stop = CancellationToken::new();
+        let workers = Workers::new(stop.clone());
         let cluster = Cluster::start(
-            ClusterOptions::of(&config, trust.own()),
+            ClusterOptions { workers: workers.clone(), ..ClusterOptions::of(&config, trust.own()) },
             groups,
             client.clone(),
             &server,
         )
         .await?;
-        let stop = CancellationToken::new();
-        let workers = Workers::new(stop.clone());
         let role = match config.role {
             ClusterRole::Custodian => Role::Custodian(Custodian::open(
                 &config,

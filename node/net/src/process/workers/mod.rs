@@ -99,6 +99,12 @@ pub struct Workers {
     running: Vec<watch::Sender<()>>,
 }
 
+impl std::fmt::Debug for Workers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Workers({})", self.suffix)
+    }
+}
+
 impl Workers {
     /// Makes an empty set, whose workers run until `stop` is cancelled.
     pub fn new(stop: CancellationToken) -> Self {
