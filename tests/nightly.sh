@@ -16,7 +16,7 @@
 #   chaos         fourteen runs of up to five minutes with mixed faults
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
-#   package       the release programs and their size limit
+#   package       the release programs
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source .ci/common.sh
