@@ -92,7 +92,7 @@ impl Custodian {
         };
         let page = |from| self.fetch_page(other, ChainId::Chat(chat), from);
         // Each statement has the hash of the one before, so the common ones are a prefix.
-        let (mut common, mut from) = (0, tip.number.min(head.head.number + 1));
+        let (mut common, mut from) = (0, tip.number.min(head.head.number.saturating_add(1)));
         let mut next = from.saturating_sub(1);
         while common < next {
             let Some(theirs) = page(next).await.first().map(Envelope::hash) else {

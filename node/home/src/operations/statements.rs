@@ -377,9 +377,9 @@ async fn submit_to(
     let mut from = None;
     while let Err(why) = &reply
         && why.code == BEHIND
-        && from < Some(why.have.map_or(0, |have| have + 1))
+        && let Some(next) = why.have.map_or(Some(0), |have| have.checked_add(1))
+        && from < Some(next)
     {
-        let next = why.have.map_or(0, |have| have + 1);
         from = Some(next);
         let missing = cx.shard(chat).view(|kv| read::statements(kv, chat, next));
         for missing in missing.unwrap_or_default() {

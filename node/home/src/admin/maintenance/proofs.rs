@@ -113,7 +113,7 @@ pub fn log_status(cx: &Context, custodian: &CustodianId) -> Option<LogStatus> {
     Some(LogStatus {
         size: checkpoint.size,
         root: hex::encode(checkpoint.root),
-        cosigned_ms: cosigned.iter().filter_map(|s| s.time_s).max()? * 1_000,
+        cosigned_ms: cosigned.iter().filter_map(|s| s.time_s).max()?.saturating_mul(1_000),
     })
 }
 
