@@ -177,20 +177,29 @@ async fn a_crowd_shares_its_commits() {
     bench.start(1);
     bench.elect(1).await;
     let c = bench.node(1);
-    let home = Arc::new(Home::meet(&c).await);
+    let home = Home::meet(&c).await;
     let keys: Vec<u8> = (0..100).collect();
     stored(&c, home.store(&keys, None)).await;
     let (size, before) = (bench.log_size(), bench.shared.proposals.load(Ordering::SeqCst));
-    let many = (0..100u8).map(|n| {
-        let (c, home) = (c.clone(), home.clone());
-        tokio::spawn(async move { released(&c, &home, n, &[n]).await })
+    let many = keys.iter().map(|&n| {
+        let (c, ask) = (c.clone(), CustodianRequest::Release(home.release(n, &[n])));
+        tokio::spawn(async move { c.answer(&home_node(), ask).await })
     });
-    for r in futures::future::join_all(many).await {
-        assert_eq!(r.unwrap(), [Ok(true)]);
-    }
+    let replies = futures::future::try_join_all(many).await.unwrap();
     assert_eq!(bench.log_size(), size + 100);
     let proposals = bench.shared.proposals.load(Ordering::SeqCst) - before;
     assert!(proposals <= 20, "{proposals} proposals for 100 releases");
+    for (n, reply) in keys.into_iter().zip(replies) {
+        let opened = match reply {
+            CustodianReply::Release(reply) => home.open(&[n], &reply),
+            // On a busy machine, the crowd can outlast a release's deadline. A home then asks again.
+            CustodianReply::Unknown { reason } if reason.contains("too late") => {
+                released(&c, &home, n, &[n]).await
+            }
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(opened, [Ok(true)]);
+    }
 }
 
 /// A node whose vault is lost gets its keys from a peer before it serves; cut
