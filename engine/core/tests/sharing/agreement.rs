@@ -8,7 +8,7 @@ use quorate_core::types::{DataKey, Secret, Share};
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
-fn thresholds() -> impl Strategy<Value = (u8, u8)> {
+pub(crate) fn thresholds() -> impl Strategy<Value = (u8, u8)> {
     (2..=12u8).prop_flat_map(|n| (2..=n, Just(n)))
 }
 

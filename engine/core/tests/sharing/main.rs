@@ -1,4 +1,4 @@
-//! Black-box tests of secret sharing, using a naive implementation, statistics, linear algebra
+//! Black-box tests of secret sharing, using two other implementations, statistics, linear algebra
 //! over every subset, and malicious input.
 #![allow(clippy::unwrap_used)] // Helpers of tests are tests.
 
@@ -7,4 +7,5 @@ mod distribution;
 mod hostile;
 mod resharing;
 mod secrecy;
+mod shamir_crate;
 mod support;
