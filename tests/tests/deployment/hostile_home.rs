@@ -33,7 +33,6 @@ use quorate_net::peer::{CallError, services};
 use quorate_net::pki::{CertSource, tls};
 use quorate_protocol::peer::*;
 use rustls_pki_types::ServerName;
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use taken::{
@@ -43,10 +42,50 @@ use taken::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 
-#[test]
-fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
+/// Alice's chat, whose epochs 0 and 1 each have a share at ch. Mallory is not a member.
+struct Scene<'a> {
+    h: Hostile<'a>,
+    ch: Dealt,
+    alice: Person,
+    mallory: Person,
+    genesis: Envelope,
+    chat: ChatId,
+    first: KeyId,
+    second: KeyId,
+    /// A valid grant from alice's device, for epoch 0.
+    good: String,
+}
+
+impl<'a> Scene<'a> {
+    fn new(world: &'a World) -> Self {
+        let h = Hostile::new(world);
+        let (alice, mallory) = (h.enrolled(), h.enrolled());
+        let genesis = h.chat(&alice);
+        let chat = chat_id(&genesis);
+        let ch = Dealt::meet(&h, "ch");
+        let (first, second) = (KeyId(draw()), KeyId(draw()));
+        let stored = ch.store(&h, chat, &[(first, 0, share(&first)), (second, 1, share(&second))]);
+        assert_eq!(stored, [StoreOutcome::Stored; 2]);
+        let good = h.grant(&alice, h.claims(&alice, chat));
+        Self { h, ch, alice, mallory, genesis, chat, first, second, good }
+    }
+
+    fn assert_valid_grant_works(&self) {
+        let opened = self.ch.release(&self.h, &self.good, self.chat, self.first).unwrap();
+        assert_eq!(opened.expose(), share(&self.first).expose());
+    }
+}
+
+/// Runs `attack` on a new deployment, and returns how many entries of ch's log it has checked.
+fn withstands(attack: fn(&Scene<'_>)) -> usize {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
-    let noted = attack(&world);
+    let noted = {
+        let scene = Scene::new(&world);
+        scene.assert_valid_grant_works();
+        attack(&scene);
+        scene.assert_valid_grant_works();
+        scene.h.noted()
+    };
     // Each refusal was logged with its reason before the response was sent.
     let ch = node("ch", 1);
     world.d.stop(&ch).unwrap();
@@ -59,46 +98,67 @@ fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
             assert_eq!(stands, outcome.as_str(), "entry {index}");
         }
     });
-    assert!(noted.len() > 20, "{noted:?}");
+    noted.len()
 }
 
-/// Runs all attacks and returns the entries expected in ch's log.
-fn attack(world: &World) -> BTreeMap<u64, String> {
-    let h = Hostile::new(world);
-    past_the_home(&h);
-    let alice = h.enrolled();
-    let mallory = h.enrolled();
-    let genesis = h.chat(&alice);
-    let chat = chat_id(&genesis);
-    let ch = Dealt::meet(&h, "ch");
-    let (first, second) = (KeyId(draw()), KeyId(draw()));
-    let stored = ch.store(&h, chat, &[(first, 0, share(&first)), (second, 1, share(&second))]);
-    assert_eq!(stored, [StoreOutcome::Stored; 2]);
+#[test]
+fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
+    assert!(withstands(grants) > 12);
+}
 
-    // Control: a valid grant from alice's device.
-    let good = h.grant(&alice, h.claims(&alice, chat));
-    let opened = ch.release(&h, &good, chat, first).unwrap();
-    assert_eq!(opened.expose(), share(&first).expose());
+#[test]
+fn a_hostile_home_gets_what_a_deletion_names_and_nothing_else() {
+    assert!(withstands(mandates::attack) > 11);
+}
 
-    grants(&h, &ch, (&alice, &mallory), chat, (first, second));
-    repeated(&h, &ch, &good, chat, (first, second));
-    clocks(&h, &ch, &alice, chat, first);
-    statements(&h, &ch, (&alice, &mallory), &genesis, first);
-    mandates::attack(&h, &ch, (&alice, &mallory), chat, (first, second));
-    stores(&h, &ch, chat, first);
-    service_tokens(&h, &alice, chat);
-    large_and_forbidden(&h, &ch, &good, chat);
-    withheld_revocation(&h);
-    forked_chain(&h, (&alice, &mallory));
+#[test]
+fn a_hostile_home_cannot_act_as_an_identity_authority() {
+    withstands(past_the_home);
+}
 
-    // Control: the valid grant still works after the attacks.
-    let opened = ch.release(&h, &good, chat, first).unwrap();
-    assert_eq!(opened.expose(), share(&first).expose());
-    h.noted()
+#[test]
+fn a_replayed_release_cannot_be_changed_and_stops_at_a_freeze() {
+    withstands(repeated);
+}
+
+#[test]
+fn a_hostile_home_cannot_choose_the_time() {
+    withstands(clocks);
+}
+
+#[test]
+fn a_hostile_home_cannot_invent_a_member_or_a_device() {
+    withstands(statements);
+}
+
+#[test]
+fn a_hostile_home_cannot_replace_or_abandon_a_released_share() {
+    withstands(stores);
+}
+
+#[test]
+fn a_service_token_releases_no_share() {
+    withstands(service_tokens);
+}
+
+#[test]
+fn custodians_refuse_a_homes_oversized_and_forbidden_requests() {
+    withstands(large_and_forbidden);
+}
+
+#[test]
+fn a_revocation_that_the_home_withholds_reaches_other_custodians() {
+    withstands(withheld_revocation);
+}
+
+#[test]
+fn a_chat_that_the_home_forks_releases_nothing() {
+    withstands(forked_chain);
 }
 
 /// Authorities contact custodians directly, on a plane that rejects the home.
-fn past_the_home(h: &Hostile<'_>) {
+fn past_the_home(scene: &Scene<'_>) {
+    let h = &scene.h;
     let person = h.person();
     let registry = h.world.d.node(&node("ch", 1)).registry.unwrap();
     let body = serde_json::to_string(&person.genesis).unwrap();
@@ -133,13 +193,8 @@ fn past_the_home(h: &Hostile<'_>) {
     assert!(told.unwrap().contains(&person.account.to_string()));
 }
 
-fn grants(
-    h: &Hostile<'_>,
-    ch: &Dealt,
-    (alice, mallory): (&Person, &Person),
-    chat: ChatId,
-    (first, second): (KeyId, KeyId),
-) {
+fn grants(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref alice, ref mallory, chat, first, second, .. } = scene;
     // A request without a grant is refused before it is proposed.
     let lease = RecipientKey::generate(&mut rand::rng());
     for none in [String::new(), "a".repeat(GRANT_BYTES_MAX + 1)] {
@@ -233,13 +288,8 @@ fn grants(
 }
 
 /// Replays a request with other content, with another grant, and after a freeze.
-fn repeated(
-    h: &Hostile<'_>,
-    ch: &Dealt,
-    good: &str,
-    chat: ChatId,
-    (first, second): (KeyId, KeyId),
-) {
+fn repeated(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref good, chat, first, second, .. } = scene;
     let lease = RecipientKey::generate(&mut rand::rng());
     let request = ch.request(h, &lease, good, &[(chat, first)]);
     ch.released(h, &lease, &request).unwrap();
@@ -268,7 +318,8 @@ fn repeated(
 }
 
 /// Custodians recognise and refuse service tokens minted in a member's name.
-fn service_tokens(h: &Hostile<'_>, alice: &Person, chat: ChatId) {
+fn service_tokens(scene: &Scene<'_>) {
+    let &Scene { ref h, ref alice, chat, .. } = scene;
     let now_s = now_ms() / 1000;
     let claims = ServiceClaims {
         account: alice.account,
@@ -302,7 +353,8 @@ fn service_tokens(h: &Hostile<'_>, alice: &Person, chat: ChatId) {
 }
 
 /// Custodians use the log entry's time, not dates chosen by the home.
-fn clocks(h: &Hostile<'_>, ch: &Dealt, alice: &Person, chat: ChatId, first: KeyId) {
+fn clocks(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref alice, chat, first, .. } = scene;
     const DAY_S: u64 = 24 * 60 * 60;
     for (ahead, why) in [(true, GrantRefusal::NotYetValid), (false, GrantRefusal::Expired)] {
         let mut claims = h.claims(alice, chat);
@@ -321,14 +373,8 @@ fn clocks(h: &Hostile<'_>, ch: &Dealt, alice: &Person, chat: ChatId, first: KeyI
     h.chat_statement("ch", &genesis).unwrap();
 }
 
-fn statements(
-    h: &Hostile<'_>,
-    ch: &Dealt,
-    (alice, mallory): (&Person, &Person),
-    genesis: &Envelope,
-    first: KeyId,
-) {
-    let chat = chat_id(genesis);
+fn statements(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref alice, ref mallory, ref genesis, chat, first, .. } = scene;
     // Membership that mallory signed for herself, and one in alice's name.
     let own = h.adds(genesis, mallory, &mallory.device, mallory.account);
     let told = h.chat_statement("ch", &own).unwrap_err();
@@ -371,7 +417,8 @@ fn statements(
     assert!(h.world.metric(&node("ch", 1), refused) >= 6.0);
 }
 
-fn stores(h: &Hostile<'_>, ch: &Dealt, chat: ChatId, first: KeyId) {
+fn stores(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, chat, first, .. } = scene;
     let other = || Share(Secret::take(&mut [0xee; 32]));
     // Try to overwrite the share, move it to another chat or epoch, and store it again.
     assert_eq!(ch.store(h, chat, &[(first, 0, other())]), [StoreOutcome::Conflict]);
@@ -390,7 +437,8 @@ fn stores(h: &Hostile<'_>, ch: &Dealt, chat: ChatId, first: KeyId) {
     assert_eq!(reply, CustodianReply::Abandon(vec![AbandonOutcome::Refused]));
 }
 
-fn large_and_forbidden(h: &Hostile<'_>, ch: &Dealt, good: &str, chat: ChatId) {
+fn large_and_forbidden(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref good, chat, .. } = scene;
     let lease = RecipientKey::generate(&mut rand::rng());
     let many: Vec<_> = (0..=KEYS_PER_REQUEST_MAX).map(|_| (chat, KeyId(draw()))).collect();
     let reply = ch.ask(h, &ch.request(h, &lease, good, &many));
@@ -428,7 +476,8 @@ fn large_and_forbidden(h: &Hostile<'_>, ch: &Dealt, good: &str, chat: ChatId) {
 }
 
 /// The home submits a revocation to one custodian and withholds it from the others.
-fn withheld_revocation(h: &Hostile<'_>) {
+fn withheld_revocation(scene: &Scene<'_>) {
+    let h = &scene.h;
     let carol = h.enrolled();
     let chat = chat_id(&h.chat(&carol));
     let sg = Dealt::meet(h, "sg");
@@ -457,7 +506,8 @@ fn withheld_revocation(h: &Hostile<'_>) {
 }
 
 /// The home submits different statements with one number to different custodians.
-fn forked_chain(h: &Hostile<'_>, (alice, mallory): (&Person, &Person)) {
+fn forked_chain(scene: &Scene<'_>) {
+    let Scene { h, alice, mallory, .. } = scene;
     let genesis = h.chat(alice);
     let chat = chat_id(&genesis);
     let ch = Dealt::meet(h, "ch");

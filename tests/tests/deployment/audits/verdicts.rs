@@ -266,22 +266,22 @@ pub(super) fn assert_private(path: &Path) {
         .for_each(|entry| assert_private(&entry.unwrap().path()));
 }
 
+const NO_SG: &str = "sg is part of the policy, and its log is not here";
+
+/// Audits a second time, so that there is a history, and exports a bundle beside `kept`.
+fn export_bundle(world: &World, kept: &Path) -> PathBuf {
+    clean(world, kept);
+    let [key, bundle] = ["auditor.key", "bundle"].map(|name| kept.with_file_name(name));
+    let (key, keep, out) = (text(&key), text(kept), text(&bundle));
+    world.quorate_ok(&["audit", "export", "--key", key, "--keep", keep, "--out", out]);
+    bundle
+}
+
 #[test]
-fn missing_inputs_and_wrong_dates_are_never_clean_and_blame_nobody() {
-    const NO_SG: &str = "sg is part of the policy, and its log is not here";
-    let (mut world, kept) = audited_world();
-    clean(&world, &kept);
-    let [key, bundle, signed] = ["auditor.key", "bundle", "signed"].map(|n| kept.with_file_name(n));
-    world.quorate_ok(&[
-        "audit",
-        "export",
-        "--key",
-        text(&key),
-        "--keep",
-        text(&kept),
-        "--out",
-        text(&bundle),
-    ]);
+fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
+    let (world, kept) = audited_world();
+    let bundle = export_bundle(&world, &kept);
+    let [key, signed] = ["auditor.key", "signed"].map(|name| kept.with_file_name(name));
     assert_private(&kept);
     assert_private(&bundle);
     let control = value(verify_edited(&world, &bundle, |_| {}), 0);
@@ -329,6 +329,13 @@ fn missing_inputs_and_wrong_dates_are_never_clean_and_blame_nobody() {
         });
     });
     could_not_tell(without_sg, "logs", NO_SG);
+}
+
+#[test]
+fn an_audit_with_a_wrong_date_is_never_clean_and_blames_nobody() {
+    let (world, kept) = audited_world();
+    let (bundle, key) = (export_bundle(&world, &kept), kept.with_file_name("auditor.key"));
+    let control = value(verify_edited(&world, &bundle, |_| {}), 0);
     let later = control["about"]["made_ms"].as_u64().unwrap() + 60 * DAY_MS;
     let redated =
         verify_edited(&world, &bundle, |f| edit_about(f, |about| about["made_ms"] = later.into()));
@@ -341,7 +348,11 @@ fn missing_inputs_and_wrong_dates_are_never_clean_and_blame_nobody() {
     if let Some(ran) = with_clock(&world, "+3h", &args) {
         could_not_tell(ran, "date", "your clock differs from the custodians' by 3 hours");
     }
+}
 
+#[test]
+fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
+    let (mut world, kept) = audited_world();
     let trust = copy_of(&kept.join("descriptors"), "trust");
     fs::remove_file(trust.join("sg.json")).unwrap();
     let other = copy_of(&kept, "other");

@@ -14,6 +14,9 @@ fn a_busy_client_moves_to_the_leader_and_survives_its_crash() {
     topology.options.shards = None;
     let mut w = World::start(&topology);
     w.chat("first");
+    let view = w.quorate_ok(&["--json", "cluster", "show", HOME]);
+    let view: serde_json::Value = serde_json::from_str(&view).unwrap();
+    assert_eq!(view["groups"].as_array().unwrap().len(), 1, "the default is one shard");
     let all = w.d.layout.client_endpoints();
     let mut endpoints: Vec<_> = all.iter().map(|address| format!("https://{address}")).collect();
     // The leader comes last, so the client starts at a follower.

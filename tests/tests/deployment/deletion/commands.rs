@@ -63,7 +63,8 @@ impl User<'_> {
     }
 }
 
-fn bad_input_deletes_nothing(anna: User<'_>) {
+fn with_bad_input(anna: User<'_>, _: User<'_>) {
+    anna.send("a b c d e f");
     let unknown = "0".repeat(64);
     for (code, line, reason) in [
         (2, "message delete CHAT 0", "profile"),
@@ -85,7 +86,6 @@ fn bad_input_deletes_nothing(anna: User<'_>) {
 
 fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     anna.send("a b c d e f");
-    bad_input_deletes_nothing(anna);
     boris.destroy("message delete CHAT 5");
     anna.exits(5, "message get CHAT 5");
     let again = anna.json("message send CHAT e --key e");
@@ -138,7 +138,9 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
     assert_eq!([admin.history(9), member.history(9)], ["a", "a"]);
 
     // A spammer names the admin's file, to have it deleted with the message.
-    let put = format!("object put CHAT {} --quiet", admin.world.scratch().join("x").display());
+    let path = admin.world.scratch().join("x");
+    std::fs::write(&path, "x").unwrap();
+    let put = format!("object put CHAT {} --quiet", path.display());
     let file = admin.id(&put);
     member.exits(
         0,
@@ -154,17 +156,30 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
     assert_ne!(admin.id(&put), file);
 }
 
-#[test]
-fn messages_objects_and_chats_are_deleted_for_those_that_the_command_names() {
-    let world = World::start(&topology(3, [1; 3], ""));
+/// Runs `scenario` for Anna and Boris, in a chat that Anna makes with the command `create`.
+fn in_new_chat(home_nodes: usize, create: &str, scenario: fn(User<'_>, User<'_>)) {
+    let world = World::start(&topology(home_nodes, [1; 3], ""));
     let [anna, boris] = ["anna", "boris"].map(|name| {
         world.quorate_ok(&["login", "--name", name]);
         User { world: &world, name, chat: "" }
     });
-    let chat = &anna.id("chat create two --with boris");
-    in_a_dialogue(User { chat, ..anna }, User { chat, ..boris });
-    let chat = &anna.id("chat create many");
-    in_a_group(User { chat, ..anna }, User { chat, ..boris });
+    let chat = &anna.id(create);
+    scenario(User { chat, ..anna }, User { chat, ..boris });
+}
+
+#[test]
+fn bad_input_deletes_nothing() {
+    in_new_chat(1, "chat create two --with boris", with_bad_input);
+}
+
+#[test]
+fn in_a_dialogue_either_person_deletes_messages_objects_and_the_chat() {
+    in_new_chat(3, "chat create two --with boris", in_a_dialogue);
+}
+
+#[test]
+fn in_a_group_only_an_admin_deletes_what_others_sent() {
+    in_new_chat(3, "chat create many", in_a_group);
 }
 
 #[test]

@@ -39,71 +39,89 @@ fn change(path: &Path, from: &str, to: &str) {
     std::fs::write(path, text.replacen(from, to, 1)).unwrap();
 }
 
-#[test]
-fn a_node_that_is_set_up_wrongly_says_why_and_does_not_start() {
+/// Lays out a deployment without starting it. Returns the configuration files of ch and the home.
+fn configs() -> (World, PathBuf, PathBuf) {
     let world = World::lay_out(&topology(1, [1; 3], ""));
-    let ch = world.d.node(&node("ch", 1)).clone();
-    let home = world.d.node(&node(HOME, 1)).clone();
-    let good = std::fs::read_to_string(&ch.config).unwrap();
-    let here = ch.config.parent().unwrap();
+    let [ch, home] = ["ch", HOME].map(|cluster| world.d.node(&node(cluster, 1)).config.clone());
+    (world, ch, home)
+}
 
-    change(&ch.config, "[listen]", "[listen]\npeeer = \"127.0.0.1:1\"");
+/// Starts a node whose peer port is in use. It creates its data directory before it ends.
+fn start_on_used_port(world: &World, cluster: &str) {
+    let layout = world.d.node(&node(cluster, 1));
+    let _taken = TcpListener::bind(layout.peer).unwrap();
+    refused(&run_node(&layout.config), FAILED, &[&layout.peer.to_string(), "listen.peer"]);
+}
+
+#[test]
+fn a_node_names_the_line_of_an_unknown_setting() {
+    let (_world, ch, _) = configs();
+    let good = std::fs::read_to_string(&ch).unwrap();
+    change(&ch, "[listen]", "[listen]\npeeer = \"127.0.0.1:1\"");
     let line = good.lines().position(|l| l == "[listen]").unwrap() + 2;
-    let at = format!("line {line}");
-    refused(&run_node(&ch.config), CONFIG, &["peeer", &at, "config.toml"]);
-    std::fs::write(&ch.config, &good).unwrap();
+    refused(&run_node(&ch), CONFIG, &["peeer", &format!("line {line}"), "config.toml"]);
+}
 
-    // The certificate of a node of another cluster.
-    let of_home = home.config.parent().unwrap();
-    let text = good.replacen("node.crt", of_home.join("node.crt").to_str().unwrap(), 1).replacen(
-        "node.key",
-        of_home.join("node.key").to_str().unwrap(),
-        1,
-    );
-    std::fs::write(&ch.config, text).unwrap();
-    refused(&run_node(&ch.config), FAILED, &["home/ae/1", "own certificate"]);
-    std::fs::write(&ch.config, &good).unwrap();
+#[test]
+fn a_node_does_not_start_with_a_certificate_of_another_cluster() {
+    let (_world, ch, home) = configs();
+    for file in ["node.crt", "node.key"] {
+        change(&ch, file, home.with_file_name(file).to_str().unwrap());
+    }
+    refused(&run_node(&ch), FAILED, &["home/ae/1", "own certificate"]);
+}
 
-    let ended = Entity::open(&world.dir().join("ch")).unwrap();
-    let who = source_in(here).identity();
+#[test]
+fn a_node_does_not_start_with_an_expired_certificate() {
+    let (world, ch, _) = configs();
+    let entity = Entity::open(&world.dir().join("ch")).unwrap();
+    let who = own_source(&world, "ch").identity();
     let ago = SystemTime::now() - 48 * HOUR;
-    let ended = ended.authority().danger_issue(&who, &[], ago, HOUR).unwrap();
-    let file = |end: &str| here.join(format!("ended.{end}"));
-    ended.write(&file("crt"), &file("key")).unwrap();
-    change(&ch.config, "node.crt", "ended.crt");
-    change(&ch.config, "node.key", "ended.key");
-    refused(&run_node(&ch.config), FAILED, &["ended.crt", "issue a new one"]);
-    std::fs::write(&ch.config, &good).unwrap();
+    let ended = entity.authority().danger_issue(&who, &[], ago, HOUR).unwrap();
+    ended.write(&ch.with_file_name("ended.crt"), &ch.with_file_name("ended.key")).unwrap();
+    change(&ch, "node.crt", "ended.crt");
+    change(&ch, "node.key", "ended.key");
+    refused(&run_node(&ch), FAILED, &["ended.crt", "issue a new one"]);
+}
 
-    let taken = TcpListener::bind(ch.peer).unwrap();
-    let port = ch.peer.to_string();
-    refused(&run_node(&ch.config), FAILED, &[&port, "listen.peer"]);
-    drop(taken);
+/// The certificate is of the right cluster, and has the number of this node.
+#[test]
+fn a_node_does_not_start_with_an_operators_certificate() {
+    let (_world, ch, _) = configs();
+    change(&ch, "node.crt", "../operator.crt");
+    change(&ch, "node.key", "../operator.key");
+    refused(&run_node(&ch), FAILED, &["operator"]);
+}
 
-    // Another node's data directory, and another number of shards than at the first start.
-    let mut config = Config::load(&home.config).unwrap();
-    let taken = TcpListener::bind(home.peer).unwrap();
-    refused(&run_node(&home.config), FAILED, &["listen.peer"]);
-    drop(taken);
+#[test]
+fn a_node_does_not_start_with_another_number_of_shards() {
+    let (world, _, home) = configs();
+    start_on_used_port(&world, HOME);
+    let mut config = Config::load(&home).unwrap();
     config.home.as_mut().unwrap().shards += 1;
-    std::fs::write(&home.config, config.to_toml()).unwrap();
-    refused(&run_node(&home.config), FAILED, &["belongs to home ae node 1", "shards"]);
-    config.data_dir = here.join("data");
-    std::fs::write(&home.config, config.to_toml()).unwrap();
-    refused(&run_node(&home.config), FAILED, &["belongs to custodian ch node 1"]);
+    std::fs::write(&home, config.to_toml()).unwrap();
+    refused(&run_node(&home), FAILED, &["belongs to home ae node 1", "shards"]);
+}
 
-    let mark = here.join("data/FORMAT");
+#[test]
+fn a_node_does_not_start_with_another_nodes_data() {
+    let (world, ch, home) = configs();
+    start_on_used_port(&world, "ch");
+    let config = Config { data_dir: ch.with_file_name("data"), ..Config::load(&home).unwrap() };
+    std::fs::write(&home, config.to_toml()).unwrap();
+    refused(&run_node(&home), FAILED, &["belongs to custodian ch node 1"]);
+}
+
+#[test]
+fn a_node_does_not_start_with_data_of_a_later_version_or_another_store() {
+    let (world, ch, _) = configs();
+    start_on_used_port(&world, "ch");
+    let mark = ch.with_file_name("data").join("FORMAT");
     let format = std::fs::read_to_string(&mark).unwrap();
     std::fs::write(&mark, "quorate data directory\nlevel 99\nsince 7.1.0\n").unwrap();
-    refused(&run_node(&ch.config), Some(73), &["level 99", "use version 7.1.0"]);
+    refused(&run_node(&ch), Some(73), &["level 99", "use version 7.1.0"]);
     std::fs::write(&mark, format.replace("redb", "sled")).unwrap();
-    refused(&run_node(&ch.config), FAILED, &["store"]);
-
-    // An operator's certificate, of the right cluster and with the number of this node.
-    std::fs::write(&mark, format).unwrap();
-    change(&ch.config, "node.crt", "../operator.crt");
-    change(&ch.config, "node.key", "../operator.key");
-    refused(&run_node(&ch.config), FAILED, &["operator"]);
+    refused(&run_node(&ch), FAILED, &["store"]);
 }
 
 #[test]
@@ -123,15 +141,36 @@ fn two_processes_do_not_share_a_data_directory_and_the_first_goes_on() {
 }
 
 #[test]
-fn hostile_peers_clients_and_files_are_refused_and_everything_goes_on() {
-    let mut world = World::start(&topology(3, [1; 3], ""));
+fn peers_with_certificates_of_the_wrong_kind_are_refused() {
+    goes_on_after(1, |world, _| certificates_of_the_wrong_kind(world));
+}
+
+#[test]
+fn a_hostile_frame_ends_only_its_connection() {
+    goes_on_after(1, |world, _| hostile_frames(world));
+}
+
+#[test]
+fn a_message_over_the_limit_is_refused() {
+    goes_on_after(3, |world, chat| messages_over_the_limit(world, chat));
+}
+
+#[test]
+fn an_import_that_is_not_json_names_the_byte() {
+    goes_on_after(1, |world, _| imports_that_are_not_json(world));
+}
+
+#[test]
+fn a_second_node_with_a_members_id_is_refused() {
+    goes_on_after(3, |world, _| two_nodes_with_one_id(world));
+}
+
+/// Checks that `attack` ends no node, and does not disturb the chat that it is given.
+fn goes_on_after(home_nodes: usize, attack: fn(&mut World, &str)) {
+    let mut world = World::start(&topology(home_nodes, [1; 3], ""));
     let chat = world.chat("bystander");
     world.send(&chat, &["before".into()]);
-    certificates_of_the_wrong_kind(&world);
-    hostile_frames(&world);
-    messages_over_the_limit(&world, &chat);
-    imports_that_are_not_json(&world);
-    two_nodes_with_one_id(&mut world);
+    attack(&mut world, &chat);
     world.send(&chat, &["after".into()]);
     assert_eq!(world.texts(&chat), ["before", "after"]);
     for (name, process) in &mut world.d.running {

@@ -139,8 +139,8 @@ impl Device {
 }
 
 #[test]
-fn retries_races_and_stolen_phones_do_not_lock_an_account() {
-    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+fn two_devices_that_sign_at_once_do_not_fork_their_account() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
     let h = Hostile::new(&world);
     let (laptop, phone) = Device::pair(&world, "anna");
 
@@ -165,6 +165,13 @@ fn retries_races_and_stolen_phones_do_not_lock_an_account() {
     let (first, second) = (laptop.renews(&h, now_ms()), phone.renews(&h, now_ms()));
     assert!(!submit(&first).unwrap().acks.is_empty());
     assert!(submit(&second).unwrap_err().to_string().contains("sign the change again"));
+}
+
+#[test]
+fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let h = Hostile::new(&world);
+    let (laptop, phone) = Device::pair(&world, "anna");
 
     // The phone is stolen, dates a statement ahead, and the home does not answer.
     h.account_statement("ch", &phone.renews(&h, now_ms() + 119_000)).unwrap();
@@ -189,9 +196,14 @@ fn retries_races_and_stolen_phones_do_not_lock_an_account() {
     let logged = entry() - before.1;
     assert!((REFUSAL_BUDGET.capacity..attempts / 2).contains(&logged), "{logged} entries");
     assert_eq!(phone.run(&["device", "renew"]).code, Some(7));
+}
 
-    // Without `sg`, the others apply a revocation but cannot confirm it. The command says so.
-    drop(h);
+/// Without `sg`, the others apply a revocation but cannot confirm it.
+#[test]
+fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
+    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    let laptop = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
+    laptop.agreed(&Hostile::new(&world));
     // Custodians wait for cosignatures only once they store a share.
     world.chat("title");
     world.d.kill(&node(HOME, 1));

@@ -1,5 +1,6 @@
 //! A compromised home presents forged, widened, replayed and expired mandates.
 
+use super::Scene;
 use super::taken::{Dealt, Hostile, Person, draw, home, now_ms, public, signing_key};
 use quorate_authz::deletion::{
     Deletion, DeletionScope, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, MandateRefusal,
@@ -67,13 +68,8 @@ impl Hand<'_> {
     }
 }
 
-pub(super) fn attack(
-    h: &Hostile<'_>,
-    ch: &Dealt,
-    (alice, mallory): (&Person, &Person),
-    chat: ChatId,
-    (first, second): (KeyId, KeyId),
-) {
+pub(super) fn attack(scene: &Scene<'_>) {
+    let &Scene { ref h, ref ch, ref alice, ref mallory, chat, first, second, .. } = scene;
     use MandateRefusal as M;
     let hand = Hand { h, at: ch, chat };
     let good = || hand.of(alice).sign(&alice.device).unwrap();

@@ -24,6 +24,24 @@ struct Scene {
 }
 
 impl Scene {
+    /// Starts a deployment in which Anna has a chat, and Mallory and Eve have accounts.
+    fn start() -> Self {
+        let world = World::start(&topology(1, [1, 1, 1], ""));
+        let [mallory, eve] = [MALLORY, EVE].map(|name| Person::log_in(&world, name));
+        let chat = world.chat("title").parse().unwrap();
+        Self { world, chat, mallory, eve }
+    }
+
+    /// Also makes Mallory an admin, after an epoch with a secret has ended.
+    fn with_late_admin() -> Self {
+        let scene = Self::start();
+        let chat = scene.chat.to_string();
+        scene.world.send(&chat, &["secret".into()]);
+        fill(&scene.world, &chat);
+        scene.json(ANNA, "chat add CHAT mallory --admin");
+        scene
+    }
+
     /// Runs a command whose arguments contain no spaces. Returns its output, or its error.
     fn run(&self, who: &str, line: &str) -> Result<String, String> {
         let line = line.replace("CHAT", &self.chat.to_string());
@@ -166,18 +184,28 @@ impl Scene {
 }
 
 #[test]
-fn an_admin_cannot_open_older_history_forge_a_sender_or_evade_removal() {
-    let world = World::start(&topology(1, [1, 1, 1], ""));
-    let [mallory, eve] = [MALLORY, EVE].map(|name| Person::log_in(&world, name));
-    let chat = world.chat("title");
-    world.send(&chat, &["secret".into()]);
-    fill(&world, &chat);
-    let scene = Scene { world, chat: chat.parse().unwrap(), mallory, eve };
-    scene.json(ANNA, "chat add CHAT mallory --admin");
-    scene.opens_no_older_history();
-    scene.writes_in_no_other_name();
-    scene.is_removed_and_stays_out();
-    scene.backdates_no_join();
+fn an_admin_cannot_open_older_history() {
+    Scene::with_late_admin().opens_no_older_history();
+}
+
+#[test]
+fn an_admin_cannot_forge_a_sender() {
+    Scene::with_late_admin().writes_in_no_other_name();
+}
+
+#[test]
+fn an_admin_cannot_evade_removal() {
+    Scene::with_late_admin().is_removed_and_stays_out();
+}
+
+#[test]
+fn a_backdated_join_cannot_use_an_expired_invite() {
+    Scene::start().backdates_no_join();
+}
+
+#[test]
+fn a_stranger_can_neither_flood_a_chat_list_nor_add_to_a_dialogue() {
+    let scene = Scene::start();
     scene.floods_no_list();
 
     let dialogue = scene.json(MALLORY, &format!("chat create two --with {ANNA}"));

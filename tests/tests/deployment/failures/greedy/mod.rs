@@ -71,8 +71,8 @@ fn read_checkpoint(world: &World) {
     world.wait(client.unwrap().get_bytes("/checkpoint")).unwrap();
 }
 
-#[test]
-fn slow_and_greedy_clients_shut_nobody_out() {
+/// Starts a deployment with small pools, and creates a chat.
+fn start() -> (World, String) {
     quorate_net::limits::raise_open_files();
     let mut world = World::lay_out(&topology(1, [1, 1, 1], ""));
     // No node starts with this soft limit unless it raises it.
@@ -85,24 +85,22 @@ fn slow_and_greedy_clients_shut_nobody_out() {
     world.d.start_all().unwrap();
     world.wait_ready();
     let chat = world.chat("shared");
-
-    one_address_may_use_idle_pools(&world, &chat);
-    grants_are_checked_before_bodies(&world, &chat);
-    requests_are_shared(&world, &chat);
-    connections_are_shared(&world, &chat);
-    connections_without_progress_end(&world);
-    peers_connect_during_a_flood(&mut world);
+    (world, chat)
 }
 
 /// The control: without other callers, an eighth is no limit.
-fn one_address_may_use_idle_pools(world: &World, chat: &str) {
+#[test]
+fn one_address_may_use_idle_pools() {
+    let (world, chat) = &start();
     let client = world.client();
     let writes = (0..REQUESTS_MAX / 3).map(|_| client.append(chat, vec![message("m")]));
     world.wait(futures::future::try_join_all(writes)).unwrap();
     assert_eq!(count(world, HOME, "quorate_places_", &[]), 0);
 }
 
-fn grants_are_checked_before_bodies(world: &World, chat: &str) {
+#[test]
+fn grants_are_checked_before_bodies() {
+    let (world, chat) = &start();
     let at = world.d.node(&node(HOME, 1)).client.unwrap();
     let (person, access) = (world.person(), Access::write(vec![chat.parse().unwrap()]));
     let [one, other] = [0, 1].map(|_| person.sign_token(person.claims(&access)).unwrap());
@@ -126,7 +124,9 @@ fn grants_are_checked_before_bodies(world: &World, chat: &str) {
     );
 }
 
-fn requests_are_shared(world: &World, chat: &str) {
+#[test]
+fn slow_requests_shut_nobody_out() {
+    let (world, chat) = &start();
     let at = world.d.node(&node(HOME, 1)).client.unwrap();
     let client = world.client();
     let access = Access::write(vec![chat.parse().unwrap()]);
@@ -172,7 +172,9 @@ fn requests_are_shared(world: &World, chat: &str) {
     survives(world, ["ch", "audit", "requests"], attack, || read_checkpoint(world));
 }
 
-fn connections_are_shared(world: &World, chat: &str) {
+#[test]
+fn idle_and_silent_connections_shut_nobody_out() {
+    let (world, chat) = &start();
     let (home, ch) = (world.d.node(&node(HOME, 1)), world.d.node(&node("ch", 1)));
     let at = home.client.unwrap();
     let store = || drop(upload(world, chat));
@@ -199,7 +201,9 @@ fn connections_are_shared(world: &World, chat: &str) {
     });
 }
 
-fn connections_without_progress_end(world: &World) {
+#[test]
+fn connections_without_progress_end() {
+    let (world, _) = &start();
     let at = world.d.node(&node("is", 1)).audit.unwrap();
     let mut attack = Attack::default();
     let head = || request("HEAD", "/unknown", "", 0);
@@ -220,7 +224,9 @@ fn connections_without_progress_end(world: &World) {
     closed.unwrap();
 }
 
-fn peers_connect_during_a_flood(world: &mut World) {
+#[test]
+fn peers_connect_during_a_flood() {
+    let (mut world, _) = start();
     let (home, ch) = (node(HOME, 1), node("ch", 1));
     let at = world.d.node(&ch).peer;
     let _attack = world.wait(Attack::silent(2, at, 100));
@@ -238,7 +244,7 @@ fn peers_connect_during_a_flood(world: &mut World) {
         }
         ensure!(world.metric(&ch, "quorate_peer_refused_total") >= 100.0);
         for plane in ["peer", "registry"] {
-            ensure!(count(world, "ch", DROPPED, &[plane]) > 0, "the {plane} plane is not full");
+            ensure!(count(&world, "ch", DROPPED, &[plane]) > 0, "the {plane} plane is not full");
         }
         Ok(world.wait(client.list_chats(None, 1, true))?)
     });
