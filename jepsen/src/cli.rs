@@ -115,13 +115,13 @@ struct Soak {
 
 #[derive(Debug, Args)]
 struct SelfTest {
-    /// Test only these planted faults, comma-separated; `none` is the control [default: all, and the control]
+    /// Test only these planted faults, comma-separated; `none` is a run with kills and partitions only [default: all]
     #[arg(long, value_delimiter = ',')]
     fault: Vec<String>,
-    /// Test only the three that are found fastest, and the control
+    /// Test only the three that are found fastest, and `none`
     #[arg(long, conflicts_with = "fault")]
     fast: bool,
-    /// Runs with different seeds until a planted fault is found
+    /// Runs with different seeds until a planted fault is found, or a control run is conclusive
     #[arg(long, default_value_t = 3)]
     tries: u64,
     /// How many runs to start at once; each needs about half a core
@@ -207,16 +207,21 @@ async fn command(command: Command) -> anyhow::Result<u8> {
     }
 }
 
-/// Runs this program again, for a run in namespaces of its own; its exit code.
-async fn child(command: &str, common: &Common) -> anyhow::Result<u8> {
+/// Prepares to run this program again, for a run in namespaces of its own.
+fn child_command(command: &str, common: &Common) -> anyhow::Result<tokio::process::Command> {
     let flags = [(common.capture, "--capture"), (common.keep, "--keep")];
-    let status = tokio::process::Command::new(std::env::current_exe()?)
+    let mut child = tokio::process::Command::new(std::env::current_exe()?);
+    child
         .args(command.split(' ').skip(1))
         .arg("--store")
         .arg(&common.store)
-        .args(flags.into_iter().filter(|(on, _)| *on).map(|(_, flag)| flag))
-        .status()
-        .await?;
+        .args(flags.into_iter().filter(|(on, _)| *on).map(|(_, flag)| flag));
+    Ok(child)
+}
+
+/// Starts a run in another process, and returns its exit code.
+async fn child(command: &str, common: &Common) -> anyhow::Result<u8> {
+    let status = child_command(command, common)?.status().await?;
     let code = status.code().and_then(|c| u8::try_from(c).ok());
     Ok(code.unwrap_or(EXIT_HARNESS_FAILED))
 }
@@ -282,6 +287,12 @@ fn show(results: &Analysis, summary: &Summary, dir: &Path) {
     }
     let at = dir.join(store::RESULTS);
     print(&format!("valid? {}  {summary}  {}", results.verdict, at.display()));
+}
+
+/// Finds the path of `results.json` in the last line that [`show`] printed.
+fn results_path(output: &str) -> Option<&Path> {
+    let line = output.lines().last()?.strip_prefix("valid? ")?;
+    line.splitn(3, "  ").nth(2).map(Path::new)
 }
 
 fn print(text: &str) {

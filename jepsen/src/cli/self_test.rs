@@ -1,98 +1,174 @@
-//! Planted faults, each of which a run must find.
+//! Planted faults, each of which its own checker must find beside a clean control run.
 
-use super::{Common, SelfTest, child, print};
+use super::{Common, SelfTest, child_command, print, results_path};
+use crate::store::read_json;
 use crate::verdict::Verdict;
 use futures::{StreamExt, TryStreamExt, stream};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::process::Stdio;
 
-/// A planted fault and the run that finds it.
-struct Planted {
-    name: &'static str,
+/// The options of a run. A planted fault and its control run have the same.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Setup {
     workload: &'static str,
     /// Comma-separated.
     nemesis: &'static str,
     time_s: u64,
     rate: u64,
+    concurrency: u64,
+}
+
+/// A planted fault and the run that finds it.
+struct Planted {
+    name: &'static str,
+    /// One of these must say false. Other checkers can fail for other reasons, such as load.
+    checkers: &'static [&'static str],
+    setup: Setup,
 }
 
 const fn planted(
     name: &'static str,
+    checkers: &'static [&'static str],
     workload: &'static str,
     nemesis: &'static str,
     (time_s, rate): (u64, u64),
 ) -> Planted {
-    Planted { name, workload, nemesis, time_s, rate }
+    Planted { name, checkers, setup: Setup { workload, nemesis, time_s, rate, concurrency: 12 } }
 }
 
 /// The first three are found fastest.
 const PLANTED: &[Planted] = &[
-    planted("acknowledge-before-commit", "append", "none", (20, 40)),
-    planted("write-dropped", "append", "none", (20, 40)),
-    planted("page-repeats", "append", "none", (20, 40)),
-    planted("page-reversed", "append", "none", (20, 40)),
-    planted("page-cuts-last", "append", "none", (20, 40)),
-    planted("revision-ignored", "register", "none", (30, 100)),
-    planted("key-splits-mixed", "append", "none", (20, 20)),
-    planted("outbox-kept", "append", "none", (20, 20)),
-    planted("share-before-entry", "append", "none", (25, 40)),
-    planted("lease-outlives-freeze", "append", "freeze-all", (40, 40)),
-    planted("bare-grant-accepted", "grants", "none", (40, 40)),
-    planted("freeze-unchecked", "append", "freeze-all", (40, 40)),
-    planted("share-unchecked", "append", "liar", (45, 40)),
-    planted("idempotency-forgotten", "append", "kill,rolling", (70, 40)),
+    planted("acknowledge-before-commit", &["lists"], "append", "none", (20, 40)),
+    planted("write-dropped", &["lists"], "append", "none", (20, 40)),
+    planted("page-repeats", &["lists"], "append", "none", (20, 40)),
+    planted("page-reversed", &["lists"], "append", "none", (20, 40)),
+    planted("page-cuts-last", &["lists"], "append", "none", (20, 40)),
+    planted("revision-ignored", &["linearizable-register"], "register", "none", (30, 100)),
+    planted("key-splits-mixed", &["theft"], "append", "none", (20, 20)),
+    planted("outbox-kept", &["recovery"], "append", "none", (20, 20)),
+    planted(
+        "share-before-entry",
+        &["audit-before-release", "releases-counted"],
+        "append",
+        "none",
+        (25, 40),
+    ),
+    planted("lease-outlives-freeze", &["liveness"], "append", "freeze-all", (40, 40)),
+    planted("bare-grant-accepted", &["grants"], "grants", "none", (40, 40)),
+    planted("freeze-unchecked", &["frozen-releases"], "append", "freeze-all", (40, 40)),
+    planted("share-unchecked", &["liars-caught"], "append", "liar", (45, 40)),
+    planted("idempotency-forgotten", &["lists"], "append", "kill,rolling", (70, 40)),
     // After a graceful stop, no log replay restores the tombstones.
-    planted("tombstone-forgotten", "custody", "rolling", (90, 40)),
-    planted("apply-skips", "append", "kill", (40, 40)),
+    planted("tombstone-forgotten", &["late-nodes"], "custody", "rolling", (90, 40)),
+    planted("apply-skips", &["convergence"], "append", "kill", (40, 40)),
     // A leader that is cut off from its peers alone still has clients, keys and custodians.
-    planted("stale-read", "register", "partition-leader", (45, 60)),
-    planted("timeout-as-failure", "append", "deaf", (90, 200)),
-    planted("skip-fsync", "set", "power-all", (60, 60)),
-    planted("flush-not-awaited", "set", "power-all,power-home", (90, 80)),
-    planted("vote-not-kept", "append", "kill-home,partition-one", (120, 40)),
-    planted("list-keeps-deleted", "deletion", "none", (20, 20)),
-    planted("erase-before-switch", "deletion", "none", (20, 20)),
-    planted("lease-survives-switch", "deletion", "none", (20, 20)),
-    planted("edit-keeps-former", "deletion", "none", (30, 30)),
-    planted("timer-by-one-clock", "deletion", "clock-month", (40, 20)),
-    planted("old-share-kept", "moves", "none", (20, 20)),
-    planted("part-not-verified", "moves", "none", (20, 20)),
-    planted("destroyed-too-early", "moves", "none", (20, 20)),
+    planted("stale-read", &["linearizable-register"], "register", "partition-leader", (45, 60)),
+    planted("timeout-as-failure", &["lists"], "append", "deaf", (90, 200)),
+    // If custodians lose their accounts, no read succeeds, and only their logs show the loss.
+    planted("skip-fsync", &["set-full", "audit-truth"], "set", "power-all", (60, 60)),
+    planted("flush-not-awaited", &["set-full"], "set", "power-all,power-home", (90, 80)),
+    // An assertion in openraft ends the node before clients see wrong data.
+    planted("vote-not-kept", &["node-logs"], "append", "kill-home,partition-one", (120, 40)),
+    planted("list-keeps-deleted", &["unreadable"], "deletion", "none", (20, 20)),
+    planted("erase-before-switch", &["unreadable"], "deletion", "none", (20, 20)),
+    planted("lease-survives-switch", &["unreadable"], "deletion", "none", (20, 20)),
+    planted("edit-keeps-former", &["unreadable"], "deletion", "none", (30, 30)),
+    planted("timer-by-one-clock", &["deletions"], "deletion", "clock-month", (40, 20)),
+    planted("old-share-kept", &["moves"], "moves", "none", (20, 20)),
+    planted("part-not-verified", &["refusals", "recovery"], "moves", "none", (20, 20)),
+    planted("destroyed-too-early", &["moves"], "moves", "none", (20, 20)),
 ];
 /// How many of them `--fast` takes.
 const FAST: usize = 3;
-/// A run without a planted fault must not find any.
-const CONTROL: Planted = planted("none", "append", "kill,partition", (40, 40));
+/// The run `none`, in which kills and partitions alone must cause no finding.
+const NONE: Setup =
+    Setup { workload: "append", nemesis: "kill,partition", time_s: 40, rate: 40, concurrency: 6 };
 
-impl Planted {
-    /// Returns whether the verdict was the expected one, and a line for the summary.
-    async fn check(&self, tries: u64, common: &Common) -> anyhow::Result<(bool, String)> {
-        if self.name == CONTROL.name {
-            let code = self.run(1, 6, common).await?;
-            let clean = code == Verdict::True.exit_code();
-            let word = if clean { "clean" } else { "NOT CLEAN" };
-            return Ok((clean, format!("{word:<9}  none (exit code {code})")));
-        }
-        for seed in 1..=tries {
-            if self.run(seed, 12, common).await? == Verdict::False.exit_code() {
-                return Ok((true, format!("found      {} (in run {seed})", self.name)));
-            }
-        }
-        Ok((false, format!("NOT FOUND  {} (in {tries} runs)", self.name)))
+/// The verdicts in `results.json`. It has no checkers if the harness failed.
+#[derive(Default, Deserialize)]
+struct Results {
+    checkers: BTreeMap<String, CheckerResult>,
+}
+
+#[derive(Deserialize)]
+struct CheckerResult {
+    #[serde(rename = "valid?")]
+    verdict: Verdict,
+}
+
+impl Results {
+    fn verdict(&self) -> Verdict {
+        Verdict::merge(self.checkers.values().map(|result| result.verdict))
     }
 
-    /// Starts one run and returns its exit code.
-    async fn run(&self, seed: u64, concurrency: u64, common: &Common) -> anyhow::Result<u8> {
-        let Self { workload, nemesis, time_s, rate, .. } = self;
-        let name = if self.name == CONTROL.name { "" } else { self.name };
-        let load = format!("--time {time_s} --rate {rate} --concurrency {concurrency}");
-        let faults = format!("--nemesis {nemesis} --env QUORATE_PLANTED={name}");
-        let command = format!(
-            "quorate-jepsen run --workload {workload} --topology tiny --seed {seed} {load} {faults}"
-        );
-        child(&command, common).await
+    fn checkers_with(&self, verdict: Verdict) -> Vec<&str> {
+        let matching = self.checkers.iter().filter(|(_, result)| result.verdict == verdict);
+        matching.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Describes the verdict, and names the checkers that caused it.
+    fn describe(&self) -> String {
+        match self.verdict() {
+            _ if self.checkers.is_empty() => "the harness failed".into(),
+            Verdict::True => "true".into(),
+            verdict => format!("{verdict}: {}", self.checkers_with(verdict).join(", ")),
+        }
     }
 }
 
-/// Every planted fault must make a verdict false. Without any, the same runs must be true.
+impl Setup {
+    /// Starts one run. `fault` is empty for a control run.
+    async fn run(&self, fault: &str, seed: u64, common: &Common) -> anyhow::Result<Results> {
+        let Self { workload, nemesis, time_s, rate, concurrency } = self;
+        let load = format!("--time {time_s} --rate {rate} --concurrency {concurrency}");
+        let faults = format!("--nemesis {nemesis} --env QUORATE_PLANTED={fault}");
+        let command = format!(
+            "quorate-jepsen run --workload {workload} --topology tiny --seed {seed} {load} {faults}"
+        );
+        let child = child_command(&command, common)?.stdout(Stdio::piped()).spawn()?;
+        let output = String::from_utf8(child.wait_with_output().await?.stdout)?;
+        output.lines().for_each(print);
+        results_path(&output).map_or_else(|| Ok(Results::default()), read_json)
+    }
+}
+
+impl Planted {
+    fn is_found_in(&self, results: &Results) -> bool {
+        results.checkers_with(Verdict::False).iter().any(|name| self.checkers.contains(name))
+    }
+
+    /// Returns whether the fault counts as found, and a line for the summary.
+    fn judge(&self, results: &Results, control: &Results) -> (bool, String) {
+        let (passed, word) = match (self.is_found_in(results), control.verdict()) {
+            (true, Verdict::True) => (true, "found"),
+            (true, _) => (false, "NO CONTROL"),
+            (false, _) => (false, "NOT FOUND"),
+        };
+        let (checkers, results) = (self.checkers.join(" or "), results.describe());
+        (passed, format!("{word:<10}  {} by {checkers} ({results})", self.name))
+    }
+}
+
+/// Tries one seed after the other, and returns the last results. Without a fault, it is a control.
+async fn try_seeds(
+    (setup, planted): (Setup, Option<&Planted>),
+    tries: u64,
+    common: &Common,
+) -> anyhow::Result<Results> {
+    let mut results = Results::default();
+    for seed in 1..=tries {
+        results = setup.run(planted.map_or("", |p| p.name), seed, common).await?;
+        // Only an inconclusive control is repeated: one that is false has found a real bug.
+        let is_conclusive = results.verdict() != Verdict::Unknown || results.checkers.is_empty();
+        if planted.map_or(is_conclusive, |p| p.is_found_in(&results)) {
+            break;
+        }
+    }
+    Ok(results)
+}
+
+/// Runs the chosen planted faults, and one control for all that have the same setup.
 pub(super) async fn self_test(args: &SelfTest) -> anyhow::Result<u8> {
     let count = if args.fast { FAST } else { PLANTED.len() };
     let asked = |name: &str| args.fault.is_empty() || args.fault.iter().any(|f| f == name);
@@ -104,17 +180,60 @@ pub(super) async fn self_test(args: &SelfTest) -> anyhow::Result<u8> {
         );
     }
     let common = Common { store: args.store.clone(), ..Common::default() };
-    let chosen = PLANTED[..count].iter().chain([&CONTROL]).filter(|p| asked(p.name));
-    let checks = stream::iter(chosen).map(|planted| planted.check(args.tries, &common));
-    let results: Vec<_> = checks.buffer_unordered(args.jobs.get()).try_collect().await?;
-    results.iter().for_each(|(_, line)| print(line));
-    Ok(if results.iter().all(|(passed, _)| *passed) { 0 } else { Verdict::False.exit_code() })
+    let chosen: Vec<&Planted> = PLANTED[..count].iter().filter(|p| asked(p.name)).collect();
+    let mut runs = Vec::from_iter(asked("none").then_some((NONE, None)));
+    for planted in chosen {
+        if !runs.iter().any(|(setup, _)| *setup == planted.setup) {
+            runs.push((planted.setup, None));
+        }
+        runs.push((planted.setup, Some(planted)));
+    }
+    let started = stream::iter(runs)
+        .map(async |run| anyhow::Ok((run, try_seeds(run, args.tries, &common).await?)));
+    let finished: Vec<_> = started.buffer_unordered(args.jobs.get()).try_collect().await?;
+
+    let mut all_passed = true;
+    for ((setup, _), control) in finished.iter().filter(|((_, planted), _)| planted.is_none()) {
+        let (Setup { workload, nemesis, .. }, results) = (setup, control.describe());
+        let is_clean = control.verdict() == Verdict::True;
+        let word = if is_clean { "clean" } else { "NOT CLEAN" };
+        print(&format!("{word:<10}  control: workload {workload}, nemesis {nemesis} ({results})"));
+        all_passed &= is_clean;
+        for ((_, planted), results) in finished.iter().filter(|((other, _), _)| other == setup) {
+            let Some(planted) = planted else { continue };
+            let (passed, line) = planted.judge(results, control);
+            print(&line);
+            all_passed &= passed;
+        }
+    }
+    Ok(if all_passed { 0 } else { Verdict::False.exit_code() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use quorate_core::planted::PLANTED_FAULTS;
+
+    fn results(verdicts: &[(&str, Verdict)]) -> Results {
+        let checkers =
+            verdicts.iter().map(|&(name, verdict)| (name.into(), CheckerResult { verdict }));
+        Results { checkers: checkers.collect() }
+    }
+
+    #[test]
+    fn only_its_own_checker_beside_a_clean_control_finds_a_fault() {
+        use Verdict::{False, True, Unknown};
+        let fault = planted("write-dropped", &["lists"], "append", "none", (20, 40));
+        let run = |lists, liveness| results(&[("lists", lists), ("liveness", liveness)]);
+        assert!(fault.judge(&run(False, True), &run(True, True)).0);
+        for missed in [run(True, False), run(Unknown, False), Results::default()] {
+            assert!(!fault.judge(&missed, &run(True, True)).0);
+        }
+        for control in [run(False, True), run(True, False), run(Unknown, True), Results::default()]
+        {
+            assert!(!fault.judge(&run(False, True), &control).0);
+        }
+    }
 
     #[test]
     fn every_planted_fault_has_a_run_that_finds_it() {
