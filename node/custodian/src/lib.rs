@@ -19,6 +19,9 @@ mod open;
 mod requests;
 mod statements;
 mod task_state;
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub mod testkit;
 mod trust;
 mod unlock;
 

@@ -569,7 +569,7 @@ mod tests {
     /// A connection whose client does not read stops polling its stream.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_stream_that_nobody_reads_makes_room_and_says_so() {
-        let w = World::new();
+        let w = World::new().await;
         let chat = w.chat("a").await;
         let open = || w.home().events(ANNA.calls(&[chat]), None);
         let mut all = Vec::new();

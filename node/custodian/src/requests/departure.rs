@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use quorate_core::types::Mono;
-use quorate_custody::{Departure, Departures};
+use quorate_custody::{Departure, Departures, SETTLED_MS};
 use quorate_net::peer::SendDeadline;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,10 @@ pub(crate) struct ReleaseGuard {
 
 impl Gate {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { began: Instant::now(), state: Mutex::default(), ended: Notify::new() })
+        // Only differences of times matter. The early origin is for `leads_without_predecessor`.
+        let now = Instant::now();
+        let began = now.checked_sub(Duration::from_millis(SETTLED_MS)).unwrap_or(now);
+        Arc::new(Self { began, state: Mutex::default(), ended: Notify::new() })
     }
 
     fn now(&self) -> Mono {
@@ -31,6 +34,12 @@ impl Gate {
 
     pub(crate) fn leads(&self, term: u64) {
         self.state.lock().leads(term, self.now());
+    }
+
+    /// Treats `term` as [`SETTLED_MS`] old, so that tests need not wait that long.
+    #[cfg(debug_assertions)]
+    pub(crate) fn leads_without_predecessor(&self, term: u64) {
+        self.state.lock().leads(term, 0);
     }
 
     /// Registers a release. Call it before proposing.

@@ -15,6 +15,7 @@ mod trusted;
 mod witness;
 
 use super::*;
+use crate::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use futures::future::BoxFuture;
 use people::{account_of, chat_at, introduce, public, signer};
 use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction, GrantHash};
@@ -29,18 +30,18 @@ use quorate_core::crypto::seal::{
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
-use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
+use quorate_core::types::kv::KvRead;
 use quorate_core::types::*;
-use quorate_custody::{Custody, KeyKind, Operator, Place};
+use quorate_custody::{KeyKind, Place};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
-use quorate_net::workers::{ChangeSignals, ChangedRows, Workers};
+use quorate_net::workers::Workers;
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -53,79 +54,6 @@ const REWRAPS_PER_TICK: usize = 8;
 const HOME_CA: [u8; 32] = [0xca; 32];
 /// The epoch of every share.
 const EPOCH: EpochNo = 5;
-
-/// One log shared by all nodes, in place of consensus.
-struct Shared {
-    state: Mutex<(MemKv, u64)>,
-    lead: RwLock<(Option<NodeId>, u64)>,
-    members: RwLock<BTreeSet<NodeId>>,
-    machine: Custody,
-    proposals: AtomicUsize,
-    handed_over: AtomicUsize,
-    slow: Duration,
-    signals: ChangeSignals,
-}
-
-struct OneLog(NodeId, Arc<Shared>);
-
-impl Consensus for OneLog {
-    fn node(&self) -> NodeId {
-        self.0
-    }
-    fn signals(&self) -> &ChangeSignals {
-        &self.1.signals
-    }
-    fn lead(&self) -> Lead {
-        let (leader, term) = *self.1.lead.read().unwrap();
-        Lead { leader, term, is_leader: leader == Some(self.0) }
-    }
-    fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<(Position, Vec<u8>), SubmitError>> {
-        Box::pin(async move {
-            let Lead { leader, term, .. } = self.lead();
-            if leader != Some(self.0) {
-                return Err(SubmitError::NotLeader { leader });
-            }
-            tokio::time::sleep(self.1.slow).await;
-            self.1.proposals.fetch_add(1, Ordering::SeqCst);
-            let (kv, index) = &mut *self.1.state.lock().unwrap();
-            *index += 1;
-            let at = Position { term, index: *index };
-            let reply = self.1.machine.apply(kv, at, &command);
-            self.1.signals.report(ChangedRows::All);
-            Ok((at, reply.unwrap()))
-        })
-    }
-    fn read_index(&self) -> BoxFuture<'_, Result<u64, SubmitError>> {
-        Box::pin(async move { Ok(self.1.state.lock().unwrap().1) })
-    }
-    fn view(&self, read: &mut dyn FnMut(&dyn KvRead)) -> Result<(), KvError> {
-        read(&self.1.state.lock().unwrap().0);
-        Ok(())
-    }
-    fn voters(&self) -> BTreeSet<NodeId> {
-        self.1.members.read().unwrap().clone()
-    }
-    fn members(&self) -> BTreeSet<NodeId> {
-        self.1.members.read().unwrap().clone()
-    }
-    fn address(&self, node: NodeId) -> Option<String> {
-        Some(format!("node{node}.ch:7000"))
-    }
-    fn hand_over(&self) -> BoxFuture<'_, ()> {
-        self.1.handed_over.fetch_add(1, Ordering::SeqCst);
-        Box::pin(async {})
-    }
-    fn hand_over_to(&self, node: NodeId) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let mut lead = self.1.lead.write().unwrap();
-            if lead.0 == Some(self.0) {
-                *lead = (Some(node), lead.1 + 1);
-                self.1.signals.leadership.raise();
-            }
-        })
-    }
-    fn may_lead(&self, _may: bool) {}
-}
 
 /// Calls straight into the other nodes.
 #[derive(Default)]
@@ -152,37 +80,11 @@ impl Peers for From {
     }
 }
 
-/// Trusts no other entity.
-struct Nobody;
-
-impl TrustDirectory for Nobody {
-    fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
-        BTreeMap::new()
-    }
-    fn authorities(
-        &self,
-    ) -> Vec<(quorate_authz::identity::AuthorityRecord, Vec<quorate_authz::envelope::Envelope>)>
-    {
-        Vec::new()
-    }
-    fn custodians(&self) -> Vec<PeerCustodian> {
-        Vec::new()
-    }
-    fn call<'a>(
-        &'a self,
-        _: &'a CustodianId,
-        _: NodeId,
-        _: Vec<u8>,
-    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-        Box::pin(async { Err("nobody is there".into()) })
-    }
-}
-
 struct Bench {
     place: Place,
     around: Arc<dyn TrustDirectory>,
     dir: tempfile::TempDir,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     wire: Arc<Wire>,
     clocks: BTreeMap<NodeId, Arc<AtomicU64>>,
     stop: CancellationToken,
@@ -258,16 +160,7 @@ impl Bench {
     ) -> Self {
         let identity = policy().identities()[&custodian];
         let place = Place { custodian, ..place() };
-        let shared = Shared {
-            signals: ChangeSignals::default(),
-            state: Mutex::default(),
-            lead: RwLock::new((None, 0)),
-            members: RwLock::new((1..=nodes).collect()),
-            machine: Custody::new(place.custodian.clone(), identity).serving(place.deployment),
-            proposals: AtomicUsize::new(0),
-            handed_over: AtomicUsize::new(0),
-            slow,
-        };
+        let shared = SharedLog::new(&place, identity, (1..=nodes).collect(), slow);
         Self {
             place,
             around,
@@ -379,9 +272,7 @@ impl Bench {
     }
 
     fn lead(&self, node: NodeId) {
-        let mut lead = self.shared.lead.write().unwrap();
-        *lead = (Some(node), lead.1 + 1);
-        self.shared.signals.leadership.raise();
+        self.shared.elect(node);
     }
 
     /// Makes `node` the leader and waits until it serves with all keys in use.
@@ -620,19 +511,6 @@ async fn released(
         CustodianReply::Release(reply) => home.open(keys, &reply),
         other => panic!("{other:?}"),
     }
-}
-
-fn operator() -> Operator {
-    Operator { name: "olga".into(), certificate: [7; 32] }
-}
-
-fn signed_by_quorum(c: &Custodian, act: Action) -> quorate_authz::envelope::Envelope {
-    kit::keyring(c.place().deployment, &c.place().custodian).decide(
-        act,
-        "agreed",
-        rand::random(),
-        c.now(),
-    )
 }
 
 async fn decide(c: &Custodian, act: Action) -> Result<Recorded<String>, OperatorProblem> {

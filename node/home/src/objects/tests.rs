@@ -100,7 +100,7 @@ async fn repair(w: &World, node: usize, chat: ChatId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_is_read_at_any_node_by_whoever_may() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let all = bytes();
     let object = put(&w, chat, "k", &all).await;
@@ -128,7 +128,7 @@ async fn an_object_is_read_at_any_node_by_whoever_may() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_goes_on_under_the_next_leader_and_its_key_leads_to_it() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let all = bytes();
     let upload = begin(&w, 0, chat, named("k", all.len())).await;
@@ -169,7 +169,7 @@ async fn an_upload_goes_on_under_the_next_leader_and_its_key_leads_to_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let all = bytes();
     let object = put(&w, chat, "k", &all).await;
@@ -206,7 +206,7 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_go_when_the_state_can_name_them_no_more_and_not_before() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let all = bytes();
     let kept = put(&w, chat, "kept", &all).await;
@@ -232,7 +232,7 @@ async fn files_go_when_the_state_can_name_them_no_more_and_not_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_are_their_devices_own() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
     let upload = begin(&w, 0, chat, named("k", 10)).await;

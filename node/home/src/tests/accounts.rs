@@ -1,30 +1,25 @@
-//! Test accounts with one device each, and an in-memory custodian's registry of them.
+//! Test accounts with one device each, and the authority that confirms them.
 
 use super::world::{DEPLOYMENT, content, wall};
-use quorate_authz::chain::{SequenceError, Source};
-use quorate_authz::deletion::{self, Deletion, DeletionScope, Mandate, MandateRefusal};
+use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{
-    ChatRange, Claims, Grant, GrantAction, GrantContext, GrantRefusal, decide, decide_grant,
+use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
+use quorate_authz::identity::{
+    AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
+    account_id, device_id,
 };
-use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
-    self, ChatChange, ChatGenesis, ChatHead, ChatKind, ChatPayload, ChatStatement, IssuedInvite,
-    Member, MembershipContext, MembershipReads, MembershipRefusal, chat_id,
+    ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
 };
-use quorate_authz::standing::{DeviceStanding, MemberStanding};
-use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AccountId, ChatId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, RequestId, Secret,
+    AccountId, AuthorityId, ChatId, DeviceId, GrantId, HomeId, Nonce, PublicKey, RequestId, Secret,
     StatementHash,
 };
 use quorate_http::home_api::Caller;
 use quorate_protocol::api::CreateChat;
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::peer::{MandateReleaseRequest, Reason, ReleaseRequest, StatementRefused};
-use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,11 +27,27 @@ use std::time::{Duration, Instant};
 pub const PEOPLE: u8 = 4;
 /// Names of chats that [`caller`]'s grant covers.
 const NAMES: &str = "abcdefghijklmnopqrstuvwxyz0123456789";
+const DAY_MS: u64 = 86_400_000;
+/// Holds the key with which the authority confirms accounts.
+const CLERK: Person = Person(100);
 
 /// Returns a fixed start time, so that recreating a chat gives the same genesis.
 fn began_ms() -> u64 {
     static BEGAN: OnceLock<u64> = OnceLock::new();
     *BEGAN.get_or_init(wall)
+}
+
+/// Returns the identity authority of all accounts.
+pub fn authority() -> AuthorityRecord {
+    let (not_before_ms, not_after_ms) = (began_ms(), began_ms() + DAY_MS);
+    let public = PublicKey(CLERK.public());
+    AuthorityRecord {
+        id: AuthorityId::new("bank").unwrap(),
+        entity: "Bank".into(),
+        jurisdiction: "jp".into(),
+        identity_key: PublicKey(Person(101).public()),
+        keys: vec![AuthorityKey { version: 1, public, not_before_ms, not_after_ms }],
+    }
 }
 
 /// An account with one device.
@@ -52,13 +63,38 @@ impl Person {
         SigningKey::from_seed(&Secret::from_slice(&[self.0; 32]).unwrap())
     }
     pub fn account(self) -> AccountId {
-        AccountId([self.0; 32])
+        static IDS: [OnceLock<AccountId>; 256] = [const { OnceLock::new() }; 256];
+        *IDS[usize::from(self.0)].get_or_init(|| account_id(&self.account_genesis()))
     }
     pub fn public(self) -> [u8; 32] {
         self.key().public()
     }
     pub fn device(self) -> DeviceId {
         device_id(&PublicKey(self.public()))
+    }
+
+    pub fn account_genesis(self) -> Envelope {
+        let genesis = AccountPayload::Genesis(AccountGenesis {
+            deployment: DEPLOYMENT,
+            authorities: [authority().id].into(),
+            device: PublicKey(self.public()),
+            expires_ms: began_ms() + DAY_MS,
+            secret: None,
+            created_ms: began_ms(),
+            nonce: Nonce([self.0; 16]),
+        });
+        Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &[&self.key(), &CLERK.key()])
+    }
+    /// Signs the revocation of the account's device.
+    pub fn revocation(self) -> Envelope {
+        let statement = AccountPayload::Statement(AccountStatement {
+            account: self.account(),
+            number: 1,
+            previous: StatementHash(self.account_genesis().hash()),
+            at_ms: wall(),
+            change: AccountChange::Revoke { device: self.device() },
+        });
+        Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &statement, &[&CLERK.key()])
     }
 
     /// Builds a chat's genesis, deterministically from `name`.
@@ -167,191 +203,4 @@ pub fn caller() -> Caller {
     let caller = ANNA.calls(&chats);
     *shown = Some((Instant::now(), caller.clone()));
     caller
-}
-
-/// A chat as a custodian knows it.
-struct Chain {
-    head: ChatHead,
-    members: BTreeMap<AccountId, Member>,
-    invites: BTreeMap<PublicKey, IssuedInvite>,
-    hashes: Vec<StatementHash>,
-}
-
-/// The accounts and chats that an in-memory custodian knows.
-pub struct Registry {
-    /// When set, every statement of a chat is refused with this code.
-    pub refuses: Option<&'static str>,
-    pub devices: BTreeMap<DeviceId, (AccountId, DeviceStanding)>,
-    chats: BTreeMap<ChatId, Chain>,
-}
-
-struct Reads<'a>(&'a Registry, Option<&'a Chain>);
-
-impl MembershipReads for Reads<'_> {
-    fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
-        Ok(self.1.and_then(|c| c.members.get(account).copied()))
-    }
-    fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError> {
-        Ok(self.1.and_then(|c| c.invites.get(key).copied()))
-    }
-    fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError> {
-        Ok(self.1.into_iter().flat_map(|c| c.invites.clone()).collect())
-    }
-    fn device(
-        &self,
-        account: &AccountId,
-        device: &DeviceId,
-        _at_ms: u64,
-        _then: bool,
-    ) -> Result<DeviceStanding, KvError> {
-        Ok(self.0.device(account, device))
-    }
-    fn standing(&self, number: u64) -> Result<Option<StatementHash>, KvError> {
-        let hashes = self.1.map_or(&[][..], |c| &c.hashes);
-        Ok(hashes.get(usize::try_from(number).unwrap()).copied())
-    }
-}
-
-impl Default for Registry {
-    fn default() -> Self {
-        let accounts = (1..=PEOPLE).map(Person);
-        let known = accounts.map(|p| {
-            let public = p.public();
-            (p.device(), (p.account(), DeviceStanding::Live { public }))
-        });
-        Self { refuses: None, devices: known.collect(), chats: BTreeMap::new() }
-    }
-}
-
-impl Registry {
-    pub fn device(&self, account: &AccountId, device: &DeviceId) -> DeviceStanding {
-        let known = self.devices.get(device).filter(|(of, _)| of == account);
-        known.map_or(DeviceStanding::Unknown, |(_, standing)| *standing)
-    }
-
-    pub fn member(&self, chat: &ChatId, account: &AccountId) -> MemberStanding {
-        let Some(chain) = self.chats.get(chat) else {
-            return MemberStanding::UnknownChat;
-        };
-        let member = chain.members.get(account);
-        member.map_or(MemberStanding::NotMember, |m| MemberStanding::Member {
-            role: m.role,
-            from_epoch: m.from_epoch,
-        })
-    }
-
-    /// Number of a chat's newest statement here.
-    pub fn number(&self, chat: &ChatId) -> Option<u64> {
-        self.chats.get(chat).map(|c| c.head.head.number)
-    }
-
-    /// Applies a statement and returns its chain, number and hash.
-    pub fn take(
-        &mut self,
-        statement: &Envelope,
-    ) -> Result<(ChatId, (u64, [u8; 32])), StatementRefused> {
-        let refused =
-            |code: &str, reason: String, have| StatementRefused { code: code.into(), reason, have };
-        let payload: ChatPayload = statement.read("statement").unwrap();
-        let (chat, number) = match &payload {
-            ChatPayload::Genesis(_) => (chat_id(statement), 0),
-            ChatPayload::Statement(s) => (s.chat, s.number),
-        };
-        if let Some(code) = self.refuses {
-            return Err(refused(code, "the test says so".into(), None));
-        }
-        let chain = self.chats.get(&chat);
-        let reads = Reads(self, chain);
-        let ctx = MembershipContext {
-            deployment: &DEPLOYMENT,
-            now_ms: wall(),
-            source: Source::Client,
-            reads: &reads,
-        };
-        let next = match (chain, number) {
-            (Some(c), 0) => return Ok((chat, (c.head.head.number, c.head.head.hash.0))),
-            (None, 0) => membership::genesis(statement, &ctx),
-            (None, _) => return Err(refused("behind", "no such chat here".into(), None)),
-            (Some(c), _) => membership::advance(&c.head, statement, &ctx),
-        };
-        let delta = match next.unwrap() {
-            Ok(delta) => delta,
-            Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => {
-                let head = self.chats[&chat].head.head;
-                return Ok((chat, (head.number, head.hash.0)));
-            }
-            Err(e) => {
-                let have = match &e {
-                    MembershipRefusal::SequenceError(SequenceError::Behind { have, .. }) => {
-                        Some(*have)
-                    }
-                    _ => None,
-                };
-                return Err(refused(e.code(), e.to_string(), have));
-            }
-        };
-        let chain = self.chats.entry(chat).or_insert_with(|| Chain {
-            head: delta.head,
-            members: BTreeMap::new(),
-            invites: BTreeMap::new(),
-            hashes: Vec::new(),
-        });
-        chain.head = delta.head;
-        chain.hashes.push(delta.head.head.hash);
-        for (who, member) in delta.members {
-            chain.members.remove(&who);
-            chain.members.extend(member.map(|member| (who, member)));
-        }
-        for (key, invite) in delta.invites {
-            chain.invites.remove(&key);
-            chain.invites.extend(invite.map(|invite| (key, invite)));
-        }
-        Ok((chat, (delta.head.head.number, delta.head.head.hash.0)))
-    }
-
-    /// Checks that the request's mandate covers this epoch.
-    pub fn mandates(
-        &self,
-        request: &MandateReleaseRequest,
-        chat: &ChatId,
-        epoch: Option<EpochNo>,
-    ) -> Result<(), MandateRefusal> {
-        let mandate = Mandate::read(&request.statement)?;
-        let d = mandate.deletion();
-        mandate.decide(&deletion::MandateContext {
-            deployment: &request.deployment,
-            home: &request.home,
-            device: self.device(&d.account, &d.device),
-            now_ms: wall(),
-        })?;
-        let member = self.member(&d.chat, &d.account);
-        epoch.map_or(Ok(()), |epoch| mandate.decide_key(ChatKind::Group, member, chat, epoch))
-    }
-
-    /// Checks that the request's grant covers this epoch.
-    pub fn allows(
-        &self,
-        request: &ReleaseRequest,
-        chat: &ChatId,
-        epoch: Option<EpochNo>,
-    ) -> Result<(), GrantRefusal> {
-        let grant = Grant::parse(&request.grant)?;
-        let device = self.device(&grant.claims().account, grant.device());
-        let shown = GrantContext {
-            deployment: &request.deployment,
-            home: &request.home,
-            device,
-            signature_holds: device.live().is_some_and(|key| grant.verify(key).is_ok()),
-            action: match request.reason {
-                Reason::Write => GrantAction::Write,
-                _ => GrantAction::Read,
-            },
-            now_ms: wall(),
-        };
-        let member = self.member(chat, &grant.claims().account);
-        match epoch {
-            Some(epoch) => decide(&grant, &shown, member, chat, epoch),
-            None => decide_grant(&grant, &shown),
-        }
-    }
 }

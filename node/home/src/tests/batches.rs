@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 #[tokio::test]
 async fn commands_share_a_batch_and_keep_their_own_results() {
-    let w = World::new();
+    let w = World::new().await;
     w.chat("a").await;
     let parts = &w.home().parts;
     let invalid = |bytes| {

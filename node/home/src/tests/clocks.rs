@@ -1,6 +1,6 @@
 //! Custodians with wrong clocks, and entry times that ran ahead.
 
-use super::world::{World, append, caller, id, until, wall};
+use super::world::{World, append, caller, until, wall};
 use crate::admin::maintenance::clocks::entry_time_ahead_ms;
 use crate::shard::sleep_ms;
 use quorate_home::Command;
@@ -10,10 +10,10 @@ const WAIT_MS: u64 = 30_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_entry_time_is_set_back_once_all_nodes_agree() {
-    let w = World::new();
+    let w = World::new().await;
     let set_clocks = |names: [&str; 2], ahead_ms| {
         for name in names {
-            w.net.get(&id(name)).clock_ahead_ms = ahead_ms;
+            w.net.get(name).faults().clock_ahead_ms = ahead_ms;
         }
     };
     // Two wrong custodians of six change nothing.

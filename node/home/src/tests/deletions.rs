@@ -1,25 +1,27 @@
 //! The leader's work after a deletion, with shards and custodians in memory.
 
 use super::accounts::{ANNA, BORIS};
-use super::world::{Mode, World, append, caller, content, id, policy, until, wall};
+use super::custodians::SPENT_NODE_BUDGET;
+use super::world::{Mode, World, append, caller, content, id, until, wall};
 use crate::access;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{BlobId, ChatId};
+use quorate_custody::Held;
 use quorate_home::deletion::read::rekey;
 use quorate_http::home_api::{HomeApi, HomeError, Perform};
 use quorate_protocol::api::objects::BeginUpload;
 use quorate_protocol::api::{
     self, DeletionLevel, GetDeletion, KeyStage, PostDeletion, ShareStatus,
 };
-use quorate_protocol::peer::{Reason, Refusal};
+use quorate_protocol::peer::Reason;
 use std::sync::atomic::Ordering;
 
 const WAIT_MS: u64 = 60_000;
 
 /// A chat of Anna's with the messages "x" and "y" in its first epoch.
 async fn written() -> (World, ChatId) {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap();
     (w, chat)
@@ -81,33 +83,28 @@ async fn the_old_key_leaves_the_lease_then_waits_for_all_voters_and_is_erased_ag
     assert_eq!((all.len(), &all[0].content), (1, &content("x")));
     let again = w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap().value;
     assert!(again.messages.iter().map(|m| (m.id, m.deleted)).eq([(1, false), (2, true)]));
-    let has_erased = |name| w.net.get(&id(name)).tombstones.contains(&old.key_id);
+    let has_erased = |name| matches!(w.net.get(name).share(&old.key_id), Held::Tombstone(_));
     assert!(!has_erased("ch"));
+    let old_disk = w.net.get("ch").state().clone();
 
     set_lag(&w, 0);
     until("sg answers", WAIT_MS, || has_erased("sg")).await;
     let shown = wait_for(&w, &d, |shown| shown.keys[0].remaining().len() <= 1).await;
     assert_eq!(shown.keys[0].shares[&id("sg")], ShareStatus::Pending, "its signature is false");
-    w.net.get(&id("ch")).tombstones.clear();
-    w.net.get(&id("ch")).rolled_back_ms = wall();
+    *w.net.get("ch").state() = old_disk;
+    w.net.get("ch").faults().rolled_back_ms = wall();
     until("ch is asked again", WAIT_MS, || has_erased("ch")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_uses_the_mandate_and_asks_again_after_a_lost_answer() {
     let (w, chat) = written().await;
-    let each = |exhausted| {
-        for custodian in policy().custodians() {
-            let mut custodian = w.net.get(&custodian);
-            (custodian.exhausted, custodian.loses_mandates) = (exhausted, 1);
-        }
-    };
     w.drop_leases();
-    each(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
+    w.net.exhaust(&SPENT_NODE_BUDGET);
     let d = of_messages(chat, &[1]);
     assert_eq!(submit(&w, &d, true).await.unwrap().keys[0].stage, KeyStage::Opening);
+    w.net.all().for_each(|c| c.faults().loses_mandates = 1);
     w.elect(2);
-    each(None);
     wait_for(&w, &d, |shown| shown.level == DeletionLevel::Purged).await;
     assert_eq!(w.homes[1].parts.leases.metrics().0, 0, "neither key is leased");
     assert_eq!(w.all(chat).await[0].content, content("y"));
@@ -173,7 +170,8 @@ async fn objects_and_uploads_outlive_a_deletion_in_their_epoch_but_not_the_chat(
     let end = Deletion { epochs: Vec::new(), ..ANNA.deletion(chat, DeletionScope::Chat, &[]) };
     purge(&w, &end).await;
     assert!(submit(&w, &end, false).await.unwrap().repeated);
-    assert!(w.net.get(&id("ch")).stored.is_empty());
+    let shares = quorate_custody::overview(&w.net.get("ch").state().0).unwrap().live;
+    assert!(shares.iter().all(|(_, count)| *count == 0), "{shares:?}");
     assert!(home.create_chat(caller(), ANNA.founds("a")).await.is_err());
 }
 
@@ -219,18 +217,12 @@ async fn a_request_that_outlives_its_nodes_leadership_leaves_no_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_mandate_any_read_by_a_member_brings_the_old_key() {
     let (w, chat) = written().await;
-    let each = |exhausted| {
-        for custodian in policy().custodians() {
-            w.net.get(&custodian).exhausted = exhausted;
-        }
-    };
     w.drop_leases();
-    each(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
+    w.net.exhaust(&SPENT_NODE_BUDGET);
     // A statement `clear` releases no key, and the new leader has not seen its signer's grant.
     let d = ANNA.deletion(chat, DeletionScope::Clear, &[]);
     submit(&w, &d, true).await.unwrap();
     w.elect(2);
-    each(None);
     let deadline = wall() + WAIT_MS;
     while wait_for(&w, &d, |_| true).await.keys[0].stage == KeyStage::Opening {
         assert!(w.all(chat).await.is_empty() && wall() < deadline);

@@ -132,8 +132,8 @@ async fn a_freeze_that_makes_the_chat_dark_is_told() {
     let (w, chat) = ready().await;
     let mut stream = w.home().events(ANNA.calls(&[chat]), None).await.unwrap();
     opened(&mut stream).await;
-    for custodian in policy().custodians() {
-        w.net.get(&custodian).freeze(FreezeScope::Chat(chat));
+    for custodian in w.net.all() {
+        custodian.freeze(FreezeScope::Chat(chat)).await;
     }
     let event = told(&mut stream).await.event;
     assert_eq!(event, Event::Unavailable { chat: chat.to_string(), unavailable: true });

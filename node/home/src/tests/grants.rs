@@ -1,27 +1,29 @@
 //! Access control with grants, and relaying statements to custodians.
 
 use super::accounts::{ANNA, BORIS, Person, chat_named};
-use super::world::{Mode, PATIENCE, World, append, caller, content, id, policy, wall};
+use super::custodians::{SPENT_NODE_BUDGET, TestCustodian, spent_budgets};
+use super::world::{Mode, PATIENCE, World, append, caller, content, policy, wall};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};
-use quorate_authz::standing::{DeviceStanding, Role};
+use quorate_authz::standing::Role;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, HomeId, PublicKey, RequestId, Secret, StatementHash,
 };
+use quorate_custody::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError, HomeResult};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{ChatHead, StatementAcks};
-use quorate_protocol::peer::{ChainId, Refusal};
+use quorate_protocol::peer::ChainId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// A chat of Anna's with one message, its key leased.
 pub(crate) async fn ready() -> (World, ChatId) {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let written = w.home().append(caller(), chat, append(&["x"]));
     written.await.unwrap();
@@ -33,10 +35,6 @@ fn why<T: std::fmt::Debug>(result: Result<T, HomeError>) -> GrantRefusal {
         Err(HomeError::Denied { why, .. }) => why,
         other => panic!("{other:?}"),
     }
-}
-
-fn releases(w: &World) -> u64 {
-    w.net.releases()
 }
 
 pub(crate) fn add(who: Person, from_epoch: EpochNo) -> ChatChange {
@@ -67,7 +65,7 @@ type Spoil = fn(&mut Claims);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_refusal_of_a_grant_beside_the_one_that_is_accepted() {
     let (w, chat) = ready().await;
-    let before = releases(&w);
+    let before = w.net.releases();
     let read = |claims: Claims| w.homes[1].message(ANNA.shows(claims), chat, 1);
     let cases: [(Spoil, GrantRefusal); 8] = [
         (
@@ -105,7 +103,7 @@ async fn each_refusal_of_a_grant_beside_the_one_that_is_accepted() {
     assert_eq!(why(stranger), GrantRefusal::DeviceUnknown);
     let outsider = w.home().message(BORIS.calls(&[chat]), chat, 1).await;
     assert_eq!(why(outsider), GrantRefusal::NotMember);
-    assert_eq!(releases(&w), before, "all of it under a lease");
+    assert_eq!(w.net.releases(), before, "all of it under a lease");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +168,7 @@ async fn a_revoked_device_and_a_removed_member_are_refused_under_a_lease_too() {
     }
     let listed = w.home().list_chats(BORIS.calls(&[]), None, 9, false);
     assert_eq!(listed.await.unwrap().value.chats.len(), 1);
-    let before = releases(&w);
+    let before = w.net.releases();
     let account = BORIS.account();
     let removed = next(&w, ANNA, chat, ChatChange::Remove { account });
     say(&w, ANNA, chat, removed).await.unwrap();
@@ -182,16 +180,14 @@ async fn a_revoked_device_and_a_removed_member_are_refused_under_a_lease_too() {
     let listed = w.home().list_chats(BORIS.calls(&[]), None, 9, false);
     assert_eq!(listed.await.unwrap().value.chats.len(), 0);
 
-    for custodian in policy().custodians() {
-        let mut custodian = w.net.get(&custodian);
-        let device = custodian.registry.devices.get_mut(&ANNA.device());
-        device.unwrap().1 = DeviceStanding::Revoked;
+    for custodian in w.net.all() {
+        custodian.submit_account_statement(ANNA.revocation()).await;
     }
     // The change bypassed this home, so simulate the expiry of its cache.
     w.home().parts.directory.clear();
     let refused = w.home().message(caller(), chat, 1).await;
     assert_eq!(why(refused), GrantRefusal::DeviceRevoked);
-    assert_eq!(releases(&w), before, "all of it under a lease");
+    assert_eq!(w.net.releases(), before, "all of it under a lease");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -217,13 +213,13 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
         let acks = say(&w, ANNA, chat, added).await.unwrap();
         assert_eq!((acks.acks.len(), acks.unreachable), (5, vec!["sg".into()]));
     }
-    assert_eq!(w.net.get(&id("sg")).registry.number(&chat), Some(0));
+    assert_eq!(w.net.get("sg").tip(&chat), Some(0));
     w.net.set(&["sg"], Mode::Honest);
     let added = next(&w, ANNA, chat, add(Person(4), 0));
     let acks = say(&w, ANNA, chat, added.clone()).await.unwrap();
     let numbers: Vec<u64> = acks.acks.iter().map(|a| a.number).collect();
     assert_eq!(numbers, [3; 6]);
-    assert_eq!(w.net.get(&id("sg")).registry.number(&chat), Some(3));
+    assert_eq!(w.net.get("sg").tip(&chat), Some(3));
     // A retry succeeds; a different statement with the same number is not forwarded.
     let again = say(&w, ANNA, chat, added).await.unwrap();
     assert_eq!(again.acks.len(), 6);
@@ -233,27 +229,20 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     let fork = ANNA.says(chat, 3, previous, ChatChange::Leave);
     let refused = say(&w, ANNA, chat, fork).await.unwrap_err();
     assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "fork"), "{refused:?}");
-    let members = w.home().members(caller(), chat, None, 3).await.unwrap();
-    let (members, first) = (members.value, ANNA.account().to_string());
-    assert_eq!((members.number, members.members.len()), (3, 3));
-    assert_eq!(
-        (&members.members[0].account, members.members[0].role.as_str()),
-        (&first, "creator")
-    );
-    let after = members.next.unwrap().parse().unwrap();
-    let rest = w.home().members(caller(), chat, Some(after), 3).await;
-    assert_eq!(rest.unwrap().value.members.len(), 1);
+    let page = async |after| w.home().members(caller(), chat, after, 3).await.unwrap().value;
+    let first = page(None).await;
+    let rest = page(Some(first.next.unwrap().parse().unwrap())).await;
+    assert_eq!((first.number, first.members.len(), rest.members.len()), (3, 3, 1));
+    let members = Vec::from_iter(first.members.iter().chain(&rest.members));
+    assert!(members.is_sorted_by(|a, b| a.account < b.account));
+    let anna = members.iter().find(|member| member.account == ANNA.account().to_string());
+    assert_eq!(anna.unwrap().role, "creator");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     let (w, chat) = ready().await;
-    let all = policy().custodians();
-    let refuses = |to: bool| {
-        for custodian in &all {
-            w.net.get(custodian).registry.refuses = to.then_some("device");
-        }
-    };
+    let refuses = |to: bool| w.net.all().for_each(|c| c.faults().refuses = to.then_some("device"));
     refuses(true);
     let first = next(&w, ANNA, chat, add(BORIS, 0));
     let refused = say(&w, ANNA, chat, first.clone()).await.unwrap_err();
@@ -289,9 +278,7 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     let (w, chat) = ready().await;
     let accepted = next(&w, ANNA, chat, add(BORIS, 0));
     say(&w, ANNA, chat, accepted.clone()).await.unwrap();
-    for custodian in policy().custodians() {
-        w.net.get(&custodian).registry.refuses = Some("forked");
-    }
+    w.net.all().for_each(|c| c.faults().refuses = Some("forked"));
     let number = async || w.home().head(caller(), chat, None).await.unwrap().value.number;
     let _ = say(&w, ANNA, chat, accepted).await;
     assert_eq!(number().await, 1);
@@ -303,9 +290,7 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     let refused = say(&w, ANNA, chat, later.clone()).await.unwrap_err();
     assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "forked"));
     assert_eq!(number().await, 2);
-    for custodian in policy().custodians() {
-        w.net.get(&custodian).registry.refuses = None;
-    }
+    w.net.all().for_each(|c| c.faults().refuses = None);
     assert_eq!(say(&w, ANNA, chat, later).await.unwrap().acks.len(), 6);
 }
 
@@ -334,7 +319,7 @@ async fn a_statement_tells_a_non_member_nothing_about_the_tip() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
-    let w = World::new();
+    let w = World::new().await;
     let create = |caller: Caller| w.home().create_chat(caller, ANNA.founds("a"));
     let chat = chat_named("a");
     let invalid = create(BORIS.calls(&[chat])).await.unwrap_err();
@@ -346,7 +331,7 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
     let mut claims = ANNA.claims(&[chat]);
     claims.actions = vec![GrantAction::Read];
     assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::ActionNotGranted);
-    let known = |name: &str| w.net.get(&id(name)).registry.number(&chat);
+    let known = |name: &str| w.net.get(name).tip(&chat);
     assert_eq!(known("ch"), None, "nobody was told");
     w.net.set(&["br", "ch", "is"], Mode::Down);
     let e = create(caller()).await.unwrap_err();
@@ -359,28 +344,24 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spent_budget_says_when_to_come_back_and_opens_no_epoch() {
     let (w, chat) = ready().await;
-    let spend = |names: &[&str], exhausted: Option<Refusal>| {
-        for name in names {
-            w.net.get(&id(name)).exhausted = exhausted;
-        }
-    };
-    let all = ["br", "ch", "de", "is", "nl", "sg"];
-    let retry_ms = 5_000;
-    spend(&all, Some(Refusal::AccountBudget { retry_ms }));
+    let refill_ms = |budget: Budget| 3_600_000u64.div_ceil(budget.per_hour);
+    let annas = spent_budgets([ANNA.account()]);
+    w.net.exhaust(&annas);
     w.drop_leases();
     let read = || w.home().message(caller(), chat, 1);
     let exhausted = |e: HomeError| match e {
         HomeError::Spent { retry_ms, account, .. } => (retry_ms, account),
         other => panic!("{other:?}"),
     };
-    assert_eq!(exhausted(read().await.unwrap_err()), (5_000, true));
+    assert_eq!(exhausted(read().await.unwrap_err()), (refill_ms(ACCOUNT_BUDGET), true));
     let written = w.home().append(caller(), chat, append(&["y"])).await;
-    assert_eq!(exhausted(written.unwrap_err()), (5_000, true));
+    assert_eq!(exhausted(written.unwrap_err()), (refill_ms(ACCOUNT_BUDGET), true));
     let shown = w.home().chat(caller(), chat, false).await.unwrap().value;
     assert_eq!((shown.messages, shown.epochs), (1, 1));
-    spend(&all, Some(Refusal::HomeNodeBudget { retry_ms }));
-    assert_eq!(exhausted(read().await.unwrap_err()), (5_000, false));
-    spend(&all, None);
+    w.net.refill(&annas);
+    w.net.exhaust(&SPENT_NODE_BUDGET);
+    assert_eq!(exhausted(read().await.unwrap_err()), (refill_ms(HOME_NODE_BUDGET), false));
+    w.net.refill(&SPENT_NODE_BUDGET);
     assert!(read().await.is_ok());
 }
 
@@ -404,8 +385,7 @@ async fn many_callers_ask_custodians_once() {
 
 /// Returns the number of lookups that each custodian received.
 fn lookups(w: &World) -> Vec<u64> {
-    let custodians = policy().custodians();
-    custodians.iter().map(|c| w.net.get(c).lookups).collect()
+    w.net.all().map(TestCustodian::lookups).collect()
 }
 
 fn assert_asked_once(w: &World, before: &[u64]) {
@@ -490,19 +470,19 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     let (w, chat) = ready().await;
+    w.disable_hedging();
     let cold = async |caller: Caller| {
         w.home().parts.directory.forget(&ChainId::Chat(chat));
         w.drop_leases();
-        let (asked, before) = (Instant::now(), releases(&w));
+        let (asked, before) = (Instant::now(), w.net.releases());
         w.net.lookups_wait.store(before + 1, Ordering::Relaxed);
         let read = w.home().message(caller, chat, 1).await;
-        (read, asked.elapsed() >= PATIENCE, releases(&w) - before)
+        (read, asked.elapsed() >= PATIENCE, w.net.releases() - before)
     };
     let (read, in_turn, asked) = cold(caller()).await;
     assert_eq!(read.unwrap().value.content, content("x"));
     assert!(!in_turn, "the lookups were answered before any key was asked for");
-    // Three suffice, and one more is asked where they are slow.
-    assert!((3..6).contains(&asked), "asked twice: {asked}");
+    assert_eq!(asked, 3, "a minimal set, once");
     // No key is prefetched for an unknown device or a forged grant.
     let (read, in_turn, asked) = cold(BORIS.calls(&[chat])).await;
     assert!(read.is_err() && in_turn && asked == 0, "{asked} {read:?}");

@@ -4,6 +4,7 @@ pub mod accounts;
 mod batches;
 mod calls;
 mod clocks;
+mod custodians;
 mod deletions;
 mod events;
 mod grants;
@@ -14,7 +15,9 @@ pub mod world;
 
 use accounts::ANNA;
 use quorate_authz::grant::GrantRefusal;
+use quorate_authz::officers::{Action, ThawScope};
 use quorate_core::types::Outcome;
+use quorate_custody::Held;
 use quorate_home::command::Command;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
@@ -23,11 +26,12 @@ use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use world::{Mode, World, append, caller, content, id, policy, until};
+use world::{Mode, World, append, caller, content, policy, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_written_is_read_back_through_any_node() {
-    let w = World::new();
+    let w = World::new().await;
+    w.disable_hedging();
     let chat = w.chat("a").await;
     for (node, texts) in [(0, ["m1", "m2"]), (1, ["m3", "m4"])] {
         let done = w.homes[node].append(caller(), chat, append(&texts)).await.unwrap();
@@ -42,11 +46,10 @@ async fn what_is_written_is_read_back_through_any_node() {
     assert_eq!((shown.messages, shown.epochs, shown.under_replicated), (4, 1, false));
     assert_eq!(shown.profile, Some(content("a")));
     // No share left a custodian: the leader generated the key itself.
-    let releases = || policy().custodians().iter().map(|c| w.net.get(c).releases).sum::<u64>();
-    assert_eq!(releases(), 0);
+    assert_eq!(w.net.releases(), 0);
     w.drop_leases();
     assert_eq!(w.all(chat).await.len(), 4);
-    assert_eq!(releases(), 3, "a minimal set, once");
+    assert_eq!(w.net.releases(), 3, "a minimal set, once");
     let wrong = quorate_core::types::ChatId([9; 32]);
     let wrong = w.home().page(ANNA.calls(&[wrong]), wrong, 1, 5).await;
     let why = GrantRefusal::ChatUnknown;
@@ -58,7 +61,7 @@ async fn what_is_written_is_read_back_through_any_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeating_is_safe_and_other_content_is_refused() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     assert_eq!(w.chat("a").await, chat);
     let other = CreateChat { profile: content("another profile"), ..accounts::ANNA.founds("a") };
@@ -92,7 +95,7 @@ async fn repeating_is_safe_and_other_content_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edit_is_conditional_on_the_revision() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
     let edit = |key: &str, text: &str| (key.into(), content(text));
@@ -112,7 +115,7 @@ async fn an_edit_is_conditional_on_the_revision() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_liar_is_blamed_by_name_and_the_read_is_right() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
     w.drop_leases();
@@ -133,7 +136,7 @@ async fn a_liar_is_blamed_by_name_and_the_read_is_right() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_custodians_lost_is_thin_and_heals() {
-    let w = World::new();
+    let w = World::new().await;
     w.net.set(&["ch", "sg"], Mode::Down);
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
@@ -174,7 +177,7 @@ async fn two_custodians_lost_is_thin_and_heals() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.drop_leases();
     w.net.set(&["ch", "is", "sg"], Mode::Down);
@@ -200,11 +203,11 @@ async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_freeze_that_blocks_ends_leases_within_a_second() {
-    let w = World::new();
+    let w = World::new().await;
     let (a, b) = (w.chat("a").await, w.chat("b").await);
     assert!(w.home().message(caller(), a, 0).await.is_ok());
     for name in ["ch", "is", "sg"] {
-        w.net.get(&id(name)).freeze(FreezeScope::Chat(a));
+        w.net.get(name).freeze(FreezeScope::Chat(a)).await;
     }
     until("the lease of a is gone", 1_000, || w.home().parts.leases.metrics().0 == 1).await;
     let e = w.home().message(caller(), a, 0).await.unwrap_err();
@@ -215,7 +218,7 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
     );
     assert!(w.home().message(caller(), b, 0).await.is_ok());
     for name in ["ch", "is", "sg"] {
-        w.net.get(&id(name)).freezes.clear();
+        w.net.get(name).decide(Action::Thaw { scope: ThawScope::Chat(a) }).await;
     }
     until("thawed", 1_500, || w.home().parts.leases.usable(&a).len() == 6).await;
     assert!(w.home().message(caller(), a, 0).await.is_ok());
@@ -223,7 +226,7 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_completes_the_intent_it_finds() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let parts = &w.homes[0].parts;
     let shard = parts.shard(&chat).clone();
@@ -246,16 +249,16 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     w.elect(2);
     let open = || shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().open.unwrap().key_id;
     until("it is open", 5_000, || open() == prepared.key().key_id).await;
-    assert!(w.net.get(&id("ch")).stored.contains_key(&prepared.key().key_id));
+    assert!(matches!(w.net.get("ch").share(&prepared.key().key_id), Held::Share(_)));
     w.homes[0].append(caller(), chat, append(&["x"])).await.unwrap();
     assert_eq!(w.all(chat).await[0].content, content("x"));
     // The new leader had to ask the custodians: it cannot know the key.
-    assert!(policy().custodians().iter().any(|c| w.net.get(c).releases > 0));
+    assert!(w.net.releases() > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_writers_while_leaders_change_write_once_each() {
-    let w = Arc::new(World::new());
+    let w = Arc::new(World::new().await);
     let (a, b) = (w.chat("a").await, w.chat("b").await);
     let before = w.proposals();
     let mut tasks = Vec::new();
@@ -284,7 +287,7 @@ async fn many_writers_while_leaders_change_write_once_each() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chats_are_listed_in_order_over_all_shards() {
-    let w = World::new();
+    let w = World::new().await;
     let mut made = Vec::new();
     for n in 0..9 {
         made.push(w.chat(&n.to_string()).await.to_string());
@@ -304,7 +307,7 @@ async fn chats_are_listed_in_order_over_all_shards() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_record_is_named_and_never_returned() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap();
     let shard = w.home().parts.shard(&chat).number as usize;
@@ -323,7 +326,7 @@ async fn a_damaged_record_is_named_and_never_returned() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
-    let w = World::new();
+    let w = World::new().await;
     w.chat("a").await;
     assert_eq!(w.home().parts.leases.metrics().0, 1);
     w.home().shutdown().await;
@@ -334,7 +337,7 @@ async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_has_not_caught_up_does_not_refuse_a_valid_write() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let group = &w.groups[w.home().parts.shard(&chat).number as usize];
     let state = || group.kv.lock().unwrap().0.clone();

@@ -1,15 +1,19 @@
 //! The scope, recipient and required approvals of disclosure orders.
 
-use super::world::{DEPLOYMENT, World, append, caller, id};
+use super::custodians::SPENT_NODE_BUDGET;
+use super::world::{DEPLOYMENT, World, append, caller, id, wall};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{DocumentHash, OfficerKey, Statement};
-use quorate_authz::orders::{Order, OrderScope};
+use quorate_authz::officers::{
+    Action, Decision, DocumentHash, OfficerKey, ShredKey, Statement, Subject, Verdict,
+    testkit as officers,
+};
+use quorate_authz::orders::{COOL_OFF_MS_MIN, Order, OrderScope, order_id};
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{BlobId, ChatId, EpochNo, HomeId, OrderId, Secret};
+use quorate_core::types::{BlobId, ChatId, EpochNo, HomeId, Secret};
 use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
@@ -17,7 +21,7 @@ use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Manifest, Part, Withheld, open_result, read_order,
 };
 use quorate_protocol::api::objects::BeginUpload;
-use quorate_protocol::peer::{FreezeScope, KeyRef, Refusal};
+use quorate_protocol::peer::{FreezeScope, KeyRef};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -41,15 +45,26 @@ fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
         },
         reason: "served".into(),
         submitted_by: OfficerKey(clerk.public()),
-        expires_ms: super::world::wall() + 3_600_000,
+        expires_ms: wall() + 24 * COOL_OFF_MS_MIN,
         recipient: hex::encode(recipient().public().0),
     };
     Envelope::sign(SIGN_OFFICER, &DEPLOYMENT, &Statement::Order(order), &[&clerk])
 }
 
-fn approve(w: &World, order: OrderId, names: &[&str], refuses: Option<Refusal>) {
+/// Has two officers of each custodian approve the order, and lets its cool-off pass there.
+///
+/// These custodians then regard all grants as expired.
+async fn approve(w: &World, order: &Envelope, names: &[&str]) {
     for name in names {
-        w.net.get(&id(name)).orders.insert(order, refuses);
+        let custodian = w.net.get(name);
+        custodian.submit_officer_statement(order.clone()).await;
+        for n in [1, 2] {
+            let decision = officers::decision(Subject::Order(order_id(order)), Verdict::Approve, n);
+            let decision = Statement::Decision(Decision { custodian: id(name), ..decision });
+            let signed = Envelope::sign(SIGN_OFFICER, &DEPLOYMENT, &decision, &[&officers::key(n)]);
+            custodian.submit_officer_statement(signed).await;
+        }
+        custodian.advance_clock(COOL_OFF_MS_MIN);
     }
 }
 
@@ -99,26 +114,21 @@ async fn written(w: &World) -> (ChatId, Vec<u64>) {
 
 /// Has the chat's next epoch opened, with one message in it. Nothing is leased then.
 async fn next_epoch(w: &World, chat: ChatId) {
-    let spend = |exhausted| {
-        for name in ALL {
-            w.net.get(&id(name)).exhausted = exhausted;
-        }
-    };
     // A leader that cannot fetch the key creates the next epoch.
     w.drop_leases();
-    spend(Some(Refusal::HomeNodeBudget { retry_ms: 9 }));
+    w.net.exhaust(&SPENT_NODE_BUDGET);
     let done = w.home().append(caller(), chat, append(&["m3"]));
     done.await.unwrap();
-    spend(None);
+    w.net.refill(&SPENT_NODE_BUDGET);
     w.drop_leases();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
-    let w = World::new();
+    let w = World::new().await;
+    w.disable_hedging();
     let (chat, sent) = written(&w).await;
     let signed_order = signed_order(&[chat], sent[0], sent[1]);
-    let (order, ..) = read_order(&signed_order, &DEPLOYMENT).unwrap();
     let refused = |e: HomeError| match e {
         HomeError::Quorum { detail, .. } => detail,
         other => panic!("{other:?}"),
@@ -126,7 +136,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(why.contains("must release"), "{why}");
     // Germany and the Netherlands are one failure domain, so their approvals count once.
-    approve(&w, order, &["ch", "de", "nl"], None);
+    approve(&w, &signed_order, &["ch", "de", "nl"]).await;
     let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(
         why.contains("1 more legal system must release")
@@ -134,7 +144,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
             && why.contains("{is}"),
         "{why}"
     );
-    approve(&w, order, &["is"], None);
+    approve(&w, &signed_order, &["is"]).await;
     let (manifests, records) = result(&w, &signed_order).await;
     assert_eq!(records.len(), 1);
     let record = &records[0];
@@ -150,7 +160,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     }
     // A freeze overrides the order.
     for name in ["ch", "br"] {
-        w.net.get(&id(name)).freeze(FreezeScope::All);
+        w.net.get(name).freeze(FreezeScope::All).await;
     }
     let why = refused(ask(&w, &signed_order, chat).await.unwrap_err());
     assert!(why.contains("frozen"), "{why}");
@@ -158,13 +168,14 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_not_disclosed_is_named() {
-    let w = World::new();
+    let w = World::new().await;
+    let blocking = ["br", "ch", "is"];
+    blocking.iter().for_each(|name| w.net.get(name).advance_clock(120_000));
     let (chat, sent) = written(&w).await;
     // This chat sorts last: chats are ordered by id.
     let elsewhere = ChatId([0xff; 32]);
     let signed_order = signed_order(&[chat, elsewhere], 0, u64::MAX);
-    let (order, ..) = read_order(&signed_order, &DEPLOYMENT).unwrap();
-    approve(&w, order, &ALL, None);
+    approve(&w, &signed_order, &ALL).await;
     let (manifests, records) = result(&w, &signed_order).await;
     let found: Vec<_> = records.iter().map(|r| r.message).collect();
     assert_eq!(found, [0, 1, 2], "the profile and the first epoch");
@@ -177,17 +188,16 @@ async fn what_is_not_disclosed_is_named() {
     };
     assert_eq!(named(of(chat)), [(1, Withheld::StillWritten, 1)]);
 
-    // Custodians whose clocks say otherwise, then ones that destroyed their shares.
-    approve(&w, order, &["br", "ch", "is"], Some(Refusal::NotAuthorised));
-    let (manifests, records) = result(&w, &signed_order).await;
+    // These dates end before the first epoch began, by the clocks that are ahead.
+    let until_now = self::signed_order(&[chat], 0, wall());
+    approve(&w, &until_now, &ALL).await;
+    let (manifests, records) = result(&w, &until_now).await;
     assert!(records.is_empty());
     assert!(named(&manifests[0]).contains(&(0, Withheld::OutsideThere, 3)), "{manifests:?}");
-    approve(&w, order, &ALL, None);
-    let key = key_of(&w, chat, 0).key_id;
-    for name in ["br", "ch", "is"] {
-        let mut custodian = w.net.get(&id(name));
-        custodian.stored.remove(&key);
-        custodian.tombstones.insert(key);
+
+    let key = ShredKey { chat, key: key_of(&w, chat, 0).key_id };
+    for name in blocking {
+        w.net.get(name).decide(Action::Shred { keys: vec![key] }).await;
     }
     let (manifests, _) = result(&w, &signed_order).await;
     assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 3)), "{manifests:?}");
@@ -195,10 +205,11 @@ async fn what_is_not_disclosed_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chat_the_order_does_not_name_and_an_unsigned_order_are_not_even_asked_for() {
-    let w = World::new();
+    let w = World::new().await;
+    w.disable_hedging();
     let (chat, _) = written(&w).await;
     let other = w.chat("b").await;
-    let before: Vec<u64> = ALL.map(|n| w.net.get(&id(n)).releases).to_vec();
+    let before = w.net.releases();
     let good = signed_order(&[chat], 0, u64::MAX);
     let e = ask(&w, &good, other).await.unwrap_err();
     assert!(e.to_string().contains("does not name chat"), "{e}");
@@ -206,14 +217,13 @@ async fn a_chat_the_order_does_not_name_and_an_unsigned_order_are_not_even_asked
     altered.payload = altered.payload.replace(&chat.to_string(), &other.to_string());
     let e = ask(&w, &altered, other).await.unwrap_err();
     assert!(matches!(e, HomeError::Invalid { .. }), "{e:?}");
-    let after: Vec<u64> = ALL.map(|n| w.net.get(&id(n)).releases).to_vec();
-    assert_eq!(before, after);
+    assert_eq!(w.net.releases(), before);
 }
 
 /// The recipient gets the photo's key and the ciphertext that the home stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
-    let w = World::new();
+    let w = World::new().await;
     let chat = w.chat("a").await;
     let photo = vec![7; 1_000];
     let put = async |key: &str| {
@@ -251,7 +261,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     };
     let refused = asked(ObjectsOf::After(None)).await.unwrap_err();
     assert!(matches!(refused, HomeError::Quorum { .. }), "{refused:?}");
-    approve(&w, order, &ALL, None);
+    approve(&w, &signed_order, &ALL).await;
     let part = asked(ObjectsOf::After(None)).await.unwrap();
     let of = (&DEPLOYMENT, &HomeId::new("ae").unwrap());
     let opened = open_objects((&order, &read), of, &[chat].into(), &[part], &recipient());
@@ -272,10 +282,10 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_order_gets_no_deleted_message_and_the_others_under_the_new_key() {
-    let w = World::new();
+    let w = World::new().await;
     let (chat, sent) = written(&w).await;
     let signed_order = signed_order(&[chat], sent[0], sent[2]);
-    approve(&w, read_order(&signed_order, &DEPLOYMENT).unwrap().0, &ALL, None);
+    approve(&w, &signed_order, &ALL).await;
     let disclosed =
         async || Vec::from_iter(result(&w, &signed_order).await.1.iter().map(|r| r.message));
     assert_eq!(disclosed().await, [1, 2]);

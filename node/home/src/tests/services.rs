@@ -1,7 +1,7 @@
 //! Service credentials can append, but never cause a release.
 
 use super::accounts::{ANNA, BORIS};
-use super::world::{DEPLOYMENT, World, append, caller, content, policy, wall};
+use super::world::{DEPLOYMENT, World, append, caller, content, wall};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::{ServiceClaims, ServiceKey, ServiceRefusal, ServiceToken, service_id};
 use quorate_core::crypto::sign::SigningKey;
@@ -45,11 +45,6 @@ fn token(n: u8, account: AccountId, chat: ChatId) -> Caller {
     }
 }
 
-fn releases(w: &World) -> u64 {
-    let all = policy().custodians();
-    all.iter().map(|c| w.net.get(c).releases).sum()
-}
-
 fn refused<T: std::fmt::Debug>(result: Result<T, HomeError>) -> ServiceRefusal {
     match result {
         Err(HomeError::Service { why, .. }) => why,
@@ -59,7 +54,8 @@ fn refused<T: std::fmt::Debug>(result: Result<T, HomeError>) -> ServiceRefusal {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_appends_and_custodians_release_nothing_for_it() {
-    let w = World::new();
+    let w = World::new().await;
+    w.disable_hedging();
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["mine"])).await.unwrap();
     enrolled(&w, 1, Some(&[ANNA.account()])).await;
@@ -80,20 +76,20 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
     w.drop_leases();
     let done = w.home().append(service.clone(), chat, append(&["s3"])).await;
     assert_eq!(done.unwrap().value.messages[0].id, 4);
-    assert_eq!((epochs().await, releases(&w)), (2, 0));
+    assert_eq!((epochs().await, w.net.releases()), (2, 0));
     // A service never writes under a key that was released for a user.
     w.drop_leases();
     w.home().append(caller(), chat, append(&["mine again"])).await.unwrap();
     assert_eq!(epochs().await, 2);
-    let released = releases(&w);
+    let released = w.net.releases();
     assert!(released > 0);
     w.home().append(service.clone(), chat, append(&["s4"])).await.unwrap();
-    assert_eq!((epochs().await, releases(&w)), (3, released));
+    assert_eq!((epochs().await, w.net.releases()), (3, released));
     // Without a key to compare with, a repetition is answered all the same.
     w.drop_leases();
     let again = w.home().append(service.clone(), chat, append(&["s1", "s2"])).await;
     assert!(again.unwrap().value.messages.iter().all(|m| m.repeated));
-    assert_eq!(releases(&w), released);
+    assert_eq!(w.net.releases(), released);
 
     // Members can read the service's messages; the service can neither read nor edit.
     let all = w.all(chat).await;
@@ -124,7 +120,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_writes_only_for_whom_and_where_it_may() {
-    let w = World::new();
+    let w = World::new().await;
     let (chat, other) = (w.chat("a").await, w.chat("b").await);
     let anna = ANNA.account();
     let say = async |caller: Caller, chat| w.home().append(caller, chat, append(&["x"])).await;
@@ -163,7 +159,7 @@ async fn it_writes_only_for_whom_and_where_it_may() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browsers_session_is_known_at_every_node_of_the_home() {
-    let w = World::new();
+    let w = World::new().await;
     let made = w.homes[1].open_session(ANNA.calls(&[])).await.unwrap();
     assert!((500..=600).contains(&made.rest_s), "{made:?}");
     for home in &w.homes {
