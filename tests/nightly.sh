@@ -2,9 +2,10 @@
 # Runs the suites that are too slow for every change. Needs root on Debian.
 #
 #   tests/nightly.sh            all parts
-#   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores
+#   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores, after its build
 #
-#   simulation    2,000 seeded deployments, in an optimised build
+#   simulation    new seeds for 40 minutes, each the whole life of a deployment
+#   seeds         whole lives must repeat exactly, and random ones must find every planted fault
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
 #   attacks       the long tests of real processes, the container image and the systemd units
 #   demo          the demo on real chats, from ../shared/data
@@ -30,7 +31,8 @@ harness() {
     target/nightly/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"
 }
 
-part_simulation() { QUORATE_SIM_SEEDS=2000 cargo test --locked --profile nightly -p quorate-simulation; }
+part_simulation() { cargo run --locked --profile nightly -p quorate-simulation -- --minutes 40 --out target/simulation; }
+part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored; }
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored
@@ -77,7 +79,7 @@ part_speed() (
 )
 part_package() { .ci/package; }
 
-[ $# -gt 0 ] || set -- simulation exhaustive attacks demo fuzz power-cuts planted sweep smoke chaos upgrade speed package
+[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks demo fuzz power-cuts planted sweep smoke chaos upgrade speed package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh

@@ -151,6 +151,10 @@ impl Case {
         let request = AuditRequest { results, register, ..self.request(&policy, period) };
         let mut out = examine(&request).map_err(unusable)?;
         out.findings.splice(0..0, self.impostors.iter().cloned());
+        quorate_net::failpoint!("audit::findings", |_| Ok(Audit {
+            findings: Vec::new(),
+            ..out.clone()
+        }));
         Ok(out)
     }
 

@@ -6,10 +6,10 @@ mod false_shares;
 pub mod layout;
 mod officers;
 
+pub use false_shares::FalseShares;
 pub use quorate_net::topology;
 
 use crate::server::{Node, StartError};
-use false_shares::FalseShares;
 use layout::{Layout, NodeLayout};
 use quorate_core::types::PolicyId;
 use quorate_net::config::{Config, ConfigError};

@@ -171,6 +171,7 @@ impl Restore<'_> {
         after: Option<ChatId>,
         drops_changed: bool,
     ) -> Result<Option<ChatId>> {
+        quorate_net::failpoint!("home::restore_compare", |_| Err(not_done("failpoint")));
         let cx = &self.home.parts;
         if after.is_none() {
             join_all(

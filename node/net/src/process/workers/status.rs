@@ -153,6 +153,7 @@ impl Workers {
 
 /// Describes the workers that keep failing. Those with the same error share a line.
 pub fn problems(workers: &[WorkerStatus]) -> Vec<String> {
+    crate::failpoint!("workers::problems", |_| Vec::new());
     let mut by_error = BTreeMap::<&str, Vec<&str>>::new();
     for worker in workers {
         if worker.consecutive_failures >= PROBLEM_AFTER.0

@@ -1,0 +1,372 @@
+//! One hostile party at a time sends what its keys can sign, and replays what it has seen.
+
+use super::faults::{node_dirs, put_back};
+use super::members::{invite, join_with, leave_as};
+use super::routine::repair;
+use super::users::{pick_item, read_all_files};
+use crate::deployment::{CLIENT, DAY_MS, DIR, HOME, MINUTE_MS, THRESHOLD};
+use crate::invariants::Invariant;
+use crate::machine::now_ms;
+use crate::model::{ChatNo, LostDevice, Misdeed, MoveStage, Release};
+use crate::world::World;
+use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_client::{Keystore, operation::Access};
+use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, DeploymentId, EpochNo, KeyId, Nonce, RequestId, codec};
+use quorate_net::config::Config;
+use quorate_net::peer::{PeerClient, services};
+use quorate_net::pki::{CertSource, TrustStore};
+use quorate_node::embedded::FalseShares;
+use quorate_protocol::backup::InventoryRequest;
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseRequest};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, KeyRef, PROTOCOL_VERSION, Reason, ReleaseRequest, ShareResult,
+};
+use std::path::Path;
+use std::time::Duration;
+
+/// A home may use a lease, and what it knows about a device, for ten minutes.
+const REVOCATION_MS: u64 = 11 * MINUTE_MS;
+/// A grant lives for 15 minutes, and a custodian's clock may be two hours behind.
+const GRANT_EXPIRED_MS: u64 = 140 * MINUTE_MS;
+
+/// Tries to read a chat, to write to it, and to delete in it, with a keystore that may do neither.
+fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
+    let id = w.chat_id(chat);
+    let message = pick_item(w, chat, |item| !item.is_file).map_or("1".into(), |(_, id)| id);
+    w.tell(format!("{who} tries to read and change chat {chat}"));
+    let read = w.quorate(format!("--keystore {keystore} message history {id}"));
+    w.check_shows_nothing(who, chat, &read.text);
+    let change =
+        w.pick([format!("send {id} intrusion"), format!("delete {id} {message}")]).unwrap();
+    if w.quorate(format!("--keystore {keystore} message {change}")).is_done {
+        w.violate(Invariant::Permission, Some(chat), format!("{who} changes chat {chat}"));
+    }
+}
+
+fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
+    w.pick_chat().filter(|chat| !w.model.chats[*chat].is_forfeit)
+}
+
+/// A user who was never a member, has left, or was removed.
+pub fn trespass(w: &mut World) -> Option<()> {
+    let chat = pick_honest_chat(w)?;
+    let user = w.pick_user(|model, user| !model.chats[chat].possible_members.contains(&user))?;
+    w.turn_hostile("a user")?;
+    intrude(w, &w.name(user), &w.model.users[user].keystore.clone(), chat);
+    Some(())
+}
+
+/// Picks a revoked device of the chat's creator, for which `fits` holds.
+fn pick_lost_device(
+    w: &mut World,
+    chat: ChatNo,
+    fits: impl Fn(&LostDevice) -> bool,
+) -> Option<LostDevice> {
+    let mut devices = w.model.lost_devices.clone();
+    devices.retain(|device| device.owner == w.model.chats[chat].creator && fits(device));
+    w.pick(devices)
+}
+
+fn is_known_as_revoked(device: &LostDevice) -> bool {
+    device.revoked_ms + REVOCATION_MS < now_ms()
+}
+
+pub fn use_lost_device(w: &mut World) -> Option<()> {
+    let chat = pick_honest_chat(w)?;
+    let device = pick_lost_device(w, chat, is_known_as_revoked)?;
+    w.turn_hostile("a user")?;
+    intrude(w, &format!("the thief of {}", device.keystore), &device.keystore, chat);
+    Some(())
+}
+
+/// A member leaves, and signs a join with another first epoch than the invite suggests.
+pub fn rejoin_with_altered_link(w: &mut World) -> Option<()> {
+    let chat = w.pick_group()?;
+    let user = w.pick_member(chat)?;
+    w.turn_hostile("a user")?;
+    let (link, epoch) = (invite(w, chat)?, w.pick(["1", "9", "1000000"])?);
+    leave_as(w, chat, user)?;
+    let mut fields = Vec::from_iter(link.split(':'));
+    fields[2] = epoch;
+    w.model.chats[chat].incidents.insert("a member rejoined with an altered link");
+    w.tell(format!("{} changes the first epoch in the link to {epoch}", w.name(user)));
+    join_with(w, chat, user, &fields.join(":"))
+}
+
+/// Presents the newest grants on the custodian's disk to the home.
+pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
+    const REPLAYS: usize = 3;
+    let custodian = w.pick_custodian()?;
+    w.turn_hostile(custodian)?;
+    let host = w.deployment.hosts_of(custodian)[0];
+    let disk = read_all_files(&w.deployment.node(host).dir.join("data/wal"));
+    let grants = Vec::from_iter(find_grants(&String::from_utf8_lossy(&disk)).take(REPLAYS));
+    grants.first()?;
+    w.tell(format!("{custodian} presents {} grants from its disk to the home", grants.len()));
+    for chat in w.live_chats() {
+        let (id, grants) = (w.chat_id(chat), grants.clone());
+        let shown = w.deployment.run_process(CLIENT, async move {
+            let client = quorate_client::Deployment::find(Some(Path::new(DIR)))
+                .unwrap()
+                .client(None)
+                .unwrap();
+            let mut shown = String::new();
+            for grant in grants {
+                let page = client.with_token(&grant).page(&id, 0, 100).await;
+                shown += &page.map_or(String::new(), |page| serde_json::to_string(&page).unwrap());
+            }
+            shown
+        });
+        w.check_shows_nothing(custodian, chat, &shown.unwrap_or_default());
+    }
+    Some(())
+}
+
+/// Finds compact JWS in `text`, the last one first.
+fn find_grants(text: &str) -> impl Iterator<Item = String> {
+    /// How `{"alg"` begins in base64url, and the length of an Ed25519 signature in it.
+    const FORM: (&str, usize) = ("eyJhbGci", 86);
+    text.rmatch_indices(FORM.0).filter_map(|(at, _)| {
+        let (dot, _) = text[at..].match_indices('.').nth(1)?;
+        Some(text.get(at..=at + dot + FORM.1)?.to_owned())
+    })
+}
+
+/// Replaces a custodian's nodes with programs that answer every request with false shares.
+pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
+    let custodian = w.pick_custodian().filter(|_| w.model.hostile.is_none())?;
+    let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
+    let policy = w.deployment.custodian_state(custodian, policy)??;
+    w.turn_hostile(custodian)?;
+    for host in w.deployment.hosts_of(custodian) {
+        let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
+        w.deployment.impersonate(host, async move {
+            FalseShares::serve(&config, policy, Default::default()).await.unwrap();
+        });
+    }
+    w.model.incidents.insert("a custodian sent false shares");
+    w.model.expected_findings.extend(["receipt_contradicted", "receipt_unproven"]);
+    w.tell(format!("{custodian} begins to answer with false shares"));
+    Some(())
+}
+
+/// Sends `request` to each custodian with the home's certificate, and returns the leaders' replies.
+fn ask_as_home(w: &mut World, request: &CustodianRequest) -> Vec<(&'static str, CustodianReply)> {
+    let host = w.deployment.hosts_of(HOME)[0];
+    let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
+    let (custodians, body) = (w.custodians(), codec::encode(PROTOCOL_VERSION, request));
+    let nodes = w.deployment.nodes.iter().filter(|node| custodians.contains(&node.cluster));
+    let nodes = Vec::from_iter(nodes.map(|node| (node.cluster, u64::from(node.id))));
+    let replies = w.deployment.run_process(host, async move {
+        let trust = TrustStore::load(&config.trust.own, &config.trust.dir).unwrap();
+        let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key).unwrap();
+        let client = PeerClient::new(trust, certs, Default::default());
+        let ask = async |(custodian, id)| {
+            let target = client.target(custodian, id)?;
+            let reply =
+                client.call(&target, services::CUSTODIAN, body.clone(), Duration::from_secs(5));
+            let reply = codec::decode("reply", PROTOCOL_VERSION, &reply.await.ok()?).ok()?;
+            (!matches!(reply, CustodianReply::NotLeader { .. })).then_some((custodian, reply))
+        };
+        futures::future::join_all(nodes.into_iter().map(ask)).await
+    });
+    replies.into_iter().flatten().flatten().collect()
+}
+
+/// Asks the custodians for the keys of a chat.
+fn keys_of(w: &mut World, chat: ChatId) -> Option<Vec<(EpochNo, KeyId)>> {
+    let request =
+        InventoryRequest { chat, keys: Vec::new(), since_ms: 0, from_statement: u64::MAX };
+    ask_as_home(w, &CustodianRequest::Inventory(request)).into_iter().find_map(
+        |reply| match reply {
+            (_, CustodianReply::Inventory(found)) if !found.recent.is_empty() => Some(found.recent),
+            _ => None,
+        },
+    )
+}
+
+fn load(keystore: &str) -> Keystore {
+    Keystore::load(Path::new(keystore)).unwrap()
+}
+
+fn deployment_id(w: &World) -> DeploymentId {
+    load(&w.model.users[0].keystore).deployment
+}
+
+/// Signs a grant to read `chat`, as the home forwards it to custodians.
+fn grant_of(keystore: &str, chat: ChatId) -> String {
+    let signer = load(keystore).signer(HOME.parse().unwrap()).unwrap();
+    let token = signer.token(&Access::read(vec![chat])).unwrap();
+    token.expose().split('~').next().unwrap().to_owned()
+}
+
+/// Asks for shares with a valid grant, or with one that must not open the chat.
+pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
+    let chat = pick_honest_chat(w)?;
+    let id: ChatId = w.chat_id(chat).parse().unwrap();
+    let creator = w.model.chats[chat].creator;
+    let (whose, grant, is_valid) = match w.pick(0..5)? {
+        0 => {
+            let user =
+                w.pick_user(|model, user| !model.chats[chat].possible_members.contains(&user))?;
+            (
+                format!("of {}, who is no member", w.name(user)),
+                grant_of(&w.model.users[user].keystore, id),
+                false,
+            )
+        }
+        1 => {
+            let keystore = pick_lost_device(w, chat, is_known_as_revoked)?.keystore;
+            (format!("of the revoked {keystore}"), grant_of(&keystore, id), false)
+        }
+        2 => {
+            let is_useless = |(_, of, at_ms): &(_, ChatNo, u64)| {
+                *of != chat || at_ms + GRANT_EXPIRED_MS < now_ms()
+            };
+            let (grant, ..) = w.pick(w.model.seen_grants.clone().into_iter().filter(is_useless))?;
+            ("that has expired or names another chat".into(), grant, false)
+        }
+        _ => (
+            "that a user has just sent".into(),
+            grant_of(&w.model.users[creator].keystore, id),
+            true,
+        ),
+    };
+    w.turn_hostile(HOME)?;
+    w.model.seen_grants.extend(is_valid.then(|| (grant.clone(), chat, now_ms())));
+    let ((_, key), request) = (*keys_of(w, id)?.last()?, RequestId(rand::random()));
+    w.tell(format!("the hostile home asks for shares of chat {chat} with a grant {whose}"));
+    w.model.expected_findings.insert("release_without_receipt");
+    let release = ReleaseRequest {
+        request,
+        home: HOME.parse().unwrap(),
+        node: 1,
+        deployment: deployment_id(w),
+        lease_key: RecipientKey::generate(&mut rand::rng()).public(),
+        reason: Reason::Read,
+        grant,
+        keys: vec![KeyRef { chat: id, key_id: key }],
+    };
+    let mut givers = Vec::new();
+    for (custodian, reply) in ask_as_home(w, &CustodianRequest::Release(release)) {
+        let CustodianReply::Release(reply) = reply else { continue };
+        if !matches!(reply.shares[0], ShareResult::Refused(_)) {
+            w.model.releases.push(Release { custodian, key, request, entry: reply.receipt.entry });
+            givers.push(custodian);
+        }
+    }
+    // One custodian may lose its log later.
+    if givers.len() > 1 && w.model.home_rolled_back_ms.is_none() {
+        let (what, code) = ("the home hid a release".into(), Some("release_without_receipt"));
+        w.model.misdeeds.push(Misdeed { what, code, due_ms: now_ms() + DAY_MS });
+    }
+    if let Some(frozen) = givers.iter().find(|custodian| is_frozen(w, custodian, chat)) {
+        w.violate(
+            Invariant::Permission,
+            Some(chat),
+            format!("{frozen} releases a share while it is frozen"),
+        );
+    } else if !is_valid && givers.len() >= THRESHOLD {
+        w.violate(
+            Invariant::Permission,
+            Some(chat),
+            format!("{givers:?} release shares for a grant {whose}"),
+        );
+    }
+    Some(())
+}
+
+fn is_frozen(w: &World, custodian: &'static str, chat: ChatNo) -> bool {
+    [None, Some(chat)].iter().any(|scope| w.model.freezes.contains(&(custodian, *scope)))
+}
+
+/// Asks to destroy a chat's keys, with the statement of a stranger or of a revoked device.
+///
+/// Custodians accept a statement that is dated before the revocation, so only a freeze helps then.
+pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
+    let chat = pick_honest_chat(w)?;
+    let is_recent = |device: &LostDevice| device.added_ms + 50 * DAY_MS > now_ms();
+    let device = pick_lost_device(w, chat, is_recent).filter(|_| w.chance(0.8));
+    let (keystore, at_ms) = match &device {
+        Some(device) => (device.keystore.clone(), device.added_ms + 1),
+        None => {
+            let user =
+                w.pick_user(|model, user| !model.chats[chat].possible_members.contains(&user))?;
+            (w.model.users[user].keystore.clone(), now_ms())
+        }
+    };
+    w.turn_hostile(HOME)?;
+    let (signer, id) = (load(&keystore), w.chat_id(chat).parse().unwrap());
+    let (home, deployment) = (HOME.parse().unwrap(), signer.deployment);
+    let deletion = Deletion {
+        deployment,
+        home,
+        chat: id,
+        account: signer.account,
+        device: signer.device().unwrap(),
+        what: DeletionScope::Chat,
+        messages: Vec::new(),
+        range: None,
+        objects: Vec::new(),
+        epochs: Vec::new(),
+        at_ms,
+        nonce: Nonce(rand::random()),
+    };
+    let cause = EraseCause::Statement(deletion.sign(&signer.key().unwrap()).unwrap());
+    let keys = keys_of(w, id)?.into_iter().map(|(epoch, key_id)| EraseKey {
+        epoch,
+        key_id,
+        successor: None,
+    });
+    let request =
+        EraseRequest { home: deletion.home, deployment, chat: id, cause, keys: keys.collect() };
+    w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
+    ask_as_home(w, &CustodianRequest::Erase(request));
+    if device.is_none() {
+        return Some(());
+    }
+    w.model.incidents.insert("the home presented a backdated deletion");
+    w.model.expected_findings.extend(["deletion_overdue", "margin_lost", "key_lost"]);
+    if w.custodians().into_iter().all(|custodian| is_frozen(w, custodian, chat)) {
+        w.model.chats[chat].incidents.insert("frozen custodians were asked to erase it");
+    } else {
+        forfeit(w, chat);
+    }
+    Some(())
+}
+
+fn forfeit(w: &mut World, chat: ChatNo) {
+    w.model.chats[chat].is_forfeit = true;
+    w.model.chats[chat].doubt(|_| true);
+}
+
+/// The home goes back to earlier disks, and to the policy file of that time.
+pub fn old_home_disks(w: &mut World) -> Option<()> {
+    let among = if w.chance(0.5) { 1 } else { usize::MAX };
+    let images = w.model.images.clone().into_iter().rev().filter(|image| image.cluster == HOME);
+    let image = w.pick(images.take(among))?;
+    w.turn_hostile(HOME)?;
+    super::operators::follow_move(w, false);
+    put_back(w, &image);
+    if w.move_stage() != Some(MoveStage::Left) {
+        for (node_dir, copy) in node_dirs(w, &image) {
+            std::fs::copy(copy.join("policy.toml"), node_dir.join("policy.toml")).unwrap();
+        }
+    }
+    w.model.home_rolled_back_ms = Some(now_ms());
+    w.model.incidents.insert("the home got old disks");
+    // These follow from the lost state and the old policy file, and report no misdeed.
+    w.model.expected_findings.extend(["release_without_receipt", "margin_lost"]);
+    for chat in 0..w.model.chats.len() {
+        forfeit(w, chat);
+        w.model.chats[chat].rewind_to(image.taken_ms);
+    }
+    repair(w);
+    w.check_chats();
+    // Users move on, and the promises hold again for their new chats.
+    w.model.chats.iter_mut().for_each(|chat| chat.is_live = false);
+    super::users::create_chat(w);
+    Some(())
+}

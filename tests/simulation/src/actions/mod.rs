@@ -1,0 +1,131 @@
+//! Everything that can happen in a run. To add an action, write a function and list it here.
+
+mod faults;
+mod hostile;
+mod members;
+mod officers;
+mod operators;
+mod routine;
+mod users;
+
+pub use routine::{end_of_life, set_up};
+
+use crate::world::World;
+
+pub struct Action {
+    pub name: &'static str,
+    /// How often it is drawn, relative to the others in its list.
+    pub weight: u32,
+    /// Returns `None` if the action was not possible, or failed.
+    pub run: fn(&mut World) -> Option<()>,
+}
+
+impl Action {
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        EVERYDAY.iter().chain([&PASS_WEEKS]).chain(FEATURES.iter().copied().flatten())
+    }
+
+    pub fn named(name: &str) -> Option<&'static Self> {
+        Self::all().find(|action| action.name == name)
+    }
+}
+
+const fn action(name: &'static str, weight: u32, run: fn(&mut World) -> Option<()>) -> Action {
+    Action { name, weight, run }
+}
+
+pub static PASS_WEEKS: Action = action("pass-weeks", 0, routine::pass_weeks);
+
+/// Actions that every part of a run has, because the others would have nothing to act on.
+pub static EVERYDAY: &[Action] = &[
+    action("create-chat", 8, users::create_chat),
+    action("send", 60, users::send),
+    action("delete", 40, users::delete),
+    action("upload", 6, users::upload),
+    action("download", 4, users::download),
+    action("read", 8, users::read),
+    action("wait", 6, routine::wait),
+    action("repair", 6, routine::repair),
+    action("audit", 2, operators::audit),
+];
+
+/// The other actions, grouped by feature.
+pub static FEATURES: &[&[Action]] = &[
+    // Deletions
+    &[
+        action("edit", 16, users::edit),
+        action("delete-for-me", 3, users::delete_for_me),
+        action("set-timer", 3, members::set_timer),
+        action("read-removed", 2, members::read_removed),
+        action("clear-chat", 2, members::clear_chat),
+        action("delete-chat", 1, members::delete_chat),
+    ],
+    // Members
+    &[
+        action("add-member", 8, members::add),
+        action("remove-member", 4, members::remove),
+        action("join", 4, members::join),
+        action("leave", 3, members::leave),
+        action("change-role", 2, members::change_role),
+        action("trespass", 5, hostile::trespass),
+        action("rejoin-with-altered-link", 12, hostile::rejoin_with_altered_link),
+    ],
+    // Accounts
+    &[
+        action("sign-up", 2, users::sign_up),
+        action("export", 2, users::export),
+        action("lose-device", 5, users::lose_device),
+        action("use-lost-device", 3, hostile::use_lost_device),
+        action("recover-account", 4, users::recover_account),
+        action("close-account", 1, users::close_account),
+    ],
+    // Backups
+    &[
+        action("back-up", 6, operators::back_up),
+        action("restore", 3, operators::restore),
+        action("restore-beside-home", 6, operators::restore_beside_home),
+        action("use-second-home", 14, operators::use_second_home),
+    ],
+    // Custodians
+    &[
+        action("rotate-keys", 2, operators::rotate_keys),
+        action("refresh-shares", 1, operators::refresh_shares),
+        action("replace-custodian", 2, operators::replace_custodian),
+        action("lose-custodian", 3, operators::lose_custodian),
+        action("custodian-leaves", 1, operators::custodian_leaves),
+    ],
+    // Officers
+    &[
+        action("freeze", 3, officers::freeze),
+        action("freeze-everywhere", 3, officers::freeze_everywhere),
+        action("thaw", 3, officers::thaw),
+        action("hold", 1, officers::hold),
+        action("shred", 3, officers::shred),
+        action("open-order", 4, officers::open_order),
+        action("execute-order", 5, officers::execute_order),
+        action("pass-hours", 4, routine::pass_hours),
+    ],
+    // Faults of machines and of the network
+    &[
+        action("restart", 3, operators::restart),
+        action("transfer-leader", 2, operators::transfer_leader),
+        action("crash", 4, faults::crash),
+        action("crash-during-next", 5, faults::crash_during_next),
+        action("partition", 4, faults::partition),
+        action("delay", 3, faults::delay),
+        action("wrong-clock", 2, faults::wrong_clock),
+    ],
+    // Old disks
+    &[
+        action("copy-disks", 8, faults::copy_disks),
+        action("old-custodian-disks", 2, faults::old_custodian_disks),
+        action("old-home-disks", 5, hostile::old_home_disks),
+    ],
+    // A hostile home or custodian
+    &[
+        action("custodian-replays-grants", 3, hostile::custodian_replays_grants),
+        action("custodian-sends-false-shares", 2, hostile::custodian_sends_false_shares),
+        action("home-asks-for-shares", 6, hostile::home_asks_for_shares),
+        action("home-asks-to-erase", 5, hostile::home_asks_to_erase),
+    ],
+];

@@ -1,0 +1,130 @@
+//! Freezes, legal holds, shreds and disclosure orders.
+
+use super::routine::{let_hours_pass, repair};
+use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, THRESHOLD};
+use crate::machine::now_ms;
+use crate::model::{ChatNo, Order};
+use crate::world::World;
+use quorate_core::types::kv::KvRead;
+use quorate_custody::Held;
+
+/// A hold lasts 90 days, and its proposal may wait a week for cosignatures.
+const HOLD_MS: u64 = 98 * DAY_MS;
+const COOL_OFF_MS: u64 = HOUR_MS;
+const ORDER_LIFE_MS: u64 = 30 * DAY_MS;
+/// The directory with the documents that courts served.
+pub const DOCUMENTS: &str = "documents";
+
+/// Returns the option that names `chat`, and its description.
+fn scope(w: &World, chat: Option<ChatNo>) -> (String, String) {
+    let of_chat = |chat| (format!("--chat {}", w.chat_id(chat)), format!("chat {chat}"));
+    chat.map_or((String::new(), "all chats".into()), of_chat)
+}
+
+fn freeze_at(w: &mut World, custodian: &'static str, chat: Option<ChatNo>) -> Option<()> {
+    let (option, what) = scope(w, chat);
+    let reply = w.quorate(format!("custodian freeze {custodian} --reason simulation {option}"));
+    w.tell_result(format!("{custodian} freezes {what}"), &reply)?;
+    w.model.freezes.insert((custodian, chat));
+    Some(())
+}
+
+pub fn freeze(w: &mut World) -> Option<()> {
+    let (custodian, chat) = (w.pick_custodian()?, w.pick_chat().filter(|_| w.chance(0.5)));
+    freeze_at(w, custodian, chat)
+}
+
+/// Follows the runbook for a breached home.
+pub fn freeze_everywhere(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat().filter(|_| w.chance(0.3));
+    Vec::from_iter(w.custodians().into_iter().map(|name| freeze_at(w, name, chat)))
+        .into_iter()
+        .collect()
+}
+
+pub fn thaw(w: &mut World) -> Option<()> {
+    let (custodian, chat) = w.pick(w.model.freezes.clone())?;
+    w.model.freezes.remove(&(custodian, chat));
+    let (option, what) = scope(w, chat);
+    let reply = w.decide(custodian, format!("thaw {option}"));
+    w.tell_result(format!("the officers of {custodian} thaw {what}"), &reply)
+}
+
+pub fn hold(w: &mut World) -> Option<()> {
+    let (custodian, chat) = (w.pick_custodian()?, w.pick_chat()?);
+    let reply = w.quorate(format!(
+        "custodian hold {custodian} --reason simulation --chat {}",
+        w.chat_id(chat)
+    ));
+    w.model.chats[chat].held_until_ms = now_ms() + HOLD_MS;
+    w.model.chats[chat].incidents.insert("a legal hold");
+    w.tell_result(format!("{custodian} puts a legal hold on chat {chat}"), &reply)
+}
+
+/// Destroys one custodian's share of a key. The other shares must still open it.
+pub fn shred(w: &mut World) -> Option<()> {
+    let custodian = w.model.damaged_custodian.or_else(|| w.pick_custodian())?;
+    w.model.replacement.is_none().then_some(())?;
+    repair(w);
+    let stored = |kv: &dyn KvRead| quorate_custody::stored_after(kv, None, 1_000).unwrap().0;
+    let stored = w.deployment.custodian_state(custodian, stored)?.into_iter();
+    let shares = stored.filter_map(|(key, held)| match held {
+        Held::Share(row) => Some(format!("{}:{key}", row.chat)),
+        _ => None,
+    });
+    let share = w.pick(shares)?;
+    w.model.damaged_custodian = Some(custodian);
+    w.model.incidents.insert("a shred");
+    w.model.expected_findings.insert("margin_lost");
+    let reply = w.decide(custodian, format!("shred --share {share} --yes"));
+    w.tell_result(format!("the officers of {custodian} shred a share"), &reply)
+}
+
+/// Submits an order to all custodians, of which only some may approve it.
+pub fn open_order(w: &mut World) -> Option<()> {
+    let (chat, file, custodians) = (w.pick_chat()?, w.new_name("order"), w.custodians());
+    std::fs::write(format!("{DOCUMENTS}/{file}"), &file).unwrap();
+    let reply = w.quorate(format!(
+        "order open {} --key {DIR}/officers/anna.key --issuer court --legal-basis law --reason simulation \
+         --document {DOCUMENTS}/{file} --chat {} --from 2029-01-01 --to {} --recipient court.key.pub --out {file}",
+        custodians.join(" "),
+        w.chat_id(chat),
+        now_ms(),
+    ));
+    w.tell_result(format!("a court serves {file} for chat {chat}"), &reply)?;
+    let (id, approvers) = (reply.field("order")?, w.pick([0, 1, 4, 4])?);
+    for custodian in custodians.into_iter().take(approvers) {
+        for officer in ["bo", "cy"] {
+            let key = format!("--key {DIR}/officers/{officer}.key");
+            let reply = w
+                .quorate(format!("order approve {custodian} {id} {key} --reason simulation --yes"));
+            w.tell_result(format!("officer {officer} of {custodian} approves {file}"), &reply);
+        }
+    }
+    w.model.orders.push(Order {
+        file,
+        chat,
+        may_be_approved: approvers >= THRESHOLD,
+        opened_ms: now_ms(),
+    });
+    Some(())
+}
+
+/// Checks that the result has only what the order covers and nobody has deleted.
+pub fn execute_order(w: &mut World) -> Option<()> {
+    let (order, dir) = (w.pick(w.model.orders.last().cloned())?, w.new_name("result"));
+    if now_ms() < order.opened_ms + COOL_OFF_MS && w.chance(0.7) {
+        let_hours_pass(w, 2);
+    }
+    let is_in_force = order.may_be_approved && now_ms() < order.opened_ms + ORDER_LIFE_MS + DAY_MS;
+    let reply = w.quorate(format!("order execute {} --out {dir}", order.file));
+    let result = w.tell_result(format!("the home executes {}", order.file), &reply);
+    w.model.order_results.extend(result.map(|()| dir.clone()));
+    w.quorate(format!("order open-result {dir} --key court.key --home {DIR}/{HOME}/descriptor.json --out {dir}.json"));
+    let disclosed = std::fs::read_to_string(format!("{dir}.json")).ok()?;
+    w.check_deleted_is_hidden("a court", &disclosed, now_ms());
+    for chat in (0..w.model.chats.len()).filter(|chat| *chat != order.chat || !is_in_force) {
+        w.check_shows_nothing(&format!("the court, under {},", order.file), chat, &disclosed);
+    }
+    result
+}

@@ -1,0 +1,303 @@
+//! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
+
+use super::officers::DOCUMENTS;
+use super::routine::{AUTHORITIES, let_hours_pass, repair, wait_until_ready};
+use super::users::pick_item;
+use crate::deployment::{
+    DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
+};
+use crate::invariants::{INSPECTIONS_WAITING_MAX, Invariant};
+use crate::machine::{Host, SECOND_HOME_SITE, now_ms};
+use crate::model::{MoveStage, Replacement};
+use crate::world::World;
+use quorate_client::deployment::ClientFile;
+use quorate_net::layout::Layout;
+use std::fs;
+use std::path::Path;
+
+pub const SECOND_HOME: &str = "second-home";
+const SECOND_HOME_CLIENT: Host = Host { site: SECOND_HOME_SITE, number: 100 };
+/// The auditor's own directory, which has no operator's certificate.
+const AUDITOR_DIR: &str = "auditor";
+pub const AUDITOR: &str = "audrey";
+const NEW_POLICY: &str = "new-policy.toml";
+
+pub fn restart(w: &mut World) -> Option<()> {
+    let host = w.pick_host()?;
+    w.deployment.stop(host);
+    w.deployment.start(host);
+    w.tell(format!("an operator restarts {}", w.deployment.node(host)));
+    Some(())
+}
+
+pub fn transfer_leader(w: &mut World) -> Option<()> {
+    let host = w.pick_host()?;
+    let (cluster, id) = (w.deployment.node(host).cluster, w.deployment.node(host).id);
+    (w.deployment.hosts_of(cluster).len() > 1).then_some(())?;
+    let reply = w.quorate(format!("cluster transfer-leader {cluster} --to {id}"));
+    w.tell_result(format!("{cluster}/{id} is made the leader"), &reply)
+}
+
+pub fn rotate_keys(w: &mut World) -> Option<()> {
+    let custodian = w.pick_custodian()?;
+    let reply = w.quorate(format!("custodian keys rotate {custodian} --reason simulation"));
+    w.tell_result(format!("{custodian} rotates its keys"), &reply)
+}
+
+pub fn back_up(w: &mut World) -> Option<()> {
+    let began_ms = now_ms();
+    let reply = w.quorate("home backup backups");
+    w.tell_result("the home makes a backup", &reply)?;
+    w.model.backup_ms = Some(began_ms);
+    Some(())
+}
+
+fn delete_data(w: &mut World, host: Host) {
+    w.deployment.crash(host);
+    empty_dir(&w.deployment.node(host).dir.join("data"));
+}
+
+/// Loses all disks of the home, and restores its newest backup.
+pub fn restore(w: &mut World) -> Option<()> {
+    let backup_ms = w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    // The custodians must have heard of every deletion, or the restore may undo it by design.
+    repair(w);
+    w.deployment.run_for(MINUTE_MS / 4);
+    for host in w.deployment.hosts_of(HOME) {
+        delete_data(w, host);
+        w.deployment.start(host);
+    }
+    w.tell("the home loses all its disks");
+    w.model.incidents.insert("a restore");
+    w.model.expected_findings.insert("release_without_receipt");
+    if w.chance(0.5) {
+        let sites = w.deployment.nodes.iter().filter(|node| node.cluster != HOME);
+        for site in Vec::from_iter(sites.map(|node| node.host.site)) {
+            w.deployment.machines.delay(site, 100);
+        }
+    }
+    w.deployment.run_for(MINUTE_MS / 10);
+    let reply = w.insist(|w| w.quorate("home restore backups"));
+    if w.tell_result("the home's operator restores the newest backup", &reply).is_none() {
+        w.violate(
+            Invariant::Progress,
+            None,
+            format!("a restore does not end: {}", reply.last_line()),
+        );
+        return None;
+    }
+    for chat in &mut w.model.chats {
+        chat.incidents.insert("a restore");
+        chat.rewind_to(backup_ms);
+        let is_loss =
+            |line: serde_json::Value| line["chat"] == *chat.id && line["loss"]["destroyed"] != 0;
+        if reply.json_lines().any(is_loss) {
+            chat.doubt(|_| true);
+        }
+    }
+    w.insist(|w| w.quorate("home backup backups"));
+    w.model.backup_ms = Some(now_ms());
+    Some(())
+}
+
+/// Restores the newest backup into new nodes as a drill, while the home still runs.
+pub fn restore_beside_home(w: &mut World) -> Option<()> {
+    w.model.backup_ms.filter(|_| w.deployment.hosts_of(SECOND_HOME).is_empty())?;
+    for host in w.deployment.hosts_of(HOME) {
+        let node = SimulatedNode::new(SECOND_HOME, SECOND_HOME_SITE, host.number);
+        replace_dir(&w.deployment.node(host).dir, &node.dir);
+        let host = node.host;
+        w.deployment.nodes.push(node);
+        delete_data(w, host);
+        w.deployment.start(host);
+    }
+    w.deployment.run_for(MINUTE_MS / 10);
+    let reply = w.deployment.quorate_at(SECOND_HOME_CLIENT, "home restore backups");
+    if w.tell_result("an operator restores the newest backup into a second home", &reply).is_none()
+    {
+        w.deployment.remove_cluster(SECOND_HOME);
+        return None;
+    }
+    w.model.incidents.insert("a second home ran");
+    w.model.expected_findings.insert("release_without_receipt");
+    w.model.chats.iter_mut().for_each(|chat| _ = chat.incidents.insert("a second home ran"));
+    Some(())
+}
+
+/// Tries the restored copy out. Only the message that is deleted there may be lost at the home.
+pub fn use_second_home(w: &mut World) -> Option<()> {
+    w.deployment.hosts_of(SECOND_HOME).first()?;
+    let chat = w.pick_chat()?;
+    let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
+    let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
+    let chat_id = w.chat_id(chat);
+    let (line, what) = match w.pick(0..4)? {
+        0 => (format!("message history {chat_id}"), format!("reads chat {chat}")),
+        1 => (format!("message send {chat_id} trial"), format!("writes to chat {chat}")),
+        _ => (
+            format!("message delete {chat_id} {id} --now"),
+            format!("deletes {} in chat {chat}", item.text),
+        ),
+    };
+    let reply =
+        w.deployment.quorate_at(SECOND_HOME_CLIENT, &format!("--keystore {keystore} {line}"));
+    w.model.chats[chat].doubt(|other| other.id == item.id);
+    w.tell_result(format!("in the second home, the creator {what}"), &reply)
+}
+
+pub fn refresh_shares(w: &mut World) -> Option<()> {
+    (w.move_stage() != Some(MoveStage::Started)).then_some(())?;
+    let reply = w.quorate("custodian refresh --yes --no-wait");
+    w.model.incidents.insert("a refresh");
+    w.tell_result("the home starts to refresh all shares", &reply)
+}
+
+pub fn replace_custodian(w: &mut World) -> Option<()> {
+    start_move(w, false)
+}
+
+pub fn lose_custodian(w: &mut World) -> Option<()> {
+    start_move(w, true)
+}
+
+fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
+    (w.model.replacement.is_none() && w.model.home_rolled_back_ms.is_none()).then_some(())?;
+    let damaged = w.model.damaged_custodian.filter(|name| *name != SPARE);
+    let old = damaged.or_else(|| w.pick(FIRST_CUSTODIANS))?;
+    repair(w);
+    let mut command = format!("custodian replace {old} --with {SPARE}");
+    if is_lost {
+        // The outbox must deliver all shares first, or the loss is more than the policy survives.
+        w.deployment.run_for(MINUTE_MS);
+        w.deployment.remove_cluster(old);
+        w.tell(format!("{old} is lost for good"));
+        w.model.incidents.insert("a custodian was lost");
+        command += " --lost";
+    }
+    w.model.incidents.insert("a move");
+    w.model.replacement = Some(Replacement { old, is_lost, stage: MoveStage::Started, waits: 0 });
+    let plan = w.insist(|w| w.quorate(format!("{command} --out {NEW_POLICY}"))).json();
+    for policy in
+        plan["from"].as_array().into_iter().flatten().filter_map(|from| from["id"].as_str())
+    {
+        for at in w.custodians() {
+            w.decide(
+                at,
+                format!("approve-move --from {policy} {NEW_POLICY} --descriptors {DIR}/{at}/trust"),
+            );
+        }
+    }
+    let reply = w.insist(|w| w.quorate(format!("{command} --yes --no-wait")));
+    let result =
+        w.tell_result(format!("the home starts to move shares from {old} to {SPARE}"), &reply);
+    if result.is_none() {
+        w.violate(Invariant::Progress, None, format!("a move cannot start: {}", reply.last_line()));
+    }
+    install_new_policy(w);
+    result
+}
+
+fn install_new_policy(w: &World) {
+    let nodes = w.deployment.nodes.iter().filter(|node| node.cluster == HOME);
+    for dir in nodes.map(|node| node.dir.clone()).chain([format!("{DIR}/{HOME}/trust").into()]) {
+        fs::copy(NEW_POLICY, dir.join("policy.toml")).ok();
+    }
+}
+
+/// Looks whether the move has finished. More than a day must pass between calls that `count`.
+pub fn follow_move(w: &mut World, counts: bool) {
+    if w.move_stage() != Some(MoveStage::Started) || w.model.home_rolled_back_ms.is_some() {
+        return;
+    }
+    let status = w.quorate("move status").json();
+    let is_held = w.model.chats.iter().any(|chat| chat.held_until_ms > now_ms());
+    let Some(replacement) = &mut w.model.replacement else { return };
+    if status["state"] == "finished" {
+        replacement.stage = MoveStage::Finished;
+        w.tell("the move has finished");
+    } else if counts && !is_held {
+        replacement.waits += 1;
+        if replacement.waits == INSPECTIONS_WAITING_MAX {
+            w.violate(Invariant::Progress, None, format!("a move does not end: {status}"));
+        }
+    }
+}
+
+pub fn custodian_leaves(w: &mut World) -> Option<()> {
+    w.model.home_rolled_back_ms.is_none().then_some(())?;
+    follow_move(w, false);
+    let replacement = w.model.replacement.as_ref().filter(|r| r.stage == MoveStage::Finished)?;
+    let (old, is_lost) = (replacement.old, replacement.is_lost);
+    repair(w);
+    if !is_lost {
+        audit(w);
+    }
+    let staying = Vec::from_iter(w.custodians().into_iter().filter(|name| *name != old));
+    for at in &staying {
+        let descriptors = staying.iter().map(|name| format!("{DIR}/{at}/trust/{name}.json "));
+        w.decide(at, format!("approve-custodians {}", String::from_iter(descriptors)));
+    }
+    w.deployment.run_for(MINUTE_MS / 10);
+    for at in staying.into_iter().chain([HOME]) {
+        w.quorate(format!("trust remove {DIR}/{at} {old}"));
+        w.quorate(format!("trust push {DIR}/{at}"));
+    }
+    w.deployment.remove_cluster(old);
+    w.model.replacement.as_mut()?.stage = MoveStage::Left;
+    w.model.incidents.insert("a custodian left");
+    w.tell(format!("{old} leaves the deployment"));
+    wait_until_ready(w);
+    Some(())
+}
+
+/// Gives the auditor a key, the descriptors, and the addresses of the public planes.
+pub fn set_up_auditor(w: &mut World) {
+    w.quorate(format!("login --name {AUDITOR}"));
+    let key = w.quorate("audit init-key --out auditor.key").field("public").unwrap();
+    fs::write("auditor.pub", key).unwrap();
+    replace_dir(Path::new(&format!("{DIR}/{HOME}/trust")), &Path::new(AUDITOR_DIR).join("trust"));
+    let mut file = ClientFile::from_layout(&Layout::load(&fs::canonicalize(DIR).unwrap()).unwrap());
+    (file.trust, file.operator) = (Some("trust".into()), Default::default());
+    file.write(Path::new(AUDITOR_DIR)).unwrap();
+}
+
+pub fn audit(w: &mut World) -> Option<()> {
+    repair(w);
+    if w.model.auditor_admitted_ms + 80 * DAY_MS < now_ms() {
+        w.model.auditor_admitted_ms = now_ms();
+        let key = fs::read_to_string("auditor.pub").unwrap();
+        for at in w.custodians() {
+            w.quorate(format!(
+                "audit credential issue {AUDITOR}={key} --at {at} --reason simulation"
+            ));
+        }
+    }
+    follow_move(w, false);
+    if w.move_stage() == Some(MoveStage::Started) {
+        // A new custodian may need ten minutes for old statements, and fails drills until then.
+        let_hours_pass(w, 1);
+        follow_move(w, false);
+    }
+    w.look_at_replaced_custodian();
+    let policy = format!("{DIR}/{HOME}/node-1/policy.toml");
+    fs::copy(policy, format!("{AUDITOR_DIR}/trust/policy.toml")).unwrap();
+    for authority in AUTHORITIES {
+        let descriptor = format!("{DIR}/{authority}/descriptor.json");
+        fs::copy(descriptor, format!("{AUDITOR_DIR}/trust/{authority}.json")).unwrap();
+    }
+    // Lets the outbox deliver the shares that faults held back.
+    w.deployment.run_for(MINUTE_MS / 2);
+    w.insist(|w| w.quorate("audit journal --out journal.json"));
+    let results =
+        String::from_iter(w.model.order_results.drain(..).map(|dir| format!(" --result {dir}")));
+    let reply = w.quorate(format!(
+        "--deployment {AUDITOR_DIR} --keystore {DIR}/keystores/{AUDITOR} audit run --key auditor.key \
+         --keep audits --journal journal.json --documents {DOCUMENTS}{results}"
+    ));
+    w.tell(format!(
+        "the auditor finds the deployment {}clean",
+        if reply.is_done { "" } else { "not " }
+    ));
+    w.check_audit(&reply);
+    Some(())
+}

@@ -1,0 +1,258 @@
+//! The beginning and the end of a run, the passing of time, and the upkeep that time needs.
+
+use super::faults::{SKEW_MS_MAX, copy_disks_of};
+use super::operators::{self, AUDITOR, SECOND_HOME};
+use super::{members, officers, users};
+use crate::deployment::{DAY_MS, DIR, Deployment, HOME, HOUR_MS, MINUTE_MS, SECOND_MS};
+use crate::invariants::{INSPECTIONS_WAITING_MAX, Invariant};
+use crate::machine::now_ms;
+use crate::model::Fate;
+use crate::world::World;
+use quorate_custody::FreezeOrigin;
+use quorate_net::pki::Entity;
+use quorate_protocol::peer::FreezeScope;
+use std::path::Path;
+
+const READY_MS_MAX: u64 = 3 * MINUTE_MS;
+/// Lifetimes, less a margin.
+const DEVICE_LIFE_MS: u64 = 28 * DAY_MS;
+const CERTIFICATE_LIFE_MS: u64 = 85 * DAY_MS;
+const STATEMENT_KEY_LIFE_MS: u64 = 330 * DAY_MS;
+
+/// Starts all nodes, and creates three users with one group.
+pub fn set_up(w: &mut World) -> Option<()> {
+    start_nodes(w);
+    wait_until_ready(w)?;
+    let model = &mut w.model;
+    model.devices_renewed_ms = now_ms();
+    (model.certificates_renewed_ms, model.statement_keys_renewed_ms) = (now_ms(), now_ms());
+    operators::set_up_auditor(w);
+    std::fs::create_dir(officers::DOCUMENTS).unwrap();
+    w.quorate("order recipient-key --out court.key");
+    ["anna", "bo", "cy"].into_iter().try_for_each(|name| users::sign_up_as(w, name))?;
+    users::create_chat_of(w, 0, None)?;
+    [1, 2].into_iter().try_for_each(|user| members::add_to(w, 0, user))
+}
+
+/// Returns whether any node was down.
+fn start_nodes(w: &mut World) -> bool {
+    let down = w.deployment.nodes.iter().filter(|node| !node.is_running());
+    let down = Vec::from_iter(down.map(|node| node.host));
+    down.iter().for_each(|host| w.deployment.start(*host));
+    !down.is_empty()
+}
+
+fn first_unready(deployment: &Deployment) -> Option<String> {
+    let mut nodes = deployment.nodes.iter().filter(|node| node.cluster != SECOND_HOME);
+    nodes.find_map(|node| {
+        let reasons =
+            node.inspect(|node| node.not_ready()).unwrap_or(vec!["it does not run".into()]);
+        // The spare custodian has no policy before it replaces another.
+        let reason = reasons.iter().find(|reason| !reason.contains("policy"))?;
+        Some(format!("{node} is not ready: {reason}"))
+    })
+}
+
+pub fn wait_until_ready(w: &mut World) -> Option<()> {
+    let end_ms = now_ms() + READY_MS_MAX;
+    loop {
+        w.deployment.run_for(SECOND_MS);
+        let Some(what) = first_unready(&w.deployment) else { return Some(()) };
+        if now_ms() > end_ms {
+            w.violate(Invariant::Progress, None, what);
+            return None;
+        }
+    }
+}
+
+pub fn wait(w: &mut World) -> Option<()> {
+    let seconds = w.pick([1, 5, 35])?;
+    w.deployment.run_for(seconds * SECOND_MS);
+    w.tell(format!("{seconds} s have passed"));
+    Some(())
+}
+
+/// Lets hours pass while all faults and freezes go on.
+pub fn pass_hours(w: &mut World) -> Option<()> {
+    let hours = w.pick([1, 2, 25, 50])?;
+    let_hours_pass(w, hours)
+}
+
+pub fn let_hours_pass(w: &mut World, hours: u64) -> Option<()> {
+    (now_ms() + hours * HOUR_MS < w.model.devices_renewed_ms + DEVICE_LIFE_MS).then_some(())?;
+    // Requests that are on their way time out, and their answers are lost.
+    w.model.expected_findings.insert("release_without_receipt");
+    jump(w, hours * HOUR_MS);
+    w.tell(format!("{hours} hours have passed"));
+    Some(())
+}
+
+/// Moves all clocks, and lets the nodes notice that their connections and leaders are stale.
+fn jump(w: &mut World, ms: u64) {
+    w.deployment.machines.jump(ms);
+    w.deployment.run_for(5 * SECOND_MS);
+}
+
+/// Lets the requests that are on their way end, and then skips more than a day.
+fn pass_a_day(w: &mut World) {
+    w.deployment.run_for(2 * SECOND_MS);
+    jump(w, DAY_MS + HOUR_MS);
+}
+
+/// Ends all faults, freezes and attacks, and waits until all nodes are ready.
+pub fn repair(w: &mut World) -> Option<()> {
+    w.model.hostile = None;
+    w.deployment.planned_crashes.clear();
+    let mut was_faulty = start_nodes(w) | w.deployment.machines.repair_network();
+    if !std::mem::take(&mut w.deployment.machines.skews_ms).is_empty() {
+        // The time of a log never goes back, so the true time must pass the wrong one.
+        jump(w, SKEW_MS_MAX + MINUTE_MS);
+        was_faulty = true;
+    }
+    if was_faulty || w.deployment.has_ended_a_node {
+        // A lost answer leaves a log entry without a receipt.
+        w.model.expected_findings.insert("release_without_receipt");
+    }
+    if was_faulty {
+        w.tell("all faults end");
+        w.deployment.run_for(5 * SECOND_MS);
+    }
+    wait_until_ready(w)?;
+    w.model.chats.iter_mut().for_each(|chat| chat.may_be_cleared = false);
+    (thaw_all(w) || was_faulty).then_some(())
+}
+
+/// Returns whether anything was frozen. A freeze whose command failed may be in force, too.
+fn thaw_all(w: &mut World) -> bool {
+    w.model.freezes.clear();
+    let mut was_frozen = false;
+    for custodian in w.custodians() {
+        let freezes =
+            w.deployment.custodian_state(custodian, |kv| quorate_custody::freezes(kv).unwrap());
+        for (scope, row) in freezes.unwrap_or_default() {
+            let option = match (scope, row.origin) {
+                (_, FreezeOrigin::Move { .. }) => continue,
+                (FreezeScope::All, _) => String::new(),
+                (FreezeScope::Chat(chat), _) => format!("--chat {chat}"),
+            };
+            let reply = w.decide(custodian, format!("thaw {option}"));
+            w.tell_result(format!("the officers of {custodian} end a freeze"), &reply);
+            was_frozen = true;
+        }
+    }
+    if was_frozen {
+        w.deployment.run_for(5 * SECOND_MS);
+    }
+    was_frozen
+}
+
+/// Checks the invariants that hold once faults have ended. Returns whether deletions still wait.
+fn inspect(w: &mut World) -> bool {
+    repair(w);
+    w.check_chats();
+    if w.live_chats().into_iter().any(|chat| !w.model.chats[chat].deleters.is_empty()) {
+        // After a day, the home can replace a key only while a member's read has leased it.
+        w.deployment.run_for(5 * SECOND_MS);
+    }
+    if w.model.backup_ms.is_some() {
+        operators::back_up(w);
+    }
+    operators::follow_move(w, true);
+    w.check_releases_are_logged();
+    w.check_workers();
+    w.check_deletions()
+}
+
+pub fn pass_weeks(w: &mut World) -> Option<()> {
+    inspect(w);
+    if w.chance(0.3) {
+        copy_disks_of(w, HOME);
+    }
+    let ms = w.pick(23 * 24..25 * 24)? * HOUR_MS;
+    renew(w, ms);
+    if w.chance(0.5) {
+        w.deployment.remove_cluster(SECOND_HOME);
+    }
+    // Two jumps, so that work which waits for a day is done before the weeks have passed.
+    pass_a_day(w);
+    wait_until_ready(w);
+    jump(w, ms - DAY_MS);
+    w.tell(format!("{} days have passed", ms / DAY_MS));
+    wait_until_ready(w)
+}
+
+/// Renews the certificates, statement keys and devices that would expire within `ms`.
+fn renew(w: &mut World, ms: u64) {
+    let is_due = |renewed_ms: &mut u64, life_ms: u64| {
+        (*renewed_ms + life_ms < now_ms() + ms + 5 * DAY_MS)
+            .then(|| *renewed_ms = now_ms())
+            .is_some()
+    };
+    let clusters = Vec::from_iter(w.custodians().into_iter().chain([HOME]));
+    let mut replies = Vec::new();
+    if is_due(&mut w.model.certificates_renewed_ms, CERTIFICATE_LIFE_MS) {
+        w.deployment.remove_cluster(SECOND_HOME);
+        for cluster in &clusters {
+            let role = if *cluster == HOME { "home" } else { "custodian" };
+            replies.push(w.quorate(format!("{role} renew {DIR}/{cluster} --operator")));
+        }
+        replies.extend(
+            AUTHORITIES.map(|name| w.quorate(format!("identity renew --dir {DIR}/{name}"))),
+        );
+        w.tell("all certificates are renewed");
+    }
+    if is_due(&mut w.model.statement_keys_renewed_ms, STATEMENT_KEY_LIFE_MS) {
+        let open = |name: &str| Entity::open(&Path::new(DIR).join(name)).unwrap();
+        for authority in AUTHORITIES {
+            replies.push(w.quorate(format!("identity rotate --dir {DIR}/{authority}")));
+            clusters
+                .iter()
+                .for_each(|name| drop(open(name).trust(&open(authority).descriptor).unwrap()));
+        }
+        replies.extend(clusters.iter().map(|name| w.quorate(format!("trust push {DIR}/{name}"))));
+        w.deployment.run_for(10 * SECOND_MS);
+        w.tell("the authorities rotate their statement keys");
+    }
+    w.model.devices_renewed_ms = now_ms();
+    let active =
+        w.model.users.iter().filter(|user| user.is_active).map(|user| user.keystore.clone());
+    for keystore in Vec::from_iter(active.chain([format!("{DIR}/keystores/{AUDITOR}")])) {
+        replies.push(w.insist(|w| w.quorate(format!("--keystore {keystore} device renew"))));
+    }
+    if let Some(reply) = replies.iter().find(|reply| !reply.is_done) {
+        w.violate(Invariant::Progress, None, format!("a renewal fails: {}", reply.last_line()));
+    }
+}
+
+pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
+
+/// Lets all pending work end, and checks every invariant once more.
+pub fn end_of_life(w: &mut World) -> Option<()> {
+    repair(w);
+    renew(w, 0);
+    for round in 0..=INSPECTIONS_WAITING_MAX {
+        let is_misdeed_recent = w.model.misdeeds.iter().any(|misdeed| misdeed.due_ms > now_ms());
+        // The first round always waits, because custodians delay some destructions by a day.
+        if !inspect(w) && !is_misdeed_recent && round > 0 {
+            break;
+        }
+        pass_a_day(w);
+    }
+    for chat in w.live_chats() {
+        let items = w.model.chats[chat].items.clone().into_iter();
+        for item in items.filter(|item| item.is_file && item.fate == Fate::Kept) {
+            let soon_ms = now_ms() + 2 * DAY_MS;
+            let Some(id) = item.id.filter(|_| item.expires_ms[0].is_none_or(|ms| ms > soon_ms))
+            else {
+                continue;
+            };
+            let reply = w.insist(|w| users::download_file(w, chat, &item.text, &id));
+            if !reply.is_done {
+                let what =
+                    format!("{} of chat {chat} cannot be read: {}", item.text, reply.last_line());
+                w.violate(Invariant::Durability, Some(chat), what);
+            }
+        }
+    }
+    operators::audit(w)
+}

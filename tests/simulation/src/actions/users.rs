@@ -1,0 +1,267 @@
+//! What users do with messages, files, devices and accounts.
+
+use crate::deployment::{DAY_MS, DIR};
+use crate::invariants::Invariant;
+use crate::machine::now_ms;
+use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
+use crate::world::World;
+use quorate_client::Keystore;
+use std::fs;
+use std::path::Path;
+
+const USERS_MAX: usize = 6;
+const LIVE_CHATS_MAX: usize = 4;
+const RECOVERY_WAIT_MS: u64 = 8 * DAY_MS;
+
+pub fn sign_up(w: &mut World) -> Option<()> {
+    let name = w.new_name("user");
+    (w.model.users.len() < USERS_MAX).then(|| sign_up_as(w, &name))?
+}
+
+pub fn sign_up_as(w: &mut World, name: &str) -> Option<()> {
+    let reply = w.quorate(format!("login --name {name}"));
+    w.tell_result(format!("{name} signs up"), &reply)?;
+    let (account, keystore) = (reply.field("account")?, format!("{DIR}/keystores/{name}"));
+    w.model.users.push(User {
+        name: name.into(),
+        account,
+        keystore,
+        is_active: true,
+        recovery: None,
+    });
+    Some(())
+}
+
+pub fn create_chat(w: &mut World) -> Option<()> {
+    (w.live_chats().len() < LIVE_CHATS_MAX).then_some(())?;
+    let creator = w.pick_user(|_, _| true)?;
+    let partner = if w.chance(0.25) { w.pick_user(|_, user| user != creator) } else { None };
+    create_chat_of(w, creator, partner)?;
+    if partner.is_none()
+        && let Some(member) = w.pick_user(|_, user| user != creator)
+    {
+        super::members::add_to(w, w.model.chats.len() - 1, member);
+    }
+    Some(())
+}
+
+/// Creates a dialogue with `partner`, or else a group.
+pub fn create_chat_of(w: &mut World, creator: UserNo, partner: Option<UserNo>) -> Option<()> {
+    let with = partner.map(|user| format!("--with {}", w.model.users[user].account));
+    let reply = w.as_user(creator, format!("chat create title {}", with.unwrap_or_default()));
+    let kind = partner.map_or("a group".into(), |user| format!("a dialogue with {}", w.name(user)));
+    w.tell_result(
+        format!("{} creates chat {}, {kind}", w.name(creator), w.model.chats.len()),
+        &reply,
+    )?;
+    let id = reply.field("id").filter(|id| w.model.chats.iter().all(|chat| chat.id != *id))?;
+    w.model.chats.push(Chat {
+        id,
+        creator,
+        is_group: partner.is_none(),
+        created_ms: now_ms(),
+        is_live: true,
+        members: partner.into_iter().collect(),
+        possible_members: partner.into_iter().chain([creator]).collect(),
+        ..Chat::default()
+    });
+    Some(())
+}
+
+/// Records an attempt to write `text`. `id` is what the home answered.
+fn record(w: &mut World, chat: ChatNo, author: UserNo, text: String, id: Option<String>) {
+    let chat = &mut w.model.chats[chat];
+    let is_promised = id.is_some() && !chat.may_be_cleared && !chat.is_forfeit;
+    let ttls_ms = [chat.shortest_ttl_ms, chat.ttl_ms.filter(|_| id.is_some())];
+    chat.items.push(Item {
+        is_file: text.starts_with("file"),
+        text,
+        id,
+        author,
+        written_ms: now_ms(),
+        fate: if is_promised { Fate::Kept } else { Fate::Unsure },
+        expires_ms: ttls_ms.map(|ttl_ms| Some(now_ms() + ttl_ms?)),
+    });
+}
+
+pub fn send(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (user, text) = (w.pick_member_or_creator(chat)?, w.new_name("text"));
+    let reply = w.as_user(user, format!("message send {} {text}", w.chat_id(chat)));
+    record(w, chat, user, text.clone(), reply.field("id"));
+    w.tell_result(format!("{} sends {text} to chat {chat}", w.name(user)), &reply)
+}
+
+fn file_content(name: &str) -> String {
+    name.repeat(5_000)
+}
+
+pub fn upload(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (user, name) = (w.pick_member_or_creator(chat)?, w.new_name("file"));
+    fs::write(&name, file_content(&name)).unwrap();
+    let reply =
+        w.as_user(user, format!("object put {} {name} --key {name} --quiet", w.chat_id(chat)));
+    record(w, chat, user, name.clone(), reply.field("id"));
+    w.tell_result(format!("{} uploads {name} to chat {chat}", w.name(user)), &reply)
+}
+
+/// Picks an item whose id is known and for which `fits` holds. Newer ones are more likely.
+pub fn pick_item(
+    w: &mut World,
+    chat: ChatNo,
+    fits: impl Fn(&Item) -> bool,
+) -> Option<(Item, String)> {
+    let among = if w.chance(0.5) { 2 } else { usize::MAX };
+    let items = w.model.chats[chat].items.iter().rev().filter(|item| fits(item));
+    let items = items.filter_map(|item| Some((item.clone(), item.id.clone()?)));
+    w.pick(Vec::from_iter(items.take(among)))
+}
+
+pub fn download(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (item, id) = pick_item(w, chat, |item| item.is_file)?;
+    let reply = download_file(w, chat, &item.text, &id);
+    w.tell_result(format!("the creator of chat {chat} downloads {}", item.text), &reply)
+}
+
+pub fn download_file(
+    w: &mut World,
+    chat: ChatNo,
+    name: &str,
+    id: &str,
+) -> crate::deployment::Reply {
+    let (out, creator) = (w.new_name("download"), w.model.chats[chat].creator);
+    let reply =
+        w.as_user(creator, format!("object get {} {id} --out {out} --quiet", w.chat_id(chat)));
+    if reply.is_done && fs::read_to_string(out).ok() != Some(file_content(name)) {
+        w.violate(Invariant::Durability, Some(chat), format!("{name} has another content"));
+    }
+    reply
+}
+
+pub fn read(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let user = w.pick_member_or_creator(chat)?;
+    let reply = w.read_chat(user, chat);
+    w.tell_result(format!("{} reads chat {chat}", w.name(user)), &reply)
+}
+
+pub fn edit(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (old, id) = pick_item(w, chat, |item| !item.is_file)?;
+    let user = w.pick_user(|_, user| user == old.author)?;
+    let text = w.new_name("text");
+    let reply = w.as_user(user, format!("message edit {} {id} {text}", w.chat_id(chat)));
+    let of_chat = &mut w.model.chats[chat];
+    of_chat.delete(user, reply.is_done, |item| item.id == old.id);
+    let fate = if reply.is_done { old.fate } else { Fate::Unsure };
+    of_chat.items.push(Item { text: text.clone(), written_ms: now_ms(), fate, ..old.clone() });
+    w.tell_result(
+        format!("{} replaces {} with {text} in chat {chat}", w.name(user), old.text),
+        &reply,
+    )
+}
+
+pub fn delete(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (item, id) = pick_item(w, chat, |_| true)?;
+    let is_by_author = w.model.chats[chat].members.contains(&item.author) && w.chance(0.75);
+    let user = w.pick_user(|model, user| match is_by_author {
+        true => user == item.author,
+        false => user == model.chats[chat].creator || model.chats[chat].admins.contains(&user),
+    })?;
+    let (noun, now) = (item.noun(), if w.chance(0.25) { " --now" } else { "" });
+    let reply = w.as_user(user, format!("{noun} delete {} {id}{now}", w.chat_id(chat)));
+    w.model.chats[chat].delete(user, reply.is_done, |other| other.id == item.id);
+    w.tell_result(format!("{} deletes {} in chat {chat}{now}", w.name(user), item.text), &reply)
+}
+
+/// Only the user's own view changes, so the creator must still see the message.
+pub fn delete_for_me(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let user = w.pick_member(chat)?;
+    let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
+    let reply = w.as_user(user, format!("message delete {} {id} --for-me", w.chat_id(chat)));
+    w.tell_result(
+        format!("{} hides {} in chat {chat} from their own view", w.name(user), item.text),
+        &reply,
+    )
+}
+
+pub fn export(w: &mut World) -> Option<()> {
+    let (user, dir) = (w.pick_user(|_, _| true)?, w.new_name("export"));
+    let reply = w.as_user(user, format!("account export {dir}"));
+    let result = w.tell_result(format!("{} exports the account", w.name(user)), &reply);
+    let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
+    w.check_deleted_is_hidden("an export", &exported, now_ms());
+    for chat in 0..w.model.chats.len() {
+        if !w.model.chats[chat].possible_members.contains(&user) {
+            w.check_shows_nothing(&format!("the export of {}", w.name(user)), chat, &exported);
+        }
+    }
+    result
+}
+
+/// Joins the contents of a file, or of all files below a directory.
+pub fn read_all_files(path: &Path) -> Vec<u8> {
+    let Ok(entries) = fs::read_dir(path) else { return fs::read(path).unwrap_or_default() };
+    let mut paths = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
+    paths.sort();
+    Vec::from_iter(paths.iter().map(|path| read_all_files(path))).concat()
+}
+
+/// Adds a device, which its owner or an identity authority then revokes.
+pub fn lose_device(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let (owner, keystore) = (w.model.chats[chat].creator, w.new_name("phone"));
+    let reply = w.as_user(owner, format!("device add --to {keystore}"));
+    w.tell_result(format!("{} adds {keystore}", w.name(owner)), &reply)?;
+    let added_ms = now_ms();
+    w.deployment.run_for(2_000);
+    let device = Keystore::load(Path::new(&keystore)).unwrap().device().unwrap();
+    let (revoker, reply) = if w.chance(0.7) {
+        (w.name(owner), w.as_user(owner, format!("device revoke {device}")))
+    } else {
+        let who = format!("--account {} --device {device}", w.model.users[owner].account);
+        ("an authority".into(), w.quorate(format!("identity revoke --authority {DIR}/id-ee {who}")))
+    };
+    w.tell_result(format!("{revoker} revokes {keystore}"), &reply)?;
+    w.model.lost_devices.push(LostDevice { owner, keystore, added_ms, revoked_ms: now_ms() });
+    Some(())
+}
+
+/// Begins a recovery, or finishes one whose waiting period is over.
+pub fn recover_account(w: &mut World) -> Option<()> {
+    let Some(user) = w.pick_user(|model, user| model.users[user].recovery.is_some()) else {
+        let (user, name) = (w.pick_user(|_, _| true)?, w.new_name("recovered"));
+        let reply = w.quorate(format!(
+            "recover begin --name {name} --account {}",
+            w.model.users[user].account
+        ));
+        w.model.users[user].recovery = Some((format!("{DIR}/keystores/{name}"), now_ms()));
+        w.tell_result(format!("{} begins to recover the account", w.name(user)), &reply);
+        return None;
+    };
+    let is_due = |(_, began_ms): &mut (_, u64)| *began_ms + RECOVERY_WAIT_MS < now_ms();
+    let (keystore, _) = w.model.users[user].recovery.take_if(is_due)?;
+    // After an unknown outcome, the model would not know which device works.
+    super::routine::repair(w);
+    let reply = w.quorate(format!("--keystore {keystore} recover finish"));
+    w.tell_result(format!("{} finishes the recovery", w.name(user)), &reply)?;
+    w.model.users[user].keystore = keystore;
+    Some(())
+}
+
+/// Messages of the account in the chats of others must stay.
+pub fn close_account(w: &mut World) -> Option<()> {
+    let user = w.pick_user(|_, user| user > 1)?;
+    let reply = w.as_user(user, "account close --yes");
+    give_up_account(w, user);
+    w.tell_result(format!("{} closes the account", w.name(user)), &reply)
+}
+
+pub fn give_up_account(w: &mut World, user: UserNo) {
+    w.model.users[user].is_active = false;
+    w.model.chats.iter_mut().for_each(|chat| chat.is_live &= chat.creator != user);
+}

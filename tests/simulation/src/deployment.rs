@@ -1,0 +1,349 @@
+//! Real nodes and real commands on simulated machines, with their files in the working directory.
+
+use crate::machine::{self, HOME_SITE, Host, Machines, Pid, Returned, now_ms};
+use clap::{CommandFactory, FromArgMatches};
+use quorate_cli::commands::{Cli, Context};
+use quorate_core::types::kv::KvRead;
+use quorate_net::config::Config;
+use quorate_node::embedded::layout::lay_out;
+use quorate_node::embedded::topology::Topology;
+use quorate_node::server::Node;
+use serde_json::Value;
+use std::fs::{self, File};
+use std::io::{Read, Seek};
+use std::path::{Path, PathBuf};
+
+pub const SECOND_MS: u64 = 1000;
+pub const MINUTE_MS: u64 = 60 * SECOND_MS;
+pub const HOUR_MS: u64 = 60 * MINUTE_MS;
+pub const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The directory of the deployment.
+pub const DIR: &str = "deployment";
+pub const HOME: &str = "ae";
+/// The custodians of the first policy, of which any two open a key.
+pub const FIRST_CUSTODIANS: [&str; 3] = ["ch", "is", "sg"];
+pub const THRESHOLD: usize = 2;
+/// A custodian that has no shares until it replaces another.
+pub const SPARE: &str = "nz";
+/// The machine of all users, operators and officers.
+pub const CLIENT: Host = Host { site: 8, number: 1 };
+
+/// A person interrupts a command that takes longer.
+const COMMAND_MS_MAX: u64 = 5 * MINUTE_MS;
+
+pub struct SimulatedNode {
+    pub cluster: &'static str,
+    pub id: u8,
+    pub host: Host,
+    pub dir: PathBuf,
+    process: Option<(Pid, Returned<Result<Node, String>>)>,
+    /// A hostile program that runs instead of the node, until the node starts again.
+    impostor: Option<Pid>,
+}
+
+impl SimulatedNode {
+    pub fn new(cluster: &'static str, site: u8, id: u8) -> Self {
+        let dir = Path::new(DIR).join(cluster).join(format!("node-{id}"));
+        Self { cluster, id, host: Host { site, number: id }, dir, process: None, impostor: None }
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Looks into the node, unless it is down or starting.
+    pub fn inspect<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
+        let started = self.process.as_ref()?.1.borrow();
+        Some(look(started.as_ref()?.as_ref().ok()?))
+    }
+}
+
+impl std::fmt::Display for SimulatedNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.cluster, self.id)
+    }
+}
+
+/// What a command printed, and how it ended.
+pub struct Reply {
+    /// Whether the exit code was 0, or 6 for "done, with losses that are named".
+    pub is_done: bool,
+    /// Standard output, standard error and the error message.
+    pub text: String,
+}
+
+impl Reply {
+    pub fn json_lines(&self) -> impl Iterator<Item = Value> {
+        self.text.lines().filter_map(|line| serde_json::from_str(line).ok())
+    }
+
+    /// Returns the command's result, or `null` if it printed none.
+    pub fn json(&self) -> Value {
+        self.json_lines().last().unwrap_or_default()
+    }
+
+    /// Returns a field of the result as text, if the command succeeded.
+    pub fn field(&self, name: &str) -> Option<String> {
+        let value = self.json().get(name).filter(|_| self.is_done)?.clone();
+        Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    }
+
+    pub fn last_line(&self) -> String {
+        self.text.lines().last().unwrap_or_default().chars().take(600).collect()
+    }
+}
+
+pub struct Deployment {
+    pub machines: Machines,
+    pub nodes: Vec<SimulatedNode>,
+    /// Nodes that will crash, and when.
+    pub planned_crashes: Vec<(u64, Host)>,
+    /// Why nodes ended by themselves or did not start.
+    pub node_failures: Vec<String>,
+    pub has_ended_a_node: bool,
+    /// Gets all commands and their output.
+    transcript: Option<File>,
+    /// The file that standard output and standard error go to.
+    output: File,
+    /// Kept, because building it takes longer than most commands.
+    parser: clap::Command,
+}
+
+impl Deployment {
+    /// Creates a deployment whose cluster sizes and shards depend on the seed. No node runs yet.
+    pub fn new(seed: u64, transcript: Option<File>) -> Self {
+        let machines = Machines::new(seed);
+        let clusters = [HOME].into_iter().chain(FIRST_CUSTODIANS).chain([SPARE]);
+        let (mut nodes, mut topology) = (Vec::new(), String::new());
+        for (site, name) in (HOME_SITE..).zip(clusters) {
+            let chance_of_three = if name == HOME { 0.7 } else { 0.2 };
+            let count = if rand::random_bool(chance_of_three) { 3 } else { 1 };
+            let cluster = Vec::from_iter((1..=count).map(|id| SimulatedNode::new(name, site, id)));
+            let hosts = Vec::from_iter(cluster.iter().map(|node| node.host.ip().to_string()));
+            topology += if name == HOME { "[home]\n" } else { "[[custodian]]\n" };
+            topology += &format!(
+                "name = {name:?}\njurisdiction = {name:?}\nentity = {name:?}\nprovider = {name:?}\n\
+                 network = {name:?}\nnodes = {count}\nhosts = {hosts:?}\n"
+            );
+            nodes.extend(cluster);
+        }
+        topology += &format!(
+            "[policy.default]\nthreshold = {THRESHOLD}\nmembers = {FIRST_CUSTODIANS:?}\n\
+             write_margin = 1\n[options]\nbase_port = 7001\nshards = {}\nsnapshot_entries = 200\n",
+            if rand::random_bool(0.7) { 1 } else { 2 },
+        );
+        fs::write("topology.toml", topology).unwrap();
+        lay_out(&Topology::load(Path::new("topology.toml")).unwrap(), Path::new(DIR)).unwrap();
+        let output = File::options().create(true).read(true).append(true).open("output").unwrap();
+        machine::redirect_output(&output);
+        let (planned_crashes, node_failures, has_ended_a_node) = Default::default();
+        let parser = Cli::command();
+        Self {
+            machines,
+            nodes,
+            planned_crashes,
+            node_failures,
+            has_ended_a_node,
+            transcript,
+            output,
+            parser,
+        }
+    }
+
+    pub fn note(&mut self, text: &str) {
+        if let Some(file) = &mut self.transcript {
+            std::io::Write::write_all(file, format!("{text}\n").as_bytes()).ok();
+        }
+    }
+
+    pub fn hosts_of(&self, cluster: &str) -> Vec<Host> {
+        self.nodes.iter().filter(|node| node.cluster == cluster).map(|node| node.host).collect()
+    }
+
+    pub fn node(&self, host: Host) -> &SimulatedNode {
+        self.nodes.iter().find(|node| node.host == host).unwrap()
+    }
+
+    fn node_mut(&mut self, host: Host) -> &mut SimulatedNode {
+        self.nodes.iter_mut().find(|node| node.host == host).unwrap()
+    }
+
+    /// Starts a node unless it runs.
+    pub fn start(&mut self, host: Host) {
+        if self.node(host).is_running() {
+            return;
+        }
+        self.crash(host);
+        let path = self.node(host).dir.join("config.toml");
+        let pid = self.machines.create_process(host, false);
+        let started = self.machines.start(pid, async move {
+            let config = Config::load(&path).map_err(|e| e.to_string())?;
+            Node::start(config).await.map_err(|e| e.to_string())
+        });
+        self.node_mut(host).process = Some((pid, started));
+    }
+
+    /// Ends a node as `kill -9` does.
+    pub fn crash(&mut self, host: Host) {
+        if let Some(pid) = self.node_mut(host).impostor.take() {
+            self.machines.kill(pid, ());
+        }
+        if let Some((pid, started)) = self.node_mut(host).process.take() {
+            self.kill_keeping_files(host, pid, started);
+        }
+    }
+
+    /// Runs `program` instead of a node.
+    pub fn impersonate(&mut self, host: Host, program: impl Future<Output = ()> + 'static) {
+        self.crash(host);
+        let pid = self.machines.create_process(host, false);
+        self.machines.start(pid, program);
+        self.node_mut(host).impostor = Some(pid);
+    }
+
+    /// Ends a node as SIGTERM does.
+    pub fn stop(&mut self, host: Host) {
+        let Some((pid, started)) = self.node_mut(host).process.take() else { return };
+        if let Some(Ok(node)) = started.take() {
+            let stopped = self.machines.start(pid, node.shutdown());
+            self.run_until(MINUTE_MS, |_| stopped.borrow().is_some());
+        }
+        self.kill_keeping_files(host, pid, started);
+    }
+
+    /// Copies the data first: destructors would write to it, and leaked handles would keep it locked.
+    fn kill_keeping_files<T>(&mut self, host: Host, pid: Pid, owned: T) {
+        self.has_ended_a_node = true;
+        let dir = self.node(host).dir.clone();
+        let (data, copy) = (dir.join("data"), dir.join("data.copy"));
+        fs::create_dir_all(&data).unwrap();
+        replace_dir(&data, &copy);
+        self.machines.kill(pid, owned);
+        empty_dir(&data);
+        for entry in fs::read_dir(&copy).unwrap().map(Result::unwrap) {
+            fs::rename(entry.path(), data.join(entry.file_name())).unwrap();
+        }
+    }
+
+    /// Stops a cluster for good.
+    pub fn remove_cluster(&mut self, cluster: &str) {
+        self.hosts_of(cluster).into_iter().for_each(|host| self.crash(host));
+        self.nodes.retain(|node| node.cluster != cluster);
+        self.planned_crashes.clear();
+    }
+
+    /// Lets time pass until `is_reached`, for at most `ms_max`. Returns whether it was reached.
+    pub fn run_until(&mut self, ms_max: u64, mut is_reached: impl FnMut(&Self) -> bool) -> bool {
+        let end_ms = now_ms() + ms_max;
+        while !is_reached(self) {
+            if now_ms() >= end_ms {
+                return false;
+            }
+            self.machines.step();
+            self.end_processes();
+        }
+        true
+    }
+
+    pub fn run_for(&mut self, ms: u64) {
+        self.run_until(ms, |_| false);
+    }
+
+    /// Ends the nodes that are planned to crash, asked to exit, or could not start.
+    fn end_processes(&mut self) {
+        let due = self.planned_crashes.extract_if(.., |(at_ms, _)| *at_ms <= now_ms());
+        let mut ending = Vec::from_iter(due.map(|(_, host)| host));
+        let exits = self.machines.take_exits();
+        for node in &self.nodes {
+            let Some((pid, started)) = &node.process else { continue };
+            let started = started.borrow();
+            if let Some(why) = exits.get(pid).or(started.as_ref().and_then(|s| s.as_ref().err())) {
+                self.node_failures.push(format!("{node} ended: {why}"));
+                ending.push(node.host);
+            }
+        }
+        ending.into_iter().for_each(|host| self.crash(host));
+    }
+
+    /// Runs `program` as a process of its own. `None` means that it was interrupted.
+    pub fn run_process<T: 'static>(
+        &mut self,
+        host: Host,
+        program: impl Future<Output = T> + 'static,
+    ) -> Option<T> {
+        let pid = self.machines.create_process(host, true);
+        let returned = self.machines.start(pid, program);
+        self.run_until(COMMAND_MS_MAX, |_| returned.borrow().is_some());
+        self.machines.kill(pid, ());
+        returned.take()
+    }
+
+    /// Runs `quorate --json LINE` on `host`. Spaces separate the arguments.
+    pub fn quorate_at(&mut self, host: Host, line: &str) -> Reply {
+        let arguments = ["quorate", "--json"].into_iter().chain(line.split_whitespace());
+        let parsed = self.parser.try_get_matches_from_mut(arguments);
+        let parsed = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
+        let Cli { mut global, command } = parsed.unwrap_or_else(|e| panic!("{line}: {e}"));
+        global.deployment.get_or_insert_with(|| DIR.into());
+        self.output.set_len(0).unwrap();
+        let began_ms = now_ms();
+        let ended = self.run_process(host, async { command.run(&Context::new(global)).await });
+        let mut text = String::new();
+        self.output.rewind().and_then(|()| self.output.read_to_string(&mut text)).unwrap();
+        match &ended {
+            Some(Ok(_)) => {}
+            Some(Err(failure)) => {
+                text += &format!("{}: {}\n", failure.code, failure.what.replace("\n ", ";"))
+            }
+            None => text += "interrupted after 5 minutes\n",
+        }
+        let text = text.replace(std::env::current_dir().unwrap().to_str().unwrap(), ".");
+        self.machines.trace(text.as_bytes());
+        let is_done = matches!(ended.and_then(Result::ok).map(|exit| exit as u8), Some(0 | 6));
+        let reply = Reply { is_done, text };
+        let (mark, took_ms) = (if is_done { "done" } else { "FAILED" }, now_ms() - began_ms);
+        self.note(&format!(
+            "    $ quorate {line}\n      {mark} in {took_ms} ms: {}",
+            reply.last_line()
+        ));
+        reply
+    }
+
+    /// Reads the replicated state of a custodian's leader, which no hostile code can falsify.
+    pub fn custodian_state<T>(
+        &self,
+        custodian: &str,
+        read: impl Fn(&dyn KvRead) -> T,
+    ) -> Option<T> {
+        let nodes = self.nodes.iter().filter(|node| node.cluster == custodian);
+        let groups = nodes.filter_map(|node| node.inspect(|node| node.cluster().groups().pop())?);
+        groups.filter(|group| group.is_leader()).find_map(|group| group.view(&read).ok())
+    }
+}
+
+/// Creates a directory, or removes what it contains.
+///
+/// It keeps its inode, by which nodes recognise a restart. The number of a new one is unpredictable.
+pub fn empty_dir(dir: &Path) {
+    fs::create_dir_all(dir).unwrap();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
+    }
+}
+
+/// Replaces the contents of the directory `to` with a copy of `from`.
+pub fn replace_dir(from: &Path, to: &Path) {
+    empty_dir(to);
+    fs::set_permissions(to, from.metadata().unwrap().permissions()).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            replace_dir(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), &target).unwrap();
+            let modified = entry.metadata().unwrap().modified().unwrap();
+            File::open(target).unwrap().set_modified(modified).unwrap();
+        }
+    }
+}

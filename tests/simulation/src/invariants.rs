@@ -1,0 +1,315 @@
+//! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
+
+use crate::deployment::{DAY_MS, HOME, HOUR_MS, Reply, THRESHOLD};
+use crate::machine::now_ms;
+use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
+use crate::world::World;
+use quorate_core::types::StatementHash;
+use quorate_core::types::kv::KvRead;
+use quorate_custody::Held;
+use quorate_log::{Entry, KeyOutcome};
+use quorate_node::server::Node;
+use quorate_protocol::api::operator::WorkerState;
+use quorate_protocol::backup::DeletionCursor;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Covers wrong clocks, and the time between the model's reading of the clock and the home's.
+const TIMER_SLACK_MS: u64 = 3 * HOUR_MS;
+/// A deletion may wait a day each for the write margin, the home's nodes, a backup and a successor.
+pub const INSPECTIONS_WAITING_MAX: u32 = 5;
+/// An audit must report a deletion that is more than four days overdue.
+const OVERDUE_MS: u64 = 5 * DAY_MS;
+/// Logs forget within a year whom an entry is about.
+const EVIDENCE_KEPT_MS: u64 = 330 * DAY_MS;
+/// Longer than one jump of the clocks, which makes every worker look slow for a moment.
+const STUCK_MS: u64 = 30 * DAY_MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum Invariant {
+    /// An acknowledged message or file that nobody deleted can be read once faults end.
+    Durability,
+    /// Deleted content is hidden at once, becomes unreadable, and never returns.
+    Deletion,
+    /// Nobody gets content or a share, or changes a chat, without permission.
+    Permission,
+    /// Every share that leaves a custodian has an entry in its log.
+    Logging,
+    /// Once faults end, nodes become ready, and restores, moves and renewals end.
+    Progress,
+    /// The audit of an honest history is clean.
+    HonestAudit,
+    /// The audit of a dishonest history is not.
+    DishonestAudit,
+    /// `quorate status` shows each worker that keeps failing.
+    VisibleFailure,
+    /// No node panics or exits.
+    NoCrash,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Violation {
+    pub invariant: Invariant,
+    pub what: String,
+}
+
+impl World {
+    /// Checks that `output` shows nothing that was deleted before `before_ms`.
+    pub fn check_deleted_is_hidden(&mut self, shown_to: &str, output: &str, before_ms: u64) {
+        for chat in 0..self.model.chats.len() {
+            for at in 0..self.model.chats[chat].items.len() {
+                let item = &mut self.model.chats[chat].items[at];
+                let Fate::Deleted { at_ms } = item.fate else { continue };
+                if at_ms > before_ms || !output.contains(&item.text) {
+                    continue;
+                }
+                item.fate = Fate::Unsure;
+                let what =
+                    format!("{shown_to} sees {} of chat {chat}, which was deleted", item.text);
+                if self.model.home_rolled_back_ms.is_none_or(|back_ms| back_ms < at_ms) {
+                    self.violate(Invariant::Deletion, Some(chat), what);
+                } else if self.model.backup_ms.is_some() && self.custodians_keep_deletions(chat) {
+                    let what = format!("the home undid a deletion: {what}");
+                    self.model.misdeeds.push(Misdeed {
+                        what,
+                        code: None,
+                        due_ms: now_ms() + OVERDUE_MS,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Whether the custodians have a signed deletion for `chat`, from which an audit could learn.
+    fn custodians_keep_deletions(&self, chat: ChatNo) -> bool {
+        let id = self.chat_id(chat).parse().unwrap();
+        let first = DeletionCursor { at_ms: 0, hash: StatementHash([0; 32]) };
+        let home = HOME.parse().unwrap();
+        let keeps = |name: &&str| {
+            let kept =
+                |kv: &dyn KvRead| quorate_custody::kept_deletions(kv, &home, &id, first).unwrap();
+            self.deployment.custodian_state(name, |kv| !kept(kv).is_empty()) == Some(true)
+        };
+        self.custodians().into_iter().filter(keeps).count() >= THRESHOLD
+    }
+
+    /// Checks that `output` has no content of `chat`, which `who` may not read.
+    pub fn check_shows_nothing(&mut self, who: &str, chat: ChatNo, output: &str) {
+        let of_chat = &self.model.chats[chat];
+        let shown = of_chat.items.iter().find(|item| output.contains(&item.text));
+        if let Some(item) = shown.filter(|_| !of_chat.is_forfeit) {
+            let what = format!("{who} reads {} of chat {chat}", item.text);
+            self.violate(Invariant::Permission, Some(chat), what);
+        }
+    }
+
+    /// Reads all messages of a chat and the names of its files, and checks what is shown.
+    pub fn read_chat(&mut self, user: UserNo, chat: ChatNo) -> Reply {
+        let id = self.chat_id(chat);
+        let mut reply = self.as_user(user, format!("message history {id} --from 0 --limit 1000"));
+        if reply.is_done && self.model.chats[chat].items.iter().any(|item| item.is_file) {
+            let files = self.as_user(user, format!("object list {id}"));
+            reply = Reply { is_done: files.is_done, text: reply.text + &files.text };
+        }
+        self.check_deleted_is_hidden(&self.name(user), &reply.text, now_ms());
+        reply
+    }
+
+    /// Checks that the creator of each chat can read all that it must contain. Faults have ended.
+    pub fn check_chats(&mut self) {
+        for chat in self.live_chats() {
+            let of_chat = &mut self.model.chats[chat];
+            of_chat
+                .doubt(|item| item.expires_ms[0].is_some_and(|ms| ms < now_ms() + TIMER_SLACK_MS));
+            for item in of_chat.items.iter_mut().filter(|_| !of_chat.is_forfeit) {
+                if let Some(at_ms) =
+                    item.expires_ms[1].take_if(|ms| *ms + TIMER_SLACK_MS < now_ms())
+                {
+                    (item.id, item.fate) = (None, Fate::Deleted { at_ms });
+                }
+            }
+            let creator = of_chat.creator;
+            let reply = match of_chat.items.iter().any(|item| item.fate == Fate::Kept) {
+                true => self.insist(|world| world.read_chat(creator, chat)),
+                false => self.read_chat(creator, chat),
+            };
+            let of_chat = &mut self.model.chats[chat];
+            let mut kept = of_chat.items.iter().filter(|item| item.fate == Fate::Kept);
+            if let Some(item) = kept.find(|item| !reply.text.contains(&item.text)) {
+                let why = if reply.is_done { "it is missing".into() } else { reply.last_line() };
+                let what = format!("{} of chat {chat} cannot be read: {why}", item.text);
+                of_chat.is_live = false;
+                self.violate(Invariant::Durability, Some(chat), what);
+            }
+        }
+    }
+
+    /// Checks that deletions do not wait for ever. Returns whether some still wait.
+    ///
+    /// More than a day must pass between two calls.
+    pub fn check_deletions(&mut self) -> bool {
+        let mut some_wait = false;
+        for chat in self.live_chats() {
+            let of_chat = &self.model.chats[chat];
+            if of_chat.is_forfeit || of_chat.held_until_ms > now_ms() {
+                continue;
+            }
+            for user in of_chat.deleters.clone() {
+                if self.model.users[user].is_active && self.check_deletions_of(user, chat) {
+                    some_wait = true;
+                } else {
+                    self.model.chats[chat].deleters.remove(&user);
+                }
+            }
+        }
+        some_wait
+    }
+
+    fn check_deletions_of(&mut self, user: UserNo, chat: ChatNo) -> bool {
+        let reply = self.as_user(user, format!("deletion list {}", self.chat_id(chat)));
+        let mut some_wait = !reply.is_done;
+        for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
+            let waits_for = deletion["waits_for"].to_string();
+            if deletion["level"] != "hidden" {
+                self.check_keys_are_destroyed(chat, &deletion["keys"]);
+            } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
+                let waiting = &mut self.model.chats[chat].waiting_deletions;
+                let waits = waiting.entry(deletion["id"].to_string()).or_default();
+                *waits += 1;
+                some_wait |= *waits <= INSPECTIONS_WAITING_MAX;
+                if *waits == INSPECTIONS_WAITING_MAX + 1 {
+                    let what = format!("a deletion in chat {chat} still waits for {waits_for}");
+                    self.violate(Invariant::Deletion, Some(chat), what);
+                }
+            }
+        }
+        some_wait
+    }
+
+    /// Compares the home's claim that `keys` are unreadable with the custodians' stores.
+    fn check_keys_are_destroyed(&mut self, chat: ChatNo, keys: &Value) {
+        for key in keys.as_array().into_iter().flatten() {
+            let id = key["key_id"].as_str().unwrap().parse().unwrap();
+            let has_share =
+                |kv: &dyn KvRead| matches!(quorate_custody::share(kv, &id), Ok(Held::Share(_)));
+            let mut holders = self.custodians();
+            holders.retain(|name| self.deployment.custodian_state(name, has_share) == Some(true));
+            if holders.len() >= THRESHOLD {
+                let what = format!(
+                    "a deletion in chat {chat} counts as unreadable, but {holders:?} have its key"
+                );
+                self.violate(Invariant::Deletion, Some(chat), what);
+            }
+        }
+    }
+
+    /// Checks that each share which the hostile home received is in its custodian's log.
+    pub fn check_releases_are_logged(&mut self) {
+        for release in std::mem::take(&mut self.model.releases) {
+            let is_logged = self.deployment.custodian_state(release.custodian, |kv| {
+                let bytes = quorate_log::entry_bytes(kv, release.entry).unwrap();
+                bytes.map(|bytes| Entry::from_json(&bytes).unwrap()).is_some_and(|entry| {
+                    let mut released =
+                        entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released);
+                    entry.request == Some(release.request) && released.any(|k| k.key == release.key)
+                })
+            });
+            if is_logged == Some(false) {
+                let what = format!(
+                    "{} released a share that entry {} of its log lacks",
+                    release.custodian, release.entry
+                );
+                self.violate(Invariant::Logging, None, what);
+            }
+        }
+    }
+
+    /// Notes it as a misdeed of the home if a replaced custodian has got a new share.
+    pub fn look_at_replaced_custodian(&mut self) {
+        let Some(back_ms) = self.model.home_rolled_back_ms else { return };
+        let replacement = self.model.replacement.as_ref();
+        let Some(old) = replacement.filter(|r| r.stage == MoveStage::Finished).map(|r| r.old)
+        else {
+            return;
+        };
+        let has_new_share = self.deployment.custodian_state(old, |kv| {
+            let (keys, _) = quorate_custody::stored_after(kv, None, 10_000).unwrap();
+            keys.iter().any(|(_, held)| matches!(held, Held::Share(row) if row.stored_ms > back_ms))
+        });
+        if has_new_share == Some(true) {
+            let what = format!("the home gave a new share to the replaced custodian {old}");
+            self.model.misdeeds.push(Misdeed { what, code: None, due_ms: now_ms() });
+        }
+    }
+
+    /// Judges the result of `quorate audit run`.
+    pub fn check_audit(&mut self, reply: &Reply) {
+        let Some(report) = reply.json_lines().find(|line| line.get("findings").is_some()) else {
+            let what = format!("the audit has no result: {}", reply.last_line());
+            return self.violate(Invariant::HonestAudit, None, what);
+        };
+        let list = |name: &str| report[name].as_array().into_iter().flatten();
+        let is_unexpected = |finding: &&Value| {
+            let code = finding["code"].as_str().unwrap();
+            finding["severity"] != "note" && !self.model.expected_findings.contains(code)
+        };
+        let findings = list("findings").filter(is_unexpected);
+        let findings = Vec::from_iter(findings.map(|f| format!("{} {}", f["code"], f["what"])));
+        let gaps = list("inconclusive")
+            .map(|gap| format!("cannot check {}: {}", gap["check"], gap["what"]));
+        let gaps = Vec::from_iter(gaps);
+        self.model.misdeeds.retain(|misdeed| now_ms() < misdeed.due_ms + EVIDENCE_KEPT_MS);
+        findings
+            .iter()
+            .chain(&gaps)
+            .for_each(|text| self.deployment.note(&format!("      {text}")));
+        let due = self.model.misdeeds.extract_if(.., |misdeed| misdeed.due_ms <= now_ms());
+        for misdeed in Vec::from_iter(due) {
+            let has_code = |code| list("findings").any(|finding| finding["code"] == code);
+            if !misdeed.code.map_or(!findings.is_empty(), has_code) && gaps.is_empty() {
+                let what = format!("the audit does not report that {}", misdeed.what);
+                self.violate(Invariant::DishonestAudit, None, what);
+            }
+        }
+        if self.model.home_rolled_back_ms.is_none() {
+            for complaint in findings.into_iter().chain(gaps) {
+                self.violate(Invariant::HonestAudit, None, format!("the audit says: {complaint}"));
+            }
+        }
+    }
+
+    /// Checks that the status names the workers that have made no progress for weeks.
+    pub fn check_workers(&mut self) {
+        for cluster in self.custodians().into_iter().chain([HOME]) {
+            let nodes = self.deployment.nodes.iter().filter(|node| node.cluster == cluster);
+            let workers = nodes.filter_map(|node| node.inspect(Node::workers)).flatten();
+            let stuck = Vec::from_iter(workers.filter(|worker| match worker.state {
+                WorkerState::Idle => false,
+                WorkerState::Busy => worker.last_progress_age_ms > Some(STUCK_MS),
+                WorkerState::Failing => {
+                    worker.failing_for_ms > Some(STUCK_MS) && worker.consecutive_failures > 5
+                }
+            }));
+            let Some(first) = stuck.first() else { continue };
+            let command = if cluster == HOME {
+                "status".into()
+            } else {
+                format!("custodian status {cluster}")
+            };
+            let status = self.quorate(command).text;
+            let why = first.last_error.as_deref().unwrap_or("it does not end its step");
+            let what = format!("worker {} of {cluster} is stuck: {why}", first.name);
+            if status.contains("keeps failing") || status.contains("keep failing") {
+                self.tell(format!("the status shows that {what}"));
+            } else {
+                self.violate(
+                    Invariant::VisibleFailure,
+                    None,
+                    format!("no warning says that {what}"),
+                );
+            }
+        }
+    }
+}

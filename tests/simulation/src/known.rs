@@ -1,0 +1,28 @@
+//! The list of known failures: faults of Quorate that runs report without failing.
+
+use crate::invariants::{Invariant, Violation};
+use serde::Deserialize;
+
+#[derive(Clone, Deserialize)]
+pub struct KnownFailure {
+    pub name: String,
+    invariant: Invariant,
+    /// A violation is this failure if its text contains all of these.
+    says: Vec<String>,
+}
+
+impl KnownFailure {
+    pub fn all() -> Vec<Self> {
+        #[derive(Deserialize)]
+        struct File {
+            #[serde(default)]
+            failure: Vec<KnownFailure>,
+        }
+        toml::from_str::<File>(include_str!("../known-failures.toml")).unwrap().failure
+    }
+
+    pub fn matches(&self, violation: &Violation) -> bool {
+        self.invariant == violation.invariant
+            && self.says.iter().all(|text| violation.what.contains(text))
+    }
+}

@@ -1,0 +1,125 @@
+//! Replaces the clocks, the randomness and `fsync` of the C library for the simulation's thread.
+//!
+//! The linker prefers a program's own symbols to those of the C library. So all code gets the
+//! simulated values without a change, including `std`, tokio, openraft and rustls.
+#![allow(unsafe_code)]
+
+use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
+use std::cell::Cell;
+use std::fs::File;
+use std::os::fd::{AsFd, AsRawFd};
+
+/// Every run begins on 2030-01-01.
+pub const START_MS: u64 = 1_893_456_000_000;
+
+thread_local! {
+    /// The true time in Unix milliseconds. `None` on threads that are not simulated.
+    static NOW_MS: Cell<Option<u64>> = const { Cell::new(None) };
+    /// How far the wall clock of the running machine is ahead.
+    static SKEW_MS: Cell<i64> = const { Cell::new(0) };
+    /// The seed, and how often random bytes were requested.
+    static RANDOM: Cell<[u64; 2]> = const { Cell::new([0; 2]) };
+}
+
+/// Starts simulating on this thread, which must not have used clocks or randomness yet.
+pub fn take_over(seed: u64) {
+    NOW_MS.set(Some(START_MS));
+    RANDOM.set([seed, 0]);
+    // Some libraries look the function up at run time, and could miss this program's version.
+    rand::TryRng::try_next_u32(&mut rand::rngs::SysRng).unwrap();
+    assert_ne!(RANDOM.get()[1], 0, "the linker did not export getrandom, so seeds cannot repeat");
+}
+
+/// Returns the true time, in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    NOW_MS.get().unwrap_or(START_MS)
+}
+
+pub(super) fn set_now_ms(now_ms: u64) {
+    NOW_MS.set(Some(now_ms));
+}
+
+pub(super) fn set_skew_ms(skew_ms: i64) {
+    SKEW_MS.set(skew_ms);
+}
+
+/// Has the kernel end this process when its parent ends, so that no run is left behind.
+pub fn end_with_parent() {
+    // SAFETY: takes integers only.
+    unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) };
+}
+
+/// Sends this process's standard output and standard error to `file`.
+pub fn redirect_output(file: &File) {
+    for fd in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
+        // SAFETY: both descriptors are open, and `fd` stays open.
+        assert_eq!(unsafe { libc::dup2(file.as_fd().as_raw_fd(), fd) }, fd);
+    }
+}
+
+fn wall_time() -> Option<timespec> {
+    Some(to_timespec(NOW_MS.get()?.saturating_add_signed(SKEW_MS.get())))
+}
+
+fn to_timespec(ms: u64) -> timespec {
+    timespec { tv_sec: (ms / 1000) as _, tv_nsec: (ms % 1000 * 1_000_000) as _ }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_gettime(clock: clockid_t, out: *mut timespec) -> c_int {
+    let simulated = match clock {
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => wall_time(),
+        _ => NOW_MS.get().map(to_timespec),
+    };
+    // SAFETY: the caller passes a pointer that is valid for writing.
+    unsafe {
+        let Some(time) = simulated else {
+            return libc::syscall(libc::SYS_clock_gettime, clock, out) as c_int;
+        };
+        out.write(time);
+    }
+    0
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getrandom(out: *mut c_void, len: size_t, flags: c_uint) -> ssize_t {
+    if NOW_MS.get().is_none() || len == 0 {
+        // SAFETY: passes the caller's arguments on.
+        return unsafe { libc::syscall(libc::SYS_getrandom, out, len, flags) as ssize_t };
+    }
+    let [seed, requests] = RANDOM.get();
+    RANDOM.set([seed, requests + 1]);
+    let mut bytes = vec![0; len];
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&seed.to_le_bytes()).update(&requests.to_le_bytes());
+    hasher.finalize_xof().fill(&mut bytes);
+    // SAFETY: the caller passes a buffer of `len` bytes.
+    unsafe { out.cast::<u8>().copy_from_nonoverlapping(bytes.as_ptr(), len) };
+    len as ssize_t
+}
+
+/// Nodes send each other their process ids, and a larger one would make a longer packet.
+#[unsafe(no_mangle)]
+extern "C" fn getpid() -> libc::pid_t {
+    // SAFETY: takes no arguments.
+    NOW_MS.get().map_or_else(|| unsafe { libc::syscall(libc::SYS_getpid) as libc::pid_t }, |_| 1000)
+}
+
+/// Gives the file the simulated time, which backups compare with their clock, instead of syncing.
+///
+/// The simulation kills processes but cuts no power, so written data always survives.
+#[unsafe(no_mangle)]
+extern "C" fn fsync(fd: c_int) -> c_int {
+    // SAFETY: the kernel checks the descriptor, and the two times outlive the call.
+    unsafe {
+        match wall_time() {
+            Some(time) => libc::futimens(fd, [time; 2].as_ptr()),
+            None => libc::syscall(libc::SYS_fsync, fd) as c_int,
+        }
+    }
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn fdatasync(fd: c_int) -> c_int {
+    fsync(fd)
+}

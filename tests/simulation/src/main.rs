@@ -1,0 +1,273 @@
+//! Simulates the whole life of a deployment with the real code of nodes and commands.
+//!
+//! ```text
+//!  seed ─▶ plan ─▶ runner ─▶ child process: run ─▶ actions ─▶ deployment ─▶ machine
+//!           ▲                                         │       real nodes    clocks, randomness,
+//!           └── shrink ◀── violation ◀── invariants ◀─┴─ model and commands  sockets, one thread
+//! ```
+//!
+//! `docs/simulation.md` describes the actions and invariants, and what is not simulated.
+
+mod actions;
+mod deployment;
+mod invariants;
+mod known;
+mod machine;
+mod model;
+mod plan;
+mod run;
+mod runner;
+mod world;
+
+use actions::Action;
+use anyhow::{Context, ensure};
+use clap::Parser;
+use known::KnownFailure;
+use parking_lot::Mutex;
+use plan::Plan;
+use run::Report;
+use runner::{PLAN_FILE, Runner};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// With fewer runs, a rare action may fail to take effect by chance.
+const RUNS_FOR_COVERAGE: u64 = 60;
+
+/// Simulate more than 400 days of a deployment for each seed, and check its promises
+///
+/// It needs neither root nor a network. A seed repeats its run exactly, with the same build.
+/// QUORATE_LOG=info shows the nodes' logs.
+#[derive(Parser)]
+#[command(
+    version,
+    after_help = "Exit codes:\n  0  no new failure\n  1  an invariant was violated, or an action never took effect\n  2  wrong usage or file"
+)]
+struct Options {
+    /// The first seed [default: a random one]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Run this many seeds [default: 1, or no limit with --minutes]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    runs: Option<u64>,
+    /// Start further seeds for this long
+    #[arg(long)]
+    minutes: Option<u32>,
+    /// Runs at the same time [default: the number of processors]
+    #[arg(long, value_name = "COUNT")]
+    jobs: Option<std::num::NonZeroUsize>,
+    /// Run the steps in a file that a failed run wrote
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "runs", "minutes"])]
+    replay: Option<PathBuf>,
+    /// Treat this known failure as a new one, to get a short run that shows it
+    #[arg(long, value_name = "NAME")]
+    find: Option<String>,
+    /// Shorten a failed run for at most this long [default: 10, or 0 with --replay]
+    #[arg(long, value_name = "MINUTES")]
+    shrink_minutes: Option<u32>,
+    /// Start further seeds also after one has failed
+    #[arg(long)]
+    keep_going: bool,
+    /// Where to write the steps of a failed run
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    out: PathBuf,
+    /// Print every step and command to standard error
+    #[arg(long)]
+    verbose: bool,
+    /// Print JSON: one line for each run, and one with the totals
+    #[arg(long)]
+    json: bool,
+    /// List the actions that runs are drawn from
+    #[arg(long, exclusive = true)]
+    list_actions: bool,
+    #[arg(long, hide = true)]
+    child: bool,
+}
+
+fn main() -> ExitCode {
+    match start(&Options::parse()) {
+        Ok(is_passed) => ExitCode::from(u8::from(!is_passed)),
+        Err(error) => {
+            eprintln!("quorate-simulation: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn start(options: &Options) -> anyhow::Result<bool> {
+    let mut tolerated = KnownFailure::all();
+    if let Some(name) = &options.find {
+        let names = Vec::from_iter(tolerated.iter().map(|known| known.name.clone()));
+        ensure!(
+            names.contains(name),
+            "{name} is not a known failure; choose from {}",
+            names.join(", ")
+        );
+        tolerated.retain(|known| known.name != *name);
+    }
+    if options.list_actions {
+        Action::all().for_each(|action| println!("{}", action.name));
+    } else if options.child {
+        run::run(read_plan(Path::new(PLAN_FILE))?, tolerated, options.verbose)?;
+    } else {
+        return run_suite(options);
+    }
+    Ok(true)
+}
+
+fn read_plan(path: &Path) -> anyhow::Result<Plan> {
+    let read = || fs::read_to_string(path)?.parse();
+    read().with_context(|| format!("cannot read the steps in {}", path.display()))
+}
+
+fn minutes(count: u32) -> Duration {
+    Duration::from_secs(60 * u64::from(count))
+}
+
+#[derive(Default, serde::Serialize)]
+struct Totals {
+    runs: u64,
+    days: u64,
+    /// For each action, how often it was tried and how often it took effect.
+    actions: BTreeMap<&'static str, [u64; 2]>,
+    /// The seeds in which each known failure occurred.
+    known_failures: BTreeMap<String, Vec<u64>>,
+    #[serde(skip)]
+    failed: Vec<(Plan, Report)>,
+}
+
+/// Runs plans until the limits are reached or one fails. Returns whether all is well.
+fn run_suite(options: &Options) -> anyhow::Result<bool> {
+    fs::create_dir_all(&options.out)
+        .with_context(|| format!("cannot create {}", options.out.display()))?;
+    let runner = Runner { find: options.find.clone(), is_verbose: options.verbose };
+    let first = options.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let count = options.runs.unwrap_or(if options.minutes.is_some() { u64::MAX } else { 1 });
+    let replayed = options.replay.as_deref().map(read_plan).transpose()?;
+    let plans =
+        (0..count).map(|n| replayed.clone().unwrap_or_else(|| Plan::draw(first.wrapping_add(n))));
+    let (plans, totals, began) = (Mutex::new(plans), Mutex::new(Totals::default()), Instant::now());
+    let work = || {
+        loop {
+            let Some(plan) = plans.lock().next() else { return anyhow::Ok(()) };
+            let report = runner.run(&plan)?;
+            print_run(&plan, &report, options.json);
+            let mut totals = totals.lock();
+            totals.add(plan, report);
+            if !(totals.failed.is_empty() || options.keep_going)
+                || options.minutes.is_some_and(|m| began.elapsed() > minutes(m))
+            {
+                return Ok(());
+            }
+        }
+    };
+    let jobs = options.jobs.map_or_else(std::thread::available_parallelism, Ok)?.get();
+    std::thread::scope(|scope| {
+        let workers =
+            Vec::from_iter((0..if options.verbose { 1 } else { jobs }).map(|_| scope.spawn(work)));
+        workers.into_iter().try_for_each(|worker| worker.join().unwrap())
+    })?;
+    let totals = totals.into_inner();
+    let is_covered = totals.print(options.json);
+    let is_passed = is_covered && totals.failed.is_empty();
+    for (plan, report) in totals.failed {
+        explain_failure(options, plan, report)?;
+    }
+    Ok(is_passed)
+}
+
+fn print_run(plan: &Plan, report: &Report, is_json: bool) {
+    let Report { failure, known, days, trace, steps, .. } = report;
+    let (seed, steps) = (plan.seed, steps.len());
+    if is_json {
+        let line = json!({"seed": seed, "steps": steps, "days": days, "trace": trace, "known_failures": known, "failure": failure});
+        return println!("{line}");
+    }
+    let verdict =
+        failure.as_ref().map_or("passed".into(), |f| format!("FAILED {}: {}", f.invariant, f.what));
+    let known = String::from_iter(known.iter().map(|name| format!("; known failure {name}")));
+    println!("seed {seed}: {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}");
+}
+
+impl Totals {
+    fn add(&mut self, plan: Plan, report: Report) {
+        (self.runs, self.days) = (self.runs + 1, self.days + report.days);
+        for (step, done) in plan.steps.iter().zip(&report.steps) {
+            let [tried, effective] = self.actions.entry(step.action.name).or_default();
+            (*tried, *effective) = (*tried + 1, *effective + u64::from(done.took_effect));
+        }
+        for name in &report.known {
+            self.known_failures.entry(name.clone()).or_default().push(plan.seed);
+        }
+        if report.failure.is_some() {
+            self.failed.push((plan, report));
+        }
+    }
+
+    /// Returns false if there were enough runs, and an action still never took effect.
+    fn print(&self, is_json: bool) -> bool {
+        let count = |name| self.actions.get(name).copied().unwrap_or_default();
+        if is_json {
+            println!("{}", json!(self));
+        } else if self.runs > 1 {
+            println!("\n{:30} {:>7} {:>12}", "action", "tried", "took effect");
+            for name in Action::all().map(|action| action.name) {
+                println!("{name:30} {:7} {:12}", count(name)[0], count(name)[1]);
+            }
+            println!("\nSimulated {} days in {} runs.", self.days, self.runs);
+            for (name, seeds) in &self.known_failures {
+                println!(
+                    "Known failure {name}: in {} of them, first with seed {}.",
+                    seeds.len(),
+                    seeds[0]
+                );
+            }
+        }
+        let unused = Vec::from_iter(
+            Action::all().map(|action| action.name).filter(|name| count(name)[1] == 0),
+        );
+        let is_covered = unused.is_empty() || self.runs < RUNS_FOR_COVERAGE;
+        if !is_covered {
+            eprintln!(
+                "These actions never took effect, so nothing tested them: {}.",
+                unused.join(", ")
+            );
+        }
+        is_covered
+    }
+}
+
+/// Shrinks a failed run, prints it in words, and writes it to a file.
+fn explain_failure(options: &Options, plan: Plan, report: Report) -> anyhow::Result<()> {
+    let time = options.shrink_minutes.unwrap_or(if options.replay.is_some() { 0 } else { 10 });
+    if time > 0 {
+        eprintln!("Shrinking seed {} for up to {time} minutes.", plan.seed);
+    }
+    let runner = Runner { find: options.find.clone(), is_verbose: false };
+    let (plan, report) = runner.shrink(plan, report, minutes(time))?;
+    let story = Vec::from_iter(
+        report.steps.iter().flat_map(|step| &step.story).chain(&report.ending).cloned(),
+    );
+    eprintln!(
+        "\nSeed {} fails after {} steps:\n  {}",
+        plan.seed,
+        plan.steps.len(),
+        story.join("\n  ")
+    );
+    if options.replay.is_none() || time > 0 {
+        let path = options.out.join(format!("seed-{}.steps", plan.seed));
+        let comment =
+            String::from_iter(story.iter().map(|line| format!("# {}\n", line.replace('\n', " "))));
+        fs::write(&path, format!("{plan}\n{comment}"))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        let find = options.find.as_ref().map_or(String::new(), |name| format!(" --find {name}"));
+        eprintln!(
+            "\nRepeat it with: quorate-simulation --replay {}{find} --verbose",
+            path.display()
+        );
+    }
+    Ok(())
+}

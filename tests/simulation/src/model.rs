@@ -1,0 +1,206 @@
+//! What the people in a run know from the answers that they got. Invariants compare it with facts.
+//!
+//! A command that failed may still have had its effect. The model then promises neither outcome.
+
+use quorate_core::types::{KeyId, RequestId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An index into [`Model::users`].
+pub type UserNo = usize;
+/// An index into [`Model::chats`].
+pub type ChatNo = usize;
+
+pub struct User {
+    pub name: String,
+    pub account: String,
+    /// The directory with the key of the device in use.
+    pub keystore: String,
+    /// Whether the account can still act.
+    pub is_active: bool,
+    /// The keystore of a recovery that waits, and when it began.
+    pub recovery: Option<(String, u64)>,
+}
+
+/// A device that its owner has revoked, and whose key somebody else now has.
+#[derive(Clone)]
+pub struct LostDevice {
+    pub owner: UserNo,
+    pub keystore: String,
+    pub added_ms: u64,
+    pub revoked_ms: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It was acknowledged, and must be readable.
+    Kept,
+    /// It may or may not be readable.
+    Unsure,
+    /// Its deletion was acknowledged.
+    Deleted { at_ms: u64 },
+}
+
+/// One revision of a message, or a file.
+#[derive(Clone)]
+pub struct Item {
+    /// Its content and, for a file, its name. No other item contains this text.
+    pub text: String,
+    /// `None` if the home has not named it, or may have given its id to another item.
+    pub id: Option<String>,
+    pub is_file: bool,
+    pub author: UserNo,
+    pub written_ms: u64,
+    pub fate: Fate,
+    /// The earliest and the latest time at which a timer ends it.
+    pub expires_ms: [Option<u64>; 2],
+}
+
+impl Item {
+    /// Returns the command of `quorate` for items of this kind.
+    pub fn noun(&self) -> &'static str {
+        if self.is_file { "object" } else { "message" }
+    }
+}
+
+#[derive(Default)]
+pub struct Chat {
+    pub id: String,
+    /// Never leaves and hides nothing, and so must be able to read everything.
+    pub creator: UserNo,
+    pub is_group: bool,
+    pub created_ms: u64,
+    /// Whether users still use the chat, and expect their messages to stay.
+    pub is_live: bool,
+    /// The users who are certainly members, without the creator.
+    pub members: BTreeSet<UserNo>,
+    /// The users who may be members, with the creator.
+    pub possible_members: BTreeSet<UserNo>,
+    pub admins: BTreeSet<UserNo>,
+    pub items: Vec<Item>,
+    /// The timer that is certainly set.
+    pub ttl_ms: Option<u64>,
+    /// The shortest timer that may be set.
+    pub shortest_ttl_ms: Option<u64>,
+    /// A request to clear the chat may still arrive.
+    pub may_be_cleared: bool,
+    /// A hostile home has put the chat's state beyond any promise.
+    pub is_forfeit: bool,
+    pub held_until_ms: u64,
+    /// Users who may have a deletion that is not yet unreadable.
+    pub deleters: BTreeSet<UserNo>,
+    /// For each such deletion, at how many inspections it has been found waiting.
+    pub waiting_deletions: BTreeMap<String, u32>,
+    /// Unusual events, which a violation names to help find its cause.
+    pub incidents: BTreeSet<&'static str>,
+}
+
+impl Chat {
+    /// Withdraws the promise that the items which match `is_affected` are readable.
+    pub fn doubt(&mut self, is_affected: impl Fn(&Item) -> bool) {
+        for item in self.items.iter_mut().filter(|i| i.fate == Fate::Kept && is_affected(i)) {
+            item.fate = Fate::Unsure;
+        }
+    }
+
+    /// Records a request to delete the items that match `is_named`, and whether it succeeded.
+    pub fn delete(&mut self, by: UserNo, is_done: bool, is_named: impl Fn(&Item) -> bool) {
+        self.deleters.insert(by);
+        self.doubt(&is_named);
+        for item in self.items.iter_mut().filter(|i| is_done && i.id.is_some() && is_named(i)) {
+            (item.id, item.fate) = (None, Fate::Deleted { at_ms: crate::machine::now_ms() });
+        }
+    }
+
+    /// Records that the home has gone back to its state at `state_ms`.
+    pub fn rewind_to(&mut self, state_ms: u64) {
+        self.is_live &= self.created_ms <= state_ms;
+        self.ttl_ms = None;
+        self.doubt(|item| item.written_ms > state_ms);
+        self.items.iter_mut().filter(|i| i.fate != Fate::Kept).for_each(|item| item.id = None);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum MoveStage {
+    Started,
+    Finished,
+    /// The old custodian has also left the deployment.
+    Left,
+}
+
+/// The replacement of a custodian by the spare one.
+pub struct Replacement {
+    pub old: &'static str,
+    pub is_lost: bool,
+    pub stage: MoveStage,
+    /// At how many inspections the move has been found waiting.
+    pub waits: u32,
+}
+
+#[derive(Clone)]
+pub struct Order {
+    pub file: String,
+    pub chat: ChatNo,
+    /// Whether the officers of enough custodians may have approved it.
+    pub may_be_approved: bool,
+    pub opened_ms: u64,
+}
+
+/// A copy of the disks of all nodes of a cluster.
+#[derive(Clone)]
+pub struct DiskImage {
+    pub cluster: &'static str,
+    pub dir: String,
+    pub taken_ms: u64,
+}
+
+/// A share that the hostile home received, and the log entry that its receipt names.
+pub struct Release {
+    pub custodian: &'static str,
+    pub key: KeyId,
+    pub request: RequestId,
+    pub entry: u64,
+}
+
+/// A breach of the rules that an audit must report.
+pub struct Misdeed {
+    pub what: String,
+    /// The finding that reports it. `None` accepts any that nothing else explains.
+    pub code: Option<&'static str>,
+    /// Audits before this time need not report it.
+    pub due_ms: u64,
+}
+
+#[derive(Default)]
+pub struct Model {
+    pub users: Vec<User>,
+    pub lost_devices: Vec<LostDevice>,
+    pub chats: Vec<Chat>,
+    /// Freezes that were confirmed, and that nobody has tried to end. `None` means all chats.
+    pub freezes: BTreeSet<(&'static str, Option<ChatNo>)>,
+    pub orders: Vec<Order>,
+    /// The directories that `order execute` wrote.
+    pub order_results: Vec<String>,
+    pub replacement: Option<Replacement>,
+    /// The one custodian that may have lost shares. A second one would lose data by design.
+    pub damaged_custodian: Option<&'static str>,
+    /// When the newest complete backup began.
+    pub backup_ms: Option<u64>,
+    pub images: Vec<DiskImage>,
+    /// When the home last got old disks.
+    pub home_rolled_back_ms: Option<u64>,
+    /// The party that is hostile until the next repair.
+    pub hostile: Option<&'static str>,
+    /// Grants that the hostile home has seen, with their chats and the time.
+    pub seen_grants: Vec<(String, ChatNo, u64)>,
+    pub releases: Vec<Release>,
+    pub misdeeds: Vec<Misdeed>,
+    /// Findings that an event of this run explains, as the documentation says.
+    pub expected_findings: BTreeSet<&'static str>,
+    /// Unusual events of the whole deployment.
+    pub incidents: BTreeSet<&'static str>,
+    pub devices_renewed_ms: u64,
+    pub certificates_renewed_ms: u64,
+    pub statement_keys_renewed_ms: u64,
+    pub auditor_admitted_ms: u64,
+}

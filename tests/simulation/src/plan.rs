@@ -1,0 +1,96 @@
+//! The list of steps of one run: drawn from a seed, shrunk, and kept in a file.
+
+use crate::actions::{Action, EVERYDAY, FEATURES, PASS_WEEKS};
+use anyhow::{Context, bail};
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+/// More than 23 days pass after each period, so a run covers more than 400.
+const PERIODS: usize = 18;
+const STEPS_PER_PERIOD: RangeInclusive<usize> = 12..=24;
+const FEATURES_AT_ONCE_MAX: usize = 3;
+/// Audits prove little after these actions, so the first half of a run goes without them.
+const LATE_ACTIONS: [&str; 3] = ["old-home-disks", "custodian-leaves", "lose-custodian"];
+const EVERYDAY_SHARE: f64 = 0.45;
+
+#[derive(Clone, Copy)]
+pub struct Step {
+    pub action: &'static Action,
+    /// Seeds the action's choices, such as the chat and the user.
+    pub choice: u32,
+}
+
+#[derive(Clone)]
+pub struct Plan {
+    /// Determines the cluster sizes, all keys, and the delay of each packet.
+    pub seed: u64,
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    /// Draws the steps of a whole life.
+    ///
+    /// Each period uses only a few features, because an even mix rarely makes two of them meet
+    /// (Groce et al., "Swarm testing", ISSTA 2012).
+    pub fn draw(seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut actions = Vec::new();
+        for period in 0..PERIODS {
+            let count = rng.random_range(1..=FEATURES_AT_ONCE_MAX);
+            let features = Vec::from_iter(FEATURES.sample(&mut rng, count).copied());
+            for _ in 0..rng.random_range(STEPS_PER_PERIOD) {
+                let is_everyday = rng.random_bool(EVERYDAY_SHARE);
+                let list = if is_everyday { EVERYDAY } else { features.choose(&mut rng).unwrap() };
+                let is_early =
+                    |action: &Action| LATE_ACTIONS.contains(&action.name) && period < PERIODS / 2;
+                let weight = |action: &Action| if is_early(action) { 0 } else { action.weight };
+                actions.push(list.choose_weighted(&mut rng, weight).unwrap());
+            }
+            actions.push(&PASS_WEEKS);
+        }
+        let steps =
+            actions.into_iter().map(|action| Step { action, choice: rng.random_range(0..100_000) });
+        Self { seed, steps: steps.collect() }
+    }
+}
+
+/// Writes `seed NUMBER`, and then one line `ACTION CHOICE` for each step.
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "seed {}", self.seed)?;
+        self.steps.iter().try_for_each(|step| writeln!(f, "{} {}", step.action.name, step.choice))
+    }
+}
+
+/// Reads what `Display` writes. Empty lines, and lines that begin with `#`, are ignored.
+impl FromStr for Plan {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        let mut plan = None;
+        for (line, number) in text.lines().map(str::trim).zip(1..) {
+            if !line.is_empty() && !line.starts_with('#') {
+                read_line(&mut plan, line).with_context(|| format!("line {number} ({line:?})"))?;
+            }
+        }
+        plan.context("it has no line `seed NUMBER`")
+    }
+}
+
+fn read_line(plan: &mut Option<Plan>, line: &str) -> anyhow::Result<()> {
+    let (name, number) = line.split_once(' ').context("write a name, a space and a number")?;
+    match plan {
+        None if name == "seed" => *plan = Some(Plan { seed: number.parse()?, steps: Vec::new() }),
+        None => bail!("begin with `seed NUMBER`"),
+        Some(plan) => {
+            let action =
+                Action::named(name).context("no such action; --list-actions shows them")?;
+            plan.steps.push(Step { action, choice: number.parse()? });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! Runs plans in child processes, and shrinks those that fail.
+
+use crate::invariants::{Invariant, Violation};
+use crate::known::KnownFailure;
+use crate::plan::Plan;
+use crate::run::Report;
+use anyhow::Context;
+use std::fs::{self, File};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The file in which a child finds its plan.
+pub const PLAN_FILE: &str = "plan";
+/// A child that runs longer is taken to be in an endless loop.
+const RUN_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+pub struct Runner {
+    /// The name of a known failure that must not be tolerated.
+    pub find: Option<String>,
+    pub is_verbose: bool,
+}
+
+impl Runner {
+    pub fn run(&self, plan: &Plan) -> anyhow::Result<Report> {
+        let dir = tempfile::Builder::new().prefix("quorate-simulation-").tempdir();
+        let dir = dir.context("cannot create a temporary directory; set TMPDIR")?;
+        fs::write(dir.path().join(PLAN_FILE), plan.to_string())?;
+        let report_file = dir.path().join("report.json");
+        let mut command = Command::new("/proc/self/exe");
+        command.arg("--child").args(self.is_verbose.then_some("--verbose"));
+        command.args(self.find.iter().flat_map(|name| ["--find", name]));
+        command.current_dir(&dir).env("HOME", dir.path());
+        for variable in
+            ["QUORATE_DEPLOYMENT", "QUORATE_KEYSTORE", "XDG_STATE_HOME", "XDG_DATA_HOME"]
+        {
+            command.env_remove(variable);
+        }
+        let mut child = command.stdin(Stdio::null()).stdout(File::create(&report_file)?).spawn()?;
+        let began = Instant::now();
+        while child.try_wait()?.is_none() && began.elapsed() < RUN_TIME_MAX {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        child.kill()?;
+        let status = child.wait()?;
+        Ok(serde_json::from_slice(&fs::read(report_file)?).unwrap_or_else(|_| {
+            let output = fs::read_to_string(dir.path().join("output")).unwrap_or_default();
+            let what = format!("the run hung or ended without a report ({status}): {output:.1000}");
+            Report {
+                failure: Some(Violation { invariant: Invariant::NoCrash, what }),
+                ..Report::default()
+            }
+        }))
+    }
+
+    /// Removes steps for as long as the plan fails in the same way, and `time` is not over.
+    ///
+    /// It tries ever smaller parts (Zeller and Hildebrandt, "Simplifying and isolating
+    /// failure-inducing input", 2002). Whole kinds of actions go first: most have no part in a failure.
+    pub fn shrink(
+        &self,
+        plan: Plan,
+        report: Report,
+        time: Duration,
+    ) -> anyhow::Result<(Plan, Report)> {
+        let mut best = Shrinking { runner: self, plan, report, until: Instant::now() + time };
+        best.cut_unused_tail();
+        let idle = best.report.steps.iter().map(|step| step.story.is_empty());
+        let idle = Vec::from_iter(idle);
+        best.try_without(|at, _| idle.get(at) == Some(&true))?;
+        let mut kinds = Vec::from_iter(best.plan.steps.iter().map(|step| step.action.name));
+        kinds.sort_unstable();
+        kinds.dedup();
+        for size in [8, 1] {
+            for kinds in kinds.chunks(size) {
+                best.try_without(|_, name| kinds.contains(&name))?;
+            }
+        }
+        let mut size = best.plan.steps.len();
+        while size > 1 {
+            size = size.div_ceil(2);
+            let mut start = 0;
+            while start < best.plan.steps.len() {
+                if !best.try_without(|at, _| (start..start + size).contains(&at))? {
+                    start += size;
+                }
+            }
+        }
+        Ok((best.plan, best.report))
+    }
+}
+
+/// The shortest plan so far that fails.
+struct Shrinking<'a> {
+    runner: &'a Runner,
+    plan: Plan,
+    report: Report,
+    until: Instant,
+}
+
+impl Shrinking<'_> {
+    fn cut_unused_tail(&mut self) {
+        if !self.report.trace.is_empty() {
+            self.plan.steps.truncate(self.report.steps.len());
+        }
+    }
+
+    /// Removes the steps whose position and action match, if the plan then still fails.
+    fn try_without(
+        &mut self,
+        is_removed: impl Fn(usize, &'static str) -> bool,
+    ) -> anyhow::Result<bool> {
+        let steps = self
+            .plan
+            .steps
+            .iter()
+            .enumerate()
+            .filter(|(at, step)| !is_removed(*at, step.action.name));
+        let plan = Plan { seed: self.plan.seed, steps: steps.map(|(_, step)| *step).collect() };
+        if plan.steps.len() == self.plan.steps.len() || Instant::now() > self.until {
+            return Ok(false);
+        }
+        let report = self.runner.run(&plan)?;
+        let fails_alike = kind_of_failure(&report) == kind_of_failure(&self.report);
+        if fails_alike {
+            (self.plan, self.report) = (plan, report);
+            self.cut_unused_tail();
+        }
+        Ok(fails_alike)
+    }
+}
+
+fn kind_of_failure(report: &Report) -> Option<(Invariant, Option<String>)> {
+    let failure = report.failure.as_ref()?;
+    let known = KnownFailure::all().into_iter().find(|known| known.matches(failure));
+    Some((failure.invariant, known.map(|known| known.name)))
+}

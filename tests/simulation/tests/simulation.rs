@@ -1,0 +1,210 @@
+//! Runs the program `quorate-simulation`.
+
+use serde_json::Value;
+use std::process::Command;
+
+/// A fault that is planted in the real code, and short steps that lead to it under any seed.
+struct Planted {
+    invariant: &'static str,
+    /// The environment variable that plants it, and its value.
+    switch: (&'static str, &'static str),
+    steps: &'static str,
+}
+
+const fn planted(invariant: &'static str, name: &'static str, steps: &'static str) -> Planted {
+    Planted { invariant, switch: ("QUORATE_PLANTED", name), steps }
+}
+
+const fn failpoint(invariant: &'static str, points: &'static str, steps: &'static str) -> Planted {
+    Planted { invariant, switch: ("FAILPOINTS", points), steps }
+}
+
+const DURABILITY: Planted =
+    planted("durability", "page-cuts-last", "send 1, send 1, send 1, send 1");
+const DELETION: Planted = failpoint("deletion", "worker::replace-keys=return", "send 1, delete 1");
+const PERMISSION: Planted = planted(
+    "permission",
+    "bare-grant-accepted",
+    "send 1, pass-hours 1, read 1, custodian-replays-grants 1",
+);
+const LOGGING: Planted = planted(
+    "logging",
+    "share-before-entry",
+    "home-asks-for-shares 1, home-asks-for-shares 1, send 1, home-asks-for-shares 1",
+);
+const PROGRESS: Planted =
+    failpoint("progress", "home::restore_compare=return", "back-up 1, restore 1");
+const HONEST_AUDIT: Planted =
+    failpoint("honest-audit", "worker::deliver-shares=return", "crash 3, create-chat 1, repair 1");
+const DISHONEST_AUDIT: Planted =
+    failpoint("dishonest-audit", "audit::findings=return", "home-asks-for-shares 1");
+const VISIBLE_FAILURE: Planted = failpoint(
+    "visible-failure",
+    "worker::fetch-trust=return;workers::problems=return",
+    "pass-weeks 1, pass-weeks 1",
+);
+const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
+
+const ALL_PLANTED: [Planted; 9] = [
+    DURABILITY,
+    DELETION,
+    PERMISSION,
+    LOGGING,
+    PROGRESS,
+    HONEST_AUDIT,
+    DISHONEST_AUDIT,
+    VISIBLE_FAILURE,
+    NO_CRASH,
+];
+
+struct Ran {
+    code: Option<i32>,
+    /// One value for each run, and then the totals.
+    lines: Vec<Value>,
+    stderr: String,
+    dir: tempfile::TempDir,
+}
+
+impl Ran {
+    #[track_caller]
+    fn assert_violates(&self, invariant: &str) {
+        let mut found = self.lines.iter().map(|line| &line["failure"]["invariant"]);
+        assert!(
+            found.any(|found| found == invariant),
+            "not {invariant}: {:?}\n{}",
+            self.lines,
+            self.stderr
+        );
+        assert_eq!(self.code, Some(1));
+    }
+
+    #[track_caller]
+    fn assert_passed(&self) {
+        assert_eq!(self.code, Some(0), "{:?}\n{}", self.lines, self.stderr);
+    }
+}
+
+/// Runs the program in a new directory, where the file `steps` contains `steps`.
+fn simulate(arguments: &str, steps: &str, switch: Option<(&str, &str)>) -> Ran {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("steps"), steps).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-simulation"));
+    command.arg("--json").args(arguments.split_whitespace()).envs(switch).current_dir(&dir);
+    let output = command.output().unwrap();
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    Ran { code: output.status.code(), lines: lines.map(Result::unwrap).collect(), stderr, dir }
+}
+
+/// Makes a file of steps from a list with commas.
+fn plan(seed: u64, steps: &str) -> String {
+    format!("seed {seed}\n{}\n", steps.replace(", ", "\n"))
+}
+
+#[test]
+fn a_whole_life_passes() {
+    let ran = simulate("--seed 1 --shrink-minutes 0", "", None);
+    ran.assert_passed();
+    let life = &ran.lines[0];
+    assert!(life["steps"].as_u64() >= Some(200) && life["days"].as_u64() > Some(400), "{life}");
+}
+
+#[test]
+fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
+    let steps =
+        "crash-during-next 1, send 1, partition 1, upload 1, wrong-clock 1, delay 1, delete 1";
+    let trace = |seed| {
+        let ran = simulate("--replay steps", &plan(seed, steps), None);
+        ran.assert_passed();
+        ran.lines[0]["trace"].clone()
+    };
+    let traces = [2, 3].map(trace);
+    assert_eq!(traces, [2, 3].map(trace));
+    assert_ne!(traces[0], traces[1]);
+}
+
+#[test]
+#[ignore = "takes long; tests/nightly.sh runs it"]
+fn whole_lives_repeat_exactly() {
+    let run = || simulate("--seed 1 --runs 3 --jobs 1 --shrink-minutes 0", "", None).lines;
+    let first = run();
+    assert!(first[0]["days"].as_u64() > Some(400));
+    assert_eq!(first, run());
+}
+
+macro_rules! finds_planted_fault {
+    ($($test:ident: $fault:expr,)*) => {$(
+        #[test]
+        fn $test() {
+            let ran = simulate("--replay steps", &plan(1, $fault.steps), Some($fault.switch));
+            ran.assert_violates($fault.invariant);
+        }
+    )*};
+}
+
+finds_planted_fault! {
+    a_missing_message_is_found: DURABILITY,
+    a_deletion_that_never_ends_is_found: DELETION,
+    a_replayed_grant_that_works_is_found: PERMISSION,
+    a_release_without_a_log_entry_is_found: LOGGING,
+    a_restore_that_never_ends_is_found: PROGRESS,
+    an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
+    an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
+    a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
+    a_panic_is_found: NO_CRASH,
+}
+
+#[test]
+fn the_same_steps_pass_without_planted_faults() {
+    let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
+    simulate("--replay steps", &plan(4, &steps), None).assert_passed();
+}
+
+#[test]
+#[ignore = "takes long; tests/nightly.sh runs it"]
+fn random_seeds_find_every_planted_fault() {
+    for fault in ALL_PLANTED {
+        simulate("--runs 20 --shrink-minutes 0", "", Some(fault.switch))
+            .assert_violates(fault.invariant);
+    }
+}
+
+#[test]
+fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
+    let switch = Some(("QUORATE_PLANTED", "freeze-unchecked"));
+    let steps = "send 1, freeze-everywhere 1, home-asks-for-shares 1, read 1";
+    let ran = simulate("--replay steps --shrink-minutes 20", &plan(5, steps), switch);
+    ran.assert_violates("permission");
+    assert!(
+        ran.stderr.contains("fails after 2 steps") && ran.stderr.contains("ch freezes"),
+        "{}",
+        ran.stderr
+    );
+    let shrunk = std::fs::read_to_string(ran.dir.path().join("seed-5.steps")).unwrap();
+    simulate("--replay steps", &shrunk, switch).assert_violates("permission");
+}
+
+/// If this fails because you have fixed the fault, remove its entry from the list.
+#[test]
+fn each_known_failure_still_occurs() {
+    let list: toml::Table = include_str!("../known-failures.toml").parse().unwrap();
+    let failures = list.get("failure").into_iter().flat_map(|list| list.as_array().unwrap());
+    let gone = Vec::from_iter(failures.filter_map(|failure| {
+        let (name, steps) = (failure["name"].as_str().unwrap(), failure["steps"].as_str().unwrap());
+        let run = simulate("--replay steps", &plan(1, steps), None).lines.remove(0);
+        let occurred = run["known_failures"].as_array().unwrap().contains(&name.into());
+        (!occurred).then(|| format!("{name}: {run}"))
+    }));
+    assert!(gone.is_empty(), "{gone:#?}");
+}
+
+#[test]
+fn a_wrong_file_of_steps_is_refused_with_its_line() {
+    let ran = simulate("--replay steps", "seed 1\n\nfly 3\n", None);
+    assert_eq!(ran.code, Some(2));
+    assert!(
+        ran.stderr.contains("line 3") && ran.stderr.contains("--list-actions"),
+        "{}",
+        ran.stderr
+    );
+}
