@@ -76,7 +76,11 @@ pub(crate) struct PeerBudgets {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     Report(CustodianId),
-    /// An earlier round left it behind, disputed or postponed.
+    /// A blocking set was ahead. One peer cannot add such chains, so it cannot spend this budget.
+    Behind {
+        of_chat: bool,
+    },
+    /// An earlier round left it open for another reason.
     Recheck {
         of_chat: bool,
     },
@@ -86,6 +90,8 @@ pub(crate) enum Cause {
 #[derive(Default)]
 pub(crate) struct ChainTurn {
     pub reporters: BTreeSet<CustodianId>,
+    /// Whether [`Cause::Behind`] applies to the peers that did not report the chain.
+    pub is_behind: bool,
     pub skipped: BTreeSet<CustodianId>,
     /// The sum of the waits for answers.
     pub waited: Duration,

@@ -25,9 +25,14 @@ impl PeerBudgets {
         self.saved.retain(|_, saved| saved.is_interrupted && saved.at.elapsed() < SAVED_FOR);
     }
 
-    pub(super) fn begin_chain(&mut self, reporters: impl Iterator<Item = CustodianId>) {
+    pub(super) fn begin_chain(
+        &mut self,
+        reporters: impl Iterator<Item = CustodianId>,
+        is_behind: bool,
+    ) {
         self.turn = Default::default();
         self.turn.reporters = reporters.collect();
+        self.turn.is_behind = is_behind;
     }
 
     /// Charges the time for processing statements to their senders. Returns the skipped peers.
@@ -54,9 +59,10 @@ impl PeerBudgets {
         let key = |reporter: &CustodianId| (peer.clone(), Cause::Report(reporter.clone()));
         let reporters = &self.turn.reporters;
         let least_spent = || reporters.iter().map(key).min_by_key(|key| self.spent.get(key));
-        let key = reporters.get(peer).map(key).or_else(least_spent);
-        let recheck =
-            || (peer.clone(), Cause::Recheck { of_chat: matches!(chain, ChainId::Chat(_)) });
+        let of_chat = matches!(chain, ChainId::Chat(_));
+        let behind = self.turn.is_behind.then(|| (peer.clone(), Cause::Behind { of_chat }));
+        let key = reporters.get(peer).map(key).or(behind).or_else(least_spent);
+        let recheck = || (peer.clone(), Cause::Recheck { of_chat });
         self.spent.entry(key.unwrap_or_else(recheck)).or_default()
     }
 

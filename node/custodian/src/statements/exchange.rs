@@ -281,11 +281,14 @@ impl Custodian {
             Err(e) => result = Err(e.to_string()),
         }
         open.iter().for_each(|chain| _ = tips.entry(*chain).or_default());
-        // Accounts go first, because chats need their signers. Chains that nobody reported have no
-        // fixed order, or the same ones would always exceed the budget.
+        // Accounts go first, because chats need their signers. Chains about which all peers are
+        // asked have no fixed order, or the same ones would always exceed the budget.
         let mut tips = Vec::from_iter(tips);
-        tips.sort_by_cached_key(|(chain, reported)| {
-            (matches!(chain, ChainId::Chat(_)), reported.is_empty().then(rand::random::<u64>))
+        tips.sort_by_cached_key(|(chain, _)| {
+            let is_postponed = |id| exchange.postponed.lock().contains_key(id);
+            let asks_all =
+                open.contains(chain) || matches!(chain, ChainId::Account(id) if is_postponed(id));
+            (matches!(chain, ChainId::Chat(_)), asks_all.then(rand::random::<u64>))
         });
         for (chain, mut reported) in tips {
             // Most comparisons never wait, and there may be thousands.
@@ -321,8 +324,12 @@ impl Custodian {
         others: &[PeerCustodian],
     ) -> Result<BTreeSet<CustodianId>, KvError> {
         let (exchange, began) = (&self.0.exchange, tokio::time::Instant::now());
-        exchange.budgets.lock().begin_chain(reported.keys().cloned());
         let (mut tips, was_behind) = (reported.clone(), exchange.behind.lock().contains(&chain));
+        // One peer is enough to put an account behind whose genesis is missing here.
+        let was_vouched = was_behind
+            && (matches!(chain, ChainId::Chat(_))
+                || self.view(|kv| quorate_custody::chain_tip(kv, &chain))?.is_some());
+        exchange.budgets.lock().begin_chain(reported.keys().cloned(), was_vouched);
         let compared = match chain {
             ChainId::Account(account) => self.merge_account(account, &tips, others).await,
             ChainId::Chat(chat) => {

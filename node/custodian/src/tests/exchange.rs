@@ -181,6 +181,28 @@ async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_th
 }
 
 #[tokio::test]
+async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
+    let s = Scene::start().await;
+    let exchange = &s.ch.c.0.exchange;
+    let round = exchange.unfinished.lock().await;
+    *s.peers.1.write().unwrap() =
+        Slowness { peers: ["br", "is"].map(custodian_id).into(), is_endless: true };
+    // `br` has none of these accounts, but its answers about them take more than one budget.
+    for n in 4..8 {
+        s.announce("is", Kind::Account, &[&founded(1), &founded(n)]);
+        let retry = (tokio::time::Instant::now(), Duration::from_secs(1));
+        exchange.postponed.lock().insert(account_of(n), retry);
+    }
+    s.announce("is", Kind::Chat, &[&chat_of(1), &added(2)]);
+    exchange.behind.lock().insert(ChainId::Chat(chat()));
+    let mut rounds = exchange.compared_to.subscribe();
+    drop(round);
+    exchange.wanted.raise();
+    rounds.changed().await.unwrap();
+    assert!(!s.is_behind());
+}
+
+#[tokio::test]
 async fn one_peer_cannot_block_a_chat_with_an_old_statement() {
     let (s, genesis, old) = (Scene::start().await, chat_of(1), added(2));
     s.ch.bench.set_clocks(T0 + DAY);
