@@ -20,23 +20,26 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::fr
 const POSTPONED_MAX: usize = 4_096;
 
 impl Custodian {
-    /// Proposes the statements that only peers have. Returns whether releases may continue.
+    /// Proposes the statements that only peers have.
     ///
-    /// Only a missing statement that is vouched for stops them. Any other is not in force yet, and
-    /// one custodian must not be able to lock an account out with it.
+    /// Returns whether releases may continue, and the peers whose statements are still missing.
+    /// Only a missing statement that is vouched for stops releases. Any other is not in force yet,
+    /// and one custodian must not be able to lock an account out with it.
     pub(super) async fn merge_account(
         &self,
         account: AccountId,
         reported: &BTreeMap<CustodianId, ChainTip>,
         others: &[PeerCustodian],
-    ) -> Result<bool, KvError> {
+    ) -> Result<(bool, BTreeSet<CustodianId>), KvError> {
         let (chain, exchange) = (ChainId::Account(account), &self.0.exchange);
         let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?.map(|tip| tip.digest);
-        let retry = exchange.postponed.lock().contains_key(&account);
+        // Invented accounts can push an account that is behind out of `postponed`.
+        let is_behind = own.is_some() && exchange.behind.lock().contains(&chain);
+        let retry = is_behind || exchange.postponed.lock().contains_key(&account);
         let differs = |id| reported.get(id).is_some_and(|tip| Some(tip.digest) != own);
         let peers: Vec<_> = others.iter().filter(|peer| retry || differs(&peer.id)).collect();
         if peers.is_empty() {
-            return Ok(true);
+            return Ok((true, BTreeSet::new()));
         }
         if !retry && self.is_ahead_elsewhere(chain, reported, others)? {
             exchange.behind(chain, true);
@@ -63,10 +66,7 @@ impl Custodian {
         }
         for (source, statement) in &mut missing {
             let set: BTreeSet<_> = holders[&statement.hash()].keys().cloned().collect();
-            // Peers that can open or block every key decide the account's access anyway.
-            if self
-                .can_vouch(|p| p.satisfied_by(&set) || !p.satisfied_by(&(&p.custodians() - &set)))?
-            {
+            if self.can_vouch_for(chain, &set)? {
                 *source = Source::Vouched;
             }
         }
@@ -90,7 +90,9 @@ impl Custodian {
             self.postpone(account);
         }
         // Statements about chats wait while their signer's genesis is missing.
-        Ok(!missing.iter().any(|(source, _)| *source == Source::Vouched || held.is_empty()))
+        let waits = missing.iter().any(|(source, _)| *source == Source::Vouched || held.is_empty());
+        let ahead = missing.iter().flat_map(|(_, statement)| holders[&statement.hash()].keys());
+        Ok((!waits, ahead.cloned().collect()))
     }
 
     fn postpone(&self, account: AccountId) {

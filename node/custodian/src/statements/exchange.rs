@@ -337,17 +337,33 @@ impl Custodian {
                 let silent = others.iter().filter(|n| is_open && !reported.contains_key(&n.id));
                 let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
                 tips.extend(asked.into_iter().flatten());
-                self.compare_chat(chat, tips.clone(), others).await
+                self.compare_chat(chat, tips.clone(), others).await.and_then(|is_current| {
+                    let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+                    let ahead = tips.iter().filter(|(_, tip)| is_ahead(chain, tip, own));
+                    Ok((is_current, ahead.map(|(id, _)| id.clone()).collect()))
+                })
             }
         };
         let skipped = exchange.budgets.lock().end_chain(chain, began.elapsed());
-        // Lack of time must not end a wait for a blocking set. One slow peer is not such a set.
-        let blocks = |policy: &Policy| !policy.satisfied_by(&(&policy.custodians() - &skipped));
+        let (is_current, ahead) = compared?;
+        // Lack of time must not end a wait for a blocking set: a skipped peer may have the same
+        // statements as the peers that are ahead. One slow peer is not such a set.
         let is_unfinished = !skipped.is_empty()
             && (self.is_ahead_elsewhere(chain, &tips, others)?
-                || (was_behind && self.can_vouch(blocks)?));
-        exchange.behind(chain, !compared? || is_unfinished);
+                || (was_behind && self.can_vouch_for(chain, &(&skipped | &ahead))?));
+        exchange.behind(chain, !is_current || is_unfinished);
         Ok(skipped)
+    }
+
+    /// Returns whether `peers` together can vouch for a statement of `chain`.
+    pub(super) fn can_vouch_for(
+        &self,
+        chain: ChainId,
+        peers: &BTreeSet<CustodianId>,
+    ) -> Result<bool, KvError> {
+        // Peers that can open every key decide an account's access anyway.
+        let opens = |p: &Policy| matches!(chain, ChainId::Account(_)) && p.satisfied_by(peers);
+        self.can_vouch(|p| opens(p) || !p.satisfied_by(&(&p.custodians() - peers)))
     }
 
     /// Returns whether the tips of a blocking set may include statements that are missing here.
@@ -358,12 +374,7 @@ impl Custodian {
         others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
         let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
-        let is_ahead = |tip: &ChainTip| match (chain, own) {
-            (_, None) => true,
-            (ChainId::Account(_), Some(own)) => tip.digest != own.digest,
-            (ChainId::Chat(_), Some(own)) => tip.number >= own.number && tip.hash != own.hash,
-        };
-        Ok(self.blocking_set(reported, others, is_ahead)?.is_some())
+        Ok(self.blocking_set(reported, others, |tip| is_ahead(chain, tip, own))?.is_some())
     }
 
     /// Fetches the tips that changed at `other` since the last round.
@@ -679,6 +690,15 @@ impl Custodian {
             }
         }
         true
+    }
+}
+
+/// Returns whether a peer's `tip` may include statements that `own` does not.
+fn is_ahead(chain: ChainId, tip: &ChainTip, own: Option<ChainTip>) -> bool {
+    match (chain, own) {
+        (_, None) => true,
+        (ChainId::Account(_), Some(own)) => tip.digest != own.digest,
+        (ChainId::Chat(_), Some(own)) => tip.number >= own.number && tip.hash != own.hash,
     }
 }
 

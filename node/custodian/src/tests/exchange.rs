@@ -1,12 +1,12 @@
 //! One custodian's reaction to peers whose replies the test chooses.
 
 use super::chains::{Site, custodian_id};
-use super::people::{added, adds, bank, chat_of, founded, founded_at, of_chat, signed};
+use super::people::{added, adds, bank, chat_of, founded, founded_at, of_account, of_chat, signed};
 use super::*;
 use crate::statements::chains::{Kind, position_of};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::AuthorityRecord;
+use quorate_authz::identity::{AccountChange, AuthorityRecord};
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_custody::ChainTip;
@@ -200,6 +200,47 @@ async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     exchange.wanted.raise();
     rounds.changed().await.unwrap();
     assert!(!s.is_behind());
+}
+
+/// Lets both peers report a statement that cannot be applied, and then makes `br` stall.
+async fn check_that_a_skipped_holder_counts(kind: Kind, genesis: Envelope, missing: Envelope) {
+    let (s, chain) = (Scene::start().await, position_of(kind, &genesis).unwrap().chain);
+    let exchange = &s.ch.c.0.exchange;
+    let is_behind_after = async |peer: &str, statements: Vec<Envelope>| {
+        let round = exchange.unfinished.lock().await;
+        for report in s.peers.0.write().unwrap().iter_mut().filter(|r| r.0 == custodian_id(peer)) {
+            report.2 = statements.clone();
+        }
+        *s.peers.1.write().unwrap() =
+            Slowness { peers: [custodian_id("br")].into(), is_endless: true };
+        exchange.postponed.lock().clear();
+        let mut rounds = exchange.compared_to.subscribe();
+        drop(round);
+        exchange.wanted.raise();
+        rounds.changed().await.unwrap();
+        exchange.behind.lock().contains(&chain)
+    };
+    let round = exchange.unfinished.lock().await;
+    for peer in ["br", "is"] {
+        s.announce(peer, kind, &[&genesis, &missing]);
+    }
+    drop(round);
+    s.ch.c.exchange_round().await.unwrap();
+    assert!(exchange.behind.lock().contains(&chain));
+    assert!(is_behind_after("br", vec![founded(2), founded(3)]).await);
+    assert!(!is_behind_after("is", vec![genesis]).await, "one slow peer is no blocking set");
+}
+
+#[tokio::test]
+async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
+    let missing = join(account_of(4), 4, 1, &chat_of(1));
+    check_that_a_skipped_holder_counts(Kind::Chat, chat_of(1), missing).await;
+}
+
+#[tokio::test]
+async fn an_account_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
+    let missing = of_account(&founded(1), &founded(2), 3, AccountChange::Veto, &[1]);
+    check_that_a_skipped_holder_counts(Kind::Account, founded(1), missing).await;
 }
 
 #[tokio::test]
