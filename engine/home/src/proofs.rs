@@ -43,12 +43,14 @@ pub fn unproven(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<UnprovenReceipt>>
 }
 
 /// Returns one custodian's next receipts without a proof, and advances `after`.
+///
+/// Also returns whether more may follow. The search is limited, so they may follow an empty page.
 pub fn unproven_of(
     kv: &dyn KvRead,
     custodian: &CustodianId,
     after: &mut Option<Vec<u8>>,
     limit: usize,
-) -> KvResult<Vec<UnprovenReceipt>> {
+) -> KvResult<(Vec<UnprovenReceipt>, bool)> {
     let (name, mut found) = ([custodian.as_str().as_bytes(), &[0]].concat(), Vec::new());
     for _ in 0..SEARCH_STEPS_MAX {
         let keys =
@@ -59,14 +61,14 @@ pub fn unproven_of(
                 found.extend(load(kv, key)?);
             }
             if found.len() == limit {
-                return Ok(found);
+                return Ok((found, true));
             }
         }
         if keys.len() < limit {
-            break;
+            return Ok((found, false));
         }
     }
-    Ok(found)
+    Ok((found, true))
 }
 
 fn load(kv: &dyn KvRead, key: &[u8]) -> KvResult<Option<UnprovenReceipt>> {

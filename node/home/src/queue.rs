@@ -27,6 +27,24 @@ pub struct Recipient {
     pub custodian: CustodianId,
 }
 
+/// The result of reading a queue.
+pub struct Page<T> {
+    pub items: Vec<T>,
+    /// Whether more items may follow. They can even follow an empty page.
+    pub has_more: bool,
+}
+
+impl<T> Page<T> {
+    /// Wraps the result of a read that stops only at `limit` items or at the end of the queue.
+    pub fn up_to(limit: usize, items: Vec<T>) -> Self {
+        Self { has_more: items.len() >= limit, items }
+    }
+
+    pub fn last(items: Vec<T>) -> Self {
+        Self { items, has_more: false }
+    }
+}
+
 /// The result of sending a page.
 #[derive(Default)]
 pub struct Sent {
@@ -47,7 +65,7 @@ pub trait Queue: Send + 'static {
     type Item: Send;
     /// A position in the queue. The default is its start.
     type Cursor: Clone + Default + Send;
-    /// Items in a full page. A shorter page is the last.
+    /// Items in a full page.
     const PAGE: usize;
 
     /// Returns the first and the longest pause before items that are left are sent again.
@@ -56,7 +74,7 @@ pub trait Queue: Send + 'static {
     }
 
     /// Reads the page after `cursor`, and advances that.
-    fn read(&mut self, to: &Recipient, cursor: &mut Self::Cursor) -> Result<Vec<Self::Item>>;
+    fn read(&mut self, to: &Recipient, cursor: &mut Self::Cursor) -> Result<Page<Self::Item>>;
 
     /// Sends a page, and commits the custodian's answers.
     fn send(
@@ -138,18 +156,17 @@ impl<Q: Queue> Driver<Q> {
     /// Returns whether another page may follow.
     async fn send_page(&mut self) -> WorkResult<bool> {
         let (to, mut cursor) = (&self.to, self.pass.cursor.clone());
-        let page = self.queue.read(to, &mut cursor)?;
-        let is_full = page.len() >= Q::PAGE;
-        if !page.is_empty() {
+        let Page { items, has_more } = self.queue.read(to, &mut cursor)?;
+        if !items.is_empty() {
             if !to.cx.custodians.answers(&to.custodian) {
                 return Err(format!("custodian {} does not answer", to.custodian).into());
             }
-            let Sent { left, error } = self.queue.send(to, page).await?;
+            let Sent { left, error } = self.queue.send(to, items).await?;
             self.pass.left += left as u64;
             self.pass.error = error.or(self.pass.error.take());
         }
         self.pass.cursor = cursor;
-        Ok(is_full)
+        Ok(has_more)
     }
 
     fn plan_repeat(&mut self, now: Mono, busy_ms: u64) {

@@ -37,13 +37,34 @@ fn prove(all: &[UnprovenReceipt], size: u64) -> Command {
 }
 
 #[test]
+fn another_custodians_receipts_do_not_look_like_the_end_of_the_queue() {
+    let mut shard = Shard::default();
+    // With pages of one receipt, these are more than one search reads.
+    for time_ms in [100, 200] {
+        shard.apply(
+            time_ms,
+            Command::Journal(
+                (0..40).map(|n| Receipt { entry: time_ms + n, ..receipt("is", n) }).collect(),
+            ),
+        );
+    }
+    shard.apply(300, Command::Journal(vec![receipt("ch", 3)]));
+    let mut after = None;
+    let mut next = || {
+        let (page, has_more) = proofs::unproven_of(&shard.kv, &id("ch"), &mut after, 1).unwrap();
+        (page.len(), has_more)
+    };
+    assert_eq!([next(), next(), next()], [(0, true), (1, true), (0, false)]);
+}
+
+#[test]
 fn a_receipt_waits_for_its_proof_and_keeps_it_as_long_as_itself() {
     let mut shard = Shard::default();
     let all = vec![receipt("ch", 3), receipt("ch", 17), receipt("is", 3)];
     shard.apply(100, Command::Journal(all));
     let open = proofs::unproven(&shard.kv, 9).unwrap();
     let (custodian, mut after) = (&open[0].receipt.custodian, None);
-    let next = || proofs::unproven_of(&shard.kv, custodian, &mut after, 1).unwrap().pop();
+    let next = || proofs::unproven_of(&shard.kv, custodian, &mut after, 1).unwrap().0.pop();
     let own = open.iter().filter(|one| one.receipt.custodian == *custodian);
     assert!(std::iter::from_fn(next).eq(own.cloned()));
     assert_eq!((open.len(), open[0].since_ms), (3, 100));

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_core::types::{ChatId, CustodianId, EpochNo};
@@ -61,17 +61,17 @@ impl Queue for RetiredKeys {
         }
     }
 
-    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<RetiredKeyId>> {
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<RetiredKeyId>> {
         if after.is_none() {
             self.rolled_back_ms.0 = to.cx.custodians.state(&to.custodian).rolled_back_ms;
         }
         if self.stage.is_none() && self.rolled_back_ms.0 == self.rolled_back_ms.1 {
-            return Ok(Vec::new());
+            return Ok(Page::last(Vec::new()));
         }
         let of = self.stage.map(|stage| (stage, &to.custodian));
         let ids = to.shard.view(|kv| retired_ids(kv, of, after.as_ref(), Self::PAGE))?;
         *after = ids.last().copied().or(*after);
-        Ok(ids)
+        Ok(Page::up_to(Self::PAGE, ids))
     }
 
     async fn send(&mut self, to: &Recipient, ids: Vec<RetiredKeyId>) -> Result<Sent> {

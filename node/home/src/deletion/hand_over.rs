@@ -1,7 +1,7 @@
 //! Gives one custodian the deletion statements that no backup has yet.
 
 use crate::error::{Result, not_done};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::Mono;
 use quorate_home::backup::recent_deletions;
@@ -43,7 +43,7 @@ impl Queue for Statements {
         (1_000, 3_600_000)
     }
 
-    fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Vec<u64>> {
+    fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Page<u64>> {
         let Self { read: (row, count), unstored } = self;
         while unstored.range(*from..).nth(Self::PAGE - 1).is_none() {
             let mut next = row.clone();
@@ -57,7 +57,7 @@ impl Queue for Statements {
         }
         let page = Vec::from_iter(unstored.range(*from..).take(Self::PAGE).map(|(n, _)| *n));
         *from = page.last().map_or(*from, |last| last + 1);
-        Ok(page)
+        Ok(Page::up_to(Self::PAGE, page))
     }
 
     async fn send(&mut self, to: &Recipient, page: Vec<u64>) -> Result<Sent> {

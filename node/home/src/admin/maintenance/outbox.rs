@@ -1,7 +1,7 @@
 //! The queues of shares and of abandoned keys that a custodian has not confirmed.
 
 use crate::error::{Result, not_done};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use futures::future::join_all;
 use quorate_core::types::{KeyId, SessionId};
 use quorate_home::command::EpochAck;
@@ -22,10 +22,10 @@ impl Queue for Shares {
     type Cursor = Option<(SessionId, KeyId)>;
     const PAGE: usize = KEYS_PER_REQUEST_MAX;
 
-    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<OutboxItem>> {
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<OutboxItem>> {
         let page = to.shard.view(|kv| read::outbox(kv, &to.custodian, *after, Self::PAGE))?;
         *after = page.last().map(|last| (last.session, last.item.key_id)).or(*after);
-        Ok(page)
+        Ok(Page::up_to(Self::PAGE, page))
     }
 
     async fn send(&mut self, to: &Recipient, page: Vec<OutboxItem>) -> Result<Sent> {
@@ -69,8 +69,9 @@ impl Queue for Abandonments {
     type Cursor = ();
     const PAGE: usize = KEYS_PER_REQUEST_MAX;
 
-    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Vec<KeyRef>> {
-        to.shard.view(|kv| read::abandoned(kv, &to.custodian, Self::PAGE))
+    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Page<KeyRef>> {
+        let keys = to.shard.view(|kv| read::abandoned(kv, &to.custodian, Self::PAGE))?;
+        Ok(Page::up_to(Self::PAGE, keys))
     }
 
     async fn send(&mut self, to: &Recipient, keys: Vec<KeyRef>) -> Result<Sent> {

@@ -5,7 +5,7 @@
 
 use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use quorate_core::types::CustodianId;
 use quorate_home::Command;
@@ -36,8 +36,10 @@ impl Queue for UnprovenReceipts {
         (PAUSE_MS, PAUSE_MS)
     }
 
-    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Vec<UnprovenReceipt>> {
-        to.shard.view(|kv| proofs::unproven_of(kv, &to.custodian, after, Self::PAGE))
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<UnprovenReceipt>> {
+        let (items, has_more) =
+            to.shard.view(|kv| proofs::unproven_of(kv, &to.custodian, after, Self::PAGE))?;
+        Ok(Page { items, has_more })
     }
 
     async fn send(&mut self, to: &Recipient, some: Vec<UnprovenReceipt>) -> Result<Sent> {

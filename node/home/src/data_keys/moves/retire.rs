@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::data_keys::LedShard;
 use crate::error::{Result, not_done};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_core::types::CustodianId;
@@ -82,14 +82,14 @@ impl Queue for OldShares {
         Ok(restarts)
     }
 
-    fn read(&mut self, to: &Recipient, after: &mut Generation) -> Result<Vec<Generation>> {
+    fn read(&mut self, to: &Recipient, after: &mut Generation) -> Result<Page<Generation>> {
         let job = to.shard.view(state::latest)?.filter(|job| !job.paused);
         if job.is_none_or(|job| Some(job.start) != self.running) {
-            return Ok(Vec::new());
+            return Ok(Page::last(Vec::new()));
         }
         let batches = to.shard.view(|kv| retire_queue(kv, &to.custodian, *after, Self::PAGE))?;
         *after = batches.last().copied().unwrap_or(*after);
-        Ok(batches)
+        Ok(Page::up_to(Self::PAGE, batches))
     }
 
     async fn send(&mut self, to: &Recipient, batches: Vec<Generation>) -> Result<Sent> {

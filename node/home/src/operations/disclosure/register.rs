@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::error::{Result, invalid, not_done, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::queue::{Queue, Recipient, Sent};
+use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_core::types::CustodianId;
@@ -73,15 +73,15 @@ impl Queue for MissingEntries {
     type Cursor = ();
     const PAGE: usize = usize::MAX;
 
-    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Vec<()>> {
+    fn read(&mut self, to: &Recipient, (): &mut ()) -> Result<Page<()>> {
         let (newest, seen) = to.shard.view(|kv| Ok((register_tip(kv)?.0, register_seen(kv)?)))?;
         let lacks_any = seen.get(&to.custodian).map_or(0, |seen| seen.number) < newest;
-        Ok(Vec::from_iter(lacks_any.then_some(())))
+        Ok(Page::up_to(Self::PAGE, Vec::from_iter(lacks_any.then_some(()))))
     }
 
     async fn send(&mut self, to: &Recipient, _: Vec<()>) -> Result<Sent> {
         sync(&to.cx, &to.shard, &to.custodian).await?;
-        Ok(Sent::leaving(self.read(to, &mut ())?.len()))
+        Ok(Sent::leaving(self.read(to, &mut ())?.items.len()))
     }
 }
 
