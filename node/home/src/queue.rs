@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 /// A pause is at least this multiple of the time for sending, which limits repeats to 2% of the time.
 const PAUSE_FACTOR: u64 = 50;
-const PAUSE_MS_MAX: u64 = 600_000;
 
 /// One custodian, as the leader of one shard sees it.
 #[derive(Clone)]
@@ -67,6 +66,8 @@ pub trait Queue: Send + 'static {
     type Cursor: Clone + Default + Send;
     /// Items in a full page.
     const PAGE: usize;
+    /// The longest pause that the time for sending can cause.
+    const BUSY_PAUSE_MS_MAX: u64 = 600_000;
 
     /// Returns the first and the longest pause before items that are left are sent again.
     fn repeat_ms(&self) -> (u64, u64) {
@@ -179,7 +180,7 @@ impl<Q: Queue> Driver<Q> {
             }
             (left, None) => {
                 // One slow answer about a few items must not delay the next pass.
-                pass.pause_ms_min = PAUSE_MS_MAX.min(busy_ms.min(left) * PAUSE_FACTOR);
+                pass.pause_ms_min = Q::BUSY_PAUSE_MS_MAX.min(busy_ms.min(left) * PAUSE_FACTOR);
                 self.pause_ms = (2 * self.pause_ms).clamp(first_ms, longest_ms);
                 pass.repeat_at = Some(now + self.pause_ms.max(pass.pause_ms_min));
             }

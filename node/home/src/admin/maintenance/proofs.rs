@@ -31,6 +31,8 @@ impl Queue for UnprovenReceipts {
     type Item = UnprovenReceipt;
     type Cursor = Option<Vec<u8>>;
     const PAGE: usize = KEYS_PER_REQUEST_MAX;
+    /// A longer pause could make an honest custodian miss [`PROOF_MS_MAX`].
+    const BUSY_PAUSE_MS_MAX: u64 = PAUSE_MS;
 
     fn repeat_ms(&self) -> (u64, u64) {
         (PAUSE_MS, PAUSE_MS)
