@@ -179,8 +179,12 @@ async fn record_first_reads((cx, shard): LedShard) -> WorkResult {
         steps.push(MoveStep::Finding(text.into()));
     }
     steps.extend((!proven.is_empty()).then_some(MoveStep::Proven(proven)));
+    // The notes no longer have these steps, so one failure must not drop the others.
+    let mut result = Ok(Next::Idle);
     for step in steps {
-        shard.propose(Command::Move(step)).await?;
+        if let Err(e) = shard.propose(Command::Move(step)).await {
+            result = Err(e.into());
+        }
     }
-    Ok(Next::Idle)
+    result
 }
