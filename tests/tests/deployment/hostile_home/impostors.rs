@@ -57,7 +57,12 @@ fn a_custodian_that_mints_a_home_replays_grants_in_vain() {
             client.call(&to, services::CUSTODIAN, body, WAIT).await
         });
         assert!(matches!(told, Err(CallError::NotSent(_))), "{target}: {told:?}");
-        assert!(world.metric(&node(target, 1), refused) > before, "{target}");
+        // The custodian counts the refusal after it has sent the TLS alert.
+        let is_counted = eventually(WAIT, || {
+            anyhow::ensure!(world.metric(&node(target, 1), refused) > before, "{target}");
+            Ok(())
+        });
+        is_counted.unwrap();
     }
     is.release(&h, &good, chat, key_id).unwrap();
 }
