@@ -4,15 +4,16 @@ use crate::deployment::{DAY_MS, HOME, HOUR_MS, Reply, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
 use crate::world::World;
-use quorate_core::types::StatementHash;
 use quorate_core::types::kv::KvRead;
-use quorate_custody::Held;
+use quorate_core::types::{KeyId, StatementHash};
+use quorate_custody::{Held, ShareRow};
 use quorate_log::{Entry, KeyOutcome};
 use quorate_node::server::Node;
 use quorate_protocol::api::operator::WorkerState;
 use quorate_protocol::backup::DeletionCursor;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Covers wrong clocks, and the time between the model's reading of the clock and the home's.
 const TIMER_SLACK_MS: u64 = 3 * HOUR_MS;
@@ -173,7 +174,7 @@ impl World {
         for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
             let waits_for = deletion["waits_for"].to_string();
             if deletion["level"] != "hidden" {
-                self.check_keys_are_destroyed(chat, &deletion["keys"]);
+                self.check_keys_are_destroyed(user, chat, deletion["id"].as_str().unwrap());
             } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
                 let waiting = &mut self.model.chats[chat].waiting_deletions;
                 let waits = waiting.entry(deletion["id"].to_string()).or_default();
@@ -188,21 +189,82 @@ impl World {
         some_wait
     }
 
-    /// Compares the home's claim that `keys` are unreadable with the custodians' stores.
-    fn check_keys_are_destroyed(&mut self, chat: ChatNo, keys: &Value) {
-        for key in keys.as_array().into_iter().flatten() {
-            let id = key["key_id"].as_str().unwrap().parse().unwrap();
-            let has_share =
-                |kv: &dyn KvRead| matches!(quorate_custody::share(kv, &id), Ok(Held::Share(_)));
-            let mut holders = self.custodians();
-            holders.retain(|name| self.deployment.custodian_state(name, has_share) == Some(true));
-            if holders.len() >= THRESHOLD {
+    /// Compares the home's claim that a deletion is unreadable with the custodians' stores.
+    fn check_keys_are_destroyed(&mut self, user: UserNo, chat: ChatNo, deletion: &str) {
+        if !self.model.chats[chat].compared_deletions.insert(deletion.into()) {
+            return;
+        }
+        let shown =
+            self.as_user(user, format!("deletion show {} {deletion}", self.chat_id(chat))).json();
+        let named = shown["keys"].as_array().into_iter().flatten();
+        let named: BTreeSet<KeyId> =
+            BTreeSet::from_iter(named.map(|key| key["key_id"].as_str().unwrap().parse().unwrap()));
+        let what = format!("a deletion in chat {chat} counts as unreadable");
+        if !self.openable_keys(|key, _| named.contains(key)).is_empty() {
+            self.violate(
+                Invariant::Deletion,
+                Some(chat),
+                format!("{what}, but its key still exists"),
+            );
+        } else if named.is_empty() && shown["target"]["messages"].get(0).is_some() {
+            self.violate(Invariant::Deletion, Some(chat), format!("{what}, but names no key"));
+        }
+    }
+
+    /// Checks that the keys of deleted chats, and those that have expired, are destroyed.
+    ///
+    /// Returns whether some still wait. More than a day must pass between two calls.
+    pub fn check_ended_keys(&mut self) -> bool {
+        let mut some_wait = false;
+        for chat in 0..self.model.chats.len() {
+            let of_chat = &self.model.chats[chat];
+            if of_chat.is_forfeit || of_chat.held_until_ms > now_ms() {
+                continue;
+            }
+            let (id, deleted_ms) = (of_chat.id.parse().unwrap(), of_chat.deleted_ms);
+            let has_ended = |_: &KeyId, row: &ShareRow| {
+                let end_ms = row.expires_ms.into_iter().chain(deleted_ms).min();
+                row.chat == id && end_ms.is_some_and(|ms| ms + TIMER_SLACK_MS < now_ms())
+            };
+            let left = self.openable_keys(has_ended);
+            some_wait |= !left.is_empty();
+            let waiting = &mut self.model.chats[chat].waiting_deletions;
+            let mut overdue = left.iter().filter(|key| {
+                let waits = waiting.entry(key.to_string()).or_default();
+                *waits += 1;
+                *waits == INSPECTIONS_WAITING_MAX
+            });
+            if let Some(key) = overdue.next() {
                 let what = format!(
-                    "a deletion in chat {chat} counts as unreadable, but {holders:?} have its key"
+                    "key {key} of chat {chat} was deleted or has expired, but still exists"
                 );
                 self.violate(Invariant::Deletion, Some(chat), what);
             }
         }
+        some_wait
+    }
+
+    /// Lists the keys for which enough custodians store a share that `fits`.
+    fn openable_keys(&self, fits: impl Fn(&KeyId, &ShareRow) -> bool) -> Vec<KeyId> {
+        let mut holders = BTreeMap::<KeyId, usize>::new();
+        for custodian in self.custodians() {
+            for (key, _) in self.stored_shares(custodian).iter().filter(|(key, row)| fits(key, row))
+            {
+                *holders.entry(*key).or_default() += 1;
+            }
+        }
+        holders.into_iter().filter(|(_, count)| *count >= THRESHOLD).map(|(key, _)| key).collect()
+    }
+
+    /// Lists the shares in a custodian's store. It is empty while the custodian has no leader.
+    pub fn stored_shares(&self, custodian: &str) -> Vec<(KeyId, ShareRow)> {
+        let read = |kv: &dyn KvRead| quorate_custody::stored_after(kv, None, 100_000).unwrap().0;
+        let stored = self.deployment.custodian_state(custodian, read).unwrap_or_default();
+        let shares = stored.into_iter().filter_map(|(key, held)| match held {
+            Held::Share(row) => Some((key, *row)),
+            _ => None,
+        });
+        shares.collect()
     }
 
     /// Checks that each share which the hostile home received is in its custodian's log.
@@ -216,7 +278,9 @@ impl World {
                     entry.request == Some(release.request) && released.any(|k| k.key == release.key)
                 })
             });
-            if is_logged == Some(false) {
+            if is_logged.is_none() {
+                self.model.releases.push(release);
+            } else if is_logged == Some(false) {
                 let what = format!(
                     "{} released a share that entry {} of its log lacks",
                     release.custodian, release.entry
@@ -234,11 +298,7 @@ impl World {
         else {
             return;
         };
-        let has_new_share = self.deployment.custodian_state(old, |kv| {
-            let (keys, _) = quorate_custody::stored_after(kv, None, 10_000).unwrap();
-            keys.iter().any(|(_, held)| matches!(held, Held::Share(row) if row.stored_ms > back_ms))
-        });
-        if has_new_share == Some(true) {
+        if self.stored_shares(old).iter().any(|(_, row)| row.stored_ms > back_ms) {
             let what = format!("the home gave a new share to the replaced custodian {old}");
             self.model.misdeeds.push(Misdeed { what, code: None, due_ms: now_ms() });
         }
@@ -292,23 +352,29 @@ impl World {
                     worker.failing_for_ms > Some(STUCK_MS) && worker.consecutive_failures > 5
                 }
             }));
-            let Some(first) = stuck.first() else { continue };
+            if stuck.is_empty() {
+                continue;
+            }
             let command = if cluster == HOME {
                 "status".into()
             } else {
                 format!("custodian status {cluster}")
             };
             let status = self.quorate(command).text;
-            let why = first.last_error.as_deref().unwrap_or("it does not end its step");
-            let what = format!("worker {} of {cluster} is stuck: {why}", first.name);
-            if status.contains("keeps failing") || status.contains("keep failing") {
-                self.tell(format!("the status shows that {what}"));
-            } else {
-                self.violate(
-                    Invariant::VisibleFailure,
-                    None,
-                    format!("no warning says that {what}"),
-                );
+            for worker in stuck {
+                let why = worker.last_error.as_deref().unwrap_or("it does not end its step");
+                let what = format!("worker {} of {cluster} is stuck: {why}", worker.name);
+                // A warning has the error, which may have changed meanwhile, and the first few names.
+                let mut warnings = status.split('"').filter(|text| text.contains(" failing: "));
+                if warnings.any(|text| text.contains(&worker.name) || text.contains(why)) {
+                    self.deployment.note(&format!("      the status shows that {what}"));
+                } else {
+                    self.violate(
+                        Invariant::VisibleFailure,
+                        None,
+                        format!("no warning says that {what}"),
+                    );
+                }
             }
         }
     }

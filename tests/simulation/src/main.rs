@@ -154,7 +154,7 @@ fn run_suite(options: &Options) -> anyhow::Result<bool> {
         loop {
             let Some(plan) = plans.lock().next() else { return anyhow::Ok(()) };
             let report = runner.run(&plan)?;
-            print_run(&plan, &report, options.json);
+            print_run(&plan, &report, options);
             let mut totals = totals.lock();
             totals.add(plan, report);
             if !(totals.failed.is_empty() || options.keep_going)
@@ -179,10 +179,24 @@ fn run_suite(options: &Options) -> anyhow::Result<bool> {
     Ok(is_passed)
 }
 
-fn print_run(plan: &Plan, report: &Report, is_json: bool) {
+fn print_run(plan: &Plan, report: &Report, options: &Options) {
+    if options.replay.is_some() {
+        let idle = plan
+            .steps
+            .iter()
+            .zip(&report.steps)
+            .zip(1..)
+            .filter(|((_, done), _)| done.story.is_empty());
+        for ((step, _), number) in idle {
+            eprintln!(
+                "Step {number} ({}) did nothing: it had nothing to act on.",
+                step.action.name
+            );
+        }
+    }
     let Report { failure, known, days, trace, steps, .. } = report;
     let (seed, steps) = (plan.seed, steps.len());
-    if is_json {
+    if options.json {
         let line = json!({"seed": seed, "steps": steps, "days": days, "trace": trace, "known_failures": known, "failure": failure});
         return println!("{line}");
     }

@@ -88,7 +88,11 @@ pub struct Chat {
     pub held_until_ms: u64,
     /// Users who may have a deletion that is not yet unreadable.
     pub deleters: BTreeSet<UserNo>,
-    /// For each such deletion, at how many inspections it has been found waiting.
+    /// When the deletion of the whole chat was acknowledged.
+    pub deleted_ms: Option<u64>,
+    /// Unreadable deletions whose keys were looked for at the custodians.
+    pub compared_deletions: BTreeSet<String>,
+    /// For each deletion or ended key, at how many inspections it has been found waiting.
     pub waiting_deletions: BTreeMap<String, u32>,
     /// Unusual events, which a violation names to help find its cause.
     pub incidents: BTreeSet<&'static str>,

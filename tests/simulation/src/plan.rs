@@ -66,30 +66,33 @@ impl fmt::Display for Plan {
     }
 }
 
-/// Reads what `Display` writes. Empty lines, and lines that begin with `#`, are ignored.
+/// Reads what `Display` writes. Commas also separate steps, and `#` begins a comment.
 impl FromStr for Plan {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let mut plan = None;
-        for (line, number) in text.lines().map(str::trim).zip(1..) {
-            if !line.is_empty() && !line.starts_with('#') {
-                read_line(&mut plan, line).with_context(|| format!("line {number} ({line:?})"))?;
+        for (line, number) in text.lines().zip(1..) {
+            let steps = line.split('#').take(1).flat_map(|steps| steps.split(',')).map(str::trim);
+            for step in steps.filter(|step| !step.is_empty()) {
+                read_step(&mut plan, step).with_context(|| format!("line {number} ({step:?})"))?;
             }
         }
         plan.context("it has no line `seed NUMBER`")
     }
 }
 
-fn read_line(plan: &mut Option<Plan>, line: &str) -> anyhow::Result<()> {
-    let (name, number) = line.split_once(' ').context("write a name, a space and a number")?;
+fn read_step(plan: &mut Option<Plan>, step: &str) -> anyhow::Result<()> {
+    let (name, number) = step.split_once(' ').context("write a name, a space and a number")?;
     match plan {
-        None if name == "seed" => *plan = Some(Plan { seed: number.parse()?, steps: Vec::new() }),
+        None if name == "seed" => {
+            *plan = Some(Plan { seed: number.trim().parse()?, steps: Vec::new() })
+        }
         None => bail!("begin with `seed NUMBER`"),
         Some(plan) => {
             let action =
                 Action::named(name).context("no such action; --list-actions shows them")?;
-            plan.steps.push(Step { action, choice: number.parse()? });
+            plan.steps.push(Step { action, choice: number.trim().parse()? });
         }
     }
     Ok(())

@@ -4,8 +4,9 @@ use crate::invariants::{Invariant, Violation};
 use crate::known::KnownFailure;
 use crate::plan::Plan;
 use crate::run::Report;
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use std::fs::{self, File};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,13 @@ impl Runner {
         }
         child.kill()?;
         let status = child.wait()?;
+        // A fault of Quorate would end the child with a report, an abort or the time limit.
+        let is_killed = status.signal() == Some(libc::SIGKILL) && began.elapsed() < RUN_TIME_MAX;
+        ensure!(
+            status.code().is_none_or(|code| code == 0) && !is_killed,
+            "seed {} could not run ({status})",
+            plan.seed
+        );
         Ok(serde_json::from_slice(&fs::read(report_file)?).unwrap_or_else(|_| {
             let output = fs::read_to_string(dir.path().join("output")).unwrap_or_default();
             let what = format!("the run hung or ended without a report ({status}): {output:.1000}");

@@ -22,6 +22,7 @@ const fn failpoint(invariant: &'static str, points: &'static str, steps: &'stati
 const DURABILITY: Planted =
     planted("durability", "page-cuts-last", "send 1, send 1, send 1, send 1");
 const DELETION: Planted = failpoint("deletion", "worker::replace-keys=return", "send 1, delete 1");
+const DELETED_CHAT: Planted = failpoint("deletion", "worker::erase-keys=return", "delete-chat 1");
 const PERMISSION: Planted = planted(
     "permission",
     "bare-grant-accepted",
@@ -35,7 +36,7 @@ const LOGGING: Planted = planted(
 const PROGRESS: Planted =
     failpoint("progress", "home::restore_compare=return", "back-up 1, restore 1");
 const HONEST_AUDIT: Planted =
-    failpoint("honest-audit", "worker::deliver-shares=return", "crash 3, create-chat 1, repair 1");
+    planted("honest-audit", "share-before-entry", "send 1, pass-hours 1, read 1");
 const DISHONEST_AUDIT: Planted =
     failpoint("dishonest-audit", "audit::findings=return", "home-asks-for-shares 1");
 const VISIBLE_FAILURE: Planted = failpoint(
@@ -45,7 +46,7 @@ const VISIBLE_FAILURE: Planted = failpoint(
 );
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 
-const ALL_PLANTED: [Planted; 9] = [
+const ALL_PLANTED: [Planted; 10] = [
     DURABILITY,
     DELETION,
     PERMISSION,
@@ -55,6 +56,7 @@ const ALL_PLANTED: [Planted; 9] = [
     DISHONEST_AUDIT,
     VISIBLE_FAILURE,
     NO_CRASH,
+    DELETED_CHAT,
 ];
 
 struct Ran {
@@ -96,9 +98,8 @@ fn simulate(arguments: &str, steps: &str, switch: Option<(&str, &str)>) -> Ran {
     Ran { code: output.status.code(), lines: lines.map(Result::unwrap).collect(), stderr, dir }
 }
 
-/// Makes a file of steps from a list with commas.
 fn plan(seed: u64, steps: &str) -> String {
-    format!("seed {seed}\n{}\n", steps.replace(", ", "\n"))
+    format!("seed {seed}, {steps}")
 }
 
 #[test]
@@ -145,6 +146,7 @@ macro_rules! finds_planted_fault {
 finds_planted_fault! {
     a_missing_message_is_found: DURABILITY,
     a_deletion_that_never_ends_is_found: DELETION,
+    a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
     a_replayed_grant_that_works_is_found: PERMISSION,
     a_release_without_a_log_entry_is_found: LOGGING,
     a_restore_that_never_ends_is_found: PROGRESS,
@@ -164,8 +166,12 @@ fn the_same_steps_pass_without_planted_faults() {
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn random_seeds_find_every_planted_fault() {
     for fault in ALL_PLANTED {
-        simulate("--runs 20 --shrink-minutes 0", "", Some(fault.switch))
-            .assert_violates(fault.invariant);
+        // Another invariant may find the fault first, which ends that run.
+        let finds = |_| {
+            let ran = simulate("--runs 2 --shrink-minutes 0", "", Some(fault.switch));
+            ran.lines.iter().any(|line| line["failure"]["invariant"] == fault.invariant)
+        };
+        assert!((0..15).any(finds), "30 seeds did not find {:?}", fault.switch);
     }
 }
 

@@ -118,6 +118,7 @@ pub fn delete_chat(w: &mut World) -> Option<()> {
     let chat = w.pick_chat()?;
     w.model.chats[chat].is_live = false;
     let result = delete_everything(w, chat, "delete");
+    w.model.chats[chat].deleted_ms = result.map(|()| now_ms());
     w.read_chat(w.model.chats[chat].creator, chat);
     result
 }

@@ -5,8 +5,6 @@ use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Order};
 use crate::world::World;
-use quorate_core::types::kv::KvRead;
-use quorate_custody::Held;
 
 /// A hold lasts 90 days, and its proposal may wait a week for cosignatures.
 const HOLD_MS: u64 = 98 * DAY_MS;
@@ -66,17 +64,11 @@ pub fn shred(w: &mut World) -> Option<()> {
     let custodian = w.model.damaged_custodian.or_else(|| w.pick_custodian())?;
     w.model.replacement.is_none().then_some(())?;
     repair(w);
-    let stored = |kv: &dyn KvRead| quorate_custody::stored_after(kv, None, 1_000).unwrap().0;
-    let stored = w.deployment.custodian_state(custodian, stored)?.into_iter();
-    let shares = stored.filter_map(|(key, held)| match held {
-        Held::Share(row) => Some(format!("{}:{key}", row.chat)),
-        _ => None,
-    });
-    let share = w.pick(shares)?;
+    let (key, row) = w.pick(w.stored_shares(custodian))?;
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a shred");
     w.model.expected_findings.insert("margin_lost");
-    let reply = w.decide(custodian, format!("shred --share {share} --yes"));
+    let reply = w.decide(custodian, format!("shred --share {}:{key} --yes", row.chat));
     w.tell_result(format!("the officers of {custodian} shred a share"), &reply)
 }
 

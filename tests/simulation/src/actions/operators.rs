@@ -169,6 +169,7 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
     if is_lost {
         // The outbox must deliver all shares first, or the loss is more than the policy survives.
         w.deployment.run_for(MINUTE_MS);
+        w.check_releases_are_logged();
         w.deployment.remove_cluster(old);
         w.tell(format!("{old} is lost for good"));
         w.model.incidents.insert("a custodian was lost");
@@ -242,6 +243,7 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
         w.quorate(format!("trust remove {DIR}/{at} {old}"));
         w.quorate(format!("trust push {DIR}/{at}"));
     }
+    w.check_releases_are_logged();
     w.deployment.remove_cluster(old);
     w.model.replacement.as_mut()?.stage = MoveStage::Left;
     w.model.incidents.insert("a custodian left");

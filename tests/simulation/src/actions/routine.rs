@@ -160,7 +160,7 @@ fn inspect(w: &mut World) -> bool {
     operators::follow_move(w, true);
     w.check_releases_are_logged();
     w.check_workers();
-    w.check_deletions()
+    w.check_ended_keys() | w.check_deletions()
 }
 
 pub fn pass_weeks(w: &mut World) -> Option<()> {
