@@ -11,6 +11,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
@@ -104,10 +105,10 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
 pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     let dir = world.dir().join(cluster);
     let like = Config::load(&dir.join("node-1/config.toml")).unwrap();
-    let free = || {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.local_addr().unwrap()
-    };
+    // Below the ephemeral range, where any outgoing connection could take the port first.
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(8_800);
+    let next = || SocketAddr::from(([127, 0, 0, 1], NEXT_PORT.fetch_add(1, Ordering::Relaxed)));
+    let free = || std::iter::repeat_with(next).find(|at| TcpListener::bind(at).is_ok()).unwrap();
     let client = (cluster == HOME).then(free);
     let listen = Listen {
         peer: free(),
@@ -133,11 +134,13 @@ pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     // The home needs the new descriptor to contact the new node.
     let home = Entity::open(&world.dir().join(HOME)).unwrap();
     home.trust(&entity.descriptor).unwrap();
-    let peer = layout.peer;
+    let (peer, health) = (layout.peer, layout.health);
     let clusters = world.d.layout.clusters.iter_mut();
     let mut found = clusters.filter(|c| c.name == cluster);
     found.next().unwrap().nodes.push(layout);
     world.d.start_node(&node(cluster, id)).unwrap();
+    // The health plane opens after the peer plane, which `add-node` needs at once.
+    eventually(Duration::from_secs(60), || Ok(std::net::TcpStream::connect(health)?)).unwrap();
     peer
 }
 
