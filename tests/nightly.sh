@@ -2,7 +2,7 @@
 # Runs the suites that are too slow for every change. Needs root on Debian.
 #
 #   tests/nightly.sh            all parts
-#   tests/nightly.sh PART...    only these; each takes less than 45 minutes on two cores, after its build
+#   tests/nightly.sh PART...    only these; most take less than 45 minutes on two cores, after their build
 #
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
