@@ -1,8 +1,8 @@
 //! Limits the time that each peer can cost a round of the exchange.
 //!
 //! A peer whose budget is spent is *skipped*: it is not asked, and its remaining tips wait for the
-//! next round. Budgets are kept by peer and cause, so that one peer's reports cannot use up the
-//! time for another's.
+//! next round. So do those of a peer that does not answer. Budgets are kept by peer and cause, so
+//! that one peer's reports cannot use up the time for another's.
 
 use super::exchange::{ExchangeReply, ExchangeRequest, PAYLOADS_BYTES_MAX};
 use crate::custodian::Custodian;
@@ -50,7 +50,7 @@ impl PeerBudgets {
         skipped
     }
 
-    /// Returns whether a question to `peer` about the current chain was cut short or left out.
+    /// Returns whether a question to `peer` about the current chain got no answer or was left out.
     pub(super) fn is_skipped(&self, peer: &CustodianId) -> bool {
         self.turn.skipped.contains(peer)
     }
@@ -102,14 +102,16 @@ impl Custodian {
         let request = ExchangeRequest::Statements { chain, from };
         let reply = match left.is_zero() {
             true => None,
-            false => timeout(left, self.ask_leader(peer, &mut leader, &request)).await.ok(),
+            false => {
+                timeout(left, self.ask_leader(peer, &mut leader, &request)).await.ok().flatten()
+            }
         };
         exchange.at.lock().entry(id.clone()).or_default().1 = leader;
         let mut budgets = exchange.budgets.lock();
         *budgets.spent_on(id, chain) += began.elapsed();
         budgets.turn.waited += began.elapsed();
         match reply {
-            Some(Some(ExchangeReply::Statements(page))) if !page.is_empty() => {
+            Some(ExchangeReply::Statements(page)) if !page.is_empty() => {
                 budgets.save(id, (chain, from), &page);
                 return page;
             }

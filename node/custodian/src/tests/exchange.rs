@@ -21,6 +21,8 @@ struct Slowness {
     peers: BTreeSet<CustodianId>,
     /// They repeat the statements of a chain for ever.
     is_endless: bool,
+    /// They refuse questions about statements at once.
+    is_refusing: bool,
 }
 
 const SLOW_ANSWER: Duration = Duration::from_millis(700);
@@ -48,6 +50,9 @@ impl TrustDirectory for ScriptedPeers {
             ExchangeRequest::Changed { since } => {
                 let tips = reports.map(|(_, tip, _)| *tip);
                 ExchangeReply::Changed(tips.filter(|tip| tip.entry >= since).collect())
+            }
+            ExchangeRequest::Statements { .. } if slow.is_refusing && slow.peers.contains(peer) => {
+                ExchangeReply::Busy("not now".into())
             }
             ExchangeRequest::Statements { chain, from } => {
                 let newest = reports.rfind(|(_, tip, _)| tip.chain == chain);
@@ -139,7 +144,8 @@ fn join(account: AccountId, device: u8, number: u64, after: &Envelope) -> Envelo
 #[tokio::test]
 async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
     let (s, genesis, account) = (Scene::start().await, chat_of(1), account_of(1));
-    *s.peers.1.write().unwrap() = Slowness { peers: [custodian_id("is")].into(), is_endless: true };
+    *s.peers.1.write().unwrap() =
+        Slowness { peers: [custodian_id("is")].into(), is_endless: true, is_refusing: false };
     s.announce("is", Kind::Account, &[&founded(2), &founded(1)]);
     s.peers.0.write().unwrap()[0].1.digest = [9; 32];
     s.announce("br", Kind::Chat, &[&genesis, &added(2)]);
@@ -185,8 +191,11 @@ async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     let s = Scene::start().await;
     let exchange = &s.ch.c.0.exchange;
     let round = exchange.unfinished.lock().await;
-    *s.peers.1.write().unwrap() =
-        Slowness { peers: ["br", "is"].map(custodian_id).into(), is_endless: true };
+    *s.peers.1.write().unwrap() = Slowness {
+        peers: ["br", "is"].map(custodian_id).into(),
+        is_endless: true,
+        is_refusing: false,
+    };
     // `br` has none of these accounts, but its answers about them take more than one budget.
     for n in 4..8 {
         s.announce("is", Kind::Account, &[&founded(1), &founded(n)]);
@@ -202,8 +211,13 @@ async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     assert!(!s.is_behind());
 }
 
-/// Lets both peers report a statement that cannot be applied, and then makes `br` stall.
-async fn check_that_a_skipped_holder_counts(kind: Kind, genesis: Envelope, missing: Envelope) {
+/// Lets both peers report a statement that cannot be applied, and then makes `br` stall or refuse.
+async fn check_that_a_skipped_holder_counts(
+    kind: Kind,
+    genesis: Envelope,
+    missing: Envelope,
+    is_refusing: bool,
+) {
     let (s, chain) = (Scene::start().await, position_of(kind, &genesis).unwrap().chain);
     let exchange = &s.ch.c.0.exchange;
     let is_behind_after = async |peer: &str, statements: Vec<Envelope>| {
@@ -212,7 +226,7 @@ async fn check_that_a_skipped_holder_counts(kind: Kind, genesis: Envelope, missi
             report.2 = statements.clone();
         }
         *s.peers.1.write().unwrap() =
-            Slowness { peers: [custodian_id("br")].into(), is_endless: true };
+            Slowness { peers: [custodian_id("br")].into(), is_endless: true, is_refusing };
         exchange.postponed.lock().clear();
         let mut rounds = exchange.compared_to.subscribe();
         drop(round);
@@ -234,13 +248,19 @@ async fn check_that_a_skipped_holder_counts(kind: Kind, genesis: Envelope, missi
 #[tokio::test]
 async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
     let missing = join(account_of(4), 4, 1, &chat_of(1));
-    check_that_a_skipped_holder_counts(Kind::Chat, chat_of(1), missing).await;
+    check_that_a_skipped_holder_counts(Kind::Chat, chat_of(1), missing, false).await;
+}
+
+#[tokio::test]
+async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_fails() {
+    let missing = join(account_of(4), 4, 1, &chat_of(1));
+    check_that_a_skipped_holder_counts(Kind::Chat, chat_of(1), missing, true).await;
 }
 
 #[tokio::test]
 async fn an_account_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
     let missing = of_account(&founded(1), &founded(2), 3, AccountChange::Veto, &[1]);
-    check_that_a_skipped_holder_counts(Kind::Account, founded(1), missing).await;
+    check_that_a_skipped_holder_counts(Kind::Account, founded(1), missing, false).await;
 }
 
 #[tokio::test]
