@@ -61,7 +61,7 @@ impl Custodian {
             ReshareRequest::Ready { from, to } => {
                 let route = Route::parse(from, to)?;
                 self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv)))?;
-                self.0.exchange.sources.lock().insert(route.from.id(), route.from);
+                self.add_source(&route.from);
                 return Ok((ReshareReply::Ready, None));
             }
             ReshareRequest::Deal(r) => r.batch.clone(),
@@ -163,7 +163,7 @@ impl Custodian {
     /// Such a set overlaps every blocking set, so it knows each confirmed revocation and removal.
     async fn require_chains(&self, route: &Route, delivery: &Delivery) -> StepResult<()> {
         let exchange = &self.0.exchange;
-        exchange.sources.lock().insert(route.from.id(), route.from.clone());
+        self.add_source(&route.from);
         let mut compared = exchange.compared_to.subscribe();
         let caught_up = compared.wait_for(|ends| {
             let known = delivery.dealings.iter().map(|(d, _)| d).filter(|d| {

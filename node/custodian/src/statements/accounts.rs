@@ -8,6 +8,7 @@ use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_custody::ChainTip;
@@ -93,6 +94,15 @@ impl Custodian {
         let waits = missing.iter().any(|(source, _)| *source == Source::Vouched || held.is_empty());
         let ahead = missing.iter().flat_map(|(_, statement)| holders[&statement.hash()].keys());
         Ok((!waits, ahead.cloned().collect()))
+    }
+
+    /// Notes the old policy of a move. Its custodians may vouch for statements that were refused before.
+    pub(crate) fn add_source(&self, policy: &Policy) {
+        let exchange = &self.0.exchange;
+        if exchange.sources.lock().insert(policy.id(), policy.clone()).is_none() {
+            let at_once = (Instant::now(), RETRY_DELAYS.0);
+            exchange.postponed.lock().values_mut().for_each(|retry| *retry = at_once);
+        }
     }
 
     fn postpone(&self, account: AccountId) {

@@ -1,7 +1,7 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
 use super::officers::DOCUMENTS;
-use super::routine::{AUTHORITIES, let_hours_pass, repair, wait_until_ready};
+use super::routine::{AUTHORITIES, repair, wait_until_ready};
 use super::users::pick_item;
 use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
@@ -275,11 +275,6 @@ pub fn audit(w: &mut World) -> Option<()> {
         }
     }
     follow_move(w, false);
-    if w.move_stage() == Some(MoveStage::Started) {
-        // A new custodian may need ten minutes for old statements, and fails drills until then.
-        let_hours_pass(w, 1);
-        follow_move(w, false);
-    }
     w.look_at_replaced_custodian();
     let policy = format!("{DIR}/{HOME}/node-1/policy.toml");
     fs::copy(policy, format!("{AUDITOR_DIR}/trust/policy.toml")).unwrap();
