@@ -2,7 +2,8 @@
 //!
 //! One rule holds for all of them:
 //!
-//! - New items are sent at once.
+//! - New items are sent at once. Only while older items are left does one that sorts before them
+//!   wait for the next repetition.
 //! - If the store, the shard or the custodian fails, the worker's backoff applies.
 //! - If the custodian answers but items are left, the queue is sent again from its start. The pause
 //!   doubles, and ends early when the custodian returns, freezes, thaws or is rolled back.
@@ -142,6 +143,7 @@ impl<Q: Queue> Worker for Driver<Q> {
             self.pass = Pass::default();
         }
         while self.send_page().await? {
+            step.keep_alive();
             tokio::task::yield_now().await;
         }
         let now = self.to.cx.clock.mono();

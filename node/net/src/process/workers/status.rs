@@ -10,7 +10,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A worker keeps failing if it has failed this often in a row, and for at least this long.
-const PROBLEM_AFTER: (u32, u64) = (3, 10_000);
+const PROBLEM_AFTER: (u32, Duration) = (3, Duration::from_secs(10));
+/// A step that gives no sign of life for this long counts as failing.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(3_600);
 /// Each worker logs at most one line in this time.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 /// An error may quote a text that another entity chose.
@@ -21,7 +23,8 @@ const NAMES_MAX: usize = 3;
 #[derive(Default)]
 struct Record {
     name: String,
-    is_busy: bool,
+    /// When the running step began, or last reported anything. `None` between steps.
+    alive: Option<Instant>,
     /// Whether the running step has reported a failure, and no progress after it.
     step_failed: bool,
     /// Whether the latest step panicked.
@@ -55,7 +58,15 @@ impl Registry {
 pub struct Step(Arc<Mutex<Record>>);
 
 impl Step {
+    /// Shows that a long step does not hang, without a word on whether it succeeds.
+    pub fn keep_alive(&self) {
+        if let Some(alive) = &mut self.0.lock().alive {
+            *alive = Instant::now();
+        }
+    }
+
     pub fn progressed(&self) {
+        self.keep_alive();
         let mut record = self.0.lock();
         (record.progress, record.failures, record.step_failed) =
             (Some(Instant::now()), None, false);
@@ -65,6 +76,7 @@ impl Step {
     ///
     /// If the step then returns `Ok`, the worker still counts as failing, but has no backoff.
     pub fn failed(&self, error: impl Display) -> u32 {
+        self.keep_alive();
         let text = error.to_string();
         let text: String = text.chars().filter(|c| !c.is_control()).take(ERROR_CHARS_MAX).collect();
         let (mut record, now) = (self.0.lock(), Instant::now());
@@ -81,14 +93,14 @@ impl Step {
 
     pub(super) fn begin(&self) {
         let mut record = self.0.lock();
-        (record.is_busy, record.step_failed) = (true, false);
+        (record.alive, record.step_failed) = (Some(Instant::now()), false);
     }
 
     /// Takes the step's result, which is `None` after a panic. Fails with the number of failures.
     pub(super) fn end(&self, result: Option<WorkResult>) -> Result<Next, u32> {
         let step_failed = {
             let mut record = self.0.lock();
-            (record.is_busy, record.panicked) = (false, result.is_none());
+            (record.alive, record.panicked) = (None, result.is_none());
             record.step_failed
         };
         let result = result.unwrap_or_else(|| Err("it panicked".into()));
@@ -102,20 +114,31 @@ impl Step {
 impl Workers {
     /// Describes all running workers of the node, in the order of their names.
     pub fn status(&self) -> Vec<WorkerStatus> {
-        let age_ms = |at: Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.status_at(Instant::now())
+    }
+
+    pub(super) fn status_at(&self, now: Instant) -> Vec<WorkerStatus> {
+        let age_ms = |at: Instant| u64::try_from((now - at).as_millis()).unwrap_or(u64::MAX);
         let mut all = self.registry.collect(|record| {
+            let (error, failures) = match record.alive.filter(|at| now - *at >= STALLED_AFTER) {
+                Some(at) => {
+                    let text = "its step has run for over an hour without a result".to_owned();
+                    (Some((now, text)), record.failures.or(Some((at, 1))))
+                }
+                None => (record.error.clone(), record.failures),
+            };
             Some(WorkerStatus {
                 name: record.name.clone(),
-                state: match (record.failures, record.is_busy) {
+                state: match (failures, record.alive) {
                     (Some(_), _) => WorkerState::Failing,
-                    (None, true) => WorkerState::Busy,
-                    (None, false) => WorkerState::Idle,
+                    (None, Some(_)) => WorkerState::Busy,
+                    (None, None) => WorkerState::Idle,
                 },
                 last_progress_age_ms: record.progress.map(age_ms),
-                last_error: record.error.as_ref().map(|(_, text)| text.clone()),
-                last_error_age_ms: record.error.as_ref().map(|(at, _)| age_ms(*at)),
-                consecutive_failures: record.failures.map_or(0, |(_, count)| count),
-                failing_for_ms: record.failures.map(|(since, _)| age_ms(since)),
+                last_error_age_ms: error.as_ref().map(|(at, _)| age_ms(*at)),
+                last_error: error.map(|(_, text)| text),
+                consecutive_failures: failures.map_or(0, |(_, count)| count),
+                failing_for_ms: failures.map(|(since, _)| age_ms(since)),
             })
         });
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -156,9 +179,9 @@ pub fn problems(workers: &[WorkerStatus]) -> Vec<String> {
     crate::failpoint!("workers::problems", |_| Vec::new());
     let mut by_error = BTreeMap::<&str, Vec<&str>>::new();
     for worker in workers {
-        if worker.consecutive_failures >= PROBLEM_AFTER.0
-            && worker.failing_for_ms >= Some(PROBLEM_AFTER.1)
-        {
+        let failing_for = Duration::from_millis(worker.failing_for_ms.unwrap_or(0));
+        let repeats = worker.consecutive_failures >= PROBLEM_AFTER.0;
+        if failing_for >= if repeats { PROBLEM_AFTER.1 } else { STALLED_AFTER } {
             let error = worker.last_error.as_deref().unwrap_or_default();
             by_error.entry(error).or_default().push(&worker.name);
         }

@@ -73,6 +73,22 @@ async fn errors_and_panics_are_retried_and_shown_until_a_step_succeeds() {
 }
 
 #[tokio::test]
+async fn a_step_that_hangs_is_shown_but_a_long_pause_is_not() {
+    let workers = Workers::new(CancellationToken::new());
+    let mut scripts = ["hangs", "pauses"].map(|name| Script::start(workers.add(name)));
+    for script in &mut scripts {
+        assert!(script.begins_within(SOON).await);
+    }
+    scripts[1].end(Some(Ok(Next::After(Duration::from_secs(86_400))))).await;
+    while workers.status()[1].state != WorkerState::Idle {
+        tokio::task::yield_now().await;
+    }
+    assert!(problems(&workers.status()).is_empty());
+    let shown = problems(&workers.status_at(tokio::time::Instant::now() + status::STALLED_AFTER));
+    assert!(shown.len() == 1 && shown[0].starts_with("worker hangs keeps failing"), "{shown:?}");
+}
+
+#[tokio::test]
 async fn stopping_a_scope_ends_the_workers_in_it_and_no_others() {
     let workers = Workers::new(CancellationToken::new());
     let scope = workers.scope("shard-0");
