@@ -44,7 +44,9 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
     }
     let Meta { under_replicated, outbox, lost, .. } = cx.totals(&mut warnings);
     if under_replicated > 0 {
-        warnings.push(format!("{under_replicated} epochs have less than their write margin"));
+        warnings.push(format!(
+            "{under_replicated} epochs have less than their write margin; if that lasts after all custodians are back, run `quorate custodian refresh`"
+        ));
     }
     if lost > 0 {
         warnings.push(format!("{lost} shares were never delivered, which lowers fault tolerance"));
