@@ -141,11 +141,12 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
 }
 
 /// What an audit rightly says about a custodian that has lost entries and shares.
-const ROLLBACK_FINDINGS: [&str; 6] = [
+const ROLLBACK_FINDINGS: [&str; 7] = [
     "log_rolled_back",
     "log_rewritten",
     "receipt_contradicted",
     "receipt_unproven",
     "margin_lost",
     "deletion_overdue",
+    "destroyed_without_successor",
 ];
