@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Decisions about keys, shares and policies are in the crates below `engine/`. A command returns an
-//! [`exit::Exit`] or an [`exit::Failure`]; only [`main`] prints failures and ends the process.
+//! [`exit::Exit`] or an [`exit::Failure`]; only [`report`] prints failures, and only [`main`] ends the process.
 
 // Modules are public only for this workspace's tests. The library for other programs is `quorate-client`.
 pub mod audit;
@@ -34,26 +34,35 @@ use std::process::ExitCode;
 /// Runs the program on its own command line.
 pub fn main() -> ExitCode {
     let arguments = Cli::command().get_matches();
-    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|e| e.exit());
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
     // Tests may have installed a subscriber already.
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).try_init();
-    let json = cli.global.json;
     let result =
         tokio::runtime::Runtime::new().map_err(exit::Failure::internal).and_then(|runtime| {
-            protect_keys(&arguments)?;
-            let result = runtime.block_on(cli.command.run(&Context::new(cli.global)));
+            let result = runtime.block_on(run(&arguments));
             runtime.shutdown_background();
             result
         });
     logging::flush();
-    let exit = result.unwrap_or_else(|e| {
-        let text = if json { e.to_json().to_string() } else { output::plain(&e.to_string()) };
+    ExitCode::from(report(&arguments, result) as u8)
+}
+
+/// Runs the command that `arguments` name. They must have been parsed by [`Cli`].
+pub async fn run(arguments: &ArgMatches) -> exit::CommandResult {
+    let cli = Cli::from_arg_matches(arguments).unwrap_or_else(|e| e.exit());
+    protect_keys(arguments)?;
+    cli.command.run(&Context::new(cli.global)).await
+}
+
+/// Prints a command's failure to standard error, and returns its exit code.
+pub fn report(arguments: &ArgMatches, result: exit::CommandResult) -> exit::Exit {
+    result.unwrap_or_else(|e| {
+        let is_json = arguments.get_flag("json");
+        let text = if is_json { e.to_json().to_string() } else { output::plain(&e.to_string()) };
         let _ = writeln!(std::io::stderr(), "{text}");
         e.exit
-    });
-    ExitCode::from(exit as u8)
+    })
 }
 
 /// Refuses an `--out` that names an existing key file, because most commands replace their output.

@@ -11,6 +11,9 @@
 //! counted and shown. Leases die with the processes, so every read afterwards
 //! goes through a quorum of custodians.
 
+#[allow(dead_code)] // The same holds as for `world`, which needs it.
+#[path = "deployment/simulated.rs"]
+mod simulated;
 #[allow(dead_code)] // Shared with the deployment tests, which use all of it.
 #[path = "deployment/world.rs"]
 mod world;

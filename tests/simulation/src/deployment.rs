@@ -1,8 +1,8 @@
 //! Real nodes and real commands on simulated machines, with their files in the working directory.
 
 use crate::machine::{self, HOME_SITE, Host, Machines, Pid, Returned, now_ms};
-use clap::{CommandFactory, FromArgMatches};
-use quorate_cli::commands::{Cli, Context};
+use clap::CommandFactory;
+use quorate_cli::commands::Cli;
 use quorate_core::types::kv::KvRead;
 use quorate_net::config::Config;
 use quorate_node::embedded::layout::lay_out;
@@ -12,6 +12,8 @@ use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::task::Poll;
 
 pub const SECOND_MS: u64 = 1000;
 pub const MINUTE_MS: u64 = 60 * SECOND_MS;
@@ -31,6 +33,19 @@ pub const CLIENT: Host = Host { site: 8, number: 1 };
 
 /// A person interrupts a command that takes longer.
 const COMMAND_MS_MAX: u64 = 5 * MINUTE_MS;
+
+/// The stack that the simulation's thread needs: without optimisation, the futures of commands are large.
+pub const STACK_BYTES: usize = 64 << 20;
+
+/// Prepares to start this program again, for one simulation that has all its files in `dir`.
+pub fn child_command(dir: &Path) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.current_dir(dir).env("HOME", dir).stdin(Stdio::null());
+    for variable in ["QUORATE_DEPLOYMENT", "QUORATE_KEYSTORE", "XDG_STATE_HOME", "XDG_DATA_HOME"] {
+        command.env_remove(variable);
+    }
+    command
+}
 
 pub struct SimulatedNode {
     pub cluster: &'static str,
@@ -69,7 +84,7 @@ impl std::fmt::Display for SimulatedNode {
 pub struct Reply {
     /// Whether the exit code was 0, or 6 for "done, with losses that are named".
     pub is_done: bool,
-    /// Standard output, standard error and the error message.
+    /// Standard error, standard output and the error message.
     pub text: String,
 }
 
@@ -104,39 +119,50 @@ pub struct Deployment {
     pub has_ended_a_node: bool,
     /// Gets all commands and their output.
     transcript: Option<File>,
-    /// The file that standard output and standard error go to.
-    output: File,
+    /// The files `stdout` and `stderr`, which this process's output goes to.
+    outputs: [File; 2],
     /// Kept, because building it takes longer than most commands.
     parser: clap::Command,
 }
 
 impl Deployment {
     /// Creates a deployment whose cluster sizes and shards depend on the seed. No node runs yet.
-    pub fn new(seed: u64, transcript: Option<File>) -> Self {
-        let machines = Machines::new(seed);
-        let clusters = [HOME].into_iter().chain(FIRST_CUSTODIANS).chain([SPARE]);
-        let (mut nodes, mut topology) = (Vec::new(), String::new());
-        for (site, name) in (HOME_SITE..).zip(clusters) {
+    pub fn draw(seed: u64, transcript: Option<File>) -> Self {
+        let (machines, mut topology) = (Machines::new(seed), String::new());
+        for name in [HOME].into_iter().chain(FIRST_CUSTODIANS).chain([SPARE]) {
             let chance_of_three = if name == HOME { 0.7 } else { 0.2 };
             let count = if rand::random_bool(chance_of_three) { 3 } else { 1 };
-            let cluster = Vec::from_iter((1..=count).map(|id| SimulatedNode::new(name, site, id)));
-            let hosts = Vec::from_iter(cluster.iter().map(|node| node.host.ip().to_string()));
             topology += if name == HOME { "[home]\n" } else { "[[custodian]]\n" };
             topology += &format!(
                 "name = {name:?}\njurisdiction = {name:?}\nentity = {name:?}\nprovider = {name:?}\n\
-                 network = {name:?}\nnodes = {count}\nhosts = {hosts:?}\n"
+                 network = {name:?}\nnodes = {count}\n"
             );
-            nodes.extend(cluster);
         }
         topology += &format!(
             "[policy.default]\nthreshold = {THRESHOLD}\nmembers = {FIRST_CUSTODIANS:?}\n\
-             write_margin = 1\n[options]\nbase_port = 7001\nshards = {}\nsnapshot_entries = 200\n",
+             write_margin = 1\n[options]\nshards = {}\nsnapshot_entries = 200\n",
             if rand::random_bool(0.7) { 1 } else { 2 },
         );
-        fs::write("topology.toml", topology).unwrap();
-        lay_out(&Topology::load(Path::new("topology.toml")).unwrap(), Path::new(DIR)).unwrap();
-        let output = File::options().create(true).read(true).append(true).open("output").unwrap();
-        machine::redirect_output(&output);
+        Self::lay_out(machines, Topology::parse("drawn topology", &topology).unwrap(), transcript)
+    }
+
+    /// Creates the deployment in [`DIR`], with a site for each cluster. No node runs yet.
+    pub fn lay_out(machines: Machines, mut topology: Topology, transcript: Option<File>) -> Self {
+        let mut nodes = Vec::new();
+        let clusters = [&mut topology.home].into_iter().chain(&mut topology.custodians);
+        for (site, cluster) in (HOME_SITE..).zip(clusters) {
+            let name = &*cluster.name.clone().leak();
+            for id in 1..=cluster.nodes as u8 {
+                let node = SimulatedNode::new(name, site, id);
+                cluster.hosts.push(node.host.ip().to_string());
+                nodes.push(node);
+            }
+        }
+        topology.options.base_port = Some(7001);
+        lay_out(&topology, Path::new(DIR)).unwrap();
+        let open = |name| File::options().create(true).read(true).append(true).open(name).unwrap();
+        let outputs = ["stdout", "stderr"].map(open);
+        machine::redirect_output(&outputs);
         let (planned_crashes, node_failures, has_ended_a_node) = Default::default();
         let parser = Cli::command();
         Self {
@@ -146,7 +172,7 @@ impl Deployment {
             node_failures,
             has_ended_a_node,
             transcript,
-            output,
+            outputs,
             parser,
         }
     }
@@ -279,18 +305,58 @@ impl Deployment {
         returned.take()
     }
 
+    /// Runs `future` in a process that exists. `None` means that it was interrupted.
+    pub fn block_on<T>(&mut self, pid: Pid, future: impl Future<Output = T>) -> Option<T> {
+        let (mut future, end_ms) = (Box::pin(future), now_ms() + COMMAND_MS_MAX);
+        while now_ms() < end_ms {
+            if let Poll::Ready(value) = self.machines.poll(pid, future.as_mut()) {
+                return Some(value);
+            }
+            self.machines.step();
+            self.end_processes();
+        }
+        None
+    }
+
+    /// Returns and forgets what was written to standard output and standard error.
+    fn take_output(&mut self) -> [String; 2] {
+        self.outputs.each_mut().map(|file| {
+            let mut bytes = Vec::new();
+            file.rewind().and_then(|()| file.read_to_end(&mut bytes)).unwrap();
+            file.set_len(0).unwrap();
+            String::from_utf8_lossy(&bytes).into_owned()
+        })
+    }
+
+    /// Runs `quorate`. Returns its exit code unless it was interrupted, its output, and its errors.
+    pub fn run_program(&mut self, arguments: &[&str]) -> (Option<i32>, String, String) {
+        let parsed = match self.parser.try_get_matches_from_mut([&["quorate"], arguments].concat())
+        {
+            Ok(parsed) => parsed,
+            Err(error) => return (Some(error.exit_code()), String::new(), error.to_string()),
+        };
+        self.take_output();
+        let exit = self.run_process(CLIENT, async move {
+            quorate_cli::report(&parsed, quorate_cli::run(&parsed).await) as i32
+        });
+        let [out, err] = self.take_output();
+        (exit, out, err)
+    }
+
     /// Runs `quorate --json LINE` on `host`. Spaces separate the arguments.
     pub fn quorate_at(&mut self, host: Host, line: &str) -> Reply {
-        let arguments = ["quorate", "--json"].into_iter().chain(line.split_whitespace());
+        let mut arguments = vec!["quorate", "--json"];
+        if !line.contains("--deployment ") {
+            arguments.extend(["--deployment", DIR]);
+        }
+        arguments.extend(line.split_whitespace());
         let parsed = self.parser.try_get_matches_from_mut(arguments);
-        let parsed = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
-        let Cli { mut global, command } = parsed.unwrap_or_else(|e| panic!("{line}: {e}"));
-        global.deployment.get_or_insert_with(|| DIR.into());
-        self.output.set_len(0).unwrap();
+        let parsed = parsed.unwrap_or_else(|e| panic!("{line}: {e}"));
+        self.take_output();
         let began_ms = now_ms();
-        let ended = self.run_process(host, async { command.run(&Context::new(global)).await });
-        let mut text = String::new();
-        self.output.rewind().and_then(|()| self.output.read_to_string(&mut text)).unwrap();
+        let ended = self.run_process(host, async move { quorate_cli::run(&parsed).await });
+        let [out, mut text] = self.take_output();
+        text += &out;
         match &ended {
             Some(Ok(_)) => {}
             Some(Err(failure)) => {

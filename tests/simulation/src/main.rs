@@ -9,10 +9,8 @@
 //! `docs/simulation.md` describes the actions and invariants, and what is not simulated.
 
 mod actions;
-mod deployment;
 mod invariants;
 mod known;
-mod machine;
 mod model;
 mod plan;
 mod run;
@@ -25,6 +23,7 @@ use clap::Parser;
 use known::KnownFailure;
 use parking_lot::Mutex;
 use plan::Plan;
+use quorate_simulation::{deployment, machine};
 use run::Report;
 use runner::{PLAN_FILE, Runner};
 use serde_json::json;
@@ -40,7 +39,7 @@ const RUNS_FOR_COVERAGE: u64 = 60;
 /// Simulate more than 400 days of a deployment for each seed, and check its promises
 ///
 /// It needs neither root nor a network. A seed repeats its run exactly, with the same build.
-/// QUORATE_LOG=info shows the nodes' logs.
+/// QUORATE_LOG=info shows the nodes' logs. QUORATE_PLANTED=NAME plants a fault in them.
 #[derive(Parser)]
 #[command(
     version,
@@ -54,7 +53,7 @@ struct Options {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
     /// Start further seeds for this long
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: Option<u32>,
     /// Runs at the same time [default: the number of processors]
     #[arg(long, value_name = "COUNT")]
@@ -141,12 +140,19 @@ struct Totals {
 
 /// Runs plans until the limits are reached or one fails. Returns whether all is well.
 fn run_suite(options: &Options) -> anyhow::Result<bool> {
+    machine::catch_interrupts();
     fs::create_dir_all(&options.out)
         .with_context(|| format!("cannot create {}", options.out.display()))?;
     let runner = Runner { find: options.find.clone(), is_verbose: options.verbose };
     let first = options.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let count = options.runs.unwrap_or(if options.minutes.is_some() { u64::MAX } else { 1 });
     let replayed = options.replay.as_deref().map(read_plan).transpose()?;
+    eprintln!("Starting with seed {}.", replayed.as_ref().map_or(first, |plan| plan.seed));
+    for variable in ["QUORATE_PLANTED", "FAILPOINTS"] {
+        if let Ok(value) = std::env::var(variable) {
+            eprintln!("A fault is planted: {variable}={value}. A replay needs this variable, too.");
+        }
+    }
     let plans =
         (0..count).map(|n| replayed.clone().unwrap_or_else(|| Plan::draw(first.wrapping_add(n))));
     let (plans, totals, began) = (Mutex::new(plans), Mutex::new(Totals::default()), Instant::now());
@@ -254,29 +260,38 @@ impl Totals {
     }
 }
 
+/// Returns what happened in a run, up to the violation that failed it.
+fn story(report: &Report) -> Vec<String> {
+    let steps = report.steps.iter().flat_map(|step| &step.story);
+    let mut lines = Vec::from_iter(steps.chain(&report.ending).cloned());
+    let is_failure = |line: &String| report.failure.iter().any(|f| line.ends_with(&f.what));
+    lines.truncate(lines.iter().position(is_failure).map_or(usize::MAX, |at| at + 1));
+    lines
+}
+
 /// Shrinks a failed run, prints it in words, and writes it to a file.
 fn explain_failure(options: &Options, plan: Plan, report: Report) -> anyhow::Result<()> {
     let time = options.shrink_minutes.unwrap_or(if options.replay.is_some() { 0 } else { 10 });
     if time > 0 {
         eprintln!("Shrinking seed {} for up to {time} minutes.", plan.seed);
     }
+    let is_saved = options.replay.is_none() || time > 0;
+    let path = options.out.join(format!("seed-{}.steps", plan.seed));
+    let save = |plan: &Plan, report: &Report| {
+        if is_saved {
+            let lines = story(report).into_iter();
+            let comment = String::from_iter(lines.map(|l| format!("# {}\n", l.replace('\n', " "))));
+            fs::write(&path, format!("{plan}\n{comment}"))
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            eprintln!("Wrote {} steps to {}.", plan.steps.len(), path.display());
+        }
+        anyhow::Ok(())
+    };
     let runner = Runner { find: options.find.clone(), is_verbose: false };
-    let (plan, report) = runner.shrink(plan, report, minutes(time))?;
-    let story = Vec::from_iter(
-        report.steps.iter().flat_map(|step| &step.story).chain(&report.ending).cloned(),
-    );
-    eprintln!(
-        "\nSeed {} fails after {} steps:\n  {}",
-        plan.seed,
-        plan.steps.len(),
-        story.join("\n  ")
-    );
-    if options.replay.is_none() || time > 0 {
-        let path = options.out.join(format!("seed-{}.steps", plan.seed));
-        let comment =
-            String::from_iter(story.iter().map(|line| format!("# {}\n", line.replace('\n', " "))));
-        fs::write(&path, format!("{plan}\n{comment}"))
-            .with_context(|| format!("cannot write {}", path.display()))?;
+    let (plan, report) = runner.shrink(plan, report, minutes(time), &save)?;
+    let (seed, steps) = (plan.seed, plan.steps.len());
+    eprintln!("\nSeed {seed} fails after {steps} steps:\n  {}", story(&report).join("\n  "));
+    if is_saved {
         let find = options.find.as_ref().map_or(String::new(), |name| format!(" --find {name}"));
         eprintln!(
             "\nRepeat it with: quorate-simulation --replay {}{find} --verbose",

@@ -83,16 +83,16 @@ impl FromStr for Plan {
 }
 
 fn read_step(plan: &mut Option<Plan>, step: &str) -> anyhow::Result<()> {
-    let (name, number) = step.split_once(' ').context("write a name, a space and a number")?;
+    let [name, number] = Vec::from_iter(step.split_whitespace())[..] else {
+        bail!("write a name, a space and a number, and separate steps with commas");
+    };
     match plan {
-        None if name == "seed" => {
-            *plan = Some(Plan { seed: number.trim().parse()?, steps: Vec::new() })
-        }
+        None if name == "seed" => *plan = Some(Plan { seed: number.parse()?, steps: Vec::new() }),
         None => bail!("begin with `seed NUMBER`"),
         Some(plan) => {
             let action =
                 Action::named(name).context("no such action; --list-actions shows them")?;
-            plan.steps.push(Step { action, choice: number.trim().parse()? });
+            plan.steps.push(Step { action, choice: number.parse()? });
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Carries out one plan. It takes the whole process over, so each run has a process of its own.
 
 use crate::actions;
-use crate::deployment::{DAY_MS, Deployment};
+use crate::deployment::{DAY_MS, Deployment, STACK_BYTES};
 use crate::invariants::{Invariant, Violation};
 use crate::known::KnownFailure;
 use crate::machine::{START_MS, end_with_parent, now_ms, running_host};
@@ -15,8 +15,8 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::panic::AssertUnwindSafe;
 
-/// The futures of commands are large in builds without optimisation.
-const STACK_BYTES: usize = 64 << 20;
+/// Names the step that is running, for the case that the run ends without a report.
+pub const POSITION_FILE: &str = "position";
 
 /// The messages of panics. Tokio catches those of tasks, so the run would not notice them.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -69,7 +69,7 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
     quorate_net::failpoints::set_up();
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     let simulate = move || {
-        let world = World::new(Deployment::new(plan.seed, is_verbose.then_some(stderr)));
+        let world = World::new(Deployment::draw(plan.seed, is_verbose.then_some(stderr)));
         let mut run = Run { world, tolerated, report: Report::default() };
         run.live(&plan);
         run.report.days = (now_ms() - START_MS) / DAY_MS;
@@ -93,19 +93,22 @@ struct Run {
 impl Run {
     fn live(&mut self, plan: &Plan) {
         let StepReport { took_effect, story } = self.perform(actions::set_up);
-        if !took_effect {
+        if !took_effect || self.report.failure.is_some() {
             let what = format!("the set-up fails: {}", story.join("; "));
             self.report.failure.get_or_insert(Violation { invariant: Invariant::Progress, what });
+            self.report.ending = story;
         }
-        for step in &plan.steps {
+        for (step, number) in plan.steps.iter().zip(1..) {
             if self.report.failure.is_some() {
                 return;
             }
+            std::fs::write(POSITION_FILE, format!("step {number} ({})", step.action.name)).unwrap();
             self.world.begin_step(step.choice);
             let done = self.perform(step.action.run);
             self.report.steps.push(done);
         }
         if self.report.failure.is_none() {
+            std::fs::write(POSITION_FILE, "the checks after the last step").unwrap();
             self.world.begin_step(0);
             self.report.ending = self.perform(actions::end_of_life).story;
         }

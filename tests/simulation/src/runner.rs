@@ -1,13 +1,14 @@
 //! Runs plans in child processes, and shrinks those that fail.
 
+use crate::deployment::child_command;
 use crate::invariants::{Invariant, Violation};
 use crate::known::KnownFailure;
+use crate::machine::is_interrupted;
 use crate::plan::Plan;
-use crate::run::Report;
+use crate::run::{POSITION_FILE, Report};
 use anyhow::{Context, ensure};
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The file in which a child finds its plan.
@@ -23,36 +24,38 @@ pub struct Runner {
 
 impl Runner {
     pub fn run(&self, plan: &Plan) -> anyhow::Result<Report> {
+        self.run_within(plan, RUN_TIME_MAX)
+    }
+
+    fn run_within(&self, plan: &Plan, time_max: Duration) -> anyhow::Result<Report> {
         let dir = tempfile::Builder::new().prefix("quorate-simulation-").tempdir();
         let dir = dir.context("cannot create a temporary directory; set TMPDIR")?;
         fs::write(dir.path().join(PLAN_FILE), plan.to_string())?;
         let report_file = dir.path().join("report.json");
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = child_command(dir.path());
         command.arg("--child").args(self.is_verbose.then_some("--verbose"));
         command.args(self.find.iter().flat_map(|name| ["--find", name]));
-        command.current_dir(&dir).env("HOME", dir.path());
-        for variable in
-            ["QUORATE_DEPLOYMENT", "QUORATE_KEYSTORE", "XDG_STATE_HOME", "XDG_DATA_HOME"]
-        {
-            command.env_remove(variable);
-        }
-        let mut child = command.stdin(Stdio::null()).stdout(File::create(&report_file)?).spawn()?;
+        let mut child = command.stdout(File::create(&report_file)?).spawn()?;
         let began = Instant::now();
-        while child.try_wait()?.is_none() && began.elapsed() < RUN_TIME_MAX {
+        while child.try_wait()?.is_none() && began.elapsed() < time_max && !is_interrupted() {
             std::thread::sleep(Duration::from_millis(20));
         }
         child.kill()?;
         let status = child.wait()?;
+        ensure!(!is_interrupted(), "interrupted");
         // A fault of Quorate would end the child with a report, an abort or the time limit.
-        let is_killed = status.signal() == Some(libc::SIGKILL) && began.elapsed() < RUN_TIME_MAX;
+        let from_outside = [libc::SIGKILL, libc::SIGTERM, libc::SIGINT, libc::SIGHUP].map(Some);
+        let is_killed = from_outside.contains(&status.signal()) && began.elapsed() < time_max;
         ensure!(
             status.code().is_none_or(|code| code == 0) && !is_killed,
             "seed {} could not run ({status})",
             plan.seed
         );
         Ok(serde_json::from_slice(&fs::read(report_file)?).unwrap_or_else(|_| {
-            let output = fs::read_to_string(dir.path().join("output")).unwrap_or_default();
-            let what = format!("the run hung or ended without a report ({status}): {output:.1000}");
+            let read = |name| fs::read_to_string(dir.path().join(name));
+            let position = read(POSITION_FILE).unwrap_or("the set-up".into());
+            let output = read("stderr").unwrap_or_default();
+            let what = format!("the run hung or ended ({status}) in {position}: {output:.1000}");
             Report {
                 failure: Some(Violation { invariant: Invariant::NoCrash, what }),
                 ..Report::default()
@@ -64,14 +67,16 @@ impl Runner {
     ///
     /// It tries ever smaller parts (Zeller and Hildebrandt, "Simplifying and isolating
     /// failure-inducing input", 2002). Whole kinds of actions go first: most have no part in a failure.
+    /// `save` gets each shorter plan, so that an interruption loses nothing.
     pub fn shrink(
         &self,
         plan: Plan,
         report: Report,
         time: Duration,
+        save: &dyn Fn(&Plan, &Report) -> anyhow::Result<()>,
     ) -> anyhow::Result<(Plan, Report)> {
-        let mut best = Shrinking { runner: self, plan, report, until: Instant::now() + time };
-        best.cut_unused_tail();
+        let mut best = Shrinking { runner: self, plan, report, save, until: Instant::now() + time };
+        best.keep()?;
         let idle = best.report.steps.iter().map(|step| step.story.is_empty());
         let idle = Vec::from_iter(idle);
         best.try_without(|at, _| idle.get(at) == Some(&true))?;
@@ -102,14 +107,17 @@ struct Shrinking<'a> {
     runner: &'a Runner,
     plan: Plan,
     report: Report,
+    save: &'a dyn Fn(&Plan, &Report) -> anyhow::Result<()>,
     until: Instant,
 }
 
 impl Shrinking<'_> {
-    fn cut_unused_tail(&mut self) {
+    /// Drops the steps after the failure, and saves the rest.
+    fn keep(&mut self) -> anyhow::Result<()> {
         if !self.report.trace.is_empty() {
             self.plan.steps.truncate(self.report.steps.len());
         }
+        (self.save)(&self.plan, &self.report)
     }
 
     /// Removes the steps whose position and action match, if the plan then still fails.
@@ -127,11 +135,13 @@ impl Shrinking<'_> {
         if plan.steps.len() == self.plan.steps.len() || Instant::now() > self.until {
             return Ok(false);
         }
-        let report = self.runner.run(&plan)?;
-        let fails_alike = kind_of_failure(&report) == kind_of_failure(&self.report);
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        let report = self.runner.run_within(&plan, time_left.min(RUN_TIME_MAX))?;
+        let fails_alike = Instant::now() < self.until
+            && kind_of_failure(&report) == kind_of_failure(&self.report);
         if fails_alike {
             (self.plan, self.report) = (plan, report);
-            self.cut_unused_tail();
+            self.keep()?;
         }
         Ok(fails_alike)
     }
@@ -140,5 +150,7 @@ impl Shrinking<'_> {
 fn kind_of_failure(report: &Report) -> Option<(Invariant, Option<String>)> {
     let failure = report.failure.as_ref()?;
     let known = KnownFailure::all().into_iter().find(|known| known.matches(failure));
-    Some((failure.invariant, known.map(|known| known.name)))
+    // All panics violate one invariant. Their places in the code tell them apart.
+    let place = failure.what.lines().next().filter(|line| line.starts_with("panicked at "));
+    Some((failure.invariant, known.map(|known| known.name).or(place.map(str::to_owned))))
 }

@@ -14,7 +14,8 @@ mod replies;
 mod taken;
 mod timing;
 
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
+use crate::simulated;
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, GRANT_BYTES_MAX, Grant, GrantRefusal};
@@ -27,7 +28,6 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, HomeId, KeyId, Secret, Share, StatementHash,
 };
-use quorate_custodian_node::GROUP;
 use quorate_log::Entry;
 use quorate_net::peer::{CallError, services};
 use quorate_net::pki::{CertSource, tls};
@@ -76,21 +76,19 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// Runs `attack` on a new deployment, and returns how many entries of ch's log it has checked.
-fn withstands(attack: fn(&Scene<'_>)) -> usize {
-    let mut world = World::start(&topology(1, [1, 1, 1], ""));
-    let noted = {
-        let scene = Scene::new(&world);
-        scene.assert_valid_grant_works();
-        attack(&scene);
-        scene.assert_valid_grant_works();
-        scene.h.noted()
-    };
+/// Runs `attack` on a simulated deployment.
+///
+/// With the two valid requests around it, it must cause at least `entries_min` entries in the log of ch.
+fn withstands(attack: fn(&Scene<'_>), entries_min: usize) {
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    let scene = Scene::new(&world);
+    scene.assert_valid_grant_works();
+    attack(&scene);
+    scene.assert_valid_grant_works();
+    let noted = scene.h.noted();
+    assert!(noted.len() >= entries_min, "{noted:?}");
     // Each refusal was logged with its reason before the response was sent.
-    let ch = node("ch", 1);
-    world.d.stop(&ch).unwrap();
-    let config = world.d.node(&ch).config.clone();
-    offline(&config, GROUP, |kv| {
+    simulated::custodian_state("ch", |kv| {
         for (index, outcome) in &noted {
             let json = quorate_log::entry_bytes(kv, *index).unwrap().unwrap();
             let entry = Entry::from_json(&json).unwrap();
@@ -98,62 +96,62 @@ fn withstands(attack: fn(&Scene<'_>)) -> usize {
             assert_eq!(stands, outcome.as_str(), "entry {index}");
         }
     });
-    noted.len()
 }
 
 #[test]
 fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
-    assert!(withstands(grants) > 12);
+    withstands(grants, 13);
 }
 
 #[test]
 fn a_hostile_home_gets_what_a_deletion_names_and_nothing_else() {
-    assert!(withstands(mandates::attack) > 11);
+    withstands(mandates::attack, 12);
 }
 
 #[test]
 fn a_hostile_home_cannot_act_as_an_identity_authority() {
-    withstands(past_the_home);
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    past_the_home(&Scene::new(&world));
 }
 
 #[test]
 fn a_replayed_release_cannot_be_changed_and_stops_at_a_freeze() {
-    withstands(repeated);
+    withstands(repeated, 2);
 }
 
 #[test]
 fn a_hostile_home_cannot_choose_the_time() {
-    withstands(clocks);
+    withstands(clocks, 2);
 }
 
 #[test]
 fn a_hostile_home_cannot_invent_a_member_or_a_device() {
-    withstands(statements);
+    withstands(statements, 2);
 }
 
 #[test]
 fn a_hostile_home_cannot_replace_or_abandon_a_released_share() {
-    withstands(stores);
+    withstands(stores, 2);
 }
 
 #[test]
 fn a_service_token_releases_no_share() {
-    withstands(service_tokens);
+    withstands(service_tokens, 2);
 }
 
 #[test]
 fn custodians_refuse_a_homes_oversized_and_forbidden_requests() {
-    withstands(large_and_forbidden);
+    withstands(large_and_forbidden, 2);
 }
 
 #[test]
 fn a_revocation_that_the_home_withholds_reaches_other_custodians() {
-    withstands(withheld_revocation);
+    withstands(withheld_revocation, 2);
 }
 
 #[test]
 fn a_chat_that_the_home_forks_releases_nothing() {
-    withstands(forked_chain);
+    withstands(forked_chain, 2);
 }
 
 /// Authorities contact custodians directly, on a plane that rejects the home.

@@ -1,5 +1,7 @@
 //! End-to-end tests of the `quorate` CLI against real `quorate-node` processes.
 //!
+//! Tests that check only protocol rules run the same code on [simulated] machines instead.
+//!
 //! `cargo test` builds the binaries of other crates of the workspace only when
 //! the whole workspace is tested; alone, run
 //! `cargo build --workspace --bins && cargo test -p quorate-tests --test deployment`.
@@ -16,4 +18,5 @@ mod load;
 mod operators;
 mod planes;
 mod replays;
+mod simulated;
 mod world;

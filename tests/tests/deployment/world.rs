@@ -2,6 +2,7 @@
 //!
 //! Every process costs memory and elections, so each test uses the smallest topology in which it can fail.
 
+use crate::simulated;
 use anyhow::Context;
 use quorate_client::accounts::Signer;
 use quorate_client::client::{Client, ClientOptions, NewChat};
@@ -97,6 +98,10 @@ pub fn run(name: &str, args: &[&str]) -> Ran {
 
 /// Like [`run`], with a custom timeout.
 pub fn run_within(limit: Duration, name: &str, args: &[&str]) -> Ran {
+    if simulated::is_active() {
+        assert_eq!(name, "quorate", "a simulated test runs no other program");
+        return simulated::quorate(args);
+    }
     let limit = format!("{}s", limit.as_secs());
     let output = Command::new("timeout")
         .args(["--signal=KILL", &limit])
@@ -122,7 +127,7 @@ pub struct World {
     pub rt: Runtime,
     person: OnceLock<Arc<Signer>>,
     dir: TempDir,
-    _slot: Slot,
+    _slot: Option<Slot>,
 }
 
 impl World {
@@ -132,6 +137,19 @@ impl World {
         world.d.start_all().unwrap();
         world.wait_ready();
         world
+    }
+
+    /// Like [`World::start`], on simulated machines. Call it first in a test, and return on `None`.
+    ///
+    /// Waiting costs no time there, and a test repeats exactly. It may not use threads, signals or
+    /// failpoints, and it starts and stops nodes through the module [`simulated`].
+    pub fn simulated(topology: &Topology) -> Option<Self> {
+        let d = Deployment::of(simulated::lay_out(topology)?);
+        simulated::start_all();
+        simulated::wait_ready();
+        let rt = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let dir = tempfile::tempdir_in(std::env::current_dir().unwrap()).unwrap();
+        Some(Self { d, rt, person: OnceLock::new(), dir, _slot: None })
     }
 
     /// Lays `topology` out and starts nothing.
@@ -146,12 +164,15 @@ impl World {
             .enable_all()
             .build()
             .unwrap();
-        Self { d, rt, person: OnceLock::new(), dir, _slot: slot }
+        Self { d, rt, person: OnceLock::new(), dir, _slot: Some(slot) }
     }
 
     /// Waits until every running node is ready.
     pub fn wait_ready(&mut self) {
-        self.d.wait_ready(quorate_tests::deployment::READY_WAIT).unwrap();
+        match simulated::is_active() {
+            true => simulated::wait_ready(),
+            false => self.d.wait_ready(quorate_tests::deployment::READY_WAIT).unwrap(),
+        }
     }
 
     /// Returns a directory for temporary files.
@@ -166,9 +187,12 @@ impl World {
     /// Returns the tester's signer, logging in on first use.
     pub fn person(&self) -> Arc<Signer> {
         let log_in = || {
-            let log_in = || self.rt.block_on(self.d.log_in(TESTER)).expect("the tester logs in");
-            // Use a separate thread, because the caller may already be on the runtime.
-            let keystore = std::thread::scope(|s| s.spawn(log_in).join()).unwrap();
+            let log_in = || self.wait(self.d.log_in(TESTER)).expect("the tester logs in");
+            let keystore = match simulated::is_active() {
+                true => log_in(),
+                // Use a separate thread, because the caller may already be on the runtime.
+                false => std::thread::scope(|s| s.spawn(log_in).join()).unwrap(),
+            };
             let reach = Reach::find(Some(self.dir())).unwrap();
             reach.signer(&keystore).unwrap()
         };
@@ -185,7 +209,7 @@ impl World {
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
-        self.rt.block_on(future)
+        if simulated::is_active() { simulated::wait(future) } else { self.rt.block_on(future) }
     }
 
     /// Creates a chat and returns its id.
@@ -270,10 +294,18 @@ impl World {
         round.unwrap_or_else(|e| panic!("{cluster} does not converge: {e}"));
     }
 
+    /// Returns a node's metrics in the text format of Prometheus.
+    pub fn metrics(&self, node: &NodeName) -> String {
+        let health = self.d.node(node).health.to_string();
+        match simulated::is_active() {
+            true => simulated::metrics(&health, node),
+            false => http_get(&health, "/metrics").unwrap().1,
+        }
+    }
+
     /// Returns a node's metric summed over its labels, or 0 if it is absent.
     pub fn metric(&self, node: &NodeName, name: &str) -> f64 {
-        let health = self.d.node(node).health.to_string();
-        let (_, text) = http_get(&health, "/metrics").unwrap();
+        let text = self.metrics(node);
         let value = |line: &str| line.rsplit(' ').next()?.parse::<f64>().ok();
         text.lines()
             .filter(|l| l.starts_with(name))
@@ -304,9 +336,14 @@ pub fn eventually<T>(
         match look() {
             Ok(found) => return Ok(found),
             Err(e) if Instant::now() > until => return Err(e.context(format!("after {limit:?}"))),
-            Err(_) => std::thread::sleep(POLL),
+            Err(_) => sleep(POLL),
         }
     }
+}
+
+/// Lets real or simulated time pass.
+pub fn sleep(time: Duration) {
+    if simulated::is_active() { simulated::sleep(time) } else { std::thread::sleep(time) }
 }
 
 pub fn content(text: &str) -> Content {

@@ -7,7 +7,8 @@
 use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 use std::cell::Cell;
 use std::fs::File;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Every run begins on 2030-01-01.
 pub const START_MS: u64 = 1_893_456_000_000;
@@ -49,11 +50,28 @@ pub fn end_with_parent() {
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) };
 }
 
-/// Sends this process's standard output and standard error to `file`.
-pub fn redirect_output(file: &File) {
-    for fd in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Lets SIGINT and SIGTERM set [`is_interrupted`], so that the program can remove its files.
+pub fn catch_interrupts() {
+    extern "C" fn note(_: c_int) {
+        IS_INTERRUPTED.store(true, Relaxed);
+    }
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        // SAFETY: the handler only stores to an atomic.
+        unsafe { libc::signal(signal, note as *const () as libc::sighandler_t) };
+    }
+}
+
+pub fn is_interrupted() -> bool {
+    IS_INTERRUPTED.load(Relaxed)
+}
+
+/// Sends this process's standard output and standard error to `files`.
+pub fn redirect_output(files: &[File; 2]) {
+    for (file, fd) in files.iter().zip([libc::STDOUT_FILENO, libc::STDERR_FILENO]) {
         // SAFETY: both descriptors are open, and `fd` stays open.
-        assert_eq!(unsafe { libc::dup2(file.as_fd().as_raw_fd(), fd) }, fd);
+        assert_eq!(unsafe { libc::dup2(file.as_raw_fd(), fd) }, fd);
     }
 }
 

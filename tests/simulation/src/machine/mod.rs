@@ -4,7 +4,9 @@ mod libc_overrides;
 mod network;
 mod process;
 
-pub use libc_overrides::{START_MS, end_with_parent, now_ms, redirect_output};
+pub use libc_overrides::{
+    START_MS, catch_interrupts, end_with_parent, is_interrupted, now_ms, redirect_output,
+};
 pub use network::{HOME_SITE, Host, SECOND_HOME_SITE};
 
 use futures::FutureExt;
@@ -12,7 +14,9 @@ use network::NETWORK;
 use process::Process;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 
 /// Timers fire up to this late, because tokio does not tell when the next one is due.
 const TICK_MS: u64 = 25;
@@ -44,7 +48,7 @@ impl Machines {
         Self { processes, runnable, last_pid: 0, skews_ms }
     }
 
-    /// Creates a process without a main function. See [`Process::new`] for `polls_files`.
+    /// Creates a process without a main function. `polls_files` enables tokio's I/O driver.
     pub fn create_process(&mut self, host: Host, polls_files: bool) -> Pid {
         self.last_pid += 1;
         self.processes.insert(self.last_pid, Process::new(host, polls_files));
@@ -63,6 +67,13 @@ impl Machines {
         self.processes.get_mut(&pid).unwrap().set_main(main.boxed_local());
         self.runnable.insert(pid);
         returned
+    }
+
+    /// Polls `future` as a part of a process, until it waits for a packet or for a later time.
+    pub fn poll<T>(&mut self, pid: Pid, future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+        let process = self.processes.get_mut(&pid).unwrap();
+        NETWORK.lock().running = (pid, process.host);
+        process.poll(future)
     }
 
     /// Ends a process at once. `owned` is dropped as a part of it.

@@ -4,6 +4,7 @@ use super::Host;
 use futures::future::LocalBoxFuture;
 use futures::task::AtomicWaker;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Wake, Waker};
@@ -71,6 +72,21 @@ impl Process {
             }
             if parks >= idle_at { Poll::Ready(()) } else { Poll::Pending }
         }));
+    }
+
+    /// Polls `future` beside the tasks, until none of them can go on.
+    pub fn poll<T>(&mut self, mut future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+        let signals = Arc::new(Signals::default());
+        let waker = Waker::from(signals.clone());
+        loop {
+            let entered = self.runtime.enter();
+            let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
+            drop(entered);
+            self.run_until_idle();
+            if polled.is_ready() || !signals.is_main_woken.swap(false, Relaxed) {
+                return polled;
+            }
+        }
     }
 
     /// Drops all tasks, and `owned` with them. Destructors may use the runtime.

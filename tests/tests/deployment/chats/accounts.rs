@@ -1,5 +1,6 @@
 //! Accounts and chat membership: logging in, adding and removing members.
 
+use crate::simulated;
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use quorate_client::accounts::Keystore;
 use serde_json::Value;
@@ -11,10 +12,6 @@ use std::time::Duration;
 const FORGOTTEN: Duration = Duration::from_secs(10);
 /// Exit code for permission denied.
 const DENIED: Option<i32> = Some(7);
-
-fn one_home_node() -> World {
-    World::start(&topology(1, [1, 1, 1], ""))
-}
 
 fn json(ran: &Ran) -> Value {
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -44,7 +41,7 @@ fn history(world: &World, name: &str, chat: &str) -> Ran {
 
 #[test]
 fn a_login_makes_a_wallet_that_custodians_vouch_for() {
-    let world = one_home_node();
+    let world = World::start(&topology(1, [1, 1, 1], ""));
     let nobody = run("quorate", &["--deployment", world.dir().to_str().unwrap(), "chat", "list"]);
     assert_eq!(nobody.code, Some(2), "{nobody:?}");
     assert!(nobody.err.contains("nobody is logged in"), "{nobody:?}");
@@ -80,7 +77,7 @@ fn a_login_makes_a_wallet_that_custodians_vouch_for() {
 
 #[test]
 fn who_is_added_reads_and_who_is_removed_reads_nothing_even_under_a_lease() {
-    let world = one_home_node();
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     log_in(&world, "anna");
     let boris = log_in(&world, "boris");
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
@@ -120,7 +117,7 @@ fn who_is_added_reads_and_who_is_removed_reads_nothing_even_under_a_lease() {
 
 #[test]
 fn a_revoked_device_is_refused_and_the_other_goes_on() {
-    let world = one_home_node();
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     log_in(&world, "anna");
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
     let chat = chat["id"].as_str().unwrap();
@@ -153,7 +150,7 @@ fn a_revoked_device_is_refused_and_the_other_goes_on() {
 
 #[test]
 fn a_link_lets_as_many_in_as_it_says() {
-    let world = one_home_node();
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     for name in ["anna", "boris", "cy", "dora"] {
         log_in(&world, name);
     }
@@ -183,7 +180,7 @@ fn a_link_lets_as_many_in_as_it_says() {
 
 #[test]
 fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
-    let mut world = World::start(&topology(3, [1, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(3, [1, 1, 1], "")) else { return };
     for name in ["anna", "boris"] {
         log_in(&world, name);
     }
@@ -198,14 +195,12 @@ fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
 
     // One custodian's acknowledgement is not enough: the other two could still open the key.
     for custodian in &CUSTODIANS[1..] {
-        world.d.stop(&node(custodian, 1)).unwrap();
+        simulated::stop(&node(custodian, 1));
     }
     let undone = world.quorate_as("anna", &["--json", "chat", "remove", &chat, "boris"]);
     assert_ne!(undone.code, Some(0), "one custodian is no blocking set: {undone:?}");
-    for custodian in &CUSTODIANS[1..] {
-        world.d.start_node(&node(custodian, 1)).unwrap();
-    }
-    world.wait_ready();
+    simulated::start_all();
+    simulated::wait_ready();
     // Repeating the command resubmits the same statement.
     let removed = eventually(Duration::from_secs(60), || {
         let ran = world.quorate_as("anna", &["--json", "chat", "remove", &chat, "boris"]);

@@ -1,5 +1,6 @@
 //! Device enrolment and account recovery through the CLI, with a separate keystore per machine.
 
+use crate::simulated;
 use crate::world::{CUSTODIANS, Ran, World, node, run, topology};
 use quorate_tests::deployment::binary;
 use serde_json::Value;
@@ -215,7 +216,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
 
 #[test]
 fn removals_follow_each_other_while_cosignatures_are_missing() {
-    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     json(&world.quorate(&["--json", "login", "--name", "anna"]));
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
     let chat = of(&chat, "id");
@@ -223,7 +224,7 @@ fn removals_follow_each_other_while_cosignatures_are_missing() {
         json(&world.quorate(&["--json", "login", "--name", name]));
         json(&world.quorate_as("anna", &["--json", "chat", "add", chat, name]));
     }
-    world.d.stop(&node(CUSTODIANS[2], 1)).unwrap();
+    simulated::stop(&node(CUSTODIANS[2], 1));
     for name in ["bo", "cem"] {
         let removed = world.quorate_as("anna", &["chat", "remove", chat, name]);
         assert!(removed.err.contains("it is in force here"), "{removed:?}");

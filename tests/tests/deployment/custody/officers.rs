@@ -1,5 +1,6 @@
 //! Officer workflows through the CLI: appointing the first officers, thawing, approving an order.
 
+use crate::simulated;
 use crate::world::{Ran, World, eventually, node, topology};
 use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
 use serde_json::Value;
@@ -174,7 +175,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
 
 #[test]
 fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
-    let world = World::start(&topology(1, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("held"), &["a record".into()]);
     let auditor = crate::audits::audit::auditor(&world);
     world.quorate_ok(&["custodian", "freeze", CH, "--reason", "seized"]);
@@ -222,23 +223,21 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
 
 #[test]
 fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (attacked, control) = (world.chat("attacked"), world.chat("control"));
     // Without the cosignature of `sg`, permissions wait.
-    world.d.kill(&node("sg", 1));
+    simulated::kill(&node("sg", 1));
     let o = Officers::new(&world);
     let decide = |first, second, action: &[&str]| {
         world.decide(CH, &[&["--key", o.file(first), "--also", o.file(second)], action].concat())
     };
-    std::thread::scope(|threads| {
-        for (chat, officer) in [(&attacked, "anna"), (&control, "cy")] {
-            world.quorate_ok(&["custodian", "freeze", CH, "--chat", chat, "--reason", "raid"]);
-            threads.spawn(move || decide(officer, "bo", &["thaw", "--chat", chat]));
-        }
-    });
+    for (chat, officer) in [(&attacked, "anna"), (&control, "cy")] {
+        world.quorate_ok(&["custodian", "freeze", CH, "--chat", chat, "--reason", "raid"]);
+        decide(officer, "bo", &["thaw", "--chat", chat]);
+    }
     decide("bo", "cy", &["remove-officer", "anna"]);
 
-    world.d.start_all().unwrap();
+    simulated::start_all();
     let status = eventually(Duration::from_secs(60), || {
         let waiting = world.quorate_ok(&["officer", "list", CH]);
         anyhow::ensure!(!waiting.contains("cosign"), "{waiting}");

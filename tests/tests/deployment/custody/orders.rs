@@ -5,6 +5,7 @@
 
 use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
+use crate::simulated;
 use crate::world::{HOME, World, eventually, message, node, offline, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
@@ -47,6 +48,9 @@ pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &s
         let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
         let args = [&["order", "approve", custodian, order][..], &yes].concat();
         world.quorate_ok(&args);
+    }
+    if simulated::is_active() {
+        return simulated::skip(Duration::from_secs(2 * 3_600));
     }
     let at = node(custodian, 1);
     world.d.stop(&at).unwrap();

@@ -145,7 +145,7 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
 
 #[test]
 fn invites_and_fork_warnings_end_when_an_authority_revokes_their_device() {
-    let world = World::start(&topology(1, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (h, (laptop, phone)) = (Hostile::new(&world), Device::pair(&world, "anna"));
     let (spare, addition) = laptop.adds(&h);
     h.account_statement("ch", &addition).unwrap();

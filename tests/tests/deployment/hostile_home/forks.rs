@@ -2,6 +2,7 @@
 
 use super::taken::{Hostile, home, now_ms, public, signing_key};
 use crate::lifecycle::guide::Shell;
+use crate::simulated;
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use anyhow::ensure;
 use quorate_authz::envelope::Envelope;
@@ -201,13 +202,13 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
 /// Without `sg`, the others apply a revocation but cannot confirm it.
 #[test]
 fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
-    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let laptop = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
     laptop.agreed(&Hostile::new(&world));
     // Custodians wait for cosignatures only once they store a share.
     world.chat("title");
-    world.d.kill(&node(HOME, 1));
-    world.d.kill(&node("sg", 1));
+    simulated::kill(&node(HOME, 1));
+    simulated::kill(&node("sg", 1));
     let revoke = ["device", "revoke", &laptop.id.to_string(), "--yes"];
     assert_eq!(laptop.run(&revoke[..3]).code, Some(2));
     let reported = || {

@@ -10,7 +10,7 @@ use quorate_protocol::peer::{CustodianReply, ShareResult};
 
 #[test]
 fn refused_releases_are_logged_within_a_budget_and_get_no_receipt_beyond_it() {
-    let world = World::start(&topology(1, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let h = Hostile::new(&world);
     let anna = h.enrolled();
     let (chat, ch, key) = (chat_id(&h.chat(&anna)), Dealt::meet(&h, "ch"), KeyId(draw()));

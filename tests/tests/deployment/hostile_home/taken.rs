@@ -23,7 +23,6 @@ use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
 use quorate_net::pki::{CertSource, Entity, TrustStore};
 use quorate_protocol::peer::*;
-use quorate_tests::deployment::http_get;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -493,8 +492,7 @@ fn outcome(why: &Refusal) -> String {
 
 /// Returns the refusal reasons in a custodian's metrics.
 pub(super) fn counted(world: &World, custodian: &str) -> BTreeSet<String> {
-    let health = world.d.node(&node(custodian, 1)).health.to_string();
-    let (_, text) = http_get(&health, "/metrics").unwrap();
+    let text = world.metrics(&node(custodian, 1));
     let of = |line: &str| {
         let (_, rest) = line.split_once("reason=\"")?;
         Some(rest.split_once('"')?.0.to_owned())

@@ -2,6 +2,7 @@
 //! and clocks that are off by a minute or by ten years.
 
 use super::taken::{Dealt, Hostile, Person, draw, now_ms, public, share, signing_key};
+use crate::simulated;
 use crate::world::{World, eventually, node, offline, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
@@ -214,8 +215,7 @@ fn account_statement(
 #[test]
 fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
     const WAIT_MS: u64 = RECOVERY_WAIT_MS + 60_000;
-    let mut world = World::start(&topology(1, [1; 3], ""));
-    let at = node("ch", 1);
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let second = Entity::open(&world.dir().join("id-jp")).unwrap();
     let second =
         SigningKey::from_seed(&Secret::take(&mut second.statement_key().unwrap().to_bytes()));
@@ -246,20 +246,11 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
         (person, ch, chat, key_id, finish)
     };
 
-    world.d.stop(&at).unwrap();
-    let failpoint = format!("custodian-clock=return({WAIT_MS})");
-    let env = [("FAILPOINTS", failpoint.as_str())];
-    world.d.start_node_with(&at, &env).unwrap();
-    world.wait_ready();
+    simulated::skip(Duration::from_millis(WAIT_MS));
     let h = Hostile::new(&world);
     let recovered =
         Person { device: new, genesis: person.genesis.clone(), account: person.account };
-    let grant = |who: &Person| {
-        let mut claims = h.claims(who, chat);
-        claims.not_before_s += WAIT_MS / 1000;
-        claims.expires_s += WAIT_MS / 1000;
-        h.grant(who, claims)
-    };
+    let grant = |who: &Person| h.grant(who, h.claims(who, chat));
     // The end of the waiting period does not approve the device by itself.
     let told = ch.release(&h, &grant(&recovered), chat, key_id).map(|_| ());
     assert_eq!(told, Err(Refusal::Grant(GrantRefusal::DeviceUnknown)));

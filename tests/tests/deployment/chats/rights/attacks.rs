@@ -2,7 +2,7 @@
 
 use super::person::{OK, Person};
 use crate::custody::orders::fill;
-use crate::world::{TESTER, World, eventually, topology};
+use crate::world::{TESTER, World, sleep, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, Invite};
 use quorate_authz::standing::Role;
@@ -25,33 +25,27 @@ struct Scene {
 
 impl Scene {
     /// Starts a deployment in which Anna has a chat, and Mallory and Eve have accounts.
-    fn start() -> Self {
-        let world = World::start(&topology(1, [1, 1, 1], ""));
+    fn start() -> Option<Self> {
+        let world = World::simulated(&topology(1, [1, 1, 1], ""))?;
         let [mallory, eve] = [MALLORY, EVE].map(|name| Person::log_in(&world, name));
         let chat = world.chat("title").parse().unwrap();
-        Self { world, chat, mallory, eve }
+        Some(Self { world, chat, mallory, eve })
     }
 
     /// Also makes Mallory an admin, after an epoch with a secret has ended.
-    fn with_late_admin() -> Self {
-        let scene = Self::start();
+    fn with_late_admin() -> Option<Self> {
+        let scene = Self::start()?;
         let chat = scene.chat.to_string();
         scene.world.send(&chat, &["secret".into()]);
         fill(&scene.world, &chat);
         scene.json(ANNA, "chat add CHAT mallory --admin");
-        scene
+        Some(scene)
     }
 
     /// Runs a command whose arguments contain no spaces. Returns its output, or its error.
     fn run(&self, who: &str, line: &str) -> Result<String, String> {
         let line = line.replace("CHAT", &self.chat.to_string());
-        let ran = eventually(Duration::from_secs(120), || {
-            let ran = self.world.quorate_as(who, &line.split(' ').collect::<Vec<_>>());
-            // On a busy machine, cosignatures can be late. Repeating submits the same statement.
-            anyhow::ensure!(!ran.err.contains("statement_not_done"), "{ran:?}");
-            Ok(ran)
-        });
-        let ran = ran.unwrap();
+        let ran = self.world.quorate_as(who, &line.split(' ').collect::<Vec<_>>());
         if ran.code == Some(0) { Ok(ran.out) } else { Err(ran.err) }
     }
 
@@ -134,7 +128,7 @@ impl Scene {
             let (deployment, dated) = (eve.signer.deployment(), ChatPayload::Statement(dated));
             let signed = Envelope::sign(SIGN_MEMBERSHIP, deployment, &dated, &keys.each_ref());
             assert_eq!(world.wait(person.submit(chat, &signed)), expected);
-            std::thread::sleep(Duration::from_millis(expires_ms.saturating_sub(now_ms())));
+            sleep(Duration::from_millis(expires_ms.saturating_sub(now_ms())));
         }
     }
 
@@ -185,27 +179,31 @@ impl Scene {
 
 #[test]
 fn an_admin_cannot_open_older_history() {
-    Scene::with_late_admin().opens_no_older_history();
+    let Some(scene) = Scene::with_late_admin() else { return };
+    scene.opens_no_older_history();
 }
 
 #[test]
 fn an_admin_cannot_forge_a_sender() {
-    Scene::with_late_admin().writes_in_no_other_name();
+    let Some(scene) = Scene::with_late_admin() else { return };
+    scene.writes_in_no_other_name();
 }
 
 #[test]
 fn an_admin_cannot_evade_removal() {
-    Scene::with_late_admin().is_removed_and_stays_out();
+    let Some(scene) = Scene::with_late_admin() else { return };
+    scene.is_removed_and_stays_out();
 }
 
 #[test]
 fn a_backdated_join_cannot_use_an_expired_invite() {
-    Scene::start().backdates_no_join();
+    let Some(scene) = Scene::start() else { return };
+    scene.backdates_no_join();
 }
 
 #[test]
 fn a_stranger_can_neither_flood_a_chat_list_nor_add_to_a_dialogue() {
-    let scene = Scene::start();
+    let Some(scene) = Scene::start() else { return };
     scene.floods_no_list();
 
     let dialogue = scene.json(MALLORY, &format!("chat create two --with {ANNA}"));

@@ -392,7 +392,7 @@ impl Scene {
 
 #[test]
 fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
-    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let people =
         ["creator", "admin", "member", "removed", "stranger"].map(|n| Person::log_in(&world, n));
     let credential = world.scratch().join("service.json");
