@@ -34,7 +34,8 @@ pub use state::rows::{
 };
 pub use state::{
     accounts::*, audits::*, budget::*, chains::*, erasure::*, inherited_freezes::*, inventory::*,
-    kept_deletions::*, memberships::*, moves::*, standings::*, view::*, waiting::*, witness::*,
+    kept_deletions::*, memberships::*, moves::*, pending_erasures::*, standings::*, view::*,
+    waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -228,6 +228,8 @@ pub enum DeletionStep {
     Erased { custodian: CustodianId, answers: Vec<(RetiredKeyId, EraseOutcome)> },
     /// Ends some epochs, and drops some rows, of cleared and deleted chats.
     DropGarbage,
+    /// Stores a statement that repeats the signer's deletion with this hash.
+    Retry(quorate_core::types::StatementHash, RecordDeletion),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -100,6 +100,8 @@ pub mod table {
     pub const UNNAMED_EPOCH: u8 = 0x6c;
     /// entry time (8), chat, log index (8) → `EndingEpochs` of a cleared or deleted chat.
     pub const ENDING: u8 = 0x6d;
+    /// chat, account, date (8), hash → a statement that repeats one of the account's deletions.
+    pub const RETRIED_DELETION: u8 = 0x6f;
     /// service → [`ServiceRow`](super::ServiceRow).
     pub const SERVICE: u8 = 0x17;
     /// chat, blob → [`UploadRow`](crate::objects::UploadRow).

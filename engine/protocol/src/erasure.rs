@@ -56,7 +56,7 @@ pub enum EraseOutcome {
     Kept(KeptReason),
 }
 
-/// Why a custodian still has a share. In the first three cases it destroys it later by itself.
+/// Why a custodian still has a share. In the first two cases it destroys it later by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum KeptReason {
@@ -77,6 +77,22 @@ pub enum KeptReason {
     SuccessorExpiresLater,
     #[error("has not approved this home with its present CA")]
     HomeNotApproved,
+    /// Only a statement that is signed later starts the erasure again.
+    #[error("keeps its share, because its officers cancelled the erasure")]
+    Cancelled,
+}
+
+impl KeptReason {
+    /// Whether the custodian rejects the request, so that waiting is unlikely to help.
+    pub fn is_refusal(self) -> bool {
+        matches!(
+            self,
+            Self::Statement(_)
+                | Self::OtherKey
+                | Self::SuccessorExpiresLater
+                | Self::HomeNotApproved
+        )
+    }
 }
 
 /// A custodian's signed statement that it has no share of a key, and will never accept one.

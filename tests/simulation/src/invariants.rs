@@ -173,6 +173,17 @@ impl World {
         let mut some_wait = !reply.is_done;
         for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
             let waits_for = deletion["waits_for"].to_string();
+            if waits_for.contains("cancelled by its officers") {
+                let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
+                self.as_user(user, format!("deletion retry {chat_id} {id} --yes"));
+                let of_chat = &self.model.chats[chat];
+                // The new statement needs the rights of the old one.
+                let is_admin = user == of_chat.creator || of_chat.admins.contains(&user);
+                let is_own = matches!(deletion["target"]["what"].as_str(), Some("own" | "former"));
+                if !(is_admin || is_own && of_chat.members.contains(&user)) {
+                    continue;
+                }
+            }
             if deletion["level"] != "hidden" {
                 self.check_keys_are_destroyed(user, chat, deletion["id"].as_str().unwrap());
             } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {

@@ -176,6 +176,13 @@ fn random_seeds_find_every_planted_fault() {
 }
 
 #[test]
+fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
+    let steps = "send 1, lose-device 1, freeze-everywhere 1, home-asks-to-erase 1, \
+                 send 2, delete 1, cancel-erasures 1";
+    simulate("--replay steps", &plan(1, steps), None).assert_passed();
+}
+
+#[test]
 fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
     let switch = Some(("QUORATE_PLANTED", "freeze-unchecked"));
     let steps = "send 1, freeze-everywhere 1, home-asks-for-shares 1, read 1";

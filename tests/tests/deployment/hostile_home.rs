@@ -3,6 +3,7 @@
 //! The attacker has the home's certificate and network but no grant. Each attack must be refused
 //! for the right reason, logged and counted. A matching legitimate request must succeed.
 
+mod brakes;
 mod chat_forks;
 mod erasure;
 mod forks;

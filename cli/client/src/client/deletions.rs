@@ -1,13 +1,13 @@
 //! Deletions and edits: the calls that need a signed deletion statement.
 
 use super::{Client, ClientError};
-use quorate_authz::deletion::DeletionScope;
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
 use quorate_protocol::api::timers::{MarkSeen, SeenTimer};
 use quorate_protocol::api::{
     Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage, ListDeletions,
-    PlanDeletion, PostDeletion, PostStatement, SubmitDeletion, Written,
+    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, SubmitDeletion, Written,
 };
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
@@ -71,6 +71,18 @@ impl Client {
                 return Ok(Deletion { id: StatementHash(statement.hash()), ..result? });
             }
         }
+    }
+
+    /// Signs one of this account's deletions again, after a custodian cancelled or refused it.
+    ///
+    /// The statement permits the same destruction as `original`, so show that to the user first.
+    pub async fn retry_deletion(&self, original: &Mandate) -> Result<Deletion, ClientError> {
+        let (d, target) = (original.deletion(), Deletion::new(original, 0).target);
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let signed = signer.deletion(d.chat, &target, d.epochs.clone());
+        let signed = signed.map_err(|why| ClientError::Statement(why.to_string()))?;
+        let body = PostStatement { statement: (&signed).into() };
+        self.call(&RetryDeletion { chat: d.chat, deletion: original.id(), body }).await
     }
 
     /// Edits a message. Also returns the id of the deletion of its former content.

@@ -1,5 +1,6 @@
 //! `quorate custodian`: set up and operate a custodian.
 
+mod erasures;
 pub(crate) mod keys;
 pub(crate) mod status;
 
@@ -39,6 +40,13 @@ pub enum CustodianCommand {
         /// A chat's id [default: everything]
         #[arg(long, value_name = "ID")]
         chat: Option<String>,
+    },
+    /// List the erasures that a custodian has accepted and not carried out
+    ///
+    /// Its officers can cancel them: `quorate officer propose … cancel-erasures`.
+    Erasures {
+        /// The custodian
+        custodian: String,
     },
     /// Propose a legal hold: keep a chat's shares for 90 days, even if its members delete messages
     ///
@@ -98,6 +106,7 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
         CustodianCommand::Status { custodian, workers } => {
             status::show(&custodian, workers, context).await
         }
+        CustodianCommand::Erasures { custodian } => erasures::list(&custodian, context).await,
         CustodianCommand::Hold { at, chat, end, by } => {
             let action = if end { Action::EndHold { chat } } else { Action::Hold { chat } };
             submit_and_show(&at.custodian, &by.sign(&at, action, context)?, context).await

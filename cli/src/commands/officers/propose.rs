@@ -11,8 +11,8 @@ use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, ChatBranch, Floor, Officer, OfficerKey, Proposal, ShredKey, Statement,
-    ThawScope, Waits,
+    Action, Bootstrap, ChatBranch, ErasureScope, Floor, Officer, OfficerKey, Proposal, ShredKey,
+    Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -175,6 +175,18 @@ pub enum ProposalArgs {
         #[arg(long, value_name = "ID")]
         chat: Option<ChatId>,
     },
+    /// Keep the shares whose erasure is pending; `custodian erasures` lists them
+    ///
+    /// Members who deleted see this. A deletion statement that is signed later starts the erasure again.
+    #[command(group = clap::ArgGroup::new("erasures").required(true))]
+    CancelErasures {
+        /// Those that this home asked for
+        #[arg(long, value_name = "NAME", group = "erasures")]
+        home: Option<HomeId>,
+        /// Those in this chat
+        #[arg(long, value_name = "ID", group = "erasures")]
+        chat: Option<ChatId>,
+    },
     /// Let an auditor read the log's entries and who they are about
     AdmitAuditor(AuditorArgs),
     /// Stop an auditor from reading the log
@@ -301,6 +313,12 @@ impl ProposalArgs {
             }
             Self::ReplaceKey { officer, public } => {
                 Action::ReplaceKey { officer: officer_id(view, &officer)?, public }
+            }
+            Self::CancelErasures { home, chat } => {
+                let scope = home.map(ErasureScope::Home).or(chat.map(ErasureScope::Chat));
+                Action::CancelErasures {
+                    scope: scope.ok_or_else(|| wrong("name --home or --chat"))?,
+                }
             }
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWitnesses { witnesses } => {

@@ -4,7 +4,7 @@ use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, Floor, Statement, Subject, ThawScope, Verdict, Waits,
+    Action, Bootstrap, ErasureScope, Floor, Statement, Subject, ThawScope, Verdict, Waits,
 };
 use quorate_authz::orders::Order;
 use quorate_client::exit::Failure;
@@ -171,6 +171,12 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             "keep the shares of chat {chat} for 90 days, even if its members delete messages"
         ),
         Action::EndHold { chat } => format!("end the legal hold of chat {chat}"),
+        Action::CancelErasures { scope: ErasureScope::Home(home) } => {
+            format!("cancel all pending erasures of home {home}, and keep these shares")
+        }
+        Action::CancelErasures { scope: ErasureScope::Chat(chat) } => {
+            format!("cancel the pending erasures in chat {chat}, and keep these shares")
+        }
         Action::Shred { keys } => {
             let keys = keys.iter().map(|k| format!("\n    chat {} key {}", k.chat, k.key));
             format!("destroy these shares for good:{}", keys.collect::<String>())

@@ -35,6 +35,8 @@ pub const MANDATE_RELEASES_MAX: usize = 8;
 /// How long after its date a statement releases keys.
 pub const MANDATE_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long after its date a statement destroys keys, for custodians that were unreachable.
+///
+/// A custodian does not count the time in which it delays the erasure itself.
 pub const ERASURE_LIFE_MS: u64 = 60 * MANDATE_LIFE_MS;
 
 /// What a statement deletes. Both people in a dialogue are admins.
@@ -200,12 +202,12 @@ impl Mandate {
     /// # Errors
     /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
     pub fn decide(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
-        self.decide_erasure(shown)?;
+        self.decide_signer(shown)?;
         require(shown.now_ms < self.deletion.ends_ms(), MandateRefusal::HorizonOver)
     }
 
-    /// Like [`Mandate::decide`], but accepts the statement for [`ERASURE_LIFE_MS`].
-    pub fn decide_erasure(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
+    /// Like [`Mandate::decide`], but accepts a statement of any age.
+    pub fn decide_signer(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
         require(d.deployment == *shown.deployment, MandateRefusal::OtherDeployment)?;
         require(d.home == *shown.home, MandateRefusal::OtherHome)?;
@@ -219,8 +221,7 @@ impl Mandate {
         let signed = signers.is_ok_and(|keys| keys.len() == 1 && keys.contains(&public));
         require(signed, MandateRefusal::Signature)?;
         let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
-        require(d.at_ms <= latest_ms, MandateRefusal::NotYetValid)?;
-        require(shown.now_ms < d.at_ms.saturating_add(ERASURE_LIFE_MS), MandateRefusal::HorizonOver)
+        require(d.at_ms <= latest_ms, MandateRefusal::NotYetValid)
     }
 
     /// Checks that the account may sign this statement, and returns the first epoch it may read.

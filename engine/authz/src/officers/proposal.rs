@@ -154,6 +154,18 @@ pub enum Action {
     EndHold {
         chat: ChatId,
     },
+    /// Keeps the shares whose erasure is pending. A later deletion statement starts it again.
+    CancelErasures {
+        scope: ErasureScope,
+    },
+}
+
+/// The pending erasures that one decision cancels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErasureScope {
+    Home(HomeId),
+    Chat(ChatId),
 }
 
 /// The legal entity and identity key that officers approved under a custodian's name.

@@ -13,9 +13,9 @@ use crate::state::rows::{self, ROSTER};
 use crate::state::view;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, Context, Decision, OfficerRefusal, PROPOSALS_OPEN_MAX, ProposalId,
-    ProposalOutcome, ProposalState, Roster, Statement, Subject, ThawScope, Verdict, decide,
-    propose,
+    Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, PROPOSALS_OPEN_MAX,
+    ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject, ThawScope, Verdict,
+    decide, propose,
 };
 use quorate_authz::orders::{self, OrderScope};
 use quorate_core::types::ChatId;
@@ -62,6 +62,7 @@ fn record_signed(draft: &mut Draft<'_>, envelope: &Envelope) {
                     | Action::SettleChat(_)
                     | Action::Hold { .. }
                     | Action::EndHold { .. }
+                    | Action::CancelErasures { scope: ErasureScope::Chat(_) }
                     | Action::SettleFork { .. }
                     | Action::Thaw { scope: ThawScope::Chat(_) }
             )

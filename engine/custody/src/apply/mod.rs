@@ -275,6 +275,7 @@ impl Run<'_> {
         if let Some(row) = held {
             self.kv.delete(&rows::share_key(key_id))?;
             self.unschedule(key_id, row)?;
+            self.kv.delete(&rows::accepted_erasure_key(key_id))?;
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {

@@ -11,7 +11,7 @@ use crate::state::rows::{
     self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
 };
 use crate::state::view::{self, FREEZES_MAX, Held};
-use crate::state::{epochs, erasure};
+use crate::state::{epochs, erasure, frozen_periods};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;
@@ -47,13 +47,25 @@ impl Run<'_> {
     /// Ends the operators' freeze, and an inherited one unless the old custodians still cause it.
     pub(super) fn thaw(&mut self, scope: &FreezeScope, now_ms: WallMs) -> Result<(), KvError> {
         let [own, inherited] = rows::freeze_keys(scope);
-        self.kv.delete(&own)?;
+        self.end_freeze(&own, scope, now_ms)?;
         if self.kv.get(&inherited)?.is_some()
             && Reports::load(self.kv, &self.custody.custodian, now_ms)?.blocked(scope).is_none()
         {
-            self.kv.delete(&inherited)?;
+            self.end_freeze(&inherited, scope, now_ms)?;
         }
         Ok(())
+    }
+
+    fn end_freeze(
+        &mut self,
+        key: &[u8],
+        scope: &FreezeScope,
+        now_ms: WallMs,
+    ) -> Result<(), KvError> {
+        if let Some(row) = rows::get::<FreezeRow>(self.kv, key)? {
+            frozen_periods::record(self.kv, scope, (row.time_ms, now_ms))?;
+        }
+        self.kv.delete(key)
     }
 
     pub(super) fn inherit_freeze(
@@ -66,7 +78,7 @@ impl Run<'_> {
         (draft.entry.from_policy, draft.entry.reason) = (Some(c.from), Some(names.clone()));
         let [_, key] = rows::freeze_keys(&c.scope);
         if !c.is_frozen {
-            return self.kv.delete(&key).map(|()| Effect::Done);
+            return self.end_freeze(&key, &c.scope, draft.time_ms()).map(|()| Effect::Done);
         }
         if !is_source(self.kv, &c.from, draft.time_ms())? {
             return Ok(draft.refuse("no move from this policy is approved"));

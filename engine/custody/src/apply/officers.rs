@@ -5,8 +5,9 @@ use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseOpenings, Freeze, Operator};
+use crate::state::pending_erasures::{Cancellation, cancellation_key};
 use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
-use crate::state::view;
+use crate::state::{frozen_periods, view};
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{Action, HOLD_MS, MOVE_MS, Roster, ShredKey, ThawScope};
 use quorate_core::policy::Policy;
@@ -57,6 +58,9 @@ impl Run<'_> {
                 "{} chats are frozen already; thaw some or freeze everything",
                 full.len()
             )));
+        }
+        if let Some(replaced) = rows::get::<FreezeRow>(self.kv, &key)? {
+            frozen_periods::record(self.kv, &c.scope, (replaced.time_ms, draft.time_ms()))?;
         }
         let row = FreezeRow {
             entry: draft.entry.index,
@@ -178,6 +182,10 @@ impl Run<'_> {
                 rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
             }
             Action::EndHold { chat } => self.kv.delete(&rows::hold_key(chat))?,
+            Action::CancelErasures { scope } => {
+                let row = Cancellation { entry, time_ms: draft.time_ms() };
+                rows::put(self.kv, &cancellation_key(scope), &row)?
+            }
             Action::Shred { keys } => {
                 let key = |k: &ShredKey| KeyRef { chat: k.chat, key_id: k.key };
                 return Ok(self.shred_keys(draft, &keys.iter().map(key).collect::<Vec<_>>())?);

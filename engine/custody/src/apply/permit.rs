@@ -13,7 +13,9 @@ use crate::state::waiting::{
 use crate::state::witness::lost;
 use crate::state::{rows, view};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::officers::{Action, Proposal, ProposalId, ProposalOutcome, Roster};
+use quorate_authz::officers::{
+    Action, ErasureScope, Proposal, ProposalId, ProposalOutcome, Roster,
+};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 use quorate_log::{Entry, EntryKind, EntryRandomness, HexBytes};
@@ -30,6 +32,13 @@ fn record_subject(draft: &mut Draft<'_>, act: &Action) {
         Action::Hold { chat } | Action::EndHold { chat } => {
             draft.entry.change = Some(act.name().to_owned());
             draft.chat(chat);
+        }
+        Action::CancelErasures { scope } => {
+            draft.entry.change = Some(act.name().to_owned());
+            match scope {
+                ErasureScope::Home(home) => draft.entry.home = Some(home.clone()),
+                ErasureScope::Chat(chat) => _ = draft.chat(chat),
+            }
         }
         Action::ApproveHome { home, .. } | Action::WithdrawHome { home } => {
             entry.home = Some(home.clone())

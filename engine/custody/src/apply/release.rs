@@ -6,6 +6,7 @@
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
 use crate::state::budget::{ACCOUNT_BUDGET, Exhausted, HOME_NODE_BUDGET};
+use crate::state::pending_erasures::pending;
 use crate::state::rows::{self, REQUEST, REQUEST_AGE, RequestRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_authz::deletion::MandateRefusal;
@@ -139,11 +140,16 @@ impl Run<'_> {
         permission: &mut dyn Permission,
     ) -> Result<Vec<Result<Granted, Refusal>>, KvError> {
         let frozen = view::frozen_among(self.kv, call.keys.iter().map(|key| key.chat))?;
+        let any_pending = !rows::scan(self.kv, rows::PENDING, 1)?.is_empty();
         let charged_before = request.charged.len();
         let mut release = |n: u16, key: &KeyRef| -> Result<Granted, Denial> {
             permission.check_chat(self.kv, &key.chat)?;
             let held = view::share(self.kv, &key.key_id)?;
             let mut row = releasable(held, call.home, key, draft.time_ms()).map_err(Denial::Key)?;
+            let is_due = |erasure: rows::PendingRow| erasure.due_ms <= draft.time_ms();
+            if any_pending && pending(self.kv, &key.key_id)?.is_some_and(is_due) {
+                return Err(Denial::Key(Refusal::Tombstoned));
+            }
             if frozen.contains(&key.chat) {
                 return Err(Denial::Key(Refusal::Frozen));
             }

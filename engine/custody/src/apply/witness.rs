@@ -3,6 +3,7 @@
 use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
 use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
+use crate::state::frozen_periods;
 use crate::state::rows::{self, COSIGNED, LOST};
 use crate::state::witness::{
     COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, LostRow, WitnessedRow, cosigned, lost,
@@ -12,6 +13,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{CheckpointRef, LogRoot, WallMs};
 use quorate_log::publish::{Checkpoint, Note, SeenCheckpoint, WitnessRefusal, decide_checkpoint};
 use quorate_log::{EntryRef, Hash, NodeRows, root_at};
+use quorate_protocol::peer::FreezeScope;
 
 fn checkpoint(note: &str) -> Result<Checkpoint, String> {
     let note = Note::parse(note.as_bytes()).map_err(|e| e.to_string())?;
@@ -194,6 +196,7 @@ impl Run<'_> {
             return Ok(Effect::Unchanged);
         };
         row.closed = None;
+        frozen_periods::record(self.kv, &FreezeScope::All, (row.noticed_ms, draft.time_ms()))?;
         // Not the present time: repeating this decision on an old image must not outdate later
         // checkpoints.
         row.reopened_ms = Some(row.noticed_ms);

@@ -3,14 +3,15 @@
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
 use crate::command::{Erase, KeyKind};
-use crate::state::rows::{
-    self, HOLD, PendingRow, ShareRow, Tombstone, TombstoneCause, VersionState, get,
-};
+use crate::state::pending_erasures::{AcceptedErasure, pending};
+use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships};
+use crate::state::{accounts, chains, epochs, frozen_periods, memberships};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateContext, MandateRefusal};
+use quorate_authz::deletion::{
+    Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
+};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, WallMs};
@@ -21,7 +22,7 @@ use quorate_protocol::erasure::{
 use quorate_protocol::peer::FreezeScope;
 use std::collections::BTreeSet;
 
-/// Limit for the holds and delayed erasures that `status` reads.
+/// Limit for the holds that `status` reads.
 const LISTED_MAX: usize = 4096;
 
 /// What to do with one key.
@@ -85,13 +86,16 @@ impl<'a> ErasePlan<'a> {
             {
                 return Ok(EraseStep::Refuse(KeptReason::OtherKey));
             }
-            Held::Share(row) if is_of_epoch(&row) => *row,
+            Held::Share(row) if is_of_epoch(&row) => Some(*row),
             Held::Share(_) => return Ok(EraseStep::Refuse(KeptReason::OtherKey)),
-            Held::Nothing | Held::Tombstone(_) => {
-                return Ok(self
-                    .permit(kv, key)?
-                    .map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid));
-            }
+            Held::Nothing | Held::Tombstone(_) => None,
+        };
+        // The home may be breached, so nothing is stored. An honest home asks again after the thaw.
+        if is_frozen(kv, &c.chat)? {
+            return keep(KeptReason::Frozen);
+        }
+        let Some(row) = row else {
+            return Ok(self.permit(kv, key)?.map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid));
         };
         let delayed_until = pending(kv, &key.key_id)?.map(|pending| pending.due_ms);
         if delayed_until.or(row.expires_ms).is_some_and(|at| at <= self.now_ms) {
@@ -101,6 +105,7 @@ impl<'a> ErasePlan<'a> {
         match self.permit(kv, key)? {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
+            Err(KeptReason::Cancelled) => return keep(KeptReason::Cancelled),
             Err(why) => return Ok(EraseStep::Refuse(why)),
             Ok(ValidCause::Statement { mandate, .. })
                 if is_too_new(kv, key.key_id, &row, mandate.deletion())? =>
@@ -177,18 +182,46 @@ impl<'a> ErasePlan<'a> {
             (None, EraseCause::Expiry) => Ok(ValidCause::Expiry),
         };
         let cause = self.cause.insert(cause).as_ref().map_err(|why| *why);
-        if let Ok(ValidCause::Statement { mandate, from_epoch }) = cause
-            && let Err(why) = mandate.decide_destruction(*from_epoch, &self.command.chat, key.epoch)
-        {
-            return Ok(Err(KeptReason::Statement(why)));
+        if let Ok(ValidCause::Statement { mandate, from_epoch }) = cause {
+            if let Err(why) = mandate.decide_destruction(*from_epoch, &self.command.chat, key.epoch)
+            {
+                return Ok(Err(KeptReason::Statement(why)));
+            }
+            if let Some(why) = outdated(kv, mandate, &key.key_id, self.now_ms)? {
+                return Ok(Err(why));
+            }
         }
         Ok(cause)
     }
 }
 
+/// Returns why a statement is too old for a key: its age, or a cancellation after it was signed.
+///
+/// It does not age during a freeze, or once the erasure of this key was accepted.
+fn outdated(
+    kv: &dyn KvRead,
+    mandate: &Mandate,
+    id: &KeyId,
+    now_ms: WallMs,
+) -> Result<Option<KeptReason>, KvError> {
+    let (d, mut asked_ms) = (mandate.deletion(), now_ms);
+    if let Some(accepted) = AcceptedErasure::load(kv, id)? {
+        match accepted.cancelled_ms(kv)? {
+            None => asked_ms = accepted.since_ms,
+            // The cancelled statement may be dated ahead.
+            Some(at_ms) if d.at_ms <= at_ms || accepted.statement == Some(mandate.id()) => {
+                return Ok(Some(KeptReason::Cancelled));
+            }
+            Some(_) => {}
+        }
+    }
+    let age_ms = frozen_periods::unfrozen_ms(kv, &d.chat, (d.at_ms, asked_ms))?;
+    Ok((age_ms >= ERASURE_LIFE_MS).then_some(KeptReason::Statement(MandateRefusal::HorizonOver)))
+}
+
 /// Checks a statement by the rights that its signer has now, or had at its date.
 ///
-/// Returns it with the first epoch that its signer may read.
+/// Returns it with the first epoch that its signer may read. The caller checks its age.
 pub(crate) fn verify_deletion(
     kv: &dyn KvRead,
     standings: &dyn Standings,
@@ -213,7 +246,7 @@ pub(crate) fn verify_deletion(
     {
         from_epoch = mandate.decide_member(kind, then);
     }
-    let valid = mandate.decide_erasure(&MandateContext { deployment, home, device, now_ms });
+    let valid = mandate.decide_signer(&MandateContext { deployment, home, device, now_ms });
     Ok(valid.and(from_epoch).map(|from_epoch| (mandate, from_epoch)))
 }
 
@@ -232,10 +265,6 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     Ok(row.released || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
 }
 
-pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>, KvError> {
-    get(kv, &rows::pending_key(id))
-}
-
 /// Returns when the legal hold on `chat` ends, if one is in force.
 pub(crate) fn hold(
     kv: &dyn KvRead,
@@ -243,6 +272,10 @@ pub(crate) fn hold(
     now_ms: WallMs,
 ) -> Result<Option<WallMs>, KvError> {
     Ok(get(kv, &rows::hold_key(chat))?.filter(|until_ms| now_ms < *until_ms))
+}
+
+pub(crate) fn is_frozen(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
+    Ok(view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?)
 }
 
 /// Returns why no share of `chat` may be destroyed now.
@@ -254,8 +287,7 @@ pub(crate) fn blocked(
     if let Some(until_ms) = hold(kv, chat, now_ms)? {
         return Ok(Some(KeptReason::Held { until_ms }));
     }
-    let frozen = view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?;
-    Ok(frozen.then_some(KeptReason::Frozen))
+    Ok(is_frozen(kv, chat)?.then_some(KeptReason::Frozen))
 }
 
 /// Returns the legal holds in force, with their ends.
@@ -266,12 +298,6 @@ pub fn holds(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<(ChatId, WallMs)>, K
     }
     out.retain(|(_, until_ms)| now_ms < *until_ms);
     Ok(out)
-}
-
-/// Counts the shares that wait for a successor, up to 4,096.
-pub fn delayed_erasures(kv: &dyn KvRead, now_ms: WallMs) -> Result<usize, KvError> {
-    let waits = |value: &[u8]| Ok(usize::from(now_ms < rows::decode::<PendingRow>(value)?.due_ms));
-    rows::scan(kv, rows::PENDING, LISTED_MAX)?.iter().map(|(_, value)| waits(value)).sum()
 }
 
 /// Returns the log index before which destroyed shares are purged.

@@ -120,6 +120,12 @@ tables! {
     MOVE = 0x80 "approved-move",
     // Old custodian of a move → its latest `FreezeReport`.
     PEER_FREEZES = 0x81 "peer-freezes",
+    // Key id → `AcceptedErasure`.
+    ACCEPTED_ERASURE = 0xa0 "accepted-erasure",
+    // Home or chat → its latest `Cancellation`.
+    CANCELLATION = 0xa1 "cancelled-erasures",
+    // Nothing or chat → its long freezes that have ended.
+    FROZEN_PERIODS = 0xa2 "frozen-periods",
 }
 
 pub const CLOSURES: ClosureTables =
@@ -422,6 +428,7 @@ keys! {
     grant_key(device: &DeviceId, id: &GrantId) = GRANT, device.0, id.0;
     mandate_key(id: &StatementHash) = MANDATE, id.0;
     pending_key(id: &KeyId) = PENDING, id.0;
+    accepted_erasure_key(id: &KeyId) = ACCEPTED_ERASURE, id.0;
     hold_key(chat: &ChatId) = HOLD, chat.0;
     former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
     policy_key(id: &PolicyId) = POLICY, id.0;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, cancelled erasures, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -171,6 +171,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
     match act {
         Action::Thaw { .. }
         | Action::Hold { .. }
+        | Action::CancelErasures { .. }
         | Action::ApprovePolicy { .. }
         | Action::ApproveMove { .. }
         | Action::ApproveHome { .. }

@@ -175,6 +175,12 @@ impl Model {
         self.stones.insert(k);
     }
 
+    fn freeze_stops_abandon(&self, chat: u8, k: u8) -> bool {
+        let is_unused = |s: &Share| s.chat == chat && !s.released && self.now - s.stored <= HOUR;
+        (self.frozen.contains(&None) || self.frozen.contains(&Some(chat)))
+            && self.shares.get(&k).is_some_and(is_unused)
+    }
+
     fn abandon(&mut self, chat: u8, k: u8) -> AbandonOutcome {
         if let Some(s) = self.shares.get(&k)
             && (s.chat != chat || s.released || self.now - s.stored > HOUR)
@@ -312,6 +318,9 @@ fn step(b: &mut Bench, m: &mut Model, op: &Op) -> Result<(), TestCaseError> {
                 .map(|(c, k)| if same { m.release(*c, *k) } else { Err(Refusal::RequestMismatch) })
                 .collect();
             prop_assert_eq!(results(&effect), want);
+        }
+        Op::Abandon(keys) if keys.iter().any(|(c, k)| m.freeze_stops_abandon(*c, *k)) => {
+            prop_assert_eq!(effect, Effect::OverBudget { retry_ms: 5_000 });
         }
         Op::Abandon(keys) => {
             let want = keys.iter().map(|(c, k)| m.abandon(*c, *k)).collect();

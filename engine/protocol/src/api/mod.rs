@@ -5,6 +5,7 @@
 pub mod audit;
 mod client;
 pub mod disclosure;
+pub mod erasures;
 pub mod keys;
 pub mod moves;
 pub mod officers;

@@ -1,7 +1,7 @@
 //! Describes changes of who may do what at a custodian.
 
 use crate::words::{one_line, short, span, time};
-use quorate_authz::officers::{Action, Bootstrap};
+use quorate_authz::officers::{Action, Bootstrap, ErasureScope};
 use quorate_core::policy::Policy;
 use quorate_core::types::{AuditorId, CustodianId, OfficerId, WallMs};
 use quorate_log::Entry;
@@ -12,6 +12,7 @@ use std::fmt::Display;
 pub(super) const CHAT_SETTLED: &str = "chose a branch of a chat's statements";
 pub(super) const FORK_SETTLED: &str = "settled the fork of an account";
 pub(super) const HOLD_BEGUN: &str = "put one chat under a legal hold for 90 days";
+pub(super) const CHAT_ERASURES_CANCELLED: &str = "cancelled the pending erasures of one chat";
 pub(super) const HOLD_ENDED: &str = "ended the legal hold of one chat";
 
 /// A decision of a custodian's officers or operators. It names no user and no chat.
@@ -123,6 +124,10 @@ impl Names {
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Hold { .. } => HOLD_BEGUN.into(),
             Action::EndHold { .. } => HOLD_ENDED.into(),
+            Action::CancelErasures { scope: ErasureScope::Home(home) } => {
+                format!("cancelled the pending erasures of home {home}")
+            }
+            Action::CancelErasures { .. } => CHAT_ERASURES_CANCELLED.into(),
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
             Action::SettleChat(_) => CHAT_SETTLED.into(),
             Action::SettleFork { .. } => FORK_SETTLED.into(),

@@ -62,7 +62,7 @@ impl Replay {
             self.deleted.entry(line.key).or_insert(entry.time_ms);
             if let Some(share) = self.shares.get_mut(&line.key) {
                 let due_ms = entry.time_ms.saturating_add(if at_once { 0 } else { ERASE_DELAY_MS });
-                share.erased = true;
+                (share.erased, share.is_cancelled) = (true, false);
                 if share.due_ms.is_none_or(|known| due_ms < known) {
                     (share.due_ms, share.lacks_successor) = (Some(due_ms), !at_once);
                 }
@@ -71,6 +71,21 @@ impl Replay {
             self.check_destruction(entry, line);
         }
         self.destroy(entry);
+    }
+
+    /// Excuses the shares whose erasure was pending. If a chat is unknown, it may be the one meant.
+    pub(super) fn cancel_erasures(&mut self, entry: &Entry, fields: &DisclosedFields) {
+        let (home, chat) = (entry.home.is_some().then(|| self.home(entry)), fields.chat(0));
+        for (key, share) in
+            self.shares.iter_mut().filter(|(_, s)| s.erased && s.destroyed.is_none())
+        {
+            let is_of_chat = share.chat.zip(chat).is_none_or(|(own, named)| own == named);
+            if home.map_or(is_of_chat, |home| home == share.home) {
+                (share.erased, share.lacks_successor) = (false, false);
+                share.is_cancelled = true;
+                self.deleted.remove(key);
+            }
+        }
     }
 
     fn has_successor(&self, line: &KeyLine) -> bool {
@@ -148,7 +163,7 @@ fn erased_lines(entry: &Entry) -> impl Iterator<Item = &KeyLine> {
 
 /// Reports shares that are still held long after their expiry, or after any log shows their deletion.
 ///
-/// A legal hold excuses a custodian. A freeze does not, because it needs no officers.
+/// A legal hold or a cancellation excuses a custodian. A freeze does not, because it needs no officers.
 pub(crate) fn find_overdue(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findings) {
     let mut deleted: BTreeMap<KeyId, WallMs> = BTreeMap::new();
     for (key, at_ms) in logs.values().flat_map(|(log, _)| &log.deleted) {
@@ -159,7 +174,8 @@ pub(crate) fn find_overdue(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut 
             let since_ms = deleted.get(key).copied().into_iter().chain(share.due_ms).min()?;
             let held_until = log.held_until(share);
             let limit_ms = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS);
-            (share.destroyed.is_none() && limit_ms < now_ms).then_some((since_ms, *key))
+            (share.destroyed.is_none() && !share.is_cancelled && limit_ms < now_ms)
+                .then_some((since_ms, *key))
         };
         let keys: Vec<_> = log.shares.iter().filter_map(overdue).collect();
         if let Some((since_ms, key)) = keys.iter().min() {

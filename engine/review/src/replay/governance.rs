@@ -5,11 +5,13 @@
 //! whom no quorum admitted.
 
 use super::changes::{
-    CHAT_SETTLED, Change, FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names, appointed, decode_policy,
+    CHAT_ERASURES_CANCELLED, CHAT_SETTLED, Change, FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names,
+    appointed, decode_policy,
 };
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
-    Action, Bootstrap, Decision, OFFICERS_MIN, OfficerKey, Statement, Subject, Verdict,
+    Action, Bootstrap, Decision, ErasureScope, OFFICERS_MIN, OfficerKey, Statement, Subject,
+    Verdict,
 };
 use quorate_core::crypto::labels;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId, PolicyId, WallMs};
@@ -123,9 +125,17 @@ impl Governance {
                 self.propose(entry, (p.act.name(), p.reason), Some(p.act), signers)?;
             }
             (EntryKind::OfficerProposal, None) => {
-                let kind = ["thaw", "shred", "settle_fork", "settle_chat", "hold", "end_hold"]
-                    .into_iter()
-                    .find(|kind| has_act(entry, kind));
+                let kind = [
+                    "thaw",
+                    "shred",
+                    "settle_fork",
+                    "settle_chat",
+                    "hold",
+                    "end_hold",
+                    "cancel_erasures",
+                ]
+                .into_iter()
+                .find(|kind| has_act(entry, kind));
                 let kind = kind.ok_or("the entry lacks the signed proposal")?;
                 self.propose(
                     entry,
@@ -255,6 +265,7 @@ impl Governance {
             None if kind == "settle_fork" => (FORK_SETTLED.into(), None),
             None if kind == "hold" => (HOLD_BEGUN.into(), None),
             None if kind == "end_hold" => (HOLD_ENDED.into(), None),
+            None if kind == "cancel_erasures" => (CHAT_ERASURES_CANCELLED.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
@@ -263,11 +274,14 @@ impl Governance {
             ) => decode_policy(canonical).map(|p| p.id()),
             _ => None,
         };
+        let cancelled_home = match &action {
+            Some(Action::CancelErasures { scope: ErasureScope::Home(home) }) => Some(home),
+            _ => None,
+        };
+        let excuses = |change: &str| matches!(change, "hold" | "end_hold" | "cancel_erasures");
         let as_signed = (entry.policy, entry.scope) == (policy, scope)
-            && entry
-                .change
-                .as_ref()
-                .is_none_or(|change| *change == kind || !change.ends_with("hold"))
+            && entry.change.as_deref().is_none_or(|change| change == kind || !excuses(change))
+            && (kind != "cancel_erasures" || entry.home.as_ref() == cancelled_home)
             && (kind == "shred" || entry.keys.is_empty())
             && (kind == "settle_fork" || entry.devices.is_empty());
         let mut by: Vec<String> = approvals.iter().map(|id| self.names.officer(id)).collect();
@@ -332,6 +346,7 @@ impl Governance {
             | Action::SettleChat(_)
             | Action::Hold { .. }
             | Action::EndHold { .. }
+            | Action::CancelErasures { .. }
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveHome { .. }

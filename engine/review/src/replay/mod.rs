@@ -45,6 +45,8 @@ pub(crate) struct Share {
     /// Whether a deletion covers it.
     erased: bool,
     lacks_successor: bool,
+    /// Whether officers cancelled its erasure, and no later one was accepted.
+    is_cancelled: bool,
     /// The oldest and the newest generation held.
     pub(crate) generations: (u64, u64),
     /// When a move last concerned it.
@@ -360,6 +362,7 @@ impl Replay {
                 due_ms: line.due_ms,
                 erased: false,
                 lacks_successor: false,
+                is_cancelled: false,
                 generations: (generation, generation),
                 moved_ms: None,
             };
@@ -458,6 +461,9 @@ impl Replay {
             let end_ms = entry.time_ms.saturating_add(if change == "hold" { HOLD_MS } else { 0 });
             self.holds.extend(fields.chat(0).map(|chat| (chat, end_ms)));
             self.tally.holds += u64::from(change == "hold" && self.period.has(entry.time_ms));
+        }
+        if entry.change.as_deref() == Some("cancel_erasures") {
+            self.cancel_erasures(entry, fields);
         }
         if entry.scope.is_some() {
             self.freeze(entry, fields, false);

@@ -149,6 +149,28 @@ fn only_a_legal_hold_excuses_an_overdue_deletion() {
 }
 
 #[test]
+fn a_cancellation_excuses_only_the_erasures_that_were_pending() {
+    assert_found(
+        &[],
+        &[|l| {
+            erase(l, "own", Scheduled, None);
+            hold(l, "cancel_erasures");
+        }],
+    );
+    assert_found(
+        &["deletion_overdue"],
+        &[
+            |l| hold(l, "cancel_erasures"),
+            |l| {
+                erase(l, "own", Scheduled, None);
+                hold(l, "cancel_erasures");
+                erase(l, "own", Scheduled, None);
+            },
+        ],
+    );
+}
+
+#[test]
 fn the_report_counts_a_deletion_once() {
     let w = world(|l| hold(l, "hold"));
     let figures = report(&w.audit(), &w.parties).figures;

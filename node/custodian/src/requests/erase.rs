@@ -6,8 +6,10 @@ use crate::custodian::Custodian;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
+use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{Command, Effect, KeepDeletions, answer_erase, prepare_erase, purged_before};
+use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use quorate_protocol::peer::CustodianReply;
 use std::collections::BTreeSet;
@@ -109,6 +111,11 @@ impl Custodian {
         Ok(dropped.min(self.view(|kv| purged_before(kv, &in_vaults))?))
     }
 
+    /// Returns a page of the erasures that are pending or were cancelled.
+    pub fn pending_erasures(&self, after: Option<KeyId>) -> Result<ErasuresView, KvError> {
+        self.view(|kv| quorate_custody::pending_erasures(kv, after, self.now()))
+    }
+
     pub(crate) fn erasure_warnings(&self) -> Result<Vec<String>, KvError> {
         let now_ms = self.now();
         let mut out = Vec::new();
@@ -119,7 +126,7 @@ impl Custodian {
         let delayed = self.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
         if delayed > 0 {
             out.push(format!(
-                "{delayed} shares will be destroyed within a day, although no share of a new key has arrived; ask the home's operator why, and freeze to keep them"
+                "{delayed} shares will be destroyed within a day, although no share of a new key has arrived; ask the home's operator why, or freeze, and have the officers cancel them (`quorate custodian erasures`)"
             ));
         }
         Ok(out)

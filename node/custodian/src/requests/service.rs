@@ -497,7 +497,7 @@ impl Custodian {
         match self.submit(command).await?.into_value().effect {
             Effect::Abandoned(outcomes) => Ok(CustodianReply::Abandon(outcomes)),
             Effect::OverBudget { retry_ms } => Ok(CustodianReply::Busy {
-                reason: "the abandon budget is exhausted".into(),
+                reason: "a chat is frozen, or the abandon budget is exhausted".into(),
                 retry_ms,
             }),
             other => Err(unexpected(other)),

@@ -5,16 +5,17 @@ use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
-use quorate_core::types::{ChatId, CustodianId, EpochNo};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
+use quorate_home::deletion::later_statements::later_statements;
 use quorate_home::deletion::read::{answer, deletion, erasure, rekey, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
 use quorate_net::workers::Workers;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest, KeptReason};
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay before a key that the custodian has kept is sent again.
 const KEPT_MS: u64 = 1_000;
@@ -25,6 +26,28 @@ const ERASE_MS_MAX: u64 = 5_000;
 const IN_FLIGHT_MAX: usize = 64;
 
 type Answers = Vec<(RetiredKeyId, EraseOutcome)>;
+/// For each key, the answer with the most progress among those to different statements.
+type BestAnswers = BTreeMap<KeyId, (RetiredKeyId, EraseOutcome)>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Refused,
+    Cancelled,
+    /// Another statement would get the same answer.
+    Settled,
+}
+
+fn progress(outcome: &EraseOutcome) -> Progress {
+    match outcome {
+        EraseOutcome::Kept(KeptReason::Statement(_) | KeptReason::NoCause) => Progress::Refused,
+        EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
+        _ => Progress::Settled,
+    }
+}
+
+fn is_settled(best: &BestAnswers, key: &EraseKey) -> bool {
+    best.get(&key.key_id).is_some_and(|(_, outcome)| progress(outcome) == Progress::Settled)
+}
 
 struct Eraser<'a> {
     cx: &'a Context,
@@ -76,7 +99,14 @@ impl Queue for RetiredKeys {
 
     async fn send(&mut self, to: &Recipient, ids: Vec<RetiredKeyId>) -> Result<Sent> {
         let eraser = Eraser { cx: &to.cx, shard: &to.shard, custodian: to.custodian.clone() };
-        let error = eraser.erase(&ids).await.err();
+        // A first refusal is normal at a custodian that lacks the chat's newest statements.
+        let is_repeated = self.stage == Some(EraseQueue::Kept);
+        let error = match eraser.erase(&ids).await {
+            Ok(refusal) => refusal.filter(|_| is_repeated).map(|why| {
+                not_done(format!("cannot destroy a deleted key: {} {why}", to.custodian))
+            }),
+            Err(e) => Some(e),
+        };
         let may_stay = matches!(self.stage, Some(EraseQueue::Kept | EraseQueue::Unpurged));
         Ok(Sent { left: if may_stay || error.is_some() { ids.len() } else { 0 }, error })
     }
@@ -105,7 +135,9 @@ pub async fn too_early(
 
 impl Eraser<'_> {
     /// Sends one request for each chat and cause, and records the answers that are new.
-    async fn erase(&self, ids: &[RetiredKeyId]) -> Result<()> {
+    ///
+    /// Returns one of the refusals, if there are any.
+    async fn erase(&self, ids: &[RetiredKeyId]) -> Result<Option<KeptReason>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for id in ids {
             if let Some((key, causes)) = self.shard.view(|kv| erasure(kv, id))? {
@@ -120,8 +152,11 @@ impl Eraser<'_> {
         let replies: Vec<_> =
             futures::stream::iter(asks).buffer_unordered(IN_FLIGHT_MAX).collect().await;
         quorate_net::failpoint!("home::after_erase");
-        let mut answers = Answers::new();
+        let (mut answers, mut refusal) = (Answers::new(), None);
         for (id, outcome) in replies.iter().flatten().flatten() {
+            if let EraseOutcome::Kept(why) = outcome {
+                refusal = refusal.or(why.is_refusal().then_some(*why));
+            }
             if self.shard.view(|kv| answer(kv, &id.key_id, &self.custodian))?.as_ref()
                 != Some(outcome)
             {
@@ -133,20 +168,23 @@ impl Eraser<'_> {
             let step = DeletionStep::Erased { custodian: self.custodian.clone(), answers };
             self.shard.propose(Command::Deletion(step)).await?;
         }
-        replies.into_iter().try_for_each(|reply| reply.map(drop))
+        replies.into_iter().try_for_each(|reply| reply.map(drop)).map(|()| refusal)
     }
 
     fn count(&self, outcome: &EraseOutcome) {
         let outcome = match outcome {
             EraseOutcome::Destroyed(attested) if attested.purged => "purged",
             EraseOutcome::Destroyed(_) => "destroyed",
+            EraseOutcome::Kept(why) if why.is_refusal() => "refused",
             EraseOutcome::Kept(_) => "kept",
         };
         let labels = [("custodian", self.custodian.to_string()), ("outcome", outcome.into())];
         metrics::counter!("quorate_home_erasures_total", &labels).increment(1);
     }
 
-    /// Presents one statement after the other, until the custodian accepts one. Expired keys have none.
+    /// Presents one statement after the other, until the custodian accepts one for each key.
+    ///
+    /// Expired keys need none.
     async fn ask(
         &self,
         chat: ChatId,
@@ -154,21 +192,50 @@ impl Eraser<'_> {
         keys: Vec<(RetiredKeyId, EraseKey)>,
     ) -> Result<Answers> {
         let Some(causes) = causes else { return self.send(chat, EraseCause::Expiry, &keys).await };
-        let is_refusal =
-            |(_, outcome): &(_, _)| matches!(outcome, EraseOutcome::Kept(KeptReason::Statement(_)));
-        let mut answers = None;
+        let mut best = BestAnswers::new();
         for id in &causes {
-            let Some(row) = self.shard.view(|kv| deletion(kv, &chat, id))? else { continue };
-            let reply = self.send(chat, EraseCause::Statement(row.statement), &keys).await?;
-            if !answers.insert(reply).iter().any(is_refusal) {
-                break;
+            if let Some(row) = self.shard.view(|kv| deletion(kv, &chat, id))? {
+                self.present(chat, EraseCause::Statement(row.statement), &keys, &mut best).await?;
             }
         }
-        match answers {
-            Some(answers) => Ok(answers),
+        if best.is_empty() {
             // After its statement is gone, a destroyed key is attested under any cause.
-            None => self.send(chat, EraseCause::AccountsClosed, &keys).await,
+            self.present(chat, EraseCause::AccountsClosed, &keys, &mut best).await?;
         }
+        let left = keys.iter().filter(|(_, key)| !is_settled(&best, key));
+        let epochs = BTreeSet::from_iter(left.map(|(id, _)| id.epoch));
+        if !epochs.is_empty() {
+            for mandate in self.shard.view(|kv| later_statements(kv, &chat, &epochs))? {
+                if causes.iter().all(|tried| tried.hash != mandate.id()) {
+                    let named = keys.iter().filter(|(id, _)| mandate.deletion().covers(id.epoch));
+                    let named = Vec::from_iter(named.copied());
+                    let cause = EraseCause::Statement(mandate.envelope().clone());
+                    self.present(chat, cause, &named, &mut best).await?;
+                }
+            }
+        }
+        Ok(best.into_values().collect())
+    }
+
+    /// Sends `cause` for the keys whose answer it may improve.
+    async fn present(
+        &self,
+        chat: ChatId,
+        cause: EraseCause,
+        keys: &[(RetiredKeyId, EraseKey)],
+        best: &mut BestAnswers,
+    ) -> Result<()> {
+        let mut left = keys.to_vec();
+        left.retain(|(_, key)| !is_settled(best, key));
+        if left.is_empty() {
+            return Ok(());
+        }
+        for (id, outcome) in self.send(chat, cause, &left).await? {
+            if best.get(&id.key_id).is_none_or(|(_, known)| progress(known) < progress(&outcome)) {
+                best.insert(id.key_id, (id, outcome));
+            }
+        }
+        Ok(())
     }
 
     async fn send(

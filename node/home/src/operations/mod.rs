@@ -37,7 +37,7 @@ use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen, Se
 use quorate_protocol::api::{
     AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeletion,
     GetDeletionProof, GetDeployment, GetMessage, GetStatus, ListChats, ListDeletions, ListInvites,
-    ListMembers, ListMessages, PlanDeletion, ResealProfile, SubmitAccountStatement,
+    ListMembers, ListMessages, PlanDeletion, ResealProfile, RetryDeletion, SubmitAccountStatement,
     SubmitChatStatement, SubmitDeletion,
 };
 use quorate_protocol::releases::ListKeyReleases;
@@ -89,7 +89,7 @@ operations! {
     leader:
         AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
-        PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, DrillChat,
+        PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
         SetChatTimer, GetChatTimer, MarkSeen, ListRemovedTexts,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).

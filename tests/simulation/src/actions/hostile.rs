@@ -23,6 +23,7 @@ use quorate_protocol::erasure::{EraseCause, EraseKey, EraseRequest};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, KeyRef, PROTOCOL_VERSION, Reason, ReleaseRequest, ShareResult,
 };
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -298,43 +299,76 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
         }
     };
     w.turn_hostile(HOME)?;
-    let (signer, id) = (load(&keystore), w.chat_id(chat).parse().unwrap());
+    request_erasure(w, chat, &keystore, DeletionScope::Chat, at_ms)?;
+    if device.is_some() && w.custodians().into_iter().any(|name| !is_frozen(w, name, chat)) {
+        lose_keys(w, chat);
+    }
+    Some(())
+}
+
+/// The home has erasures scheduled with a valid statement, and all officers cancel them.
+pub fn cancel_erasures(w: &mut World) -> Option<()> {
+    let chat = pick_honest_chat(w)?;
+    repair(w);
+    w.turn_hostile(HOME)?;
+    let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
+    request_erasure(w, chat, &keystore, DeletionScope::Anyone, now_ms())?;
+    w.model.chats[chat].incidents.insert("officers cancelled its erasures");
+    let (id, custodians) = (w.chat_id(chat), w.custodians());
+    let cancel_at = |custodian| {
+        let reply = w.insist(|w| w.decide(custodian, format!("cancel-erasures --chat {id}")));
+        w.tell_result(format!("the officers of {custodian} cancel erasures in chat {chat}"), &reply)
+    };
+    let result = custodians.into_iter().try_for_each(cancel_at);
+    if result.is_none() {
+        lose_keys(w, chat);
+    }
+    result
+}
+
+/// Signs a deletion in `chat`, and asks all custodians to erase its keys without successors.
+fn request_erasure(
+    w: &mut World,
+    chat: ChatNo,
+    keystore: &str,
+    what: DeletionScope,
+    at_ms: u64,
+) -> Option<()> {
+    let (signer, id) = (load(keystore), w.chat_id(chat).parse().unwrap());
     let (home, deployment) = (HOME.parse().unwrap(), signer.deployment);
+    let keys = keys_of(w, id)?;
+    let epochs = BTreeSet::from_iter(keys.iter().map(|(epoch, _)| *epoch));
+    let (messages, epochs) = match what {
+        DeletionScope::Chat => (Vec::new(), Vec::new()),
+        _ => (vec![1], Vec::from_iter(epochs)),
+    };
     let deletion = Deletion {
         deployment,
         home,
         chat: id,
         account: signer.account,
         device: signer.device().unwrap(),
-        what: DeletionScope::Chat,
-        messages: Vec::new(),
+        what,
+        messages,
         range: None,
         objects: Vec::new(),
-        epochs: Vec::new(),
+        epochs,
         at_ms,
         nonce: Nonce(rand::random()),
     };
     let cause = EraseCause::Statement(deletion.sign(&signer.key().unwrap()).unwrap());
-    let keys = keys_of(w, id)?.into_iter().map(|(epoch, key_id)| EraseKey {
-        epoch,
-        key_id,
-        successor: None,
-    });
+    let keys = keys.into_iter().map(|(epoch, key_id)| EraseKey { epoch, key_id, successor: None });
     let request =
         EraseRequest { home: deletion.home, deployment, chat: id, cause, keys: keys.collect() };
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
     ask_as_home(w, &CustodianRequest::Erase(request));
-    if device.is_none() {
-        return Some(());
-    }
-    w.model.incidents.insert("the home presented a backdated deletion");
-    w.model.expected_findings.extend(["deletion_overdue", "margin_lost", "key_lost"]);
-    if w.custodians().into_iter().all(|custodian| is_frozen(w, custodian, chat)) {
-        w.model.chats[chat].incidents.insert("frozen custodians were asked to erase it");
-    } else {
-        forfeit(w, chat);
-    }
     Some(())
+}
+
+fn lose_keys(w: &mut World, chat: ChatNo) {
+    w.model.incidents.insert("the home misused a deletion statement");
+    w.model.expected_findings.extend(["deletion_overdue", "margin_lost", "key_lost"]);
+    forfeit(w, chat);
 }
 
 fn forfeit(w: &mut World, chat: ChatNo) {

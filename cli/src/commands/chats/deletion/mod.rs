@@ -13,7 +13,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
-    Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof,
+    Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
 };
 use quorate_protocol::operation::RequestBody;
 use serde_json::json;
@@ -86,6 +86,18 @@ pub enum DeletionCommand {
         #[command(flatten)]
         until: WaitArgs,
     },
+    /// Sign a deletion again, after a custodian has cancelled or refused it
+    Retry {
+        /// The chat
+        chat: ChatId,
+        /// The deletion
+        id: StatementHash,
+        /// Sign it; without this flag, only show what it deletes
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        until: WaitArgs,
+    },
     /// Verify a saved proof offline, with the descriptors of the deployment or of --trust
     Verify {
         /// The file that `deletion show --proof` wrote
@@ -112,8 +124,36 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             show(&proof.deletion, &returned.into_iter().collect(), context)?;
             tracker.require_level(&proof.deletion)
         }
+        DeletionCommand::Retry { chat, id, yes, until } => {
+            let client = context.client()?;
+            let tracker = Tracker::new(&client, chat, until, context)?;
+            let original = original_statement(&client, chat, id).await?;
+            if !yes {
+                let subject = text::subject(&Deletion::new(&original, 0).target);
+                let (at, device) = (time(original.deletion().at_ms), original.deletion().device);
+                let what = format!("this deletes {subject}, as device {device} asked at {at}");
+                return Err(Failure::usage(
+                    what,
+                    "if you want that, repeat the command with --yes",
+                ));
+            }
+            client.retry_deletion(&original).await?;
+            tracker.follow(id).await
+        }
         DeletionCommand::Verify { file, level } => verify(&file, level, context),
     }
+}
+
+/// Gets a deletion's statement. Its id is its hash, so the home cannot substitute another.
+async fn original_statement(
+    client: &Client,
+    chat: ChatId,
+    id: StatementHash,
+) -> Result<Mandate, Failure> {
+    let proof = client.call(&GetDeletionProof { chat, deletion: id }).await?;
+    let mandate = Mandate::read(&(&proof.statement).into()).ok();
+    let mandate = mandate.filter(|m| (m.id(), m.deletion().chat) == (id, chat));
+    mandate.ok_or_else(|| Failure::bad_answer("the home sent the statement of another deletion"))
 }
 
 fn show(
@@ -185,8 +225,11 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
         deletion.level,
         text::waits(deletion)
     );
+    let needs_retry = |s: &ShareStatus| matches!(s, ShareStatus::Cancelled | ShareStatus::Refused);
     let next = if deletion.kept_by_others {
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
+    } else if deletion.keys.iter().flat_map(|key| key.shares.values()).any(needs_retry) {
+        format!("sign it again with `quorate deletion retry {chat} {}`", deletion.id)
     } else {
         format!(
             "the deletion continues; follow it with `quorate deletion show {chat} {} --wait {level}`",

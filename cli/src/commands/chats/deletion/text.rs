@@ -22,7 +22,7 @@ fn ids(noun: &str, ids: &[impl Display]) -> Option<String> {
     }
 }
 
-fn subject(target: &DeletionTarget) -> String {
+pub(super) fn subject(target: &DeletionTarget) -> String {
     let range = target.range.map(|(first, last)| format!("messages {first}-{last}"));
     let named = [ids("message", &target.messages), range, ids("object", &target.objects)];
     let named = join(named.into_iter().flatten());

@@ -1,14 +1,15 @@
-//! Destroys shares after a deletion: at once, after a delay, or when a hold or freeze ends.
+//! Destroys shares after a deletion: at once, after a delay, or when a hold ends.
 
 use crate::apply::{Draft, Run};
 use crate::command::Erase;
 use crate::command::reply::Effect;
 use crate::state::budget::ERASE_REFUSAL_BUDGET;
-use crate::state::erasure::{ErasePlan, EraseStep, blocked, pending};
+use crate::state::erasure::{ErasePlan, EraseStep, blocked};
+use crate::state::pending_erasures::{AcceptedErasure, is_cancelled};
 use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{KeyId, WallMs};
+use quorate_core::types::{KeyId, StatementHash, WallMs};
 use quorate_log::{DisclosedKind, HexBytes, KeyOutcome};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
 
@@ -97,7 +98,7 @@ impl Run<'_> {
 
     /// Destroys a share and records it. The caller has checked the cause.
     ///
-    /// During a hold or freeze, the share expires instead: it is kept, but never released again.
+    /// During a hold, the share is kept, but no longer released.
     fn erase_share(
         &mut self,
         draft: &mut Draft<'_>,
@@ -106,9 +107,7 @@ impl Run<'_> {
     ) -> Result<(), KvError> {
         let now_ms = draft.time_ms();
         if blocked(self.kv, &row.chat, now_ms)?.is_some() {
-            self.schedule_erasure(draft, id, &row, now_ms)?;
-            let expired = ShareRow { expires_ms: Some(now_ms), ..row };
-            return rows::put(self.kv, &rows::share_key(&id), &expired);
+            return self.schedule_erasure(draft, id, &row, now_ms);
         }
         draft.key(&row.chat, id, KeyOutcome::Destroyed, None);
         self.destroy(draft, &id, Some(&row), TombstoneCause::Erased)
@@ -123,11 +122,40 @@ impl Run<'_> {
     ) -> Result<(), KvError> {
         draft.key(&row.chat, id, KeyOutcome::Scheduled, None);
         draft.last_key().due_ms = Some(due_ms);
+        self.accept_erasure(draft, &id, row)?;
         self.schedule(
             &id,
             row,
             PendingRow { cause: TombstoneCause::Erased, due_ms, sweep_ms: due_ms },
         )
+    }
+
+    /// Lists an erasure for the officers. The first request counts, unless they cancelled it.
+    fn accept_erasure(
+        &mut self,
+        draft: &Draft<'_>,
+        id: &KeyId,
+        row: &ShareRow,
+    ) -> Result<(), KvError> {
+        if AcceptedErasure::load(self.kv, id)?.is_some() && !is_cancelled(self.kv, id)? {
+            return Ok(());
+        }
+        self.keep_until_expiry(id, row)?;
+        let accepted = AcceptedErasure {
+            home: row.home.clone(),
+            chat: row.chat,
+            epoch: row.epoch,
+            entry: draft.entry.index,
+            since_ms: draft.time_ms(),
+            statement: draft.entry.authority.map(|hash| StatementHash(hash.0)),
+        };
+        rows::put(self.kv, &rows::accepted_erasure_key(id), &accepted)
+    }
+
+    /// Drops a scheduled erasure, and leaves the share's own expiry in force.
+    pub(super) fn keep_until_expiry(&mut self, id: &KeyId, row: &ShareRow) -> Result<(), KvError> {
+        self.unschedule(id, row)?;
+        row.expires_ms.map_or(Ok(()), |at_ms| self.kv.put(&rows::expiry_key(at_ms, id), &[]))
     }
 
     /// Moves the share's one row in the expiry index.
@@ -147,7 +175,8 @@ impl Run<'_> {
         id: &KeyId,
         row: &ShareRow,
     ) -> Result<(), KvError> {
-        let Some(at_ms) = pending(self.kv, id)?.map(|p| p.sweep_ms).or(row.expires_ms) else {
+        let scheduled: Option<PendingRow> = rows::get(self.kv, &rows::pending_key(id))?;
+        let Some(at_ms) = scheduled.map(|p| p.sweep_ms).or(row.expires_ms) else {
             return Ok(());
         };
         self.kv.delete(&rows::pending_key(id))?;

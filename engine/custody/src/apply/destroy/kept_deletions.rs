@@ -10,7 +10,7 @@ use crate::state::budget::KEPT_DELETION_BUDGET;
 use crate::state::erasure::verify_deletion;
 use crate::state::kept_deletions::{kept_deletion_key, kept_deletions_are_due};
 use crate::state::rows::{self, KEPT_DELETION, KEPT_DELETION_AGE};
-use quorate_authz::deletion::ERASURE_LIFE_MS;
+use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 use quorate_protocol::backup::DeletionCursor;
@@ -34,8 +34,10 @@ impl Run<'_> {
         for statement in &c.statements {
             let verified =
                 verify_deletion(self.kv, standings, (deployment, &c.home, now_ms), statement)?;
-            kept.push(verified.is_ok());
-            if let Ok((mandate, _)) = verified {
+            let is_recent = |m: &Mandate| now_ms < m.deletion().at_ms + ERASURE_LIFE_MS;
+            let valid = verified.ok().filter(|(mandate, _)| is_recent(mandate));
+            kept.push(valid.is_some());
+            if let Some((mandate, _)) = valid {
                 let at = DeletionCursor::of(&mandate);
                 let key = kept_deletion_key(&c.home, &mandate.deletion().chat, at);
                 index_by_time(self.kv, KEPT_DELETION_AGE, at.at_ms + ERASURE_LIFE_MS, &key)?;

@@ -8,7 +8,8 @@ use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};
 use crate::command::{Abandon, ExpireShares};
 use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
-use crate::state::erasure::{blocked, hold, pending};
+use crate::state::erasure::{blocked, hold, is_frozen};
+use crate::state::pending_erasures::pending;
 use crate::state::rows::{self, EXPIRY, PendingRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_core::types::KeyId;
@@ -21,6 +22,8 @@ use std::collections::BTreeSet;
 pub const ABANDON_MS_MAX: u64 = 60 * 60 * 1000;
 /// How often the sweep returns to a share that a hold or freeze keeps.
 const SWEEP_AGAIN_MS: u64 = 60 * 60 * 1000;
+/// When a home repeats a request to abandon that a freeze has stopped.
+const FROZEN_RETRY_MS: u64 = 5_000;
 const EXPIRED_PER_SWEEP_MAX: usize = 256;
 
 impl Run<'_> {
@@ -39,6 +42,17 @@ impl Run<'_> {
         if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             draft.refuse_keys(&c.keys, KeyOutcome::HomeNotApproved);
             return Ok(Effect::Abandoned(vec![AbandonOutcome::Refused; c.keys.len()]));
+        }
+        // Otherwise a breached home could destroy the keys of the last hour despite the freeze.
+        for key in &c.keys {
+            if let Held::Share(row) = view::share(self.kv, &key.key_id)?
+                && may_abandon(&row, c, key, draft.time_ms())
+                && is_frozen(self.kv, &row.chat)?
+            {
+                draft.refuse("a chat is frozen");
+                draft.refuse_keys(&c.keys, KeyOutcome::Frozen);
+                return Ok(Effect::OverBudget { retry_ms: FROZEN_RETRY_MS });
+            }
         }
         if let Some(refused) = self.spend(draft, ABANDON_BUDGET, self.destruction_cost(&c.keys)?)? {
             draft.refuse_keys(&c.keys, KeyOutcome::Refused);
@@ -120,7 +134,15 @@ impl Run<'_> {
                 return Err(KvError(format!("an expiry row names key {id}, which is not held")));
             };
             let now_ms = draft.time_ms();
-            let cause = pending(self.kv, &id)?.map_or(TombstoneCause::Expired, |p| p.cause);
+            let cause = match pending(self.kv, &id)? {
+                Some(scheduled) => scheduled.cause,
+                None if row.expires_ms.is_some_and(|at| at <= now_ms) => TombstoneCause::Expired,
+                // Officers have cancelled the erasure.
+                None => {
+                    self.keep_until_expiry(&id, &row)?;
+                    continue;
+                }
+            };
             if blocked(self.kv, &row.chat, now_ms)?.is_some() {
                 // Rounded, so that one sweep handles all of them.
                 let sweep_ms = (now_ms + 1).next_multiple_of(SWEEP_AGAIN_MS);

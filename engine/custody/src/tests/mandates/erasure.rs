@@ -15,19 +15,19 @@ use quorate_authz::officers::HOLD_MS;
 use quorate_authz::orders::OrderScope;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
 
-const DELAYED: Option<KeptReason> = Some(KeptReason::Delayed { until_ms: T0 + DAY });
+pub(super) const DELAYED: Option<KeptReason> = Some(KeptReason::Delayed { until_ms: T0 + DAY });
 
-fn erase(d: &Deletion, old: u8, successor: Option<u8>) -> Erase {
+pub(super) fn erase(d: &Deletion, old: u8, successor: Option<u8>) -> Erase {
     let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor: successor.map(key) }];
     Erase { home: home("ae"), ca: CA, chat: d.chat, cause: EraseCause::Statement(sign(d)), keys }
 }
 
-fn is_held(b: &Bench, id: KeyId) -> bool {
+pub(super) fn is_held(b: &Bench, id: KeyId) -> bool {
     matches!(share(&b.kv, &id).unwrap(), Held::Share(_))
 }
 
 /// Returns why the last key was kept, and checks that answer against the state.
-fn kept(b: &mut Bench, c: Erase) -> Option<KeptReason> {
+pub(super) fn kept(b: &mut Bench, c: Erase) -> Option<KeptReason> {
     let id = c.keys.last().unwrap().key_id;
     let Effect::SharesErased(mut outcomes) = b.effect(Command::Erase(c)) else { panic!() };
     let kept = match outcomes.pop().unwrap() {
@@ -39,7 +39,7 @@ fn kept(b: &mut Bench, c: Erase) -> Option<KeptReason> {
 }
 
 /// Sweeps as the leader would at `now_ms`, and returns whether key 1 is still held.
-fn survives(b: &mut Bench, now_ms: u64) -> bool {
+pub(super) fn survives(b: &mut Bench, now_ms: u64) -> bool {
     b.clock = now_ms;
     if due(&b.kv, now_ms).unwrap() {
         b.effect(expire(now_ms));
@@ -90,20 +90,6 @@ fn a_new_key_cannot_extend_an_expiry() {
     assert_eq!(kept(&mut b, by_expiry.clone()), Some(KeptReason::NoCause));
     b.clock += 9;
     assert_eq!(kept(&mut b, by_expiry), None);
-}
-
-#[test]
-fn a_freeze_keeps_an_erased_share_and_a_thaw_does_not_release_it() {
-    for scope in [FreezeScope::All, FreezeScope::Chat(chat(1))] {
-        let mut b = stored();
-        b.effect(freeze(scope));
-        assert_eq!(kept(&mut b, erase(&good(), 1, Some(2))), Some(KeptReason::Frozen));
-        assert!(survives(&mut b, T0 + 70 * DAY));
-        b.effect(thaw(scope));
-        let released = b.effect(release(1, vec![key_ref(1, 1), key_ref(1, 2)]));
-        assert_eq!(results(&released), [Err(Refusal::Tombstoned), Ok(2)]);
-        assert!(!survives(&mut b, T0 + 70 * DAY + HOUR));
-    }
 }
 
 #[test]

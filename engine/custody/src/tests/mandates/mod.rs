@@ -1,5 +1,6 @@
 //! Every reason to refuse a deletion's mandate, and the limits of a valid one.
 
+mod brakes;
 mod erasure;
 
 use super::*;

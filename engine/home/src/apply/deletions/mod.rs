@@ -4,6 +4,7 @@ pub(super) mod admin_list;
 pub(super) mod erasure;
 pub(super) mod rekey;
 pub(super) mod remove;
+mod retry;
 
 pub(super) use remove::end_chat;
 
@@ -43,6 +44,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
         DeletionStep::Replicated { index } => erasure::replicated(cx, index),
         DeletionStep::Erased { custodian, answers } => erasure::erased(cx, &custodian, &answers),
         DeletionStep::DropGarbage => remove::drop_garbage(cx).map(|()| Reply::Done),
+        DeletionStep::Retry(hash, c) => retry::retry(cx, hash, &c),
     }
 }
 
@@ -100,6 +102,21 @@ fn edit_and_delete(
     })
 }
 
+/// Checks that the caller's device signed the statement, for this home and recently.
+fn check_signer(
+    cx: &Context<'_>,
+    c: &RecordDeletion,
+    mandate: &Mandate,
+) -> Result<(), MandateRefusal> {
+    let d = mandate.deletion();
+    let device = match d.account == c.account && d.device == device_id(&c.device) {
+        true => DeviceStanding::Live { public: c.device.0 },
+        false => DeviceStanding::Unknown,
+    };
+    let (deployment, home) = (&c.deployment, &c.home);
+    mandate.decide(&MandateContext { deployment, home, device, now_ms: cx.now })
+}
+
 /// Checks a statement's signature, its signer's rights, and its list of epochs.
 pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Checked, Reply>> {
     let mandate = match Mandate::read(&c.statement) {
@@ -114,15 +131,11 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
             "the statement is dated before the home's restore; check your clock, and sign it again";
         return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code(), why, None)));
     }
-    let device = match d.account == c.account && d.device == device_id(&c.device) {
-        true => DeviceStanding::Live { public: c.device.0 },
-        false => DeviceStanding::Unknown,
-    };
-    let shown = MandateContext { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now };
     let member = read::member(cx.kv, &d.chat, &d.account)?.map_or(MemberStanding::NotMember, |m| {
         MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
     });
-    match mandate.decide(&shown).and_then(|()| mandate.decide_member(chat.head.kind, member)) {
+    match check_signer(cx, c, &mandate).and_then(|()| mandate.decide_member(chat.head.kind, member))
+    {
         Err(why) => return Ok(Err(refused(why))),
         Ok(joined) if !d.what.ends_epochs() && d.epochs.iter().any(|epoch| *epoch < joined) => {
             return Ok(Err(refused(MandateRefusal::EpochBeforeMembership)));

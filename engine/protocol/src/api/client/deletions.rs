@@ -8,7 +8,7 @@ mod tests;
 pub use levels::{DeletionLevel, KeyStage, OldKey, OtherSplit, ShareStatus, level_of};
 pub use proof::{DeletionProof, DeletionProofError, ReportSignature};
 
-use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
+use super::statements::{ONE_STATEMENT_BODY_BYTES_MAX, PostStatement};
 use crate::api::registry;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
@@ -247,4 +247,18 @@ operation! {
     tag: "deletions",
     grant: Read, |o| vec![o.chat],
     reply: 200 DeletionProof, "The proof",
+}
+
+operation! {
+    /// Give a deletion a new statement, after a custodian cancelled or refused it. Safe to repeat.
+    RetryDeletion "retry_deletion" POST "/v1/chats/{chat}/deletions/{deletion}/retry" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+        /// Deletion id, 64 hex characters
+        deletion: StatementHash,
+    }
+    tag: "deletions",
+    body: PostStatement,
+    grant: Write, |o| vec![o.chat],
+    reply: 200 Deletion, "The deletion and its level",
 }

@@ -23,7 +23,8 @@ use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{
     Deletion, DeletionList, DeletionPlan, DeletionProof, DeletionTarget, GetDeletion,
-    GetDeletionProof, ListDeletions, PlanDeletion, ReportSignature, ShareStatus, SubmitDeletion,
+    GetDeletionProof, KeyStage, ListDeletions, PlanDeletion, ReportSignature, RetryDeletion,
+    ShareStatus, SubmitDeletion,
 };
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;
@@ -76,6 +77,26 @@ impl LeaderOperation for SubmitDeletion {
         let shown = show(leader, chat, who.account(), mandate.id()).await;
         let shown = shown.map_err(|e| OperationError::Unknown(e.to_string()))?;
         Ok((index, Deletion { repeated, ..shown.deletion }))
+    }
+}
+
+impl LeaderOperation for RetryDeletion {
+    type Reply = Deletion;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, hash) = (self.chat, self.deletion);
+        // The chat may have ended, so this cannot ask for a membership.
+        let who = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
+        access::require_chat(&who.grant, &chat)?;
+        let shown = show(leader, chat, who.account(), hash).await?;
+        let (_, command) = command(leader, &who, chat, &self.body.statement, false)?;
+        match leader.shard.propose(Command::Deletion(DeletionStep::Retry(hash, command))).await? {
+            (index, Reply::Done) => Ok((index, shown.deletion)),
+            (_, other) => Err(rejected("deletion", other)),
+        }
     }
 }
 
@@ -216,6 +237,11 @@ fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProo
     let (mut keys, attestations): (Vec<_>, Vec<_>) = found.into_iter().unzip();
     let (mut trusted, active) = (cx.transport.custodians(), cx.active_policy());
     trusted.retain(|custodian, _| !active.lost.contains(custodian));
+    // A freeze stops a deletion before any custodian is asked to destroy the key.
+    for key in keys.iter_mut().filter(|key| key.stage == KeyStage::Opening) {
+        let frozen = key.policy.custodians().into_iter().filter(|c| cx.leases.frozen(c, chat));
+        key.shares.extend(frozen.map(|custodian| (custodian, ShareStatus::Frozen)));
+    }
     for (custodian, status) in keys.iter_mut().flat_map(|key| &mut key.shares) {
         // Operators declare a custodian lost in a move, or by removing its descriptor.
         if status.destroyed_ms().is_none() && !trusted.contains_key(custodian) {

@@ -6,9 +6,11 @@ use crate::server::state::NodeState;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use quorate_core::types::KeyId;
 use quorate_custodian_node::{Custodian, Recorded};
 use quorate_http::input::JsonBody;
 use quorate_http::problem::{self, Failure, HttpResult};
+use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
 use quorate_protocol::api::officers::*;
 use quorate_protocol::api::operator::*;
@@ -30,6 +32,8 @@ pub fn routes() -> Router<Arc<NodeState>> {
         .route("/v1/officers", get(show_officers))
         .route("/v1/officers/statements", post(submit))
         .route("/v1/officers/proposals/{proposal}", get(show_proposal))
+        .route("/v1/erasures", get(first_erasures))
+        .route("/v1/erasures/{after}", get(further_erasures))
         .route("/v1/orders", get(list_orders))
         .route("/v1/orders/{order}", get(show_order))
 }
@@ -83,6 +87,21 @@ async fn show_officers(node: ThisNode) -> Reply<OfficersView> {
 async fn show_proposal(node: ThisNode, Path(id): Path<String>) -> Reply<ProposalView> {
     let found = officers::proposal(custodian(&node)?, &parse("proposal", &id)?)?;
     found.map(Json).ok_or_else(|| not_submitted("proposal", &id))
+}
+
+async fn first_erasures(node: ThisNode) -> Reply<ErasuresView> {
+    list_erasures(custodian(&node)?.clone(), None).await
+}
+
+async fn further_erasures(node: ThisNode, Path(after): Path<String>) -> Reply<ErasuresView> {
+    list_erasures(custodian(&node)?.clone(), Some(parse("key", &after)?)).await
+}
+
+async fn list_erasures(custodian: Custodian, after: Option<KeyId>) -> Reply<ErasuresView> {
+    let unreadable = |e: String| Failure::unavailable(format!("cannot read the erasures: {e}"));
+    let page =
+        quorate_net::platform::spawn_blocking(move || custodian.pending_erasures(after)).await;
+    Ok(Json(page.map_err(|e| unreadable(e.to_string()))?.map_err(|e| unreadable(e.0))?))
 }
 
 async fn list_orders(node: ThisNode) -> Reply<OrdersView> {

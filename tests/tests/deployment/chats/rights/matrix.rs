@@ -6,7 +6,7 @@
 use super::person::{OK, Person, outcome};
 use crate::world::{World, content, message, topology};
 use bytes::Bytes;
-use quorate_authz::deletion::DeletionScope;
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::membership::{ChatChange, ChatKind, Invite};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::service::ServiceFile;
@@ -20,7 +20,7 @@ use quorate_protocol::api::timers::{
 };
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatHead, GetDeletion, GetDeletionProof, ListInvites,
-    PlanDeletion, PostDeletion, PostStatement, ResealProfile, SubmitDeletion,
+    PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SubmitDeletion,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -71,7 +71,9 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         }
         "head" | "list_chats" => only_if(is_member, "not_found"),
         // These ask for a deletion that the creator signed.
-        "deletions" | "deletion" | "deletion_proof" => only_if(is_creator, "not_found"),
+        "deletions" | "deletion" | "deletion_proof" | "retry_deletion" => {
+            only_if(is_creator, "not_found")
+        }
         _ if !is_member => "not_member",
         "plan_deletion" | "delete for me" => OK,
         "delete chat" => only_if(is_creator || kind == "dialogue", "statement_role_missing"),
@@ -283,6 +285,15 @@ impl Scene {
             },
             "deletion" => outcome(client.call(&GetDeletion { chat, deletion }).await),
             "deletion_proof" => outcome(client.call(&GetDeletionProof { chat, deletion }).await),
+            "retry_deletion" => {
+                let proof = self.creator.client.call(&GetDeletionProof { chat, deletion }).await;
+                let old = Mandate::read(&(&proof.unwrap().statement).into()).unwrap();
+                let target = quorate_protocol::api::Deletion::new(&old, 0).target;
+                let new =
+                    actor.person.signer.deletion(chat, &target, old.deletion().epochs.clone());
+                let body = PostStatement { statement: (&new.unwrap()).into() };
+                outcome(client.call(&RetryDeletion { chat, deletion, body }).await)
+            }
             "begin" => outcome(client.begin_upload(id, &one_byte_upload()).await),
             "upload" => outcome(client.call(&GetUpload { chat, object: actor.upload }).await),
             "put_chunk" => outcome(client.put_chunk(id, upload, 0, Bytes::from("x")).await),

@@ -65,6 +65,8 @@ pub enum ShareStatus {
     Frozen,
     /// Its officers have put the chat on legal hold.
     Held,
+    /// Its officers have cancelled the erasure. A later statement starts it again.
+    Cancelled,
     /// It does not accept the statement.
     Refused,
     /// It was declared lost, and will never attest.
@@ -181,11 +183,10 @@ pub(super) fn obstacles(keys: &[OldKey], level: DeletionLevel) -> Vec<String> {
     let mut steps = BTreeSet::new();
     let mut custodians = BTreeMap::<_, BTreeSet<&str>>::new();
     for key in keys.iter().filter(|key| key.level() == level) {
-        if let Some(step) = step_awaited(key.stage) {
-            steps.insert(step);
-            continue;
-        }
-        for (custodian, status) in key.statuses() {
+        let step = step_awaited(key.stage);
+        steps.extend(step);
+        let is_awaited = |status| step.is_none() || status == ShareStatus::Frozen;
+        for (custodian, status) in key.statuses().filter(|(_, status)| is_awaited(*status)) {
             if let Some(words) = share_awaited(status, level) {
                 custodians.entry(words).or_default().insert(custodian.as_str());
             }
@@ -224,7 +225,8 @@ fn share_awaited(
         ShareStatus::Deferred => ("", " (without a share of the new key, it takes a day)"),
         ShareStatus::Frozen => ("", " (frozen)"),
         ShareStatus::Held => ("", " (held: the chat is on legal hold)"),
-        ShareStatus::Refused => ("", " (refused the statement)"),
+        ShareStatus::Cancelled => ("", " (cancelled by its officers: retry the deletion)"),
+        ShareStatus::Refused => ("", " (refused the statement: retry the deletion)"),
         ShareStatus::Lost => ("", " (lost or no longer trusted: never counted as purged)"),
         ShareStatus::Destroyed { .. } if level == DeletionLevel::Unreadable => {
             ("the wrapping and sealing keys of ", " to be replaced")

@@ -1,0 +1,109 @@
+//! Erasures that were accepted and are not carried out yet, and their cancellation by officers.
+//!
+//! A cancellation is one row, however many keys it concerns. Readers compare it with each key's row.
+
+use crate::state::erasure::hold;
+use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, TombstoneCause, get};
+use quorate_authz::officers::ErasureScope;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, StatementHash, WallMs};
+use quorate_log::Log;
+use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
+use serde::{Deserialize, Serialize};
+
+/// Limit for a page of erasures, and for those that `status` counts.
+const PAGE_MAX: usize = 4096;
+
+/// The request for which a share is to be destroyed. It is removed with the share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AcceptedErasure {
+    pub(crate) home: HomeId,
+    pub(crate) chat: ChatId,
+    pub(crate) epoch: EpochNo,
+    pub(crate) entry: u64,
+    pub(crate) since_ms: WallMs,
+    pub(crate) statement: Option<StatementHash>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cancellation {
+    /// The entry of the decision. It concerns the requests before that entry.
+    pub(crate) entry: u64,
+    /// When it took effect.
+    pub(crate) time_ms: WallMs,
+}
+
+pub(crate) fn cancellation_key(scope: &ErasureScope) -> Vec<u8> {
+    match scope {
+        ErasureScope::Home(home) => rows::keyed(CANCELLATION, &[&[0], home.as_str().as_bytes()]),
+        ErasureScope::Chat(chat) => rows::keyed(CANCELLATION, &[&[1], &chat.0]),
+    }
+}
+
+impl AcceptedErasure {
+    pub(crate) fn load(kv: &dyn KvRead, id: &KeyId) -> Result<Option<Self>, KvError> {
+        get(kv, &rows::accepted_erasure_key(id))
+    }
+
+    /// Returns when officers last cancelled it, if they did.
+    pub(crate) fn cancelled_ms(&self, kv: &dyn KvRead) -> Result<Option<WallMs>, KvError> {
+        let mut latest_ms = None;
+        for scope in [ErasureScope::Home(self.home.clone()), ErasureScope::Chat(self.chat)] {
+            let found: Option<Cancellation> = get(kv, &cancellation_key(&scope))?;
+            latest_ms = latest_ms.max(found.filter(|c| self.entry < c.entry).map(|c| c.time_ms));
+        }
+        Ok(latest_ms)
+    }
+}
+
+pub(crate) fn is_cancelled(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
+    let Some(accepted) = AcceptedErasure::load(kv, id)? else { return Ok(false) };
+    Ok(accepted.cancelled_ms(kv)?.is_some())
+}
+
+/// Returns the destruction that this custodian will carry out by itself. An expiry is never cancelled.
+pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>, KvError> {
+    match get::<PendingRow>(kv, &rows::pending_key(id))? {
+        Some(row) if row.cause == TombstoneCause::Erased && is_cancelled(kv, id)? => Ok(None),
+        row => Ok(row),
+    }
+}
+
+/// Counts the shares that wait for a successor, up to 4,096.
+pub fn delayed_erasures(kv: &dyn KvRead, now_ms: WallMs) -> Result<usize, KvError> {
+    let waits = |key: &[u8]| {
+        let row = pending(kv, &KeyId(rows::suffix(key, 1)?))?;
+        Ok(usize::from(row.is_some_and(|row| now_ms < row.due_ms)))
+    };
+    rows::scan(kv, rows::PENDING, PAGE_MAX)?.iter().map(|(key, _)| waits(key)).sum()
+}
+
+/// Returns the page after `after` of the pending and the cancelled erasures.
+pub fn pending_erasures(
+    kv: &dyn KvRead,
+    after: Option<KeyId>,
+    now_ms: WallMs,
+) -> Result<ErasuresView, KvError> {
+    // Appending a zero gives the next possible key.
+    let from =
+        after.map_or(vec![ACCEPTED_ERASURE], |id| rows::keyed(ACCEPTED_ERASURE, &[&id.0, &[0]]));
+    let mut erasures = Vec::new();
+    for (row_key, value) in kv.scan(&from, &[ACCEPTED_ERASURE + 1], PAGE_MAX, false)? {
+        let key = KeyId(rows::suffix(&row_key, 1)?);
+        let accepted: AcceptedErasure = rows::decode(&value)?;
+        let due_ms = pending(kv, &key)?.map(|row| row.due_ms);
+        let state = if accepted.cancelled_ms(kv)?.is_some() {
+            ErasureState::Cancelled
+        } else if hold(kv, &accepted.chat, now_ms)?.is_some() {
+            ErasureState::Held
+        } else {
+            ErasureState::Scheduled
+        };
+        let AcceptedErasure { home, chat, epoch, entry, since_ms, statement } = accepted;
+        let erasure =
+            PendingErasure { key, home, chat, epoch, entry, since_ms, statement, state, due_ms };
+        erasures.push(erasure);
+    }
+    let next = erasures.get(PAGE_MAX - 1).map(|last| last.key);
+    Ok(ErasuresView { position: Log::load(kv)?.size(), erasures, next })
+}

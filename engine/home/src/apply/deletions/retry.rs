@@ -1,0 +1,48 @@
+//! Stores a new statement for a deletion that a custodian has cancelled or refused.
+//!
+//! It deletes nothing at the home. Custodians check the signer's rights when the home presents it.
+
+use super::{check_signer, refused};
+use crate::apply::context::Context;
+use crate::command::{RecordDeletion, Reply};
+use crate::deletion::read::deletion;
+use crate::deletion::rows::DeletionId;
+use crate::limits::METADATA_MS_MAX;
+use crate::rows::{self, KvResult, table};
+use quorate_authz::deletion::{Deletion, Mandate};
+use quorate_core::types::StatementHash;
+
+/// Statements that are kept for one account in one chat.
+const RETRIES_MAX: usize = 8;
+
+pub(super) fn retry(
+    cx: &mut Context<'_>,
+    hash: StatementHash,
+    c: &RecordDeletion,
+) -> KvResult<Reply> {
+    let mandate = Mandate::read(&c.statement).and_then(|m| check_signer(cx, c, &m).map(|()| m));
+    let mandate = match mandate {
+        Ok(mandate) => mandate,
+        Err(why) => return Ok(refused(why)),
+    };
+    let new = mandate.deletion();
+    let Some(row) = deletion(cx.kv, &new.chat, &DeletionId { account: new.account, hash })? else {
+        return Ok(Reply::NotFound);
+    };
+    let Deletion { device, at_ms, nonce, .. } = *new;
+    let is_same =
+        |old: Mandate| *new == Deletion { device, at_ms, nonce, ..old.deletion().clone() };
+    if !Mandate::read(&row.statement).is_ok_and(is_same) {
+        let why = "the statement must differ from the deletion's only in device, at_ms and nonce";
+        return Ok(Reply::refused("form", why, None));
+    }
+    let prefix = rows::key(table::RETRIED_DELETION, &[&new.chat.0, &new.account.0]);
+    let key = [&prefix[..], &at_ms.to_be_bytes(), &mandate.id().0].concat();
+    rows::put(cx.kv, &key, &c.statement)?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
+    let newest_first = cx.kv.scan(&prefix, &rows::prefix_end(&prefix), RETRIES_MAX + 1, true)?;
+    if let Some((oldest, _)) = newest_first.get(RETRIES_MAX) {
+        cx.kv.delete(oldest)?;
+    }
+    Ok(Reply::Done)
+}

@@ -1,0 +1,45 @@
+//! Finds other statements for a retired key whose own ones a custodian does not accept.
+//!
+//! A later deletion in the same epoch waits for that key too, so no signer may be able to block it.
+
+use super::read::deletion;
+use super::rows::{RetiredRow, epoch_prefix};
+use crate::rows::{self, KvResult, table};
+use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, EpochNo};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// Retried deletions of a chat that are searched.
+const RETRIES_READ_MAX: usize = 256;
+/// Each statement may cost a request.
+const STATEMENTS_MAX: usize = 16;
+
+/// Returns statements that cover one of `epochs`, the newest first.
+///
+/// They are retried deletions, and the causes of each epoch's latest retired key.
+pub fn later_statements(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    epochs: &BTreeSet<EpochNo>,
+) -> KvResult<Vec<Mandate>> {
+    let retried = rows::key(table::RETRIED_DELETION, &[&chat.0]);
+    let mut found: Vec<Envelope> = rows::scan(kv, &retried, None, RETRIES_READ_MAX, rows::decode)?;
+    let mut causes = BTreeSet::new();
+    for epoch in epochs {
+        let prefix = epoch_prefix(table::RETIRED, chat, *epoch);
+        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), 1, true)? {
+            causes.extend(rows::decode::<RetiredRow>(&key, &value)?.causes);
+        }
+    }
+    for id in causes.iter().take(RETRIES_READ_MAX) {
+        found.extend(deletion(kv, chat, id)?.map(|row| row.statement));
+    }
+    let mut mandates = Vec::from_iter(found.iter().filter_map(|s| Mandate::read(s).ok()));
+    mandates.retain(|mandate| epochs.iter().any(|epoch| mandate.deletion().covers(*epoch)));
+    mandates.sort_by_key(|mandate| Reverse(mandate.deletion().at_ms));
+    mandates.truncate(STATEMENTS_MAX);
+    Ok(mandates)
+}

@@ -1,0 +1,116 @@
+//! Freezes, cancellations and budgets stop a compromised home, and only delay real deletions.
+
+use super::taken::{Hostile, home};
+use crate::audits::audit::{auditor, text, value};
+use crate::lifecycle::guide::Shell;
+use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
+use anyhow::ensure;
+use quorate_authz::deletion::DeletionScope;
+use quorate_core::types::ChatId;
+use quorate_protocol::api::DeletionTarget;
+use quorate_protocol::backup::InventoryRequest;
+use quorate_protocol::erasure::*;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(90);
+
+/// Asks a custodian to erase a chat's keys without successors, with a statement of the tester.
+fn attack(world: &World, custodian: &str, chat: &str, what: DeletionScope) -> Vec<EraseOutcome> {
+    let (h, chat) = (Hostile::new(world), chat.parse::<ChatId>().unwrap());
+    let request = InventoryRequest { chat, keys: Vec::new(), since_ms: 0, from_statement: 0 };
+    let found = eventually(WAIT, || {
+        match h.ask(custodian, &CustodianRequest::Inventory(request.clone())) {
+            CustodianReply::Inventory(found) if !found.recent.is_empty() => Ok(found.recent),
+            other => anyhow::bail!("{other:?}"),
+        }
+    });
+    let keys = found.unwrap().into_iter();
+    let keys = keys.map(|(epoch, key_id)| EraseKey { epoch, key_id, successor: None }).collect();
+    let (messages, epochs) = if what.ends_epochs() { (vec![], vec![]) } else { (vec![1], vec![0]) };
+    let statement = world.person().deletion(chat, &DeletionTarget::new(what, &messages), epochs);
+    let cause = EraseCause::Statement(statement.unwrap());
+    let request = EraseRequest { home: home(), deployment: h.deployment, chat, cause, keys };
+    match h.ask(custodian, &CustodianRequest::Erase(request)) {
+        CustodianReply::Erased(outcomes) => outcomes,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Waits until a command prints `words`, and returns its output.
+#[track_caller]
+fn says(world: &World, command: &[&str], words: &str) -> String {
+    let found = eventually(WAIT, || {
+        let ran = world.quorate(command);
+        ensure!(ran.out.contains(words), "{ran:?}");
+        Ok(ran.out)
+    });
+    found.unwrap()
+}
+
+fn delete(world: &World, command: &[&str]) -> String {
+    let deletion = value(world.quorate(&[&["--json"], command, &["--now"]].concat()), 0);
+    deletion["id"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn a_freeze_and_a_cancellation_save_the_keys_and_lose_no_deletion() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let auditor_key = auditor(&world);
+    let [early, late, waiting, ended] = ["early", "late", "waiting", "ended"].map(|title| {
+        let chat = world.chat(title);
+        world.send(&chat, &["first".into(), "second".into()]);
+        chat
+    });
+    // Before anybody notices, the attacker has erasures scheduled. A real one waits for a hold.
+    for custodian in CUSTODIANS {
+        let outcomes = attack(&world, custodian, &early, DeletionScope::Anyone);
+        assert!(matches!(outcomes[..], [EraseOutcome::Kept(KeptReason::Delayed { .. })]));
+        world.quorate_ok(&["custodian", "hold", custodian, "--chat", &ended, "--reason", "file 7"]);
+        says(&world, &["custodian", "status", custodian], "legal hold for");
+    }
+    let ending = delete(&world, &["chat", "delete", &ended, "--yes"]);
+    for custodian in CUSTODIANS {
+        says(&world, &["custodian", "erasures", custodian], "legal hold");
+        world.quorate_ok(&["custodian", "freeze", custodian, "--reason", "a breach"]);
+        let outcomes = attack(&world, custodian, &late, DeletionScope::Chat);
+        assert_eq!(outcomes, [EraseOutcome::Kept(KeptReason::Frozen)]);
+    }
+    world.d.kill(&node(HOME, 1));
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    let deletion = delete(&world, &["message", "delete", &waiting, "2"]);
+    says(&world, &["deletion", "show", &waiting, &deletion], "ch, is, sg (frozen)");
+
+    for custodian in CUSTODIANS {
+        let shell = Shell::at(&world, custodian, 1);
+        let listed = shell.set("HOME_NAME", HOME).run("incidents#stop-the-destruction-of-keys");
+        assert!(listed.contains(&early) && listed.contains("scheduled for"), "{listed}");
+        assert!(!listed.contains(&late), "{listed}");
+        let listed = says(&world, &["custodian", "erasures", custodian], "cancelled");
+        assert!(!listed.contains("scheduled"), "{listed}");
+        let end = ["custodian", "hold", custodian, "--chat", &ended, "--reason", "done", "--end"];
+        world.quorate_ok(&end);
+        world.decide(custodian, &["thaw"]);
+    }
+    for chat in [&early, &late] {
+        let texts = eventually(WAIT, || world.wait(all(&world.client(), chat)));
+        assert_eq!(texts.unwrap(), ["first", "second"]);
+    }
+    world.quorate_ok(&["deletion", "show", &waiting, &deletion, "--wait", "unreadable"]);
+
+    says(&world, &["deletion", "show", &ended, &ending], "ch, is, sg (cancelled by its officers");
+    let retry = ["deletion", "retry", &ended, &ending, "--wait", "unreadable"];
+    let unconfirmed = world.quorate(&retry);
+    assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("deletes the chat"));
+    world.quorate_ok(&[&retry[..], &["--yes"]].concat());
+    delete(&world, &["message", "delete", &early, "2", "--wait", "unreadable"]);
+
+    let kept = world.scratch().join("kept");
+    let clean = eventually(WAIT, || {
+        let audit =
+            world.quorate(&["audit", "run", "--key", text(&auditor_key), "--keep", text(&kept)]);
+        ensure!(audit.code == Some(0), "{audit:?}");
+        Ok(())
+    });
+    clean.unwrap();
+}
