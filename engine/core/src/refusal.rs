@@ -97,6 +97,7 @@ refusals! {
     ChatForked, "chat_forked", "the chat's membership chain has forked; this custodian releases none of its keys";
     NotMember, "not_member", "the account is not a member of the chat";
     RoleMissing, "role_missing", "only admins can delete other members' messages or clear a chat, and only its creator can delete it";
+    NeverWrote, "never_wrote", "the account could never write in the chat, so it has no messages to delete";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
     LeaseKeyUsed, "lease_key_used", "the epoch was already released to this lease key; use a new one";
     ReleasesSpent, "releases_spent", "the epoch was released eight times under this mandate; sign the deletion again";

@@ -183,6 +183,12 @@ fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
 }
 
 #[test]
+fn a_deletion_ends_although_its_signer_rejoins_with_a_later_epoch() {
+    let steps = "send 5, send 6, delete 1, rejoin-with-altered-link 1";
+    simulate("--replay steps", &plan(1, steps), None).assert_passed();
+}
+
+#[test]
 fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
     let switch = Some(("QUORATE_PLANTED", "freeze-unchecked"));
     let steps = "send 1, freeze-everywhere 1, home-asks-for-shares 1, read 1";

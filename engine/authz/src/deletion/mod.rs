@@ -15,7 +15,7 @@ pub use quorate_core::refusal::MandateRefusal;
 use super::chain::STATEMENT_AHEAD_MS_MAX;
 use super::envelope::Envelope;
 use super::grant::ADMIN_EPOCH;
-use super::membership::ChatKind;
+use super::membership::{ChatAction, ChatKind};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
@@ -244,7 +244,27 @@ impl Mandate {
         Ok(from_epoch)
     }
 
-    /// Checks that a key of `epoch` may be destroyed, given [`Mandate::decide_member`]'s result.
+    /// Like [`Mandate::decide_member`], for a party that does not know who wrote which message.
+    ///
+    /// `wrote_from` is the first epoch of the account's earlier rights to write, if it had any.
+    /// Returns the first epoch whose keys the statement may destroy.
+    pub fn decide_author(
+        &self,
+        kind: ChatKind,
+        member: MemberStanding,
+        wrote_from: Option<EpochNo>,
+    ) -> Result<EpochNo, MandateRefusal> {
+        let from_epoch = self.decide_member(kind, member)?;
+        if !matches!(self.deletion.what, DeletionScope::Own | DeletionScope::Former) {
+            return Ok(from_epoch);
+        }
+        let writes = matches!(member, MemberStanding::Member { role, .. }
+            if kind.permits(Some(role), ChatAction::Write).is_ok());
+        require(writes || wrote_from.is_some(), MandateRefusal::NeverWrote)?;
+        Ok(from_epoch.min(wrote_from.unwrap_or(from_epoch)))
+    }
+
+    /// Checks that a key of `epoch` may be destroyed, given the signer's first epoch.
     pub fn decide_destruction(
         &self,
         from_epoch: EpochNo,
@@ -254,7 +274,7 @@ impl Mandate {
         let d = &self.deletion;
         require(d.chat == *chat, MandateRefusal::ChatNotNamed)?;
         require(d.covers(epoch), MandateRefusal::EpochNotNamed)?;
-        require(d.what.ends_epochs() || epoch >= from_epoch, MandateRefusal::EpochBeforeMembership)
+        require(epoch & !ADMIN_EPOCH >= from_epoch, MandateRefusal::EpochBeforeMembership)
     }
 
     /// Checks that a key of `epoch` may be released or replaced. Call [`Mandate::decide`] first.

@@ -197,9 +197,9 @@ fn each_scope_needs_its_role_and_destroys_only_its_epochs() {
         (Me, vec![], Group, Some(Member), &[]),
         (Me, vec![3], Group, None, &[3]),
         (Me, vec![3], dialogue, Some(Member), &[3]),
-        (Clear, vec![3], Group, Some(Admin), &[0, 1, 2, 3]),
-        (Chat, vec![], Group, Some(Creator), &[0, 1, 2, 3, 4]),
-        (Chat, vec![], dialogue, Some(Admin), &[0, 1, 2, 3, 4]),
+        (Clear, vec![3], Group, Some(Admin), &[3]),
+        (Chat, vec![], Group, Some(Creator), &[3, 4]),
+        (Chat, vec![], dialogue, Some(Admin), &[3, 4]),
     ] {
         let messages = if what.ends_epochs() { vec![] } else { vec![1] };
         let d = Deletion { what, messages, epochs, ..good() };

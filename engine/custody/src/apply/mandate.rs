@@ -7,13 +7,13 @@ use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
-use crate::state::chains;
 use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow, ShareRow};
+use crate::state::{chains, memberships};
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_log::{DisclosedKind, HexBytes};
 
 impl Run<'_> {
@@ -46,13 +46,14 @@ impl Run<'_> {
         mandate.decide(&MandateContext { deployment, home: &c.home, device, now_ms })?;
         let member = standings.member(self.kv, &d.chat, &d.account)?;
         let kind = chains::chat(self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
+        let wrote_from = memberships::wrote_from(self.kv, (&d.account, &d.chat))?;
         let budget = ReleaseBudget::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
         let row: Option<MandateRow> = rows::get(self.kv, &rows::mandate_key(&mandate.id()))?;
         if row.is_none() {
             prune(self.kv, MANDATE, MANDATE_AGE, now_ms)?;
         }
         let row = row.unwrap_or_default();
-        Ok(ValidMandate { mandate, kind, member, lease_key: c.lease_key, row, budget })
+        Ok(ValidMandate { mandate, kind, member, wrote_from, lease_key: c.lease_key, row, budget })
     }
 }
 
@@ -60,6 +61,7 @@ struct ValidMandate {
     mandate: Mandate,
     kind: ChatKind,
     member: MemberStanding,
+    wrote_from: Option<EpochNo>,
     lease_key: [u8; 32],
     row: MandateRow,
     budget: ReleaseBudget,
@@ -72,6 +74,7 @@ impl Permission for ValidMandate {
     }
 
     fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow, _: bool) -> Result<(), Denial> {
+        self.mandate.decide_author(self.kind, self.member, self.wrote_from)?;
         self.mandate.decide_key(self.kind, self.member, &row.chat, row.epoch)?;
         // Counted by epoch, so a home gains nothing by storing several keys for one epoch.
         if let Some(served) = self.row.served.get(&row.epoch) {

@@ -44,7 +44,7 @@ pub(crate) enum EraseStep {
 }
 
 enum ValidCause {
-    Statement { mandate: Box<Mandate>, from_epoch: u32 },
+    Statement(Box<ValidDeletion>),
     AccountsClosed,
     Expiry,
 }
@@ -107,14 +107,15 @@ impl<'a> ErasePlan<'a> {
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(KeptReason::Cancelled) => return keep(KeptReason::Cancelled),
             Err(why) => return Ok(EraseStep::Refuse(why)),
-            Ok(ValidCause::Statement { mandate, .. })
-                if is_too_new(kv, key.key_id, &row, mandate.deletion())? =>
-            {
-                return Ok(EraseStep::Refuse(KeptReason::Statement(MandateRefusal::HorizonOver)));
+            Ok(ValidCause::AccountsClosed) => return Ok(EraseStep::Erase { row, successor: None }),
+            Ok(ValidCause::Statement(valid)) => {
+                if let Some(why) = valid.predates(kv, key.key_id, &row)? {
+                    return Ok(EraseStep::Refuse(KeptReason::Statement(why)));
+                }
+                if valid.mandate.deletion().what.ends_epochs() {
+                    return Ok(EraseStep::Erase { row, successor: None });
+                }
             }
-            Ok(ValidCause::Statement { mandate, .. }) if !mandate.deletion().what.ends_epochs() => {
-            }
-            Ok(_) => return Ok(EraseStep::Erase { row, successor: None }),
         }
         let end = |row: &ShareRow| row.expires_ms.unwrap_or(WallMs::MAX);
         if let Some(id) = key.successor.filter(|id| *id != key.key_id)
@@ -172,7 +173,7 @@ impl<'a> ErasePlan<'a> {
             (None, EraseCause::Statement(s)) => {
                 let shown = (self.deployment, &self.command.home, self.now_ms);
                 verify_deletion(kv, self.standings, shown, s)?
-                    .map(|(mandate, from_epoch)| ValidCause::Statement { mandate, from_epoch })
+                    .map(|valid| ValidCause::Statement(Box::new(valid)))
                     .map_err(KeptReason::Statement)
             }
             (None, EraseCause::AccountsClosed) => {
@@ -182,7 +183,8 @@ impl<'a> ErasePlan<'a> {
             (None, EraseCause::Expiry) => Ok(ValidCause::Expiry),
         };
         let cause = self.cause.insert(cause).as_ref().map_err(|why| *why);
-        if let Ok(ValidCause::Statement { mandate, from_epoch }) = cause {
+        if let Ok(ValidCause::Statement(valid)) = cause {
+            let ValidDeletion { mandate, from_epoch, .. } = &**valid;
             if let Err(why) = mandate.decide_destruction(*from_epoch, &self.command.chat, key.epoch)
             {
                 return Ok(Err(KeptReason::Statement(why)));
@@ -219,35 +221,69 @@ fn outdated(
     Ok((age_ms >= ERASURE_LIFE_MS).then_some(KeptReason::Statement(MandateRefusal::HorizonOver)))
 }
 
+/// A deletion statement whose signer has, or had at its date, the right to it.
+pub(crate) struct ValidDeletion {
+    pub(crate) mandate: Mandate,
+    /// The first epoch whose keys it may destroy.
+    from_epoch: EpochNo,
+    /// When the signing device was revoked.
+    revoked_ms: Option<WallMs>,
+}
+
+impl ValidDeletion {
+    /// Returns why the statement is older than a key allows.
+    fn predates(
+        &self,
+        kv: &dyn KvRead,
+        id: KeyId,
+        row: &ShareRow,
+    ) -> Result<Option<MandateRefusal>, KvError> {
+        // The thief of a revoked device can choose any date before the revocation.
+        if self.revoked_ms.is_some_and(|at_ms| at_ms < made_ms(id, row.stored_ms)) {
+            return Ok(Some(MandateRefusal::DeviceRevoked));
+        }
+        Ok(is_too_new(kv, id, row, self.mandate.deletion())?.then_some(MandateRefusal::HorizonOver))
+    }
+}
+
 /// Checks a statement by the rights that its signer has now, or had at its date.
 ///
-/// Returns it with the first epoch that its signer may read. The caller checks its age.
+/// The caller checks its age.
 pub(crate) fn verify_deletion(
     kv: &dyn KvRead,
     standings: &dyn Standings,
     (deployment, home, now_ms): (Option<&DeploymentId>, &HomeId, WallMs),
     statement: &Envelope,
-) -> Result<Result<(Box<Mandate>, EpochNo), MandateRefusal>, KvError> {
+) -> Result<Result<ValidDeletion, MandateRefusal>, KvError> {
     let (mandate, deployment) = match (Mandate::read(statement), deployment) {
-        (Ok(mandate), Some(deployment)) => (Box::new(mandate), deployment),
+        (Ok(mandate), Some(deployment)) => (mandate, deployment),
         (read, _) => return Ok(Err(read.err().unwrap_or(MandateRefusal::OtherDeployment))),
     };
     let d = mandate.deletion();
-    let mut device = standings.device(kv, &d.account, &d.device, d.at_ms)?;
+    let (mut device, mut revoked_ms) =
+        (standings.device(kv, &d.account, &d.device, d.at_ms)?, None);
     if device.live().is_none()
         && let Some(account) = chains::account(kv, &d.account)?
     {
         device = account.device_then(&d.device, d.at_ms);
+        revoked_ms = account.revoked.get(&d.device).map(|revoked| revoked.revoked_ms);
     }
     let kind = chains::chat(kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
-    let mut from_epoch = mandate.decide_member(kind, standings.member(kv, &d.chat, &d.account)?);
-    if matches!(from_epoch, Err(MandateRefusal::NotMember | MandateRefusal::RoleMissing))
-        && let Some(then) = memberships::former_role(kv, (&d.account, &d.chat), d.at_ms)?
-    {
-        from_epoch = mandate.decide_member(kind, then);
-    }
+    let wrote_from = memberships::wrote_from(kv, (&d.account, &d.chat))?;
+    let decide = |member| mandate.decide_author(kind, member, wrote_from);
+    let then = memberships::former_role(kv, (&d.account, &d.chat), d.at_ms)?.map(decide);
+    let from_epoch = match (decide(standings.member(kv, &d.chat, &d.account)?), then) {
+        (Ok(now), Some(Ok(then))) => Ok(now.min(then)),
+        (Err(MandateRefusal::NotMember | MandateRefusal::RoleMissing), Some(then)) => then,
+        (now, _) => now,
+    };
     let valid = mandate.decide_signer(&MandateContext { deployment, home, device, now_ms });
-    Ok(valid.and(from_epoch).map(|from_epoch| (mandate, from_epoch)))
+    Ok(valid.and(from_epoch).map(|from_epoch| ValidDeletion { mandate, from_epoch, revoked_ms }))
+}
+
+/// Returns when a key was made. Its share may arrive much later, or in a move.
+fn made_ms(id: KeyId, stored_ms: WallMs) -> WallMs {
+    id.made_ms().min(stored_ms)
 }
 
 /// Whether a key was made after the last moment at which a home records this statement.
@@ -255,8 +291,7 @@ pub(crate) fn verify_deletion(
 /// A device signs the epochs that its home plans, and cannot tell whether they exist yet.
 fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Result<bool, KvError> {
     let last_ms = d.ends_ms().saturating_add(STATEMENT_AHEAD_MS_MAX);
-    // A share may arrive long after its key was made.
-    let is_new = |id: KeyId, stored_ms| id.made_ms().min(stored_ms) > last_ms;
+    let is_new = |id, stored_ms| made_ms(id, stored_ms) > last_ms;
     if d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
         return Ok(false);
     }

@@ -5,7 +5,7 @@
 
 use crate::state::rows::{self, MEMBERSHIP, get};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::membership::Member;
+use quorate_authz::membership::{ChatAction, Member, MembershipDelta};
 use quorate_authz::orders::{OrderScope, SCOPE_MAX};
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -60,16 +60,69 @@ pub(crate) fn keep_former_role(
     next: Option<&Member>,
     now_ms: WallMs,
 ) -> Result<(), KvError> {
-    let old: Option<Member> = get(&*kv, &rows::member_key(chat, account))?;
-    let succession = rows::CLOSURES.succession(kv, chat)?;
-    let old = old.map(|old| succession.map_or(old, |s| s.promote(account, old)));
+    let old = stored_member(&*kv, (account, chat))?;
     let Some(old) = old.filter(|old| next.is_none_or(|next| next.role < old.role)) else {
         return Ok(());
     };
     let key = rows::former_role_key(account, chat);
     let mut roles: FormerRoles = get(&*kv, &key)?.unwrap_or_default();
-    roles.insert(old.role, (old.from_epoch, now_ms));
+    // Joining again with a later epoch must not void the statements of the earlier membership.
+    let from_epoch =
+        roles.get(&old.role).map_or(old.from_epoch, |(from, _)| old.from_epoch.min(*from));
+    roles.insert(old.role, (from_epoch, now_ms));
     rows::put(kv, &key, &roles)
+}
+
+fn stored_member(
+    kv: &dyn KvRead,
+    (account, chat): (&AccountId, &ChatId),
+) -> Result<Option<Member>, KvError> {
+    let member: Option<Member> = get(kv, &rows::member_key(chat, account))?;
+    let succession = rows::CLOSURES.succession(kv, chat)?;
+    Ok(member.map(|member| succession.map_or(member, |s| s.promote(account, member))))
+}
+
+/// The number of a statement that ended a right to write → the first epoch of that right.
+///
+/// Only a lower epoch is added. The rows stay as long as the chat's chain, which says the same.
+type FormerWriter = BTreeMap<u64, EpochNo>;
+
+/// Remembers who loses the right to write by `delta`. Call it before storing `delta`.
+pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> Result<(), KvError> {
+    let chat = &delta.head.chat;
+    let writes = |m: &Member| delta.head.kind.permits(Some(m.role), ChatAction::Write).is_ok();
+    for (account, _) in delta.members.iter().filter(|(_, next)| !next.as_ref().is_some_and(writes))
+    {
+        let Some(old) = stored_member(&*kv, (account, chat))?.filter(writes) else { continue };
+        let key = rows::former_writer_key(chat, account);
+        let mut ended: FormerWriter = get(&*kv, &key)?.unwrap_or_default();
+        if ended.values().all(|from_epoch| old.from_epoch < *from_epoch) {
+            ended.insert(delta.head.head.number, old.from_epoch);
+            rows::put(kv, &key, &ended)?;
+        }
+    }
+    Ok(())
+}
+
+/// Forgets that statement `number`, which officers discarded, ended a right to write.
+pub(crate) fn discard_former_writer(
+    kv: &mut dyn Kv,
+    (account, chat): (&AccountId, &ChatId),
+    number: u64,
+) -> Result<(), KvError> {
+    let key = rows::former_writer_key(chat, account);
+    let Some(mut ended) = get::<FormerWriter>(&*kv, &key)? else { return Ok(()) };
+    ended.remove(&number);
+    if ended.is_empty() { kv.delete(&key) } else { rows::put(kv, &key, &ended) }
+}
+
+/// Returns the first epoch in which the account could write under a right that has ended.
+pub(crate) fn wrote_from(
+    kv: &dyn KvRead,
+    (account, chat): (&AccountId, &ChatId),
+) -> Result<Option<EpochNo>, KvError> {
+    let ended: Option<FormerWriter> = get(kv, &rows::former_writer_key(chat, account))?;
+    Ok(ended.and_then(|ended| ended.into_values().min()))
 }
 
 /// Returns the highest role that the account lost after `at_ms`, a time by its device's clock.

@@ -126,6 +126,8 @@ tables! {
     CANCELLATION = 0xa1 "cancelled-erasures",
     // Nothing or chat → its long freezes that have ended.
     FROZEN_PERIODS = 0xa2 "frozen-periods",
+    // Chat, account → the first epochs of its rights to write that have ended.
+    FORMER_WRITER = 0xa3 "former-writer",
 }
 
 pub const CLOSURES: ClosureTables =
@@ -431,6 +433,7 @@ keys! {
     accepted_erasure_key(id: &KeyId) = ACCEPTED_ERASURE, id.0;
     hold_key(chat: &ChatId) = HOLD, chat.0;
     former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
+    former_writer_key(chat: &ChatId, account: &AccountId) = FORMER_WRITER, chat.0, account.0;
     policy_key(id: &PolicyId) = POLICY, id.0;
     peer_freezes_key(peer: &CustodianId) = PEER_FREEZES, peer.as_str();
     move_key(from: &PolicyId, to: &PolicyId) = MOVE, from.0, to.0;

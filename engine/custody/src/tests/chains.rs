@@ -15,10 +15,10 @@ use quorate_log::{DisclosedKind, EntryKind};
 
 const DAY: u64 = 24 * HOUR;
 
-fn signer(n: u8) -> SigningKey {
+pub(super) fn signer(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
 }
-fn public(n: u8) -> PublicKey {
+pub(super) fn public(n: u8) -> PublicKey {
     PublicKey(signer(n).public())
 }
 fn signed<T: serde::Serialize>(label: &str, statement: &T, by: &[u8]) -> Envelope {
@@ -93,11 +93,14 @@ impl World {
     }
     /// A chat of the first account's.
     pub(super) fn chat(&mut self) -> ChatId {
+        self.chat_of_kind(ChatKind::Group)
+    }
+    pub(super) fn chat_of_kind(&mut self, kind: ChatKind) -> ChatId {
         let g = ChatGenesis {
             deployment: DEPLOYMENT,
             creator: self.accounts[0],
             device: device_id(&public(1)),
-            kind: ChatKind::Group,
+            kind,
             public: false,
             created_ms: self.b.clock,
             nonce: Nonce([8; 16]),
@@ -126,7 +129,7 @@ impl World {
             ChatChange::Add { account: self.accounts[1], role: Role::Member, from_epoch: 3 };
         self.next(chat, change)
     }
-    fn account_next(&self, change: AccountChange, by: &[u8]) -> Envelope {
+    pub(super) fn account_next(&self, change: AccountChange, by: &[u8]) -> Envelope {
         let head = account(&self.b.kv, &self.accounts[0]).unwrap().unwrap().head;
         let s = AccountStatement {
             account: self.accounts[0],

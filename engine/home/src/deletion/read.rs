@@ -209,3 +209,17 @@ pub fn has_garbage(kv: &dyn KvRead) -> KvResult<bool> {
     let count = |table| rows::scan(kv, &[table], None, 1, |_, _| Ok(())).map(|found| found.len());
     Ok(count(table::GARBAGE)? + count(table::ENDING)? > 0)
 }
+
+/// Whether an epoch before `end` may still have a key.
+pub fn has_key_before(kv: &dyn KvRead, chat: &ChatId, end: EpochNo) -> KvResult<bool> {
+    /// Beyond this many ended epochs, an earlier one is assumed to have a key.
+    const EPOCHS_READ_MAX: usize = 1024;
+    let [from, to] = [0, end].map(|epoch| rows::epoch_key(chat, epoch));
+    let found = kv.scan(&from, &to, EPOCHS_READ_MAX, true)?;
+    for (key, value) in &found {
+        if !rows::decode::<rows::EpochRow>(key, value)?.ended {
+            return Ok(true);
+        }
+    }
+    Ok(found.len() == EPOCHS_READ_MAX)
+}

@@ -114,3 +114,37 @@ fn a_freeze_and_a_cancellation_save_the_keys_and_lose_no_deletion() {
     });
     clean.unwrap();
 }
+
+#[test]
+fn a_member_who_rejoins_blocks_no_deletion_and_a_refusal_raises_an_alert() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let chat = world.chat("rejoined");
+    let mallory =
+        |command: &[&str]| value(world.quorate_as("mallory", &[&["--json"], command].concat()), 0);
+    mallory(&["login", "--name", "mallory"]);
+    let invite = value(world.quorate(&["--json", "chat", "invite", &chat, "--uses", "9"]), 0);
+    let link = invite["link"].as_str().unwrap();
+    world.send(&chat, &["secret".into()]);
+    mallory(&["chat", "join", link]);
+    for text in ["first", "second"] {
+        mallory(&["message", "send", &chat, text]);
+    }
+    // Within the collection window, she joins again with a later first epoch.
+    mallory(&["message", "delete", &chat, "2"]);
+    mallory(&["chat", "leave", &chat]);
+    mallory(&["chat", "join", &link.replacen(":0:", ":9:", 1)]);
+    mallory(&["message", "delete", &chat, "3", "--now"]);
+    eventually(WAIT, || {
+        ensure!(world.metric(&node(HOME, 1), "quorate_home_rekeys_total") >= 1.0);
+        Ok(())
+    })
+    .unwrap();
+    delete(&world, &["message", "delete", &chat, "1", "--wait", "unreadable"]);
+
+    // Control: a custodian that does refuse shows in the home's status.
+    world.send(&chat, &["fourth".into()]);
+    world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "keeps the old key"]);
+    delete(&world, &["message", "delete", &chat, "4", "--wait", "unreadable"]);
+    world.decide("ch", &["withdraw-home", HOME]);
+    says(&world, &["status"], "cannot destroy a deleted key: ch has not approved this home");
+}

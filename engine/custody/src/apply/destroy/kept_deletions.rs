@@ -35,9 +35,9 @@ impl Run<'_> {
             let verified =
                 verify_deletion(self.kv, standings, (deployment, &c.home, now_ms), statement)?;
             let is_recent = |m: &Mandate| now_ms < m.deletion().at_ms + ERASURE_LIFE_MS;
-            let valid = verified.ok().filter(|(mandate, _)| is_recent(mandate));
+            let valid = verified.ok().map(|valid| valid.mandate).filter(is_recent);
             kept.push(valid.is_some());
-            if let Some((mandate, _)) = valid {
+            if let Some(mandate) = valid {
                 let at = DeletionCursor::of(&mandate);
                 let key = kept_deletion_key(&c.home, &mandate.deletion().chat, at);
                 index_by_time(self.kv, KEPT_DELETION_AGE, at.at_ms + ERASURE_LIFE_MS, &key)?;

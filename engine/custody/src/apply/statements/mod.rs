@@ -172,6 +172,7 @@ impl Run<'_> {
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
         self.save_undo(&delta)?;
+        memberships::keep_former_writers(self.kv, &delta)?;
         self.write_membership(draft, &delta)?;
         if kept.is_some() {
             self.reopen_if_complete(&chat, number)?;

@@ -2,6 +2,7 @@
 
 mod brakes;
 mod erasure;
+mod signers;
 
 use super::*;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};

@@ -12,7 +12,7 @@ use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
 use crate::deletion::plan::{self, Plan, PlanError};
-use crate::deletion::read::deletion;
+use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{DeletionId, DeletionRow, deletion_key};
 use crate::events::{self, Removal};
 use crate::limits::METADATA_MS_MAX;
@@ -134,13 +134,22 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     let member = read::member(cx.kv, &d.chat, &d.account)?.map_or(MemberStanding::NotMember, |m| {
         MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
     });
-    match check_signer(cx, c, &mandate).and_then(|()| mandate.decide_member(chat.head.kind, member))
+    let joined = match check_signer(cx, c, &mandate)
+        .and_then(|()| mandate.decide_member(chat.head.kind, member))
     {
         Err(why) => return Ok(Err(refused(why))),
-        Ok(joined) if !d.what.ends_epochs() && d.epochs.iter().any(|epoch| *epoch < joined) => {
-            return Ok(Err(refused(MandateRefusal::EpochBeforeMembership)));
-        }
-        Ok(_) => {}
+        Ok(joined) => joined,
+    };
+    let before_membership = MandateRefusal::EpochBeforeMembership;
+    if d.what == DeletionScope::Clear && has_key_before(cx.kv, &d.chat, joined)? {
+        let why = "the chat has history from before your membership; ask an admin who can read it \
+                   to clear the chat, or delete a range of messages";
+        return Ok(Err(Reply::refused(before_membership.code(), why, None)));
+    }
+    // An author may have written a message during an earlier membership.
+    let is_limited = !d.what.ends_epochs() && d.what != DeletionScope::Own;
+    if is_limited && d.epochs.iter().any(|epoch| *epoch < joined) {
+        return Ok(Err(refused(before_membership)));
     }
     let (code, why) = match plan::plan(cx.kv, &d.into())? {
         Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),

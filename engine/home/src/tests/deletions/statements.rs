@@ -50,7 +50,7 @@ fn rows_of(s: &Scene, table: u8) -> usize {
 #[test]
 fn a_refused_statement_changes_nothing() {
     type Change = fn(&mut Deletion);
-    let rows: [(u8, Change, &str); 15] = [
+    let rows: [(u8, Change, &str); 16] = [
         (1, |d| d.messages = vec![1, 2, 3], "role_missing"),
         (1, |d| d.messages = vec![1, 3, 9], "NotFound"),
         (1, |d| d.objects = vec![BlobId([9; 16])], "NotFound"),
@@ -64,7 +64,8 @@ fn a_refused_statement_changes_nothing() {
         (1, |d| d.account = account(2), "device_unknown"),
         (1, |d| d.device = device_id(&public(2)), "device_unknown"),
         (2, |d| d.what = Anyone, "role_missing"),
-        (2, |_| (), "epoch_before_membership"),
+        (2, |_| (), "role_missing"),
+        (2, |d| (d.messages, d.epochs) = (vec![2], vec![0, 1]), "epochs"),
         (3, |_| (), "not_member"),
     ];
     let mut s = group();
@@ -141,6 +142,32 @@ fn a_message_that_both_people_hid_is_destroyed() {
     assert_eq!(hide(&mut s, 2, (1, 2)), Ok(true));
     assert_eq!(s.texts(2), ["profile", "100", "later"]);
     assert!(s.exposed().iter().eq(["1", "100", "later", "profile"]));
+}
+
+#[test]
+fn a_late_member_deletes_its_own_earlier_messages_and_nothing_else_from_that_time() {
+    let mut s = group();
+    change_members(&mut s, ChatChange::Remove { account: account(2) });
+    change_members(
+        &mut s,
+        ChatChange::Add { account: account(2), role: Role::Admin, from_epoch: 2 },
+    );
+    s.next_epoch();
+    for (what, messages) in [(Anyone, &[3][..]), (Clear, &[])] {
+        let refusal = s.submit(&s.statement(2, what, messages), true).unwrap_err();
+        assert_eq!(refusal, "epoch_before_membership");
+    }
+    s.delete(2, Own, &[2]);
+    assert_eq!(s.texts(1), ["profile", "a", "c"]);
+
+    // Once the older epochs have ended, it can clear the chat.
+    s.edit(&s.statement(1, Former, &[0]), (0, 0), "new profile").unwrap();
+    s.delete(1, Clear, &[]);
+    s.finish();
+    s.next_epoch();
+    s.write(2, "later");
+    s.delete(2, Clear, &[]);
+    assert_eq!(s.texts(1), ["new profile"]);
 }
 
 #[test]

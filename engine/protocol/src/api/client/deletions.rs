@@ -81,7 +81,7 @@ impl RequestBody for DeletionTarget {
 pub struct DeletionPlan {
     /// The epochs that the statement must name, ascending.
     pub epochs: Vec<u32>,
-    /// Whether the caller may sign `anyone`.
+    /// Whether the caller may sign `anyone` for this target.
     pub is_admin: bool,
 }
 

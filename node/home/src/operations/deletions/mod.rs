@@ -43,13 +43,15 @@ impl LeaderOperation for PlanDeletion {
             shard.view(|kv| Ok((plan(kv, &selection)?, read::member(kv, &chat, &account)?)))
         };
         let (plan, member) = blocking(work).await??;
-        let epochs = match plan {
-            Ok(plan) => plan.epochs.into_iter().collect(),
+        let plan = match plan {
+            Ok(plan) => plan,
             Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat)),
             Err(why @ PlanError::TooLarge) => return Err(refused("too_large", why)),
         };
-        let is_admin = member.is_some_and(|member| member.role >= Role::Admin);
-        Ok((leader.index, DeletionPlan { epochs, is_admin }))
+        // Only `own` reaches the messages that an admin wrote during an earlier membership.
+        let needs_own = |joined| !plan.has_foreign && plan.epochs.range(..joined).next().is_some();
+        let is_admin = member.is_some_and(|m| m.role >= Role::Admin && !needs_own(m.from_epoch));
+        Ok((leader.index, DeletionPlan { epochs: Vec::from_iter(plan.epochs), is_admin }))
     }
 }
 

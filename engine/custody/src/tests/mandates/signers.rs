@@ -1,0 +1,158 @@
+//! Whose statements destroy which keys, after changes of members and devices.
+
+use super::erasure::kept;
+use super::*;
+use crate::tests::chains::{World, of_account, of_chat, public, signer};
+use crate::tests::officers::DAY;
+use DeletionScope::{Anyone, Chat, Clear, Former, Own};
+use quorate_authz::chain::Source;
+use quorate_authz::identity::{AccountChange, device_id};
+use quorate_authz::membership::{ChatChange, ChatKind};
+use quorate_authz::officers::ChatBranch;
+use quorate_protocol::erasure::{EraseCause, EraseKey, KeptReason};
+
+/// A chat of the first account, whose membership the second account gains and loses.
+struct Scene {
+    w: World,
+    chat: ChatId,
+    keys: u8,
+}
+
+impl Scene {
+    fn new(kind: ChatKind) -> Self {
+        let mut w = World::new();
+        w.b.machine = Custody::new(custodian("ch"), [2; 32]).serving(DEPLOYMENT);
+        Self { chat: w.chat_of_kind(kind), w, keys: 100 }
+    }
+
+    fn change(&mut self, change: ChatChange) {
+        let statement = self.w.next(self.chat, change);
+        let effect = self.w.b.effect(of_chat(statement, Source::Client));
+        assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
+    }
+
+    fn join(&mut self, role: Role, from_epoch: EpochNo) {
+        self.change(ChatChange::Add { account: self.w.accounts[1], role, from_epoch });
+    }
+
+    fn leave(&mut self) {
+        self.change(ChatChange::Remove { account: self.w.accounts[1] });
+    }
+
+    /// Stores a key, and returns its number.
+    fn new_key(&mut self) -> u8 {
+        self.keys += 1;
+        self.w.b.effect(store(1, vec![StoreItem { chat: self.chat, ..item(1, self.keys, 1) }]));
+        self.keys
+    }
+
+    /// Signs with device `by`, which belongs to the first or the second account.
+    fn sign(&self, by: u8, what: DeletionScope) -> Envelope {
+        let d = Deletion {
+            chat: self.chat,
+            account: self.w.accounts[usize::from(by) - 1],
+            device: device_id(&public(by)),
+            what,
+            messages: if what.ends_epochs() { vec![] } else { vec![7] },
+            epochs: if what == Chat { vec![] } else { vec![EPOCH] },
+            at_ms: self.w.b.clock,
+            ..good()
+        };
+        d.sign(&signer(by)).unwrap()
+    }
+
+    fn erase(&mut self, statement: &Envelope, old: u8) -> Result<(), MandateRefusal> {
+        let successor = Some(key(self.new_key()));
+        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor }];
+        let cause = EraseCause::Statement(statement.clone());
+        match kept(&mut self.w.b, Erase { home: home("ae"), ca: CA, chat: self.chat, cause, keys })
+        {
+            None => Ok(()),
+            Some(KeptReason::Statement(why)) => Err(why),
+            Some(other) => panic!("{other}"),
+        }
+    }
+
+    /// Has the second account delete now.
+    fn delete(&mut self, what: DeletionScope) -> Result<(), MandateRefusal> {
+        let old = self.new_key();
+        self.erase(&self.sign(2, what), old)
+    }
+}
+
+#[test]
+fn only_an_account_that_could_ever_write_destroys_keys() {
+    let mut s = Scene::new(ChatKind::Channel);
+    let account = s.w.accounts[1];
+    s.join(Role::Member, 0);
+    assert_eq!([s.delete(Own), s.delete(Former)], [Err(MandateRefusal::NeverWrote); 2]);
+    let keys = vec![KeyRef { chat: s.chat, key_id: key(s.new_key()) }];
+    let release = under(&s.sign(2, Own), 1, 1, keys);
+    assert_eq!(ask(&mut s.w.b, release), [no(MandateRefusal::NeverWrote)]);
+
+    // A right from statements that officers discarded never existed.
+    let kept = s.w.next(s.chat, ChatChange::SetPublic { public: true });
+    let promote_and_demote = |s: &mut Scene| {
+        for role in [Role::Admin, Role::Member] {
+            s.change(ChatChange::SetRole { account, role });
+        }
+    };
+    promote_and_demote(&mut s);
+    let branch = ChatBranch { chat: s.chat, from: 2, keep: vec![StatementHash(kept.hash())] };
+    s.w.b.effects(vec![by_quorum(Action::SettleChat(branch)), of_chat(kept, Source::Client)]);
+    assert_eq!(s.delete(Own), Err(MandateRefusal::NeverWrote));
+
+    promote_and_demote(&mut s);
+    s.w.b.clock += DAY;
+    s.leave();
+    s.join(Role::Member, EPOCH + 1);
+    s.w.b.clock += DAY;
+    // Custodians forget former roles after a year.
+    s.w.b.kv.delete(&rows::former_role_key(&account, &s.chat)).unwrap();
+    assert_eq!([s.delete(Own), s.delete(Anyone)], [Ok(()), Err(MandateRefusal::RoleMissing)]);
+}
+
+#[test]
+fn no_later_membership_voids_a_statement() {
+    for (role, what) in [(Role::Member, Own), (Role::Admin, Anyone), (Role::Admin, Clear)] {
+        for later_role in [Role::Member, Role::Admin] {
+            let mut s = Scene::new(ChatKind::Group);
+            s.join(role, 0);
+            let statement = s.sign(2, what);
+            for _ in 0..2 {
+                s.leave();
+                let old = s.new_key();
+                assert_eq!(s.erase(&statement, old), Ok(()), "{what:?} after leaving");
+                s.join(later_role, EPOCH + 4);
+                let old = s.new_key();
+                assert_eq!(s.erase(&statement, old), Ok(()), "{what:?} as {later_role:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_admin_clears_only_the_epochs_that_it_may_read() {
+    for (from_epoch, expected) in
+        [(EPOCH, Ok(())), (EPOCH + 1, Err(MandateRefusal::EpochBeforeMembership))]
+    {
+        let mut s = Scene::new(ChatKind::Group);
+        s.join(Role::Admin, from_epoch);
+        assert_eq!(s.delete(Clear), expected);
+    }
+}
+
+#[test]
+fn a_revoked_device_destroys_no_key_that_was_stored_after_its_revocation() {
+    for what in [Own, Anyone, Clear, Chat] {
+        let mut s = Scene::new(ChatKind::Group);
+        let (earlier, statement) = (s.new_key(), s.sign(1, what));
+        let revoke =
+            s.w.account_next(AccountChange::Revoke { device: device_id(&public(1)) }, &[102]);
+        s.w.b.effect(of_account(revoke, Source::Client));
+        s.w.b.clock += 1;
+        let later = s.new_key();
+        assert_eq!(s.erase(&statement, later), Err(MandateRefusal::DeviceRevoked), "{what:?}");
+        assert_eq!(s.erase(&statement, earlier), Ok(()), "{what:?}");
+    }
+}
