@@ -184,6 +184,8 @@ pub enum KeyOutcome {
     Retired,
     /// The last share was destroyed, because other custodians hold the key now.
     MovedAway,
+    /// The erasure waits, because the home or the account has used its budget for the day.
+    ErasureBudget,
     /// Written as `grant_` and the refusal's code.
     #[serde(skip)]
     Grant(GrantRefusal),

@@ -80,6 +80,8 @@ pub enum KeptReason {
     /// Only a statement that is signed later starts the erasure again.
     #[error("keeps its share, because its officers cancelled the erasure")]
     Cancelled,
+    #[error("keeps its share until the budget for erasures has room")]
+    Budget,
 }
 
 impl KeptReason {

@@ -3,6 +3,7 @@
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 use quorate_core::types::{CustodianId, NodeId};
 use quorate_custody::Overview;
+use quorate_protocol::api::erasures::ErasureBudgetView;
 use quorate_protocol::peer::{Refusal, ReleaseReply, ShareResult, StoreOutcome};
 use std::sync::Arc;
 
@@ -44,6 +45,10 @@ define! {
         WAITING = "permissions_waiting", "Approved permissions that wait for cosignatures";
         WAITING_SECONDS = "permissions_waiting_seconds",
             "Age of the oldest permission that waits for cosignatures; alert above 60";
+        ERASURES_USED = "erasure_budget_used_ratio",
+            "The part of a home's budget for erasures that it has used in the last day";
+        ERASURES_EXCEEDED = "erasure_budget_exceeded",
+            "1 if an erasure of this home had to wait for the budget in the last day";
         CLOSED = "closed", "1 if this custodian lost part of its log and releases nothing";
         CLOCK_OFF = "clock_off_seconds", "Distance of this clock from its peers' median";
     }
@@ -94,6 +99,13 @@ impl Metrics {
     pub(crate) fn cosigning_lag(&self, witness: &CustodianId, entries: u64, age_ms: u64) {
         of!(gauge, self, COSIGN_ENTRIES, "witness" => witness.to_string()).set(entries as f64);
         of!(gauge, self, COSIGN_SECONDS, "witness" => witness.to_string()).set(age_ms as f64 / 1e3);
+    }
+
+    pub(crate) fn erasure_budget(&self, budget: &ErasureBudgetView) {
+        let used = budget.used as f64 / budget.limit as f64;
+        of!(gauge, self, ERASURES_USED, "home" => budget.home.to_string()).set(used);
+        of!(gauge, self, ERASURES_EXCEEDED, "home" => budget.home.to_string())
+            .set(f64::from(budget.is_exceeded));
     }
 
     pub(crate) fn stored(&self, outcomes: &[StoreOutcome]) {

@@ -4,7 +4,9 @@ use crate::commands::Context;
 use crate::commands::operator::newest;
 use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
-use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
+use quorate_protocol::api::erasures::{
+    ErasureBudgetView, ErasureState, ErasuresView, PendingErasure,
+};
 
 pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
     let page = async |path: String| {
@@ -16,7 +18,13 @@ pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
         all.erasures.extend(more.erasures);
         all.next = more.next;
     }
-    context.done(&all, || describe(&all.erasures))
+    context.done(&all, || {
+        let budgets = all.budgets.iter().map(|budget| {
+            let ErasureBudgetView { home, setting, limit, used, .. } = budget;
+            format!("Home {home} has used {used} of its budget of {limit} keys ({setting})\n")
+        });
+        budgets.collect::<String>() + &describe(&all.erasures)
+    })
 }
 
 /// Shows one line for the keys of each request that are in the same state.
@@ -40,6 +48,7 @@ fn state(erasure: &PendingErasure) -> String {
             format!("scheduled for {}", erasure.due_ms.map(time).unwrap_or_default())
         }
         ErasureState::Held => "waits for the end of a legal hold".into(),
+        ErasureState::OverBudget => "waits for the budget".into(),
         ErasureState::Cancelled => "cancelled".into(),
     }
 }

@@ -41,7 +41,7 @@ pub enum CustodianCommand {
         #[arg(long, value_name = "ID")]
         chat: Option<String>,
     },
-    /// List the erasures that a custodian has accepted and not carried out
+    /// List the erasures that a custodian has accepted and not carried out, and each home's budget
     ///
     /// Its officers can cancel them: `quorate officer propose … cancel-erasures`.
     Erasures {

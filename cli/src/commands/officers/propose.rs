@@ -11,8 +11,8 @@ use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, ChatBranch, ErasureScope, Floor, Officer, OfficerKey, Proposal, ShredKey,
-    Statement, ThawScope, Waits,
+    Action, Bootstrap, ChatBranch, ErasureBudget, ErasureScope, Floor, Officer, OfficerKey,
+    Proposal, ShredKey, Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -187,6 +187,17 @@ pub enum ProposalArgs {
         #[arg(long, value_name = "ID", group = "erasures")]
         chat: Option<ChatId>,
     },
+    /// Change how many keys a home can have destroyed in a day; the larger of the two numbers applies
+    SetErasureBudget {
+        /// The home's name
+        home: HomeId,
+        /// A number of keys
+        #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().keys)]
+        keys: std::num::NonZeroU32,
+        /// A part of the home's keys, 0 to 100
+        #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().percent, value_parser = clap::value_parser!(u8).range(0..=100))]
+        percent: u8,
+    },
     /// Let an auditor read the log's entries and who they are about
     AdmitAuditor(AuditorArgs),
     /// Stop an auditor from reading the log
@@ -319,6 +330,9 @@ impl ProposalArgs {
                 Action::CancelErasures {
                     scope: scope.ok_or_else(|| wrong("name --home or --chat"))?,
                 }
+            }
+            Self::SetErasureBudget { home, keys, percent } => {
+                Action::SetErasureBudget { home, budget: ErasureBudget { keys, percent } }
             }
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWitnesses { witnesses } => {

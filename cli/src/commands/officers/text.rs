@@ -177,6 +177,9 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::CancelErasures { scope: ErasureScope::Chat(chat) } => {
             format!("cancel the pending erasures in chat {chat}, and keep these shares")
         }
+        Action::SetErasureBudget { home, budget } => {
+            format!("set the budget for erasures of home {home} to {budget}")
+        }
         Action::Shred { keys } => {
             let keys = keys.iter().map(|k| format!("\n    chat {} key {}", k.chat, k.key));
             format!("destroy these shares for good:{}", keys.collect::<String>())

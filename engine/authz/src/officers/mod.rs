@@ -18,9 +18,9 @@ pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
 pub(super) use proposal::within_life;
 pub use proposal::{
-    Action, ApprovedCustodian, ChatBranch, Decision, ErasureScope, HOLD_MS, KEPT_STATEMENTS_MAX,
-    MOVE_MS, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal, ProposalOutcome, ProposalState,
-    ShredKey, Subject, ThawScope, Verdict, decide, propose,
+    Action, ApprovedCustodian, ChatBranch, Decision, ErasureBudget, ErasureScope, HOLD_MS,
+    KEPT_STATEMENTS_MAX, MOVE_MS, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal,
+    ProposalOutcome, ProposalState, ShredKey, Subject, ThawScope, Verdict, decide, propose,
 };
 pub use roster::{
     Bootstrap, NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, Officer, RETIRED_MAX, Roster,

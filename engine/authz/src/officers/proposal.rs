@@ -158,6 +158,31 @@ pub enum Action {
     CancelErasures {
         scope: ErasureScope,
     },
+    SetErasureBudget {
+        home: HomeId,
+        budget: ErasureBudget,
+    },
+}
+
+/// How many keys a home may have destroyed in a day. The larger of the two numbers applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ErasureBudget {
+    pub keys: std::num::NonZeroU32,
+    /// Of the home's keys.
+    pub percent: u8,
+}
+
+impl Default for ErasureBudget {
+    fn default() -> Self {
+        Self { keys: const { std::num::NonZeroU32::new(1_000).unwrap() }, percent: 1 }
+    }
+}
+
+impl std::fmt::Display for ErasureBudget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} % of its keys a day, or {} if that is more", self.percent, self.keys)
+    }
 }
 
 /// The pending erasures that one decision cancels.

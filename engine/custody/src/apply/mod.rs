@@ -23,6 +23,7 @@ use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
 use crate::state::epochs;
+use crate::state::erasure_budget::HomeErasures;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
@@ -30,7 +31,7 @@ use quorate_authz::officers::Floor;
 use quorate_authz::orders::COOL_OFF_MS_MIN;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, KeyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, WallMs};
 use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, HexBytes, KeyLine, KeyOutcome,
     Log,
@@ -105,6 +106,7 @@ impl Machine for Custody {
             kv,
             clock_ms: proposal.clock_ms,
             live: BTreeMap::new(),
+            keys_of_homes: BTreeMap::new(),
         };
         let mut applied = Vec::with_capacity(proposal.commands.len());
         for stamped in &proposal.commands {
@@ -125,6 +127,8 @@ struct Run<'a> {
     clock_ms: WallMs,
     /// Changes in the number of live shares by wrapping version.
     live: BTreeMap<u32, i64>,
+    /// Changes in the number of keys by home.
+    keys_of_homes: BTreeMap<HomeId, i64>,
 }
 
 /// The log entry under construction for the current command.
@@ -276,6 +280,7 @@ impl Run<'_> {
             self.kv.delete(&rows::share_key(key_id))?;
             self.unschedule(key_id, row)?;
             self.kv.delete(&rows::accepted_erasure_key(key_id))?;
+            *self.keys_of_homes.entry(row.home.clone()).or_default() -= 1;
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {
@@ -295,6 +300,10 @@ impl Run<'_> {
     }
 
     fn flush_live(&mut self) -> Result<(), KvError> {
+        let now_ms = self.log.time_for(self.clock_ms);
+        for (home, change) in std::mem::take(&mut self.keys_of_homes) {
+            HomeErasures::update(self.kv, &home, |budget| budget.count_keys(change, now_ms))?;
+        }
         for (version, change) in std::mem::take(&mut self.live) {
             let key = rows::live_key(version);
             let before: u64 = rows::get(self.kv, &key)?.unwrap_or(0);

@@ -205,6 +205,7 @@ impl Run<'_> {
                 (line.epoch, line.due_ms, line.stored_ms) =
                     (Some(epoch), expires_ms, Some(stored_ms));
                 self.admit_key(key, &held)?;
+                *self.keys_of_homes.entry(home.clone()).or_default() += 1;
                 indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
                 let (released, newer) = (true, Vec::new());
                 let dealt_into = match &held {

@@ -5,6 +5,7 @@ use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseOpenings, Freeze, Operator};
+use crate::state::erasure_budget::HomeErasures;
 use crate::state::pending_erasures::{Cancellation, cancellation_key};
 use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
 use crate::state::{frozen_periods, view};
@@ -144,7 +145,7 @@ impl Run<'_> {
             Action::DismissAuditor { auditor } => {
                 approved(&rows::auditor_key(auditor), format!("auditor {auditor}"))
             }
-            Action::WithdrawHome { home } => {
+            Action::WithdrawHome { home } | Action::SetErasureBudget { home, .. } => {
                 approved(&rows::home_key(home), format!("home {home}"))
             }
             Action::WithdrawAuthority { authority } => {
@@ -185,6 +186,9 @@ impl Run<'_> {
             Action::CancelErasures { scope } => {
                 let row = Cancellation { entry, time_ms: draft.time_ms() };
                 rows::put(self.kv, &cancellation_key(scope), &row)?
+            }
+            Action::SetErasureBudget { home, budget } => {
+                HomeErasures::update(self.kv, home, |row| row.set(*budget))?
             }
             Action::Shred { keys } => {
                 let key = |k: &ShredKey| KeyRef { chat: k.chat, key_id: k.key };

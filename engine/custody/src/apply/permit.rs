@@ -40,9 +40,9 @@ fn record_subject(draft: &mut Draft<'_>, act: &Action) {
                 ErasureScope::Chat(chat) => _ = draft.chat(chat),
             }
         }
-        Action::ApproveHome { home, .. } | Action::WithdrawHome { home } => {
-            entry.home = Some(home.clone())
-        }
+        Action::ApproveHome { home, .. }
+        | Action::WithdrawHome { home }
+        | Action::SetErasureBudget { home, .. } => entry.home = Some(home.clone()),
         Action::ApproveAuthority { record } => entry.identity_authority = Some(record.id.clone()),
         Action::WithdrawAuthority { authority } => {
             entry.identity_authority = Some(authority.clone())

@@ -148,6 +148,7 @@ impl Run<'_> {
             self.kv.put(&rows::expiry_key(at, &item.key_id), &[])?;
         }
         *self.live.entry(c.version).or_default() += 1;
+        *self.keys_of_homes.entry(row.home).or_default() += 1;
         Ok(StoreOutcome::Stored)
     }
 }

@@ -1,5 +1,6 @@
 //! Token buckets in replicated state, refilled by entry time.
 
+use crate::state::erasure_budget::forget_erasures;
 use crate::state::rows::{BUDGET, get, put};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
@@ -124,7 +125,7 @@ pub(crate) fn forget_account(
             kv.delete(&key)?;
         }
     }
-    Ok(())
+    forget_erasures(kv, account, before_ms)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

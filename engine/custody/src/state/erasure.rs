@@ -3,7 +3,8 @@
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
 use crate::command::{Erase, KeyKind};
-use crate::state::pending_erasures::{AcceptedErasure, pending};
+use crate::state::erasure_budget::{Affordable, CLOSED_ACCOUNTS, Charge};
+use crate::state::pending_erasures::{AcceptedErasure, is_accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
@@ -36,11 +37,15 @@ pub(crate) enum EraseStep {
     Delay {
         row: ShareRow,
         until_ms: WallMs,
+        charge: Option<Charge>,
     },
     Erase {
         row: ShareRow,
         successor: Option<(KeyId, ShareRow)>,
+        charge: Option<Charge>,
     },
+    /// The budget is used up. The erasure is listed, and the home has to ask again.
+    Wait(ShareRow),
 }
 
 enum ValidCause {
@@ -99,46 +104,56 @@ impl<'a> ErasePlan<'a> {
         };
         let delayed_until = pending(kv, &key.key_id)?.map(|pending| pending.due_ms);
         if delayed_until.or(row.expires_ms).is_some_and(|at| at <= self.now_ms) {
-            let erase = Ok(EraseStep::Erase { row, successor: None });
+            let erase = Ok(EraseStep::Erase { row, successor: None, charge: None });
             return blocked(kv, &c.chat, self.now_ms)?.map_or(erase, keep);
         }
-        match self.permit(kv, key)? {
+        let (payer, ends_epoch) = match self.permit(kv, key)? {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(KeptReason::Cancelled) => return keep(KeptReason::Cancelled),
             Err(why) => return Ok(EraseStep::Refuse(why)),
-            Ok(ValidCause::AccountsClosed) => return Ok(EraseStep::Erase { row, successor: None }),
+            Ok(ValidCause::AccountsClosed) => (CLOSED_ACCOUNTS, true),
             Ok(ValidCause::Statement(valid)) => {
                 if let Some(why) = valid.predates(kv, key.key_id, &row)? {
                     return Ok(EraseStep::Refuse(KeptReason::Statement(why)));
                 }
-                if valid.mandate.deletion().what.ends_epochs() {
-                    return Ok(EraseStep::Erase { row, successor: None });
-                }
+                (valid.mandate.deletion().account, valid.mandate.deletion().what.ends_epochs())
             }
-        }
+        };
         let end = |row: &ShareRow| row.expires_ms.unwrap_or(WallMs::MAX);
-        if let Some(id) = key.successor.filter(|id| *id != key.key_id)
+        let mut successor = None;
+        if let Some(id) = key.successor.filter(|id| !ends_epoch && *id != key.key_id)
             && let Held::Share(next) = view::share(kv, &id)?
             && is_of_epoch(&next)
             // A key that is about to be destroyed replaces nothing.
             && end(&next) >= end(&row)
             && pending(kv, &id)?.is_none()
         {
-            return Ok(match end(&next) > end(&row) {
-                true => EraseStep::Refuse(KeptReason::SuccessorExpiresLater),
-                false => EraseStep::Erase { row, successor: Some((id, *next)) },
-            });
-        }
-        match delayed_until {
-            Some(until_ms) => {
-                keep(blocked(kv, &c.chat, self.now_ms)?.unwrap_or(KeptReason::Delayed { until_ms }))
+            if end(&next) > end(&row) {
+                return Ok(EraseStep::Refuse(KeptReason::SuccessorExpiresLater));
             }
-            None => {
-                let until_ms = end(&row).min(self.now_ms + ERASE_DELAY_MS);
-                Ok(EraseStep::Delay { row, until_ms })
-            }
+            successor = Some((id, *next));
         }
+        let is_at_once = ends_epoch || successor.is_some();
+        if let Some(until_ms) = delayed_until.filter(|_| !is_at_once) {
+            let why = blocked(kv, &c.chat, self.now_ms)?;
+            return keep(why.unwrap_or(KeptReason::Delayed { until_ms }));
+        }
+        let due_ms = end(&row).min(self.now_ms + if is_at_once { 0 } else { ERASE_DELAY_MS });
+        // A scheduled erasure has been paid for, and an expiry costs nothing.
+        let is_paid = delayed_until.is_some_and(|at_ms| at_ms < end(&row));
+        let affordable = match is_paid || due_ms == end(&row) {
+            true => Affordable::Yes(None),
+            false => Charge::check(kv, &row, payer, (due_ms, self.now_ms))?,
+        };
+        Ok(match affordable {
+            Affordable::Yes(charge) if is_at_once => EraseStep::Erase { row, successor, charge },
+            Affordable::Yes(charge) => EraseStep::Delay { row, until_ms: due_ms, charge },
+            Affordable::No { is_marked: true } if is_accepted(kv, &key.key_id)? => {
+                EraseStep::Answer(EraseOutcome::Kept(KeptReason::Budget))
+            }
+            Affordable::No { .. } => EraseStep::Wait(row),
+        })
     }
 
     /// Builds an attestation. The leader sets `purged` and signs it.

@@ -6,6 +6,7 @@ pub(crate) mod budget;
 pub(crate) mod chains;
 pub(crate) mod epochs;
 pub(crate) mod erasure;
+pub(crate) mod erasure_budget;
 pub(crate) mod frozen_periods;
 pub(crate) mod inherited_freezes;
 pub(crate) mod inventory;

@@ -3,6 +3,7 @@
 //! A cancellation is one row, however many keys it concerns. Readers compare it with each key's row.
 
 use crate::state::erasure::hold;
+use crate::state::erasure_budget::erasure_budgets;
 use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, TombstoneCause, get};
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -56,7 +57,12 @@ impl AcceptedErasure {
     }
 }
 
-pub(crate) fn is_cancelled(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
+/// Whether an erasure of the key was accepted, and not cancelled.
+pub(crate) fn is_accepted(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
+    Ok(AcceptedErasure::load(kv, id)?.is_some() && !is_cancelled(kv, id)?)
+}
+
+fn is_cancelled(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
     let Some(accepted) = AcceptedErasure::load(kv, id)? else { return Ok(false) };
     Ok(accepted.cancelled_ms(kv)?.is_some())
 }
@@ -94,6 +100,8 @@ pub fn pending_erasures(
         let due_ms = pending(kv, &key)?.map(|row| row.due_ms);
         let state = if accepted.cancelled_ms(kv)?.is_some() {
             ErasureState::Cancelled
+        } else if due_ms.is_none() {
+            ErasureState::OverBudget
         } else if hold(kv, &accepted.chat, now_ms)?.is_some() {
             ErasureState::Held
         } else {
@@ -105,5 +113,6 @@ pub fn pending_erasures(
         erasures.push(erasure);
     }
     let next = erasures.get(PAGE_MAX - 1).map(|last| last.key);
-    Ok(ErasuresView { position: Log::load(kv)?.size(), erasures, next })
+    let budgets = erasure_budgets(kv, now_ms)?;
+    Ok(ErasuresView { position: Log::load(kv)?.size(), budgets, erasures, next })
 }

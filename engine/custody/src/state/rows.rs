@@ -128,6 +128,10 @@ tables! {
     FROZEN_PERIODS = 0xa2 "frozen-periods",
     // Chat, account → the first epochs of its rights to write that have ended.
     FORMER_WRITER = 0xa3 "former-writer",
+    // Home → `HomeErasures`.
+    HOME_ERASURES = 0xa4 "erasure-budget",
+    // Hour, chat, epoch, home → nothing.
+    CHARGED_EPOCH = 0xa5 "charged-epoch",
 }
 
 pub const CLOSURES: ClosureTables =

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, cancelled erasures, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -172,6 +172,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         Action::Thaw { .. }
         | Action::Hold { .. }
         | Action::CancelErasures { .. }
+        | Action::SetErasureBudget { .. }
         | Action::ApprovePolicy { .. }
         | Action::ApproveMove { .. }
         | Action::ApproveHome { .. }
@@ -229,7 +230,10 @@ pub(crate) fn outdates(later: &Action, permission: &Action) -> bool {
     let same_subject = match (later, permission) {
         (Action::ApproveCustodians { .. }, Action::ApproveCustodians { .. })
         | (Action::SetWitnesses { .. }, Action::SetWitnesses { .. }) => true,
-        (Action::ApproveHome { home: a, .. }, Action::ApproveHome { home: b, .. }) => a == b,
+        (Action::ApproveHome { home: a, .. }, Action::ApproveHome { home: b, .. })
+        | (Action::SetErasureBudget { home: a, .. }, Action::SetErasureBudget { home: b, .. }) => {
+            a == b
+        }
         (Action::AdmitAuditor { auditor: a }, Action::AdmitAuditor { auditor: b }) => {
             a.id() == b.id()
         }

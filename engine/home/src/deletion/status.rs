@@ -134,6 +134,7 @@ fn with_answers(
             Some(EraseOutcome::Kept(KeptReason::Held { .. })) => ShareStatus::Held,
             Some(EraseOutcome::Kept(KeptReason::Frozen)) => ShareStatus::Frozen,
             Some(EraseOutcome::Kept(KeptReason::Cancelled)) => ShareStatus::Cancelled,
+            Some(EraseOutcome::Kept(KeptReason::Budget)) => ShareStatus::OverBudget,
             Some(EraseOutcome::Kept(_)) => ShareStatus::Refused,
             Some(EraseOutcome::Destroyed(attested)) => {
                 let (at_ms, purged) = (attested.time_ms, attested.purged);

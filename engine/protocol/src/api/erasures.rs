@@ -1,5 +1,6 @@
 //! The operator plane's JSON for the erasures that a custodian has accepted and not carried out.
 
+use quorate_authz::officers::ErasureBudget;
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, StatementHash};
 use serde::{Deserialize, Serialize};
 
@@ -8,10 +9,25 @@ use serde::{Deserialize, Serialize};
 pub struct ErasuresView {
     /// The size of the custodian's log that this reply reflects.
     pub position: u64,
+    /// One for each home that has stored shares.
+    pub budgets: Vec<ErasureBudgetView>,
     /// In order of key id.
     pub erasures: Vec<PendingErasure>,
     /// Pass as `after` for the next page; absent at the end.
     pub next: Option<KeyId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErasureBudgetView {
+    pub home: HomeId,
+    /// What the officers set, or the default.
+    pub setting: ErasureBudget,
+    /// The keys in a day that follow from it.
+    pub limit: u64,
+    /// The keys that were destroyed in the last day, or are scheduled.
+    pub used: u64,
+    /// Whether an erasure had to wait for it in the last day.
+    pub is_exceeded: bool,
 }
 
 /// A share that a home asked to destroy, with a valid cause, and that still exists.
@@ -39,5 +55,7 @@ pub enum ErasureState {
     Scheduled,
     /// It waits for the end of a legal hold.
     Held,
+    /// It is carried out only if the home asks again when the budget has room.
+    OverBudget,
     Cancelled,
 }

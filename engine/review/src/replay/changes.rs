@@ -128,6 +128,9 @@ impl Names {
                 format!("cancelled the pending erasures of home {home}")
             }
             Action::CancelErasures { .. } => CHAT_ERASURES_CANCELLED.into(),
+            Action::SetErasureBudget { home, budget } => {
+                format!("set the budget for erasures of home {home} to {budget}")
+            }
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
             Action::SettleChat(_) => CHAT_SETTLED.into(),
             Action::SettleFork { .. } => FORK_SETTLED.into(),

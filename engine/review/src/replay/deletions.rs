@@ -40,6 +40,11 @@ impl Replay {
         if !has_cause || !erased_lines(entry).all(own_chat) {
             return self.destroy_due(entry);
         }
+        for line in entry.keys.iter().filter(|line| line.outcome == KeyOutcome::ErasureBudget) {
+            if let Some(share) = self.shares.get_mut(&line.key) {
+                (share.is_cancelled, share.is_over_budget) = (false, true);
+            }
+        }
         // After a year, the entry that stored a share no longer shows its chat.
         for line in erased_lines(entry) {
             if let Some(share) = self.shares.get_mut(&line.key) {
@@ -76,13 +81,15 @@ impl Replay {
     /// Excuses the shares whose erasure was pending. If a chat is unknown, it may be the one meant.
     pub(super) fn cancel_erasures(&mut self, entry: &Entry, fields: &DisclosedFields) {
         let (home, chat) = (entry.home.is_some().then(|| self.home(entry)), fields.chat(0));
-        for (key, share) in
-            self.shares.iter_mut().filter(|(_, s)| s.erased && s.destroyed.is_none())
+        for (key, share) in self
+            .shares
+            .iter_mut()
+            .filter(|(_, s)| (s.erased || s.is_over_budget) && s.destroyed.is_none())
         {
             let is_of_chat = share.chat.zip(chat).is_none_or(|(own, named)| own == named);
             if home.map_or(is_of_chat, |home| home == share.home) {
                 (share.erased, share.lacks_successor) = (false, false);
-                share.is_cancelled = true;
+                (share.is_cancelled, share.is_over_budget) = (true, false);
                 self.deleted.remove(key);
             }
         }

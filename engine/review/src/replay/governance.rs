@@ -347,6 +347,7 @@ impl Governance {
             | Action::Hold { .. }
             | Action::EndHold { .. }
             | Action::CancelErasures { .. }
+            | Action::SetErasureBudget { .. }
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveHome { .. }

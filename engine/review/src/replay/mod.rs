@@ -47,6 +47,8 @@ pub(crate) struct Share {
     lacks_successor: bool,
     /// Whether officers cancelled its erasure, and no later one was accepted.
     is_cancelled: bool,
+    /// Whether its erasure has waited for the budget since the last cancellation.
+    is_over_budget: bool,
     /// The oldest and the newest generation held.
     pub(crate) generations: (u64, u64),
     /// When a move last concerned it.
@@ -363,6 +365,7 @@ impl Replay {
                 erased: false,
                 lacks_successor: false,
                 is_cancelled: false,
+                is_over_budget: false,
                 generations: (generation, generation),
                 moved_ms: None,
             };

@@ -152,10 +152,16 @@ fn only_a_legal_hold_excuses_an_overdue_deletion() {
 fn a_cancellation_excuses_only_the_erasures_that_were_pending() {
     assert_found(
         &[],
-        &[|l| {
-            erase(l, "own", Scheduled, None);
-            hold(l, "cancel_erasures");
-        }],
+        &[
+            |l| {
+                erase(l, "own", Scheduled, None);
+                hold(l, "cancel_erasures");
+            },
+            |l| {
+                erase(l, "own", KeyOutcome::ErasureBudget, None);
+                hold(l, "cancel_erasures");
+            },
+        ],
     );
     assert_found(
         &["deletion_overdue"],

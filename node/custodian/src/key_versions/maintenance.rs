@@ -109,6 +109,8 @@ impl Custodian {
         }
         let state = self.snapshot()?;
         self.0.metrics.state(&state.overview, self.unlocked());
+        let budgets = self.view(|kv| quorate_custody::erasure_budgets(kv, self.now()))?;
+        budgets.iter().for_each(|budget| self.0.metrics.erasure_budget(budget));
         self.record_events().await;
         // Unresponsive peers must not delay the round.
         let watch = self.clone();

@@ -123,6 +123,13 @@ impl Custodian {
             let days = (until_ms - now_ms).div_ceil(DAY_MS);
             out.push(format!("chat {chat} is under a legal hold for {days} more days"));
         }
+        let budgets = self.view(|kv| quorate_custody::erasure_budgets(kv, now_ms))?;
+        for budget in budgets.iter().filter(|budget| budget.is_exceeded) {
+            let (home, used, limit) = (&budget.home, budget.used, budget.limit);
+            out.push(format!(
+                "erasures of home {home} had to wait for the budget ({used} of {limit} keys a day are used, and one account gets half); look at `quorate custodian erasures`, then freeze, or have the officers raise it"
+            ));
+        }
         let delayed = self.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
         if delayed > 0 {
             out.push(format!(

@@ -33,6 +33,8 @@ type BestAnswers = BTreeMap<KeyId, (RetiredKeyId, EraseOutcome)>;
 enum Progress {
     Refused,
     Cancelled,
+    /// Another signer may have budget left.
+    OverBudget,
     /// Another statement would get the same answer.
     Settled,
 }
@@ -41,6 +43,7 @@ fn progress(outcome: &EraseOutcome) -> Progress {
     match outcome {
         EraseOutcome::Kept(KeptReason::Statement(_) | KeptReason::NoCause) => Progress::Refused,
         EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
+        EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,
         _ => Progress::Settled,
     }
 }

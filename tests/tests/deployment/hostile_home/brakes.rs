@@ -148,3 +148,36 @@ fn a_member_who_rejoins_blocks_no_deletion_and_a_refusal_raises_an_alert() {
     world.decide("ch", &["withdraw-home", HOME]);
     says(&world, &["status"], "cannot destroy a deleted key: ch has not approved this home");
 }
+
+#[test]
+fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    // Before the first share, decisions wait for no cosignatures.
+    for custodian in CUSTODIANS {
+        world.decide(custodian, &["set-erasure-budget", HOME, "--keys", "2"]);
+    }
+    let [first, second, attacked] = ["first", "second", "attacked"].map(|title| world.chat(title));
+    delete(&world, &["chat", "delete", &first, "--yes", "--wait", "unreadable"]);
+    says(&world, &["custodian", "erasures", "ch"], "Home ae has used 1 of its budget of 2 keys");
+    let alert = || world.metric(&node("ch", 1), "quorate_custodian_erasure_budget_exceeded");
+    assert_eq!(alert(), 0.0);
+
+    let outcomes = attack(&world, "ch", &attacked, DeletionScope::Chat);
+    assert_eq!(outcomes, [EraseOutcome::Kept(KeptReason::Budget)]);
+    let deletion = delete(&world, &["chat", "delete", &second, "--yes"]);
+    let show = ["deletion", "show", &second, &deletion];
+    says(&world, &show, "ch, is, sg (the daily budget for erasures is used up)");
+    says(&world, &["custodian", "status", "ch"], "erasures of home ae had to wait");
+    let fired = eventually(WAIT, || {
+        ensure!(alert() == 1.0);
+        Ok(())
+    });
+    fired.unwrap();
+
+    for custodian in CUSTODIANS {
+        world.decide(custodian, &["set-erasure-budget", HOME]);
+    }
+    world.quorate_ok(&[&show[..], &["--wait", "unreadable"]].concat());
+    let listed = says(&world, &["custodian", "erasures", "ch"], "waits for the budget");
+    assert!(listed.contains(&attacked), "nobody asked for it again: {listed}");
+}

@@ -5,7 +5,8 @@ use crate::command::Erase;
 use crate::command::reply::Effect;
 use crate::state::budget::ERASE_REFUSAL_BUDGET;
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
-use crate::state::pending_erasures::{AcceptedErasure, is_cancelled};
+use crate::state::erasure_budget::HomeErasures;
+use crate::state::pending_erasures::{AcceptedErasure, is_accepted};
 use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
@@ -29,8 +30,12 @@ fn record_cause(draft: &mut Draft<'_>, cause: &EraseCause) {
 }
 
 fn changes_state(draft: &Draft<'_>) -> bool {
-    use KeyOutcome::{Destroyed, NotHeld, Scheduled};
-    draft.entry.keys.iter().any(|line| matches!(line.outcome, Destroyed | NotHeld | Scheduled))
+    use KeyOutcome::{Destroyed, ErasureBudget, NotHeld, Scheduled};
+    draft
+        .entry
+        .keys
+        .iter()
+        .any(|line| matches!(line.outcome, Destroyed | ErasureBudget | NotHeld | Scheduled))
 }
 
 impl Run<'_> {
@@ -55,7 +60,7 @@ impl Run<'_> {
         plan: &mut ErasePlan<'_>,
         key: &EraseKey,
     ) -> Result<EraseOutcome, KvError> {
-        let id = key.key_id;
+        let (id, now_ms) = (key.key_id, draft.time_ms());
         match plan.step(self.kv, key)? {
             EraseStep::Answer(outcome) => return Ok(outcome),
             EraseStep::Refuse(why) => {
@@ -72,10 +77,17 @@ impl Run<'_> {
                 self.destroy(draft, &id, None, TombstoneCause::Erased)?;
                 draft.key(&c.chat, id, KeyOutcome::NotHeld, None);
             }
-            EraseStep::Delay { row, until_ms } => {
+            EraseStep::Wait(row) => {
+                draft.key(&c.chat, id, KeyOutcome::ErasureBudget, None);
+                self.accept_erasure(draft, &id, &row)?;
+                HomeErasures::update(self.kv, &c.home, |budget| budget.mark_exceeded(now_ms))?;
+            }
+            EraseStep::Delay { row, until_ms, charge } => {
+                charge.map_or(Ok(()), |charge| charge.pay(self.kv, now_ms))?;
                 self.schedule_erasure(draft, id, &row, until_ms)?
             }
-            EraseStep::Erase { row, successor } => {
+            EraseStep::Erase { row, successor, charge } => {
+                charge.map_or(Ok(()), |charge| charge.pay(self.kv, now_ms))?;
                 let first_ms = row.epoch_ms;
                 self.erase_share(draft, id, row)?;
                 if let Some((next, row)) = successor {
@@ -137,7 +149,7 @@ impl Run<'_> {
         id: &KeyId,
         row: &ShareRow,
     ) -> Result<(), KvError> {
-        if AcceptedErasure::load(self.kv, id)?.is_some() && !is_cancelled(self.kv, id)? {
+        if is_accepted(self.kv, id)? {
             return Ok(());
         }
         self.keep_until_expiry(id, row)?;

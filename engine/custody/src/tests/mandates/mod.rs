@@ -1,6 +1,7 @@
 //! Every reason to refuse a deletion's mandate, and the limits of a valid one.
 
 mod brakes;
+mod budget;
 mod erasure;
 mod signers;
 

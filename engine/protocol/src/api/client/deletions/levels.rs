@@ -65,6 +65,8 @@ pub enum ShareStatus {
     Frozen,
     /// Its officers have put the chat on legal hold.
     Held,
+    /// The home or the signer has used up the keys that this custodian destroys in a day.
+    OverBudget,
     /// Its officers have cancelled the erasure. A later statement starts it again.
     Cancelled,
     /// It does not accept the statement.
@@ -225,6 +227,7 @@ fn share_awaited(
         ShareStatus::Deferred => ("", " (without a share of the new key, it takes a day)"),
         ShareStatus::Frozen => ("", " (frozen)"),
         ShareStatus::Held => ("", " (held: the chat is on legal hold)"),
+        ShareStatus::OverBudget => ("", " (the daily budget for erasures is used up)"),
         ShareStatus::Cancelled => ("", " (cancelled by its officers: retry the deletion)"),
         ShareStatus::Refused => ("", " (refused the statement: retry the deletion)"),
         ShareStatus::Lost => ("", " (lost or no longer trusted: never counted as purged)"),
