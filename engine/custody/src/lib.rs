@@ -35,7 +35,7 @@ pub use state::rows::{
 pub use state::{
     accounts::*, audits::*, budget::*, chains::*, erasure::*, erasure_budget::*,
     inherited_freezes::*, inventory::*, kept_deletions::*, memberships::*, moves::*,
-    pending_erasures::*, standings::*, view::*, waiting::*, witness::*,
+    pending_erasures::*, standings::*, takeovers::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

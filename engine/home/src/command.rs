@@ -577,6 +577,8 @@ pub enum BackupStep {
     EndWaits,
     /// A step of restoring the backup of this time.
     Restore(WallMs, RestoreStep),
+    /// Sets the token unless there is one, and raises the numbers.
+    Incarnation(crate::backup::incarnation::Incarnation),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -170,6 +170,8 @@ pub mod table {
     pub const ORPHAN: u8 = 0xb3;
     /// log index (8), key of a row of [`DELETION`] that a backup may lack → nothing.
     pub const RECENT_DELETION: u8 = 0xb4;
+    /// One row: `Incarnation`.
+    pub const INCARNATION: u8 = 0xbc;
 }
 
 pub const CLOSURES: ClosureTables = ClosureTables {
@@ -214,7 +216,7 @@ impl Meta {
 pub struct BackupState {
     /// When the first backup began. A restore carries it over.
     pub first_ms: Option<WallMs>,
-    /// When the latest restore ended, or 0. Earlier deletions and keys are those of a lost home.
+    /// When the latest restore or takeover ended, or 0. Earlier deletions may be another cluster's.
     pub restored_ms: WallMs,
     /// When the latest backup began. If set, deletions wait for backups.
     pub begun_ms: Option<WallMs>,

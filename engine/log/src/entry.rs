@@ -139,6 +139,8 @@ pub enum EntryKind {
     MoveFreeze,
     /// An inherited freeze ended, because the custodians in `reason` satisfy `from_policy`.
     MoveThaw,
+    /// The cluster `statement` of a home replaces all others. `change` names the step.
+    Takeover,
 }
 
 /// What happened to one key.

@@ -127,7 +127,9 @@ pub enum BackupRequest {
     /// Takes a snapshot on this node, and ends any other. Returns a [`Manifest`] without parts.
     ///
     /// Fails if the target's newest backup has another [`Manifest::first_ms`] than this home.
-    Begin { first_ms: Option<WallMs> },
+    Begin {
+        first_ms: Option<WallMs>,
+    },
     /// Uses the snapshot of this time.
     Snapshot(WallMs, SnapshotRequest),
     /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted.
@@ -138,6 +140,7 @@ pub enum BackupRequest {
     Disable,
     /// Restores the backup of this time.
     Restore(WallMs, RestoreRequest),
+    Takeover(crate::takeover::TakeoverRequest),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

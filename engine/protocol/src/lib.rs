@@ -14,3 +14,4 @@ pub mod program;
 pub mod releases;
 pub mod reshare;
 pub mod statement;
+pub mod takeover;

@@ -9,6 +9,7 @@ use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
 use crate::reshare::{Batch, Check, Delivery, Generation, ReshareReply, RetireRequest, Signed};
+use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -18,6 +19,7 @@ use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::sharing::reshare::Origin;
+use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, Mono, NodeId,
     OrderId, PolicyId, RequestId, SessionId, WallMs,
@@ -92,6 +94,31 @@ pub enum CustodianRequest {
         chat: ChatId,
         after: DeletionCursor,
     },
+    /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
+    Takeover(Option<Box<SignedTakeover>>),
+    /// Another request, from a cluster that has a token. It is encoded, so that it cannot nest.
+    WithToken {
+        token: ClusterToken,
+        #[serde(with = "serde_bytes")]
+        request: Vec<u8>,
+    },
+}
+
+impl CustodianRequest {
+    /// Encodes the request as the cluster with this token sends it.
+    pub fn encode(&self, token: Option<ClusterToken>) -> Vec<u8> {
+        let request = codec::encode(PROTOCOL_VERSION, self);
+        match token {
+            Some(token) => codec::encode(PROTOCOL_VERSION, &Self::WithToken { token, request }),
+            None => request,
+        }
+    }
+
+    /// Separates the sender's token from the request.
+    pub fn split_token(self) -> Result<(Option<ClusterToken>, Self), CodecError> {
+        let Self::WithToken { token, request } = self else { return Ok((None, self)) };
+        Ok((Some(token), codec::decode("request to a custodian", PROTOCOL_VERSION, &request)?))
+    }
 }
 
 /// A step in [moving shares](crate::reshare).
@@ -173,6 +200,9 @@ pub enum CustodianReply {
     DeletionsKept(Vec<bool>),
     /// In order. An empty page is the end.
     KeptDeletions(Vec<Envelope>),
+    Takeovers(Box<Takeovers>),
+    /// Nothing was done, because the custodian serves another cluster of this home.
+    Replaced(Box<Takeovers>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -635,7 +665,7 @@ impl Receipt {
 }
 
 pub(crate) fn signed<T: Serialize>(label: &str, value: &T) -> Vec<u8> {
-    [label.as_bytes(), &[0], &quorate_core::types::codec::encode(PROTOCOL_VERSION, value)].concat()
+    [label.as_bytes(), &[0], &codec::encode(PROTOCOL_VERSION, value)].concat()
 }
 
 /// A measured round-trip time, used to choose the nearest custodians.

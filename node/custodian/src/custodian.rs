@@ -12,7 +12,7 @@ use crate::unlock::provider::OwnProvider;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{HomeId, WallMs};
-use quorate_custody::{HANDOVER_MS_MIN, Place};
+use quorate_custody::{HANDOVER_MS_MIN, HomeCluster, Place};
 use quorate_net::clock::NodeClock;
 use quorate_net::grants::GrantCache;
 use std::collections::BTreeMap;
@@ -123,8 +123,10 @@ pub(crate) struct Inner {
 }
 
 /// A custodian on one node. Cheap to clone.
+///
+/// While it answers a home, the second field names the cluster that asked.
 #[derive(Clone)]
-pub struct Custodian(pub(crate) Arc<Inner>);
+pub struct Custodian(pub(crate) Arc<Inner>, pub(crate) Option<Arc<HomeCluster>>);
 
 impl Custodian {
     /// Returns whether this node is the leader and ready to release shares.

@@ -132,7 +132,7 @@ impl Custodian {
         let metrics = Metrics::new(&parts.place.custodian, parts.consensus.node());
         let batcher =
             Batcher::start(parts.consensus.clone(), metrics.clone(), workers.stop_token());
-        let custodian = Self(Arc::new(Inner {
+        let inner = Arc::new(Inner {
             place: parts.place,
             signing: parts.signing,
             options: parts.options,
@@ -165,10 +165,12 @@ impl Custodian {
             log_searches: tokio::sync::Semaphore::new(1),
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),
-        }));
+        });
+        let custodian = Self(inner, None);
         key_versions::maintenance::start(&custodian, workers);
         statements::exchange::start(&custodian, workers);
         statements::closing::start(&custodian, workers);
+        crate::requests::takeover::start(&custodian, workers);
         log::cosigning::start(&custodian, workers);
         consensus::clock::start(&custodian, workers);
         if let Some(config) = parts.config {
@@ -274,7 +276,12 @@ struct LocalTrustDirectory(PeerClient);
 impl TrustDirectory for LocalTrustDirectory {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let all = self.0.trust().homes().into_iter();
-        all.map(|(id, (ca, d))| (id, TrustedHome { entity: d.legal_entity.clone(), ca })).collect()
+        let home = |ca, d: Arc<Descriptor>| TrustedHome {
+            entity: d.legal_entity.clone(),
+            ca,
+            identity: d.identity_key.0,
+        };
+        all.map(|(id, (ca, d))| (id, home(ca, d))).collect()
     }
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {
         self.0.trust().authorities()

@@ -57,6 +57,10 @@ pub(crate) struct Exchange {
     pub wanted: Signal,
     /// The old policies of approved moves. The approvals have only their ids.
     pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
+    /// When each peer was last asked for takeovers and answered, and its leader.
+    pub takeover_reports: Mutex<BTreeMap<CustodianId, (tokio::time::Instant, Option<NodeId>)>>,
+    /// Asks the peers for takeovers early.
+    pub takeovers_wanted: Signal,
     /// When each peer last told of a freeze. Locked while a report and its effects are committed.
     pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
 }

@@ -13,6 +13,8 @@ pub struct TrustedHome {
     pub entity: String,
     /// Hash of its CA.
     pub ca: [u8; 32],
+    /// Its identity key, which signs takeovers.
+    pub identity: [u8; 32],
 }
 
 /// A peer custodian from the trust directory.

@@ -85,6 +85,11 @@ pub enum HomeError {
     /// The disks are nearly full, so new data is refused.
     #[error("{detail}")]
     DiskFull { detail: String },
+    /// Custodians serve another cluster of this home, so this one does nothing.
+    #[error(
+        "another cluster has taken this home over (takeover {takeover}), so custodians refuse this one"
+    )]
+    Replaced { takeover: u64 },
     /// A record is damaged, moved or forged.
     #[error("cannot decrypt record {message} of chat {chat}: {detail}")]
     Corrupt { chat: ChatId, message: MessageId, detail: String },

@@ -32,6 +32,9 @@ pub enum OperatorError {
     NoQuorum(String),
     #[error("{0}")]
     NotFound(String),
+    /// Another cluster has taken the home over.
+    #[error("{0}")]
+    Replaced(String),
     #[error("this node does not lead the group")]
     NotLeader { leader: Option<NodeId> },
     #[error("{detail}")]
@@ -75,6 +78,7 @@ impl From<OperatorError> for Failure {
             OperatorError::NotHere(_) => problem::WRONG_ROLE.because(error),
             OperatorError::Invalid(_) => problem::INVALID.because(error),
             OperatorError::Refused(_) => problem::REFUSED.because(error),
+            OperatorError::Replaced(_) => problem::HOME_REPLACED.because(error),
             OperatorError::NoQuorum(_) => problem::NO_QUORUM.because(error),
             OperatorError::NotFound(_) => problem::NOT_SUBMITTED.because(error),
             OperatorError::NotLeader { leader } => Self::not_leader(error, leader),
@@ -91,6 +95,7 @@ impl From<HomeError> for OperatorError {
         match error {
             HomeError::NotFound { .. } => Self::NotFound(detail),
             HomeError::Invalid { .. } => Self::Invalid(detail),
+            HomeError::Replaced { .. } => Self::Replaced(detail),
             HomeError::Quorum { detail, .. } => Self::NoQuorum(detail),
             HomeError::Unavailable { retry_ms, outcome, .. } => {
                 Self::Unavailable { detail, retry_ms, outcome }

@@ -163,6 +163,13 @@ fn the_same_steps_pass_without_planted_faults() {
 }
 
 #[test]
+fn a_second_home_costs_the_first_one_nothing() {
+    let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
+                 use-second-home 2, send 3, restore 1, use-second-home 3";
+    simulate("--replay steps", &plan(1, steps), None).assert_passed();
+}
+
+#[test]
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn random_seeds_find_every_planted_fault() {
     for fault in ALL_PLANTED {

@@ -27,8 +27,10 @@ pub enum HomeCommand {
     Disclosure(DisclosureCommand),
     /// Back up the running home. From then on, deletions wait up to a day for the next backup
     Backup(backup::create::BackupArgs),
-    /// Load a backup into new, empty nodes of a lost home, and list the losses by chat
+    /// Load a backup into new, empty nodes, take over from the old home, and list the losses by chat
     Restore(backup::restore::RestoreArgs),
+    /// Make custodians serve this cluster and no other, for example to reverse a mistaken restore
+    TakeOver(backup::takeover::TakeoverArgs),
 }
 
 pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
@@ -38,6 +40,7 @@ pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
         HomeCommand::Backup(args) => backup::create::run(args, context).await,
         HomeCommand::Restore(args) => backup::restore::run(args, context).await,
+        HomeCommand::TakeOver(args) => backup::takeover::run(args, context).await,
         HomeCommand::Disclosure(command) => disclosures::run(command, context).await,
     }
 }

@@ -173,6 +173,10 @@ labels! {
     SIGN_RESHARE = "quorate/reshare/statement/1";
     /// The manifest or a chunk of a home's backup.
     SIGN_BACKUP = "quorate/backup/1";
+    /// A home's statement that one of its clusters replaces all others.
+    SIGN_TAKEOVER = "quorate/takeover/1";
+    /// A cluster's id, from its token.
+    CLUSTER_ID = "quorate/cluster-id/1";
 }
 
 #[cfg(test)]
@@ -203,7 +207,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "59b2446b627b8cc9f6dfa5e6518f85e2fa6095f555a3b13b1728fee88e404734",
+            "4244b865596948efcfe49e45d5ebe2d42acf63d00e7c189e0bdbd4c25e30bc75",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

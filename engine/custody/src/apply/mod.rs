@@ -14,6 +14,7 @@ mod permit;
 mod release;
 mod statements;
 mod store;
+mod takeover;
 mod trust;
 mod witness;
 
@@ -201,6 +202,10 @@ impl Run<'_> {
     fn one(&mut self, stamped: &Stamped) -> Result<Applied, KvError> {
         let time_ms = self.log.time_for(self.clock_ms);
         let command = &stamped.command;
+        if self.is_replaced(stamped.caller.as_ref())? {
+            let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
+            return Ok(Applied { entry, effect: Effect::Replaced });
+        }
         let Some(kind) = command.kind() else {
             return self.apply_unlogged(stamped, time_ms);
         };
@@ -258,6 +263,7 @@ impl Run<'_> {
             Command::NodeStarted(c) => self.node_started(draft, c),
             Command::CheckPossession(c) => self.check_possession(draft, *c),
             Command::Audits(c) => self.audits(draft, c),
+            Command::Takeover(c) => self.take_over(draft, c),
             Command::Witness(_)
             | Command::Cosigned(_)
             | Command::PeerFreezes(_)

@@ -23,6 +23,7 @@ use quorate_log::{EntryKind, EntryRandomness, HexBytes, OperatorMark};
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
+use quorate_protocol::takeover::{ClusterId, SignedTakeover};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,16 @@ pub struct Proposal {
 pub struct Stamped {
     pub blinds: EntryRandomness,
     pub command: Command,
+    /// The cluster whose request caused the command.
+    pub caller: Option<HomeCluster>,
+}
+
+/// One of the clusters that have a home's certificates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HomeCluster {
+    pub home: HomeId,
+    /// `None` if it never began a takeover.
+    pub id: Option<ClusterId>,
 }
 
 impl Proposal {
@@ -61,7 +72,7 @@ impl Proposal {
         commands: Vec<Command>,
         rng: &mut R,
     ) -> Self {
-        let stamp = |command| Stamped { blinds: EntryRandomness::draw(rng), command };
+        let stamp = |command| Stamped { blinds: EntryRandomness::draw(rng), command, caller: None };
         Self { clock_ms, commands: commands.into_iter().map(stamp).collect() }
     }
 
@@ -126,6 +137,8 @@ pub enum Command {
     KeepDeletions(KeepDeletions),
     /// Removes kept deletion statements that have expired.
     ForgetDeletions,
+    /// The leader verifies it with the identity key in the home's descriptor.
+    Takeover(Box<SignedTakeover>),
 }
 
 /// Keeps deletion statements for a home's restore.
@@ -289,6 +302,7 @@ impl Command {
             Command::ChatStatement(_) => EntryKind::ChatStatement,
             Command::CloseAccount(_) => EntryKind::AccountClosed,
             Command::Rewrap(_) => EntryKind::Rewrap,
+            Command::Takeover(_) => EntryKind::Takeover,
             Command::KeyEvent(c) => match c.what {
                 KeyEventKind::Unlocked => EntryKind::NodeUnlocked,
                 KeyEventKind::Locked => EntryKind::NodeLocked,
@@ -351,6 +365,7 @@ impl Command {
                 count("entries", c.entries.len())
             }
             Command::RotateAuthority(e) => enveloped(e),
+            Command::Takeover(_) => Ok(()),
             Command::AccountStatement(c) | Command::ChatStatement(c) => {
                 fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;
                 enveloped(&c.envelope)

@@ -115,6 +115,8 @@ pub enum Effect {
     /// The keys whose older shares were kept.
     Retired(BTreeMap<KeyId, KeyRefusal>),
     NotMoved(MoveRefusal),
+    /// Nothing was done or logged, because another cluster has taken the caller's home over.
+    Replaced,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ pub(crate) mod moves;
 pub(crate) mod pending_erasures;
 pub(crate) mod rows;
 pub(crate) mod standings;
+pub(crate) mod takeovers;
 pub(crate) mod view;
 pub(crate) mod waiting;
 pub(crate) mod witness;

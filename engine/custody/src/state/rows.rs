@@ -120,6 +120,8 @@ tables! {
     MOVE = 0x80 "approved-move",
     // Old custodian of a move → its latest `FreezeReport`.
     PEER_FREEZES = 0x81 "peer-freezes",
+    // Home → `Takeovers`.
+    TAKEOVER = 0x98 "takeover",
     // Key id → `AcceptedErasure`.
     ACCEPTED_ERASURE = 0xa0 "accepted-erasure",
     // Home or chat → its latest `Cancellation`.

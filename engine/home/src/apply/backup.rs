@@ -3,6 +3,7 @@
 use crate::apply::context::Context;
 use crate::apply::deletions::{Checked, carry_out, erasure, id_of, rekey, remove};
 use crate::apply::{accounts, epochs, members, objects, services};
+use crate::backup::incarnation::Incarnation;
 use crate::backup::{RestoreRow, restore_row};
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
@@ -34,6 +35,14 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
             return Ok(Reply::invalid("another backup has begun meanwhile; run one at a time"));
         }
         BackupStep::Completed { at_ms, index } => state.newest = Some((at_ms, index)),
+        BackupStep::Incarnation(change) => {
+            let before = Incarnation::read(cx.kv)?;
+            // The other cluster's deletions name other messages, so no restore may repeat them.
+            if change.won > before.won && !state.restoring {
+                state.restored_ms = cx.now;
+            }
+            rows::put(cx.kv, &[table::INCARNATION], &before.merge(change))?;
+        }
         BackupStep::Disable => (state.begun_ms, state.newest) = (None, None),
         BackupStep::EndWaits => erasure::end_backup_waits(cx)?,
     }

@@ -59,7 +59,10 @@ impl Machine for HomeMachine {
 pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Reply> {
     let before = read::meta(kv)?;
     if before.backup.restoring
-        && !matches!(proposal.command, Command::Backup(BackupStep::Restore(..)))
+        && !matches!(
+            proposal.command,
+            Command::Backup(BackupStep::Restore(..) | BackupStep::Incarnation(_))
+        )
     {
         return Ok(Reply::invalid("the home is being restored"));
     }

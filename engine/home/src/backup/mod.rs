@@ -9,6 +9,7 @@
 //! them back and repeats them, so that it shows no deleted content.
 
 pub mod compare;
+pub mod incarnation;
 pub mod parts;
 
 use crate::deletion::rows::DeletionRow;

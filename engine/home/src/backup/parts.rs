@@ -11,7 +11,7 @@ use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, IndexPage, Par
 
 /// Tables that describe one cluster and not its data. A backup omits them.
 pub const LOCAL_TABLES: &[u8] =
-    &[table::RESTORE, table::LOSS, table::PLACEMENT, table::RECENT_DELETION];
+    &[table::RESTORE, table::LOSS, table::PLACEMENT, table::RECENT_DELETION, table::INCARNATION];
 
 const PART_BYTES_MEAN: usize = 256 << 10;
 /// A part ends with the row that reaches this size.

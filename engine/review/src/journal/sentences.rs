@@ -97,6 +97,9 @@ impl Narrator {
             K::Freeze => format!("{operator} froze {chats}"),
             K::MoveFreeze => format!("inherited the freeze of {chats} from {reason} in a move"),
             K::MoveThaw => format!("ended the inherited freeze of {chats}, not frozen at {reason}"),
+            K::Takeover => {
+                format!("accepted the {} of takeover {number} of home {home}", list(&entry.change))
+            }
             K::AttestKey => format!("node {node} stored {key}"),
             K::UseVersion => format!("began to use {key}"),
             K::DropVersion => format!("retired {key}"),

@@ -277,6 +277,14 @@ impl Replay {
                 let authority = list(&entry.identity_authority);
                 self.change(entry, format!("accepted a new key of identity authority {authority}"));
             }
+            EntryKind::Takeover => {
+                let (step, number) = (list(&entry.change), list(entry.number));
+                let home = list(&entry.home);
+                self.change(
+                    entry,
+                    format!("accepted the {step} of takeover {number} of home {home}"),
+                );
+            }
             EntryKind::Voters => {
                 self.change(entry, format!("set the voting nodes to {}", list(&entry.voters)));
             }

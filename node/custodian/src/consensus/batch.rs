@@ -6,7 +6,7 @@ use crate::consensus::{Consensus, SubmitError, busy};
 use crate::metrics::Metrics;
 use quorate_core::types::WallMs;
 use quorate_custody::{
-    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, Proposal, committed,
+    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal, committed,
 };
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -22,6 +22,7 @@ type Answer = Result<Committed<Applied>, SubmitError>;
 
 struct Job {
     command: Command,
+    caller: Option<HomeCluster>,
     clock_ms: WallMs,
     answer: oneshot::Sender<Answer>,
 }
@@ -41,10 +42,15 @@ impl Batcher {
         Self { queue }
     }
 
-    pub(crate) async fn submit(&self, command: Command, clock_ms: WallMs) -> Answer {
+    pub(crate) async fn submit(
+        &self,
+        command: Command,
+        caller: Option<HomeCluster>,
+        clock_ms: WallMs,
+    ) -> Answer {
         command.within_limits().map_err(SubmitError::Invalid)?;
         let (answer, reply) = oneshot::channel();
-        let job = Job { command, clock_ms, answer };
+        let job = Job { command, caller, clock_ms, answer };
         self.queue.try_send(job).map_err(|_| busy("the proposal queue is full or closed"))?;
         reply
             .await
@@ -97,9 +103,13 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
 
 async fn propose(consensus: &dyn Consensus, metrics: &Metrics, batch: Vec<Job>) {
     let clock_ms = batch.iter().map(|j| j.clock_ms).max().unwrap_or(0);
-    let (commands, answers): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|j| (j.command, j.answer)).unzip();
-    let bytes = Proposal::new(clock_ms, commands, &mut rand::rng()).encode();
+    let (commands, callers, answers): (Vec<_>, Vec<_>, Vec<_>) =
+        batch.into_iter().map(|j| (j.command, j.caller, j.answer)).collect();
+    let mut proposal = Proposal::new(clock_ms, commands, &mut rand::rng());
+    for (stamped, caller) in proposal.commands.iter_mut().zip(callers) {
+        stamped.caller = caller;
+    }
+    let bytes = proposal.encode();
     metrics.batch(answers.len());
     let mut applied =
         consensus.propose(bytes).await.and_then(|(position, reply)| {

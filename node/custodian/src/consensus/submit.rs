@@ -43,7 +43,8 @@ impl Custodian {
         ) {
             // A freeze must not wait for a good clock. Time 0 leaves the entry time unchanged.
             let clock = self.clock_known(term).filter(|clock| !clock.out());
-            let committed = self.0.batcher.submit(command, clock.map_or(0, |_| self.now())).await;
+            let committed =
+                self.0.batcher.submit(command, None, clock.map_or(0, |_| self.now())).await;
             self.0.restrictions.send_modify(|n| *n += 1);
             return committed;
         }
@@ -55,7 +56,13 @@ impl Custodian {
             let off = clock.off_ms;
             return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
         }
-        self.0.batcher.submit(command, self.now()).await
+        let committed =
+            self.0.batcher.submit(command, self.1.as_deref().cloned(), self.now()).await?;
+        match committed.value().effect {
+            // The caller asks again, and is then told of the takeover.
+            Effect::Replaced => Err(busy("another cluster has just taken this home over")),
+            _ => Ok(committed),
+        }
     }
 
     /// Submits a command and treats a refusal as an error.

@@ -7,3 +7,4 @@ mod moves;
 pub(crate) mod pool;
 pub(crate) mod possession;
 pub(crate) mod service;
+pub(crate) mod takeover;

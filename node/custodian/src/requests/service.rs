@@ -86,6 +86,10 @@ impl Custodian {
         from: &PeerIdentity,
         request: CustodianRequest,
     ) -> (CustodianReply, Option<ReleaseGuard>) {
+        let (token, request) = match request.split_token() {
+            Ok(split) => split,
+            Err(e) => return (self.error_reply(invalid(e)), None),
+        };
         let kind = match &request {
             CustodianRequest::SealingKey => "sealing_key",
             CustodianRequest::Store(_) => "store",
@@ -109,17 +113,19 @@ impl Custodian {
             | CustodianRequest::KeptDeletions { .. } => "inventory",
             CustodianRequest::KeepDeletions(_) => "keep_deletions",
             CustodianRequest::Programs => "programs",
+            CustodianRequest::Takeover(_) | CustodianRequest::WithToken { .. } => "takeover",
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
         };
         let result = match self.0.requests.try_acquire() {
-            Ok(_permit) => self.route(from, request).await,
+            Ok(_permit) => self.acting_for(from, token).route(from, request).await,
             Err(_) => Err(busy(format!("{REQUESTS_MAX} requests are in progress"))),
         };
         let (reply, leaving) = result.unwrap_or_else(|e| (self.error_reply(e), None));
         let result = match &reply {
             CustodianReply::NotLeader { .. } => "not_leader",
             CustodianReply::Busy { .. } => "busy",
+            CustodianReply::Replaced(_) => "replaced",
             CustodianReply::Unknown { .. } => "unknown",
             CustodianReply::Invalid { reason } => {
                 quorate_net::warn_throttled!(%from, kind, "invalid request: {reason}");
@@ -150,6 +156,9 @@ impl Custodian {
         request: CustodianRequest,
     ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
         self.ready()?;
+        if let Some(refusal) = self.refuse_replaced(&request)? {
+            return Ok((refusal, None));
+        }
         // For requests about shares, `apply` checks the officers' approval and logs a refusal.
         let approved = |home: &HomeId, deployment| {
             let who = self.authorise(from, home, deployment, None)?;
@@ -159,6 +168,8 @@ impl Custodian {
             || approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment);
         let reply = match request {
             CustodianRequest::SealingKey => self.sealing_key(),
+            CustodianRequest::Takeover(step) => self.answer_takeover(caller()?.home(), step).await,
+            CustodianRequest::WithToken { .. } => Err(invalid("the request has two tokens")),
             CustodianRequest::Store(r) => {
                 self.store(&self.authorise(from, &r.home, r.deployment, None)?, r).await
             }

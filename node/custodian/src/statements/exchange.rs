@@ -28,6 +28,7 @@ use quorate_custody::{ChainTip, FreezeReport};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
+use quorate_protocol::takeover::SignedTakeover;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -71,6 +72,8 @@ pub enum ExchangeRequest {
     Freezes,
     /// Tells a new custodian of a move about a new freeze.
     Froze(FreezeReport),
+    /// Asks for the newest confirmed takeover of each home.
+    Takeovers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +93,7 @@ pub enum ExchangeReply {
     DueToClose(Vec<AccountId>),
     Freezes(FreezeReport),
     Done,
+    Takeovers(Vec<SignedTakeover>),
 }
 
 impl Exchange {
@@ -211,6 +215,9 @@ impl Custodian {
             ExchangeRequest::Froze(report) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
                 self.take_freeze_report(caller, report).await.map(|()| ExchangeReply::Done)?
+            }
+            ExchangeRequest::Takeovers => {
+                ExchangeReply::Takeovers(self.confirmed_takeovers().await?)
             }
             ExchangeRequest::Endorsed => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
@@ -635,7 +642,7 @@ impl Custodian {
     }
 
     /// Returns the policies that the officers approved, without those that a move has replaced.
-    pub(super) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
+    pub(crate) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
         self.view(|kv| {
             let others = quorate_custody::custodians(kv)?.map(|row| row.others).unwrap_or_default();
             let remains =

@@ -35,7 +35,7 @@ struct Around(CustodianId, Arc<World>);
 impl TrustDirectory for Around {
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let entity = "Home LLC".into();
-        let home = TrustedHome { entity, ca: HOME_CA };
+        let home = TrustedHome { entity, ca: HOME_CA, identity: takeover::identity_key().public() };
         [(HomeId::new("ae").unwrap(), home)].into()
     }
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)> {

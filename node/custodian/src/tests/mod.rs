@@ -11,6 +11,7 @@ mod possession;
 mod raft;
 mod restart;
 mod rotation;
+mod takeover;
 mod trusted;
 mod witness;
 

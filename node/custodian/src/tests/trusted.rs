@@ -41,7 +41,7 @@ impl TrustDirectory for Directory {
 impl Directory {
     fn home(&self, name: &str, ca: [u8; 32]) {
         let entity = format!("{name} LLC");
-        let home = TrustedHome { entity, ca };
+        let home = TrustedHome { entity, ca, identity: [0; 32] };
         let mut homes = self.homes.write().unwrap();
         homes.insert(HomeId::new(name).unwrap(), home);
     }

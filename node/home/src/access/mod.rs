@@ -204,6 +204,7 @@ async fn admit_under(
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
     let claims = grant.claims();
+    cx.require_not_replaced()?;
     cx.require_checked_clock().await?;
     // Run the local checks first, so that an expired grant causes no load on custodians.
     check_claims(cx, &grant, action)?;

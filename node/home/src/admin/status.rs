@@ -30,7 +30,8 @@ pub enum Audience {
 pub fn is_available(cx: &Context) -> bool {
     cx.shards.iter().all(|shard| {
         shard.leading().leader.is_some() && !shard.is_cut_off() && !shard.is_restoring()
-    }) && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
+    }) && cx.replaced().is_none()
+        && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
 }
 
 pub async fn status(home: &Home, audience: Audience) -> Status {
@@ -39,6 +40,10 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
     let mut clusters = vec![home_cluster(home, audience, &mut warnings).await];
     let descriptors = cx.transport.custodians();
     join_all(descriptors.keys().map(|id| cx.custodians.make_first_contact(id))).await;
+    if let Some(why) = cx.replaced() {
+        warnings.insert(0, format!("{why}; see \"Takeovers\" in docs/operations/restore.md"));
+        clusters[0].available = false;
+    }
     for custodian in descriptors.keys() {
         clusters.extend(custodian_cluster(cx, custodian, audience, &mut warnings));
     }
@@ -171,7 +176,9 @@ fn custodian_cluster(
     let descriptor = cx.custodians.descriptor(id).ok()?;
     let standing = cx.custodians.state(id).clone();
     let available = cx.custodians.answers(id);
-    if !available {
+    if standing.serves_other {
+        warnings.push(format!("custodian {id} serves another cluster of this home; if this cluster is the right one, run `quorate home take-over`"));
+    } else if !available {
         warnings.push(format!("custodian {id} does not answer"));
     }
     if standing.lied_at.is_some_and(|at| cx.clock.mono().saturating_sub(at) < LIED_MS) {

@@ -3,7 +3,7 @@
 //! Every [`CustodianRequest`] is safe to retry: a key id is stored only once, and a repeated release
 //! is logged again under the same request id. So a lost call goes to another node until its deadline.
 
-use crate::shard::{Clock, sleep_ms};
+use crate::shard::{Clock, Shard, sleep_ms};
 use futures::future::{BoxFuture, join_all, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
@@ -16,6 +16,7 @@ use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement,
 };
 use quorate_protocol::program::StartedRow;
+use quorate_protocol::takeover::Takeover;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,6 +111,8 @@ pub enum AskError {
     Unreachable { custodian: CustodianId, last: String },
     #[error("custodian {custodian} refuses the request: {reason}")]
     Invalid { custodian: CustodianId, reason: String },
+    #[error("custodian {0} serves another cluster of this home")]
+    Replaced(CustodianId),
 }
 
 /// What this node has observed of one custodian. Times are on the monotonic clock.
@@ -125,6 +128,8 @@ pub(crate) struct CustodianState {
     /// When it last sent a false share.
     pub lied_at: Option<u64>,
     answered_at: Option<u64>,
+    /// Whether its last answer was that it serves another cluster of this home.
+    pub serves_other: bool,
     /// From its latest feed, on its own wall clock.
     pub rolled_back_ms: u64,
     /// Whether each node answered its last request.
@@ -141,9 +146,13 @@ pub(crate) struct CustodianState {
 /// A client for all custodians that this node trusts.
 pub struct Custodians {
     deployment: DeploymentId,
-    transport: Arc<dyn Transport>,
+    pub(super) transport: Arc<dyn Transport>,
     clock: Clock,
     states: Mutex<BTreeMap<CustodianId, CustodianState>>,
+    /// The shard that stores this cluster's token.
+    pub(super) first_shard: Option<Shard>,
+    /// The highest confirmed takeover that a custodian has shown.
+    pub(super) highest_takeover: Mutex<Option<Takeover>>,
 }
 
 pub(crate) fn custodian_node(id: &CustodianId, node: NodeId) -> PeerTarget {
@@ -152,7 +161,8 @@ pub(crate) fn custodian_node(id: &CustodianId, node: NodeId) -> PeerTarget {
 
 impl Custodians {
     pub fn new(deployment: DeploymentId, transport: Arc<dyn Transport>, clock: Clock) -> Self {
-        Self { deployment, transport, clock, states: Mutex::default() }
+        let (states, highest_takeover) = Default::default();
+        Self { deployment, transport, clock, states, first_shard: None, highest_takeover }
     }
 
     pub fn descriptor(&self, id: &CustodianId) -> Result<Arc<Descriptor>, AskError> {
@@ -285,6 +295,18 @@ impl Custodians {
                 Ok(CustodianReply::Invalid { reason }) => {
                     return Err(AskError::Invalid { custodian: id.clone(), reason });
                 }
+                Ok(CustodianReply::Replaced(known)) => {
+                    self.note_takeovers(&known);
+                    let mut state = self.state(id);
+                    (state.leader, state.answered_at, state.serves_other) =
+                        (Some(node), None, true);
+                    return Err(AskError::Replaced(id.clone()));
+                }
+                // Every cluster gets this answer, so it does not show that this one is served.
+                Ok(CustodianReply::Takeovers(known)) => {
+                    self.note_takeovers(&known);
+                    return Ok(CustodianReply::Takeovers(known));
+                }
                 Ok(reply) => {
                     self.answered(id, node, (!held && !is_batch).then_some(sent));
                     return Ok(reply);
@@ -328,7 +350,7 @@ impl Custodians {
         request: &CustodianRequest,
         wait_ms: u64,
     ) -> Result<CustodianReply, String> {
-        let (target, body) = (custodian_node(id, node), codec::encode(PROTOCOL_VERSION, request));
+        let (target, body) = (custodian_node(id, node), request.encode(self.incarnation().token));
         let wait = Duration::from_millis(wait_ms);
         let answer = self.transport.call(&target, services::CUSTODIAN, body, wait).await;
         let up = !matches!(answer, Err(CallError::NotSent(_) | CallError::Unknown(_)));
@@ -342,6 +364,7 @@ impl Custodians {
         let mut state = self.state(id);
         state.leader = Some(node);
         state.answered_at = Some(self.clock.mono());
+        state.serves_other = false;
         if state.lied_at.is_none() {
             state.bad_until = 0;
         }

@@ -14,6 +14,7 @@ pub mod leases;
 pub mod locks;
 pub mod moves;
 mod receipts;
+mod takeovers;
 
 use crate::context::custodians::{AskError, Custodians, Transport};
 use crate::error::{Result, no_quorum, not_done};
@@ -108,11 +109,13 @@ impl Context {
     ) -> std::io::Result<Self> {
         let clock = Clock::default();
         let move_notes = groups.iter().map(|_| Mutex::default()).collect();
-        let shards =
+        let shards: Vec<_> =
             (0..).zip(groups).map(|(n, group)| Shard::new(n, group, clock.clone())).collect();
+        let mut custodians = Custodians::new(config.deployment, transport.clone(), clock.clone());
+        custodians.first_shard = shards.first().cloned();
         Ok(Self {
             leases: Leases::new(config.leases, clock.clone())?,
-            custodians: Custodians::new(config.deployment, transport.clone(), clock.clone()),
+            custodians,
             transport,
             receipts: ReceiptQueue::default(),
             changes: RwLock::default(),

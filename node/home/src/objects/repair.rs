@@ -208,6 +208,9 @@ async fn scrub_bucket(cx: &Objects, shard: &Shard, sample: Vec<ChunkRef>) -> Res
                 orphans.push(chunk);
             }
         }
+        if !orphans.is_empty() && cx.require_served().await.is_err() {
+            break;
+        }
         bucket.delete_all(orphans).await.map_err(not_done)?;
     }
     Ok(())

@@ -122,6 +122,9 @@ pub async fn perform<O: LeaderOperation>(
     if !O::RESTORES && shard.is_restoring() {
         return Err(not_done("the home is being restored").without_retry());
     }
+    if O::WRITES && !O::RESTORES {
+        parts.require_empty_or_not_replaced()?;
+    }
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
     if !O::WRITES {
         shard.end_timers(TIMER_LATE_MS_MAX).await?;

@@ -48,6 +48,8 @@ kinds! {
     INTERNAL = 500, "internal", "Internal error", RETRY;
     OVERLOADED = 503, "overloaded", "The node is busy", RETRY;
     UNAVAILABLE = 503, "unavailable", "Temporarily unavailable", RETRY;
+    HOME_REPLACED = 503, "home_replaced", "Another cluster serves this home",
+        "use the addresses of the restored home; its operators find more under \"Takeovers\" in docs/operations/restore.md";
     NOT_LEADER = 503, "not_leader", "This node is not the leader",
         "no leader is known: wait for an election, or see docs/operations/nodes.md if a majority is lost";
     TIMEOUT = 504, "timeout", "The request took too long", RETRY;

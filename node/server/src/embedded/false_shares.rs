@@ -97,7 +97,8 @@ impl FalseShares {
 #[async_trait]
 impl Service for FalseShares {
     async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
-        let request = codec::decode("custodian request", PROTOCOL_VERSION, &body)
+        let (_, request) = codec::decode("custodian request", PROTOCOL_VERSION, &body)
+            .and_then(CustodianRequest::split_token)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         let reply = match request {
             CustodianRequest::Release(request) => match self.release(&from, &request) {

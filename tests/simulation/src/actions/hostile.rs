@@ -14,6 +14,7 @@ use quorate_client::{Keystore, operation::Access};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, DeploymentId, EpochNo, KeyId, Nonce, RequestId, codec};
+use quorate_home::backup::incarnation::Incarnation;
 use quorate_net::config::Config;
 use quorate_net::peer::{PeerClient, services};
 use quorate_net::pki::{CertSource, TrustStore};
@@ -157,7 +158,11 @@ pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
 fn ask_as_home(w: &mut World, request: &CustodianRequest) -> Vec<(&'static str, CustodianReply)> {
     let host = w.deployment.hosts_of(HOME)[0];
     let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
-    let (custodians, body) = (w.custodians(), codec::encode(PROTOCOL_VERSION, request));
+    let token = w.deployment.hosts_of(HOME).into_iter().find_map(|host| {
+        let first_shard = w.deployment.node(host).inspect(|node| node.cluster().group(0))??;
+        first_shard.view(Incarnation::read).ok()?.ok()?.token
+    });
+    let (custodians, body) = (w.custodians(), request.encode(token));
     let nodes = w.deployment.nodes.iter().filter(|node| custodians.contains(&node.cluster));
     let nodes = Vec::from_iter(nodes.map(|node| (node.cluster, u64::from(node.id))));
     let replies = w.deployment.run_process(host, async move {
@@ -398,6 +403,10 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
         w.model.chats[chat].rewind_to(image.taken_ms);
     }
     repair(w);
+    if w.model.has_takeover {
+        // The disks may be those of a cluster that a restore has replaced.
+        super::operators::take_over(w);
+    }
     w.check_chats();
     // Users move on, and the promises hold again for their new chats.
     w.model.chats.iter_mut().for_each(|chat| chat.is_live = false);

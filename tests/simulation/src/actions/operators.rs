@@ -22,6 +22,10 @@ const AUDITOR_DIR: &str = "auditor";
 pub const AUDITOR: &str = "audrey";
 const NEW_POLICY: &str = "new-policy.toml";
 
+fn takeover_options() -> String {
+    format!("--identity-key {DIR}/{HOME}/identity.key --yes")
+}
+
 pub fn restart(w: &mut World) -> Option<()> {
     let host = w.pick_host()?;
     w.deployment.stop(host);
@@ -77,7 +81,8 @@ pub fn restore(w: &mut World) -> Option<()> {
         }
     }
     w.deployment.run_for(MINUTE_MS / 10);
-    let reply = w.insist(|w| w.quorate("home restore backups"));
+    w.model.has_takeover = true;
+    let reply = w.insist(|w| w.quorate(format!("home restore backups {}", takeover_options())));
     if w.tell_result("the home's operator restores the newest backup", &reply).is_none() {
         w.violate(
             Invariant::Progress,
@@ -100,9 +105,10 @@ pub fn restore(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Restores the newest backup into new nodes as a drill, while the home still runs.
+/// Restores the newest backup into new nodes while the home still runs, and reverses that mistake.
 pub fn restore_beside_home(w: &mut World) -> Option<()> {
-    w.model.backup_ms.filter(|_| w.deployment.hosts_of(SECOND_HOME).is_empty())?;
+    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    w.deployment.hosts_of(SECOND_HOME).is_empty().then_some(())?;
     for host in w.deployment.hosts_of(HOME) {
         let node = SimulatedNode::new(SECOND_HOME, SECOND_HOME_SITE, host.number);
         replace_dir(&w.deployment.node(host).dir, &node.dir);
@@ -112,28 +118,53 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
         w.deployment.start(host);
     }
     w.deployment.run_for(MINUTE_MS / 10);
-    let reply = w.deployment.quorate_at(SECOND_HOME_CLIENT, "home restore backups");
-    if w.tell_result("an operator restores the newest backup into a second home", &reply).is_none()
-    {
-        w.deployment.remove_cluster(SECOND_HOME);
-        return None;
-    }
+    w.model.has_takeover = true;
     w.model.incidents.insert("a second home ran");
     w.model.expected_findings.insert("release_without_receipt");
     w.model.chats.iter_mut().for_each(|chat| _ = chat.incidents.insert("a second home ran"));
+    let command = format!("home restore backups {}", takeover_options());
+    let reply = w.deployment.quorate_at(SECOND_HOME_CLIENT, &command);
+    let result = w.tell_result("an operator restores the newest backup into a second home", &reply);
+    if result.is_some() {
+        w.deployment.run_for(MINUTE_MS / 10);
+        if w.quorate("home backup backups").is_done {
+            w.violate(Invariant::Permission, None, "the replaced home writes a backup");
+        }
+    }
+    // A restore that failed may have taken over, too.
+    repair(w);
+    take_over(w)?;
+    w.insist(|w| w.quorate("home backup backups"));
+    w.model.backup_ms = Some(now_ms());
+    result
+}
+
+/// Makes the custodians serve the first home again.
+pub fn take_over(w: &mut World) -> Option<()> {
+    let reply = w.insist(|w| w.quorate(format!("home take-over {}", takeover_options())));
+    if w.tell_result("the home's operator reverses the takeover", &reply).is_none() {
+        w.violate(Invariant::Progress, None, format!("a takeover fails: {}", reply.last_line()));
+        return None;
+    }
+    for chat in w.model.chats.iter_mut().filter(|chat| reply.text.contains(&chat.id)) {
+        chat.doubt(|_| true);
+    }
+    // The other cluster notices within a second or two.
+    w.deployment.run_for(MINUTE_MS / 10);
     Some(())
 }
 
-/// Tries the restored copy out. Only the message that is deleted there may be lost at the home.
+/// Tries the replaced copy out. It must refuse everything, and the home must lose nothing.
 pub fn use_second_home(w: &mut World) -> Option<()> {
     w.deployment.hosts_of(SECOND_HOME).first()?;
     let chat = w.pick_chat()?;
     let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     let chat_id = w.chat_id(chat);
-    let (line, what) = match w.pick(0..4)? {
+    let (line, what) = match w.pick(0..5)? {
         0 => (format!("message history {chat_id}"), format!("reads chat {chat}")),
         1 => (format!("message send {chat_id} trial"), format!("writes to chat {chat}")),
+        2 => ("home backup backups".into(), "has a backup made".into()),
         _ => (
             format!("message delete {chat_id} {id} --now"),
             format!("deletes {} in chat {chat}", item.text),
@@ -141,8 +172,10 @@ pub fn use_second_home(w: &mut World) -> Option<()> {
     };
     let reply =
         w.deployment.quorate_at(SECOND_HOME_CLIENT, &format!("--keystore {keystore} {line}"));
-    w.model.chats[chat].doubt(|other| other.id == item.id);
-    w.tell_result(format!("in the second home, the creator {what}"), &reply)
+    if w.tell_result(format!("in the second home, the creator {what}"), &reply).is_some() {
+        w.violate(Invariant::Permission, Some(chat), "a replaced home still works");
+    }
+    Some(())
 }
 
 pub fn refresh_shares(w: &mut World) -> Option<()> {

@@ -237,7 +237,8 @@ fn a_home_with_a_bucket_survives_a_crash_an_outage_and_a_restore() {
     s.world.wait_ready();
     let old_files = s.files("");
     s.sh.run("objects#move-to-a-bucket");
-    s.world.quorate_ok(&["home", "restore", &backup]);
+    let restored = super::restore::restore(&s.world, &backup, &[]);
+    assert_eq!(restored.code, Some(0), "{restored:?}");
     s.write_and_read(&mut photos);
     assert_eq!(s.chunks_on_disks(), 0);
 

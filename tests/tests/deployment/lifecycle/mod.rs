@@ -8,4 +8,5 @@ mod moves;
 mod recorded;
 pub mod restore;
 mod runbooks;
+mod takeover;
 mod upgrade;

@@ -361,8 +361,9 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     world.d.kill(&node(HOME, 1));
     sh(&shell, "rm -r ae/node-1/data");
     start(&mut world, &[]);
+    let restore = "quorate home restore before --identity-key ae/identity.key --yes";
     let refused = eventually(WAIT, || {
-        let ran = shell.execute("quorate home restore before");
+        let ran = shell.execute(restore);
         assert_ne!(ran.code, Some(0), "{ran:?}");
         ensure!(ran.err.contains("policy.toml is from before a move"), "{ran:?}");
         Ok(())
@@ -370,7 +371,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     refused.unwrap();
     shell.run("replace#install-the-new-policy");
     restart(&mut world, HOME, &[]);
-    until(|| shell.execute("quorate home restore before").code == Some(0));
+    until(|| shell.execute(restore).code == Some(0));
     read_all(&world, &chats, &[]);
     // The replaced custodian runs, is still trusted, and has approved only the move away from it.
     restart(&mut world, "sg", &[]);

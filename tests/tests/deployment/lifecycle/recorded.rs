@@ -54,7 +54,7 @@ quorate message history "$(<chat)" | grep -oE 'text [a-z]+' | diff - <(printf 't
 quorate object get "$(<chat)" "$(<object)" --out - | cmp - file
 [[ $(quorate message get "$(<frozen)" 0 2>&1) == *"frozen by its officers"* ]]
 quorate log verify ch
-[[ $(quorate home restore backup 2>&1) == *"has other data"* ]]
+[[ $(quorate home restore backup --identity-key d/ae/identity.key --yes 2>&1) == *"has other data"* ]]
 [[ $(quorate home backup backup --verify-all 2>&1) != *"cannot verify"* ]]
 quorate home restore backup --list | wc -l | grep -qv '^[012]$'
 "#;

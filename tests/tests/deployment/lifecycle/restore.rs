@@ -65,6 +65,16 @@ pub(super) fn lose_home(world: &mut World) {
     }
 }
 
+/// Returns the command line that restores the newest backup and takes over.
+pub(super) fn restore_args(world: &World, target: &str) -> [String; 6] {
+    let key = world.dir().join(HOME).join("identity.key").display().to_string();
+    ["home", "restore", target, "--identity-key", &key, "--yes"].map(String::from)
+}
+
+pub(super) fn restore(world: &World, target: &str, more: &[&str]) -> Ran {
+    world.quorate(&[&restore_args(world, target).each_ref().map(String::as_str)[..], more].concat())
+}
+
 fn start(world: &mut World) {
     world.d.start_all().unwrap();
     world.wait_ready();
@@ -82,11 +92,11 @@ fn assert_losses(ran: &Ran, expected: &[(&str, &str)]) {
 }
 
 #[track_caller]
-fn assert_fails(ran: &Ran, why: &str) {
+pub(super) fn assert_fails(ran: &Ran, why: &str) {
     assert!(ran.code != Some(0) && ran.err.contains(why), "{ran:?}");
 }
 
-fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
 }
@@ -284,8 +294,8 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     victims.iter().for_each(|path| flip(path));
     std::fs::remove_file(missing).unwrap();
 
-    let restore = ["home", "restore", target, "--backup", &older];
-    assert_eq!(world.quorate(&restore).code, Some(3));
+    let restore = |world: &World| restore(world, target, &["--backup", &older]);
+    assert_eq!(restore(&world).code, Some(3));
     restart(&mut world);
     assert!(world.quorate(&["status"]).out.contains("is being restored"));
     assert_fails(&world.quorate(&["chat", "show", &waiting]), "is being restored");
@@ -294,8 +304,8 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
         (&*destroyed, "records and objects with a destroyed key: 2"),
         (&*edited, "messages lost because of a later edit: 1"),
     ];
-    assert_losses(&world.quorate(&restore), &losses);
-    assert_losses(&world.quorate(&restore), &losses);
+    assert_losses(&restore(&world), &losses);
+    assert_losses(&restore(&world), &losses);
     assert!(texts(&world, &chat) == [&*long[0], &*long[3]]);
     assert_eq!((texts(&world, &waiting), texts(&world, &edited)), (vec!["b".into()], vec![]));
     world.send(&destroyed, &["c".into()]);
@@ -330,6 +340,6 @@ fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_
     start(&mut world);
     let deleted = "deleted after the backup";
     let losses = [(&**first, deleted), (&**last, deleted), (&*early, "created after the backup")];
-    assert_losses(&world.quorate(&["home", "restore", &target, "--verify", "1000"]), &losses);
+    assert_losses(&restore(&world, &target, &["--verify", "1000"]), &losses);
     assert_eq!(act(&world, &["home", "backup", &target])["records"], CHATS_PER_PAGE);
 }

@@ -1,7 +1,7 @@
 //! The runbooks that no test of a single fault runs.
 
 use super::guide::Shell;
-use super::restore::{lose_home, put_object};
+use super::restore::{lose_home, put_object, restore};
 use crate::failures::old_disks::not_ready;
 use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use quorate_net::pki::Descriptor;
@@ -79,14 +79,13 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
 
     // A backup under the old CA survives the next one, and needs the operator's consent.
     world.quorate_ok(&["home", "backup", &target]);
-    let restore = ["home", "restore", &target, "--backup", backup];
-    assert!(world.quorate(&restore).err.contains("not from this home"));
+    assert!(restore(&world, &target, &["--backup", backup]).err.contains("not from this home"));
     lose_home(&mut world);
     world.d.start_node_with(&node(HOME, 1), &[]).unwrap();
     let former = world.dir().join(format!("ae/descriptor-{}.json", old.revision));
-    let restore = [&restore[..], &["--former-descriptor", former.to_str().unwrap()]].concat();
+    let options = ["--backup", backup, "--former-descriptor", former.to_str().unwrap()];
     let restored = || {
-        let ran = world.quorate(&restore);
+        let ran = restore(&world, &target, &options);
         anyhow::ensure!(ran.out.contains("Restored") && !ran.out.contains("damaged"), "{ran:?}");
         Ok(())
     };

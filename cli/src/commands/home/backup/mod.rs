@@ -6,4 +6,5 @@ pub mod create;
 pub mod restore;
 mod retention;
 mod sample;
+pub mod takeover;
 mod target;

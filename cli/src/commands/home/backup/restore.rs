@@ -1,6 +1,7 @@
 //! Loads a backup into an empty home, and reports what is lost. The home stores the progress.
 
 use super::sample;
+use super::takeover::TakeoverArgs;
 use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
 use crate::commands::Context;
 use crate::output::{remark, table, time};
@@ -34,6 +35,8 @@ pub struct RestoreArgs {
     /// List the backups, and restore nothing
     #[arg(long, conflicts_with_all = ["backup", "verify"])]
     list: bool,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
 }
 
 pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
@@ -57,11 +60,16 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
         ));
     };
     let manifest = target.manifest(at_ms).await?;
+    let signer = args.takeover.signer(context)?;
     let begin =
         RestoreRequest::Begin { level: manifest.level, shards: manifest.shards.len() as u32 };
     let loaded: Vec<Option<u64>> = target.restore(at_ms, begin).await?;
     if loaded.iter().any(Option::is_some) {
+        let claim = signer.prepare(true).await?;
         load(target, &manifest, &loaded, context).await?;
+        // Only now, so that a backup that cannot be loaded does not stop a running home.
+        let takeover = signer.take_over(claim).await?;
+        context.show(&json!({"takeover": takeover}), || takeover.text())?;
         compare(target, at_ms, args.drop_changed_epochs, context).await?;
         target.restore::<()>(at_ms, RestoreRequest::Finish).await?;
     }

@@ -4,6 +4,7 @@ mod files;
 mod restore;
 mod shards;
 mod snapshot;
+mod takeover;
 
 use crate::error::Result;
 use crate::forward::Home;
@@ -30,6 +31,7 @@ impl Backups {
     pub async fn answer(&self, home: &Home, request: BackupRequest) -> Result<Value, HomeError> {
         let (snapshot, level) = (&self.snapshot, home.parts.shards[0].feature_level());
         snapshot.keep_alive();
+        takeover::admit(home, &request).await?;
         let first_ms = || {
             Ok::<_, HomeError>(home.parts.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0))
         };
@@ -68,6 +70,7 @@ impl Backups {
             BackupRequest::Disable => {
                 json!(shards::commit_everywhere(home, &BackupStep::Disable).await?)
             }
+            BackupRequest::Takeover(request) => takeover::answer(home, request).await?,
             BackupRequest::Restore(backup_ms, request) => {
                 restore::Restore { home, backup_ms }.answer(request, level).await?
             }

@@ -38,6 +38,7 @@ impl Worker for FeedPoller {
         let asked = self.cx.clock.mono();
         let polled = self.poll(asked).await;
         let Self { cx, custodian, turn, told, .. } = self;
+        metrics::gauge!("quorate_home_replaced").set(u8::from(cx.replaced().is_some()));
         let closed_accounts = cx.changes.read().closed_accounts(custodian);
         let news = Some((cx.standing(custodian), closed_accounts));
         if *told != news {

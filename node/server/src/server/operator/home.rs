@@ -24,6 +24,7 @@ use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::api::register::*;
 use quorate_protocol::api::services::*;
 use quorate_protocol::backup::{BACKUP_FILE_BYTES_MAX, BackupRequest, RestoreRequest};
+use quorate_protocol::takeover::TakeoverRequest;
 use quorate_review::{JournalPage, ReceiptView};
 use std::sync::Arc;
 
@@ -68,6 +69,9 @@ async fn backup(
         BackupRequest::Disable => tracing::warn!(operator = by.name, "disabling backups"),
         BackupRequest::Restore(backup, RestoreRequest::Begin { .. }) => {
             tracing::warn!(operator = by.name, backup, "beginning a restore")
+        }
+        BackupRequest::Takeover(TakeoverRequest::Prepare { .. }) => {
+            tracing::warn!(operator = by.name, "beginning a takeover")
         }
         _ => {}
     }

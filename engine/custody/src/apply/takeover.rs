@@ -1,0 +1,34 @@
+//! Records takeovers, and skips the commands of clusters that they replaced.
+
+use super::{Draft, Run};
+use crate::command::HomeCluster;
+use crate::command::reply::Effect;
+use crate::state::rows;
+use crate::state::takeovers::{takeover_key, takeovers};
+use quorate_core::types::kv::KvError;
+use quorate_protocol::takeover::SignedTakeover;
+
+impl Run<'_> {
+    /// The leader checks this too, but a takeover may be committed before the command is.
+    pub(super) fn is_replaced(&self, caller: Option<&HomeCluster>) -> Result<bool, KvError> {
+        let Some(caller) = caller else { return Ok(false) };
+        Ok(!takeovers(self.kv, &caller.home)?.serves(caller.id))
+    }
+
+    pub(super) fn take_over(
+        &mut self,
+        draft: &mut Draft<'_>,
+        c: &SignedTakeover,
+    ) -> Result<Effect, KvError> {
+        let home = &c.body.home;
+        draft.entry.home = Some(home.clone());
+        draft.entry.statement = Some(c.body.cluster);
+        draft.entry.signatures = vec![(c.identity.to_string(), c.signature.to_string())];
+        draft.link(c.body.number, if c.body.is_confirmed { "confirmation" } else { "claim" });
+        let Some(next) = takeovers(self.kv, home)?.with(c) else {
+            return Ok(draft.refuse("a takeover with this or a higher number came first"));
+        };
+        rows::put(self.kv, &takeover_key(home), &next)?;
+        Ok(Effect::Done)
+    }
+}

@@ -1,0 +1,221 @@
+//! Makes this cluster the only one of its home that custodians serve.
+
+use super::shards::{catch_up, commit, commit_everywhere};
+use crate::error::{Result, invalid, no_quorum, quorum_error, quorum_problem};
+use crate::forward::Home;
+use futures::future::join_all;
+use quorate_core::policy::Policy;
+use quorate_core::types::CustodianId;
+use quorate_home::backup::incarnation::Incarnation;
+use quorate_home::command::BackupStep;
+use quorate_home::moves::state::{key_counts, next_splits};
+use quorate_home::quorum::join_names;
+use quorate_http::home_api::HomeError;
+use quorate_protocol::backup::{BackupRequest, Binary, RestoreRequest};
+use quorate_protocol::peer::{
+    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest,
+};
+use quorate_protocol::reshare::ReshareReply;
+use quorate_protocol::takeover::{
+    CheckedKeys, ClusterToken, PreparedTakeover, SignedTakeover, TakeoverRequest, Takeovers, decide,
+};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const ANSWER_MS_MAX: u64 = 4_000;
+const NOT_BEGUN: &str = "the takeover cannot begin";
+
+/// What each custodian answered, or why it did not.
+type Reports = BTreeMap<CustodianId, Result<Takeovers, String>>;
+
+/// Refuses the steps of backups and restores that only the served cluster may take.
+pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
+    match request {
+        BackupRequest::Restore(_, RestoreRequest::Finish) => {
+            catch_up(home, 0).await?;
+            let failed = "the restore cannot end, because this cluster has not taken over";
+            let won = home.parts.custodians.incarnation().won;
+            require_serving(home, failed, &ask(home, None).await, (won, true)).map(drop)
+        }
+        BackupRequest::Restore(_, RestoreRequest::Compare { .. }) => {
+            catch_up(home, 0).await?;
+            home.parts.require_not_replaced()
+        }
+        BackupRequest::Restore(..)
+        | BackupRequest::Takeover(_)
+        | BackupRequest::Verify(..)
+        | BackupRequest::Disable => Ok(()),
+        _ => home.parts.require_served().await,
+    }
+}
+
+pub async fn answer(home: &Home, request: TakeoverRequest) -> Result<Value> {
+    catch_up(home, 0).await?;
+    Ok(match request {
+        TakeoverRequest::Prepare { identity, yields } => {
+            json!(prepare(home, identity.0, yields).await?)
+        }
+        TakeoverRequest::Submit(step) => json!(submit(home, step).await?),
+        TakeoverRequest::CheckKeys { shard, cursor } => {
+            json!(check_keys(home, shard, cursor.0).await?)
+        }
+    })
+}
+
+async fn ask(home: &Home, step: Option<Box<SignedTakeover>>) -> Reports {
+    let (cx, request) = (&home.parts, &CustodianRequest::Takeover(step));
+    let ask = |id: CustodianId| async move {
+        let report = match cx.custodians.ask(&id, request, ANSWER_MS_MAX).await {
+            Ok(CustodianReply::Takeovers(known)) => Ok(*known),
+            Ok(_) => Err(format!("custodian {id} sent an unexpected reply")),
+            Err(e) => Err(e.to_string()),
+        };
+        (id, report)
+    };
+    join_all(cx.transport.custodians().into_keys().map(ask)).await.into_iter().collect()
+}
+
+/// Returns the policy for new keys, and those of stored keys whose custodians are all trusted.
+///
+/// A backup can be from before a move, so a policy with a custodian that has left is not in use.
+fn policies_in_use(home: &Home) -> Result<Vec<Arc<Policy>>> {
+    let (cx, mut stored) = (&home.parts, BTreeMap::new());
+    for shard in &cx.shards {
+        for (class, _) in shard.view(key_counts)? {
+            stored.insert(class.policy, cx.known_policy(shard, &class.policy)?);
+        }
+    }
+    let is_trusted = |policy: &Arc<Policy>| {
+        policy.custodians().iter().all(|id| cx.custodians.descriptor(id).is_ok())
+    };
+    let own = Arc::new(cx.config.policy.clone());
+    Ok([own].into_iter().chain(stored.into_values().filter(is_trusted)).collect())
+}
+
+/// Returns the custodians whose report `counts`, if they open and block every policy in use.
+fn require_deciding(
+    home: &Home,
+    failed: &str,
+    reports: &Reports,
+    counts: impl Fn(&Takeovers) -> bool,
+) -> Result<BTreeSet<CustodianId>> {
+    let counted = reports.iter().filter(|(_, report)| report.as_ref().is_ok_and(&counts));
+    let counted = BTreeSet::from_iter(counted.map(|(id, _)| id.clone()));
+    let policies = policies_in_use(home)?;
+    let Some(policy) = policies.iter().find(|policy| !decide(policy, &counted)) else {
+        return Ok(counted);
+    };
+    let (lacking, members) = (&policy.custodians() - &counted, join_names(&policy.custodians()));
+    let mut detail = format!("{failed}: it needs enough of {members} to open and to block a key");
+    for (id, report) in reports.iter().filter(|(id, _)| lacking.contains(*id)) {
+        detail += &match report.as_ref().map(Takeovers::newest) {
+            Ok(Some(other)) => format!("; custodian {id} follows takeover {}", other.body.number),
+            Ok(None) => format!("; custodian {id} knows no takeover"),
+            Err(why) => format!("; {why}"),
+        };
+    }
+    Err(quorum_error(detail, quorum_problem(&no_quorum(policy, counted, lacking))))
+}
+
+fn require_serving(
+    home: &Home,
+    failed: &str,
+    reports: &Reports,
+    (number, is_confirmed): (u64, bool),
+) -> Result<BTreeSet<CustodianId>> {
+    let own = home.parts.custodians.incarnation();
+    let serves = |known: &Takeovers| {
+        known.newest().map(|step| &step.body).is_some_and(|newest| {
+            (Some(newest.cluster), newest.number) == (own.id(), number)
+                && (newest.is_confirmed || !is_confirmed)
+        })
+    };
+    require_deciding(home, failed, reports, serves).or_else(|e| require_not_lost(home).and(Err(e)))
+}
+
+fn require_not_lost(home: &Home) -> Result<()> {
+    let custodians = &home.parts.custodians;
+    let own = custodians.incarnation();
+    match custodians.confirmed_takeover().filter(|confirmed| own.has_lost_to(confirmed)) {
+        Some(winner) => Err(HomeError::Replaced { takeover: winner.number }.into()),
+        None => Ok(()),
+    }
+}
+
+async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<PreparedTakeover> {
+    if home.parts.transport.own_descriptor().is_none_or(|own| own.identity_key.0 != identity) {
+        return Err(invalid(format!(
+            "this is not the identity key of home {}; use identity.key from its entity's directory",
+            home.parts.config.home
+        )));
+    }
+    let (custodians, reports) = (&home.parts.custodians, ask(home, None).await);
+    if yields {
+        require_not_lost(home)?;
+    }
+    require_deciding(home, NOT_BEGUN, &reports, |_| true)?;
+    let newest = reports.values().flatten().filter_map(Takeovers::newest);
+    let previous = newest.filter(|step| custodians.is_genuine(step)).max_by_key(|s| s.body.number);
+    let claimed = previous.map_or(0, |step| step.body.number).saturating_add(1);
+    let token = Some(ClusterToken(rand::random()));
+    commit(home, 0, &BackupStep::Incarnation(Incarnation { token, claimed, won: 0 })).await?;
+    let cluster = custodians.incarnation().id();
+    let cluster = cluster.ok_or_else(|| crate::error::not_done("cannot read the cluster's id"))?;
+    Ok(PreparedTakeover { cluster, previous: previous.cloned() })
+}
+
+async fn submit(home: &Home, step: Box<SignedTakeover>) -> Result<BTreeSet<CustodianId>> {
+    let body = step.body.clone();
+    if !body.is_confirmed {
+        // Loading may have taken hours, and a claim that fails can still block the old home.
+        require_deciding(home, NOT_BEGUN, &ask(home, None).await, |_| true)?;
+    }
+    let failed = "the takeover is unfinished, and some custodians may refuse the old home";
+    let serving = require_serving(
+        home,
+        failed,
+        &ask(home, Some(step)).await,
+        (body.number, body.is_confirmed),
+    )?;
+    let won = Incarnation { won: body.number, ..Incarnation::default() };
+    commit_everywhere(home, &BackupStep::Incarnation(won)).await?;
+    Ok(serving)
+}
+
+/// Finds the keys that were destroyed while another cluster was served.
+async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<CheckedKeys> {
+    let cx = &home.parts;
+    let shard = cx.shards.get(number as usize).ok_or_else(|| invalid("there is no such shard"))?;
+    if number == 0 && cursor.is_empty() {
+        let trusted = cx.transport.custodians();
+        join_all(trusted.keys().map(|id| cx.custodians.make_first_contact(id))).await;
+    }
+    let splits = shard.view(|kv| next_splits(kv, &mut cursor, KEYS_PER_REQUEST_MAX))?;
+    let keys =
+        &Vec::from_iter(splits.iter().map(|(k, _)| KeyRef { chat: k.chat, key_id: k.key_id }));
+    let mut trusted = BTreeSet::from_iter(cx.transport.custodians().into_keys());
+    trusted.retain(|id| !keys.is_empty() && cx.custodians.answers(id));
+    let ask = |id: CustodianId| async move {
+        match cx.ask_reshare(&id, ReshareRequest::Holdings(keys.clone()), ANSWER_MS_MAX).await {
+            Ok(ReshareReply::Holdings { keys, .. }) => Some((id, keys)),
+            _ => None,
+        }
+    };
+    let answers =
+        BTreeMap::from_iter(join_all(trusted.into_iter().map(ask)).await.into_iter().flatten());
+    let mut lost = BTreeSet::new();
+    for (at, (key, row)) in splits.iter().enumerate() {
+        let holders = answers.iter().filter(|(_, held)| held.get(at).is_some_and(Option::is_some));
+        let holders = BTreeSet::from_iter(holders.map(|(id, _)| id.clone()));
+        let policy = cx.known_policy(shard, &row.policy)?;
+        if !policy.satisfied_by(&holders) && !cx.config.policy.satisfied_by(&holders) {
+            lost.insert(key.chat);
+        }
+    }
+    let next = match cursor.is_empty() {
+        true => (number + 1 < cx.shard_count()).then(|| (number + 1, Binary::default())),
+        false => Some((number, Binary(cursor))),
+    };
+    Ok(CheckedKeys { lost, next })
+}

@@ -1,0 +1,91 @@
+//! Notices that another cluster has taken this home over, and refuses work from then on.
+
+use crate::context::Context;
+use crate::context::custodians::Custodians;
+use crate::error::{Result, no_quorum};
+use crate::shard::sleep_ms;
+use quorate_core::types::HomeId;
+use quorate_home::backup::incarnation::Incarnation;
+use quorate_home::read;
+use quorate_http::home_api::HomeError;
+use quorate_protocol::takeover::{SignedTakeover, Takeover, Takeovers, decide};
+use std::collections::BTreeSet;
+
+/// How long [`Context::require_served`] waits for custodians' feeds.
+const SERVED_WAIT_MS: u64 = 5_000;
+const SERVED_STEP_MS: u64 = 50;
+
+impl Custodians {
+    /// An unreadable row counts as none, which custodians refuse after any takeover.
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        let row = self.first_shard.as_ref().and_then(|shard| shard.view(Incarnation::read).ok());
+        row.unwrap_or_default()
+    }
+
+    /// Whether this home's identity key signed `step`.
+    pub(crate) fn is_genuine(&self, step: &SignedTakeover) -> bool {
+        self.transport.own_descriptor().is_some_and(|own| {
+            let is_from = |home| step.is_from(&own.deployment, &home, &own.identity_key.0);
+            HomeId::new(&own.id).is_ok_and(is_from)
+        })
+    }
+
+    /// Remembers the confirmed takeover in a custodian's reply, if it is the highest.
+    pub(super) fn note_takeovers(&self, reported: &Takeovers) {
+        let mut highest = self.highest_takeover.lock();
+        if let Some(step) = reported.confirmed.as_ref().filter(|step| step.body.is_confirmed)
+            && highest.as_ref().is_none_or(|known| known.number < step.body.number)
+            && self.is_genuine(step)
+        {
+            *highest = Some(step.body.clone());
+        }
+    }
+
+    pub(crate) fn confirmed_takeover(&self) -> Option<Takeover> {
+        self.highest_takeover.lock().clone()
+    }
+}
+
+impl Context {
+    /// Returns the error for callers, if another cluster has taken over.
+    pub fn replaced(&self) -> Option<HomeError> {
+        let confirmed = self.custodians.confirmed_takeover()?;
+        let is_replaced = self.custodians.incarnation().is_replaced_by(&confirmed);
+        is_replaced.then_some(HomeError::Replaced { takeover: confirmed.number })
+    }
+
+    pub fn require_not_replaced(&self) -> Result<()> {
+        self.replaced().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Lets operators prepare new nodes for a restore, although an earlier restore took over.
+    pub fn require_empty_or_not_replaced(&self) -> Result<()> {
+        self.require_not_replaced().or_else(|error| {
+            let mut metas = self.shards.iter().map(|shard| shard.view(read::meta));
+            metas.all(|meta| meta.is_ok_and(|meta| meta.is_unused())).then_some(()).ok_or(error)
+        })
+    }
+
+    /// Fails unless the custodians that serve this cluster rule out a takeover by another.
+    ///
+    /// Call it before changing storage that the other cluster could use, too.
+    pub async fn require_served(&self) -> Result<()> {
+        let deadline = self.clock.mono() + SERVED_WAIT_MS;
+        loop {
+            self.require_not_replaced()?;
+            let policy = self.current_policy();
+            let (serving, silent): (BTreeSet<_>, _) =
+                policy.custodians().into_iter().partition(|id| self.custodians.answers(id));
+            if !decide(&policy, &silent) {
+                return Ok(());
+            }
+            if self.clock.mono() >= deadline {
+                let lacking = no_quorum(&policy, serving, silent);
+                let detail = format!("cannot rule out that a restore has taken over: {lacking}");
+                let problem = crate::error::quorum_problem(&lacking);
+                return Err(crate::error::quorum_error(detail, problem));
+            }
+            sleep_ms(SERVED_STEP_MS).await;
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Restores a backup beside the running home: custodians serve one cluster at a time.
+
+use super::guide::Shell;
+use super::restore::{assert_fails, files_in, restore_args};
+use crate::world::{HOME, Ran, TESTER, World, eventually, node, run, topology};
+use anyhow::ensure;
+use quorate_net::layout::Layout;
+use quorate_tests::deployment::{Deployment, READY_WAIT};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(90);
+const REPLACED: &str = "another cluster has taken this home over";
+
+/// An empty home with the certificates of the world's home, on other ports.
+struct OtherCluster(Deployment);
+
+impl OtherCluster {
+    fn start(world: &World, port_offset: u16) -> Self {
+        let dir = world.scratch().join(format!("other-{port_offset}"));
+        let place = world.d.node(&node(HOME, 1));
+        let ports = [place.peer, place.operator, place.health, place.client.unwrap()];
+        let ports = ports.map(|at| (at.port(), at.port() + port_offset));
+        let edits = String::from_iter(ports.map(|(old, new)| format!("s/:{old}\"/:{new}\"/;")));
+        let ran = Shell::of(world).set("OTHER", dir.display()).execute(&format!(
+            "mkdir $OTHER; tar -c --exclude=data --exclude=process.log . | tar -xp -C $OTHER
+             quorate home move-node $OTHER/ae --node 1=127.0.0.1:{}
+             sed -i '{edits}' $OTHER/layout.toml $OTHER/ae/node-1/config.toml
+             rm -f $OTHER/client.toml",
+            ports[0].1
+        ));
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        let mut cluster = Self(Deployment::of(Layout::load(&dir).unwrap()));
+        cluster.restart(&[]);
+        cluster
+    }
+
+    fn restart(&mut self, env: &[(&str, &str)]) {
+        self.0.kill(&node(HOME, 1));
+        self.0.start_node_with(&node(HOME, 1), env).unwrap();
+        self.0.wait_ready(READY_WAIT).unwrap();
+    }
+
+    fn quorate(&self, args: &[impl AsRef<str>]) -> Ran {
+        let dir = self.0.layout.dir.to_str().unwrap();
+        let own = ["--deployment", dir, "--identity", TESTER].into_iter();
+        run("quorate", &Vec::from_iter(own.chain(args.iter().map(AsRef::as_ref))))
+    }
+}
+
+#[track_caller]
+fn until(command: impl Fn() -> Ran, is_done: bool, text: &str) -> Ran {
+    let attempt = || {
+        let ran = command();
+        ensure!((ran.code == Some(0)) == is_done, "{ran:?}");
+        ensure!(ran.out.contains(text) || ran.err.contains(text), "no {text:?} in {ran:?}");
+        Ok(ran)
+    };
+    eventually(WAIT, attempt).unwrap()
+}
+
+fn start_with_backup() -> (World, String, String) {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let (chat, target) = (world.chat("takeover"), world.scratch().join("target"));
+    world.send(&chat, &["first".into(), "second".into()]);
+    let target = target.display().to_string();
+    world.quorate_ok(&["home", "backup", &target]);
+    (world, chat, target)
+}
+
+fn restart(world: &mut World, cluster: &str) {
+    world.d.kill(&node(cluster, 1));
+    world.d.start_node(&node(cluster, 1)).unwrap();
+    world.wait_ready();
+}
+
+#[test]
+fn a_restore_replaces_the_running_home_and_can_be_reversed() {
+    let (mut world, chat, target) = start_with_backup();
+    let (copy, restore) = (OtherCluster::start(&world, 100), restore_args(&world, &target));
+    let history = ["message", "history", &chat];
+
+    // The operator's certificate and the backup are not enough.
+    assert_fails(&copy.quorate(&restore[..3]), "--identity-key FILE and --yes");
+    assert_fails(&copy.quorate(&restore[..5]), "--identity-key FILE and --yes");
+    let mut forged = restore.clone();
+    forged[4] = world.dir().join("ch/identity.key").display().to_string();
+    assert_fails(&copy.quorate(&forged), "not the identity key");
+    world.send(&chat, &["third".into()]);
+
+    // One custodian misses the takeover.
+    world.d.kill(&node("sg", 1));
+    let restored = copy.quorate(&restore);
+    assert!(restored.out.contains("(takeover 1): ch, is serve only"), "{restored:?}");
+    until(|| copy.quorate(&history), true, "second");
+    let refused =
+        until(|| world.quorate(&["--json", "message", "history", &chat]), false, REPLACED);
+    assert!(format!("{refused:?}").contains("home_replaced"), "{refused:?}");
+    assert_fails(&world.quorate(&["message", "delete", &chat, "1", "--now"]), REPLACED);
+    assert!(world.quorate(&["status"]).out.contains(REPLACED));
+    assert_eq!(world.metric(&node(HOME, 1), "quorate_home_replaced"), 1.0);
+    restart(&mut world, "sg");
+    let status = || Ran { code: Some(0), ..world.quorate(&["status"]) };
+    until(status, true, "custodian sg serves another cluster");
+
+    // The old home leaves the target alone, also when it reaches no custodian that could tell it.
+    let before = files_in(target.as_ref());
+    let back_up = ["home", "backup", &target, "--keep-days=0"];
+    assert_fails(&world.quorate(&back_up), REPLACED);
+    for custodian in ["ch", "is", "sg"] {
+        world.d.kill(&node(custodian, 1));
+    }
+    restart(&mut world, HOME);
+    assert_fails(&world.quorate(&back_up), "cannot rule out that a restore has taken over");
+    assert_eq!(files_in(target.as_ref()), before);
+    world.d.start_all().unwrap();
+    world.wait_ready();
+
+    let shell = Shell::of(&world);
+    shell.set("NAME", HOME).run_until("restore#reverse-a-takeover", "too few shares: 0");
+    until(|| world.quorate(&history), true, "third");
+    world.quorate_ok(&back_up);
+    until(|| copy.quorate(&history), false, REPLACED);
+    assert_fails(&copy.quorate(&["message", "delete", &chat, "2", "--now"]), REPLACED);
+    restart(&mut world, HOME);
+    until(|| world.quorate(&history), true, "second");
+}
+
+#[test]
+fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed() {
+    let (world, chat, target) = start_with_backup();
+    let [winner, mut loser] = [100, 110].map(|offset| OtherCluster::start(&world, offset));
+    let restore = &restore_args(&world, &target);
+    // The loser begins first, and is interrupted while it loads the files.
+    loser.restart(&[("FAILPOINTS", "home::restore_after_part=panic")]);
+    assert_eq!(loser.quorate(restore).code, Some(3));
+    world.send(&chat, &["the home still works".into()]);
+    until(|| winner.quorate(restore), true, "Restored");
+    loser.restart(&[]);
+    assert_fails(&loser.quorate(restore), REPLACED);
+    until(|| winner.quorate(&["message", "history", &chat]), true, "second");
+
+    assert_fails(&loser.quorate(&["home", "backup", &target]), REPLACED);
+    let deleted = winner.quorate(&["chat", "delete", &chat, "--yes", "--wait", "unreadable"]);
+    assert_eq!(deleted.code, Some(0), "{deleted:?}");
+    let reversed = world.quorate(&["home", "take-over", &restore[3], &restore[4], "--yes"]);
+    assert!(reversed.code == Some(6) && reversed.out.contains(&chat), "{reversed:?}");
+}
