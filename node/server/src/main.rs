@@ -29,6 +29,7 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     72  another process runs under this node id; do not start this copy again\n  \
     73  this version is too old or too new for its data or cluster; the message names the right one\n\n\
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
+    SIGHUP reloads certificates and trusted descriptors, but not the configuration.\n\
     Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
 
 /// Run a node of a Quorate home or custodian
@@ -169,6 +170,7 @@ fn check(config: &Config) -> Result<(), Exit> {
 async fn serve(config: Config) -> Result<(), Exit> {
     let listen = |kind| signal(kind).map_err(|e| failed(format!("cannot handle signals: {e}")));
     let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut hangup = listen(SignalKind::hangup())?;
     // With a handler, a write beyond `ulimit -f` fails with an error instead of killing the process.
     let _file_too_large = listen(SignalKind::from_raw(libc::SIGXFSZ))?;
     let node = Node::start(config).await.map_err(|e| match e {
@@ -178,9 +180,15 @@ async fn serve(config: Config) -> Result<(), Exit> {
         StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),
         _ => failed(e),
     })?;
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
+    loop {
+        tokio::select! {
+            _ = term.recv() => break,
+            _ = int.recv() => break,
+            Some(()) = hangup.recv() => {
+                tracing::info!("reloading certificates and trusted descriptors");
+                node.reload();
+            }
+        }
     }
     tracing::info!("stopping");
     node.shutdown().await.map_err(|e| failed(format!("cannot close the storage: {e}")))?;

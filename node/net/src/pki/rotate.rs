@@ -116,6 +116,11 @@ impl CertSource {
         self.current.read().ends
     }
 
+    /// Makes the next reload read the files even if they seem unchanged.
+    pub fn mark_changed(&self) {
+        *self.seen.lock() = (None, None);
+    }
+
     /// Reloads the files if they changed, and returns whether they did.
     ///
     /// After an error, the old pair stays in use.

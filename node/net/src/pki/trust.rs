@@ -214,6 +214,12 @@ impl TrustStore {
         }))
     }
 
+    /// Makes the next reload read the files even if they seem unchanged.
+    pub fn mark_changed(&self) {
+        // No listing has an empty path.
+        self.state.write().1 = Stamp::from([(PathBuf::new(), (SystemTime::UNIX_EPOCH, 0))]);
+    }
+
     /// Reloads the directory if a file changed. After an error, the old set stays in use.
     pub fn reload(&self) -> Result<bool, TrustError> {
         let (Some(dir), Some(_updating)) = (&self.dir, self.updating.try_lock()) else {

@@ -104,6 +104,8 @@ pub struct Node {
     state: Arc<NodeState>,
     peers: PeerClient,
     planes: Vec<Listener>,
+    /// The certificate of a home's client plane.
+    client_certs: Option<Arc<CertSource>>,
     peer_stop: CancellationToken,
     peer_task: tokio::task::JoinHandle<()>,
     storage: Storage,
@@ -194,10 +196,10 @@ impl Node {
             role,
             workers,
         });
-        let planes = start_planes(&state, &trust, connections).await?;
+        let (planes, client_certs) = start_planes(&state, &trust, connections).await?;
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
-        Ok(Self { state, peers: client, planes, peer_stop: stop, peer_task, storage })
+        Ok(Self { state, peers: client, planes, client_certs, peer_stop: stop, peer_task, storage })
     }
 
     pub fn home(&self) -> Option<&Arc<Home>> {
@@ -214,6 +216,13 @@ impl Node {
 
     pub fn cluster(&self) -> &Cluster {
         &self.state.cluster
+    }
+
+    /// Has the workers read certificates and trusted descriptors again, within 1.5 s.
+    pub fn reload(&self) {
+        self.state.certs.mark_changed();
+        self.client_certs.iter().for_each(|certs| certs.mark_changed());
+        self.peers.trust().mark_changed();
     }
 
     /// Describes the running workers, as the status does.
@@ -377,7 +386,7 @@ async fn start_planes(
     node: &Arc<NodeState>,
     trust: &Arc<TrustStore>,
     connections: ConnectionLimits,
-) -> Result<Vec<Listener>, StartError> {
+) -> Result<(Vec<Listener>, Option<Arc<CertSource>>), StartError> {
     let NodeState { config, certs, .. } = &**node;
     let listen = &config.listen;
     let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone() };
@@ -394,6 +403,7 @@ async fn start_planes(
         let router = audit::router(Arc::new(custodian.clone()));
         planes.push(("audit", address, Some(tls::audit_server(certs)), router));
     }
+    let mut client_certs = None;
     if let (Some(home), Some(address)) = (node.home(), listen.client) {
         let (Some(cert), Some(key)) = (&config.tls.client_cert, &config.tls.client_key) else {
             return Err(StartError::Mismatch(
@@ -406,6 +416,7 @@ async fn start_planes(
             Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
         let router = quorate_home_node::client_plane().router(home.clone(), limits);
         planes.push(("client", address, Some(tls::client_plane_server(&source)), router));
+        client_certs = Some(source);
     }
     let mut listeners = Vec::new();
     for (plane, address, tls, router) in planes {
@@ -421,5 +432,5 @@ async fn start_planes(
         let started = serve::spawn(plane, address, tls, router, limits).await;
         listeners.push(started.map_err(|source| StartError::Listen { address, plane, source })?);
     }
-    Ok(listeners)
+    Ok((listeners, client_certs))
 }

@@ -101,6 +101,25 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
     assert_eq!(connects(), before, "connections were made anew");
 }
 
+#[test]
+fn sighup_reloads_certificates_and_trust_that_seem_unchanged() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let (home, chat) = (node(HOME, 1), world.chat("reload"));
+    // The peer plane, the client plane, and the trust directory.
+    let reloads = || {
+        let log = std::fs::read_to_string(world.d.log_of(&home)).unwrap();
+        ["certificate rotated", "reloaded the trusted descriptors"].map(|l| log.matches(l).count())
+    };
+    let [certificates, trust] = reloads();
+    world.d.running[&home].signal("HUP").unwrap();
+    let reloaded = eventually(Duration::from_secs(60), || {
+        anyhow::ensure!(reloads() == [certificates + 2, trust + 1], "{:?}", reloads());
+        Ok(())
+    });
+    reloaded.unwrap();
+    world.send(&chat, &["still running".to_owned()]);
+}
+
 /// Lays out one more node of `cluster` and starts it.
 pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     let dir = world.dir().join(cluster);
